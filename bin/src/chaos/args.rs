@@ -11,6 +11,7 @@ use trialog_chaos::rule::IdField;
 use trialog_chaos::verdict::KINDS;
 use trialog_sim::hosted::Topic;
 
+use super::process_tree::Reach;
 use crate::properties::Override;
 use crate::sim::{self, Seeds, Span};
 use crate::tools::rate;
@@ -24,9 +25,9 @@ const VERDICT: &str = "The verdict";
 #[derive(Clone, clap::Args)]
 #[command(group = clap::ArgGroup::new("application").args(["command", "start_command"]))]
 #[command(group = clap::ArgGroup::new("sink").args(["output", "processed", "processed_command"]).multiple(true))]
-#[command(group = clap::ArgGroup::new("id_use").args(["output", "processed", "processed_command", "record_payloads"]).multiple(true))]
+#[command(group = clap::ArgGroup::new("origin").args(["input", "expected", "expected_command"]).multiple(true))]
 #[command(group = clap::ArgGroup::new("input_use").args(["output", "processed", "processed_command", "feed"]).multiple(true))]
-#[command(group = clap::ArgGroup::new("output_use").args(["input", "ordered", "unique"]).multiple(true))]
+#[command(group = clap::ArgGroup::new("output_use").args(["input", "expected", "expected_command", "ordered", "unique"]).multiple(true))]
 pub struct Args {
     /// The application. It gets KAFKA_BOOTSTRAP_SERVERS, which also replaces {bootstrap} in its arguments. Without one, the cluster runs until Ctrl-C.
     #[arg(last = true)]
@@ -37,12 +38,15 @@ pub struct Args {
     /// Run these seeds side by side, such as 1..8. Each has its own cluster and working folder, and its number in TRIALOG_SEED.
     #[arg(long, value_name = "FIRST..LAST", conflicts_with_all = ["seed", "port"], requires = "application")]
     pub seeds: Option<Seeds>,
-    /// How many of those run at once. Default: four for each core, or one if a --processed-command does not use TRIALOG_SEED.
+    /// How many of those run at once. Default: four for each core, or one if a command that lists ids does not use TRIALOG_SEED.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..), requires = "seeds", conflicts_with_all = ["seed", "port"])]
     pub jobs: Option<u16>,
     /// The one of --seeds that this process runs.
     #[arg(long, hide = true, requires = "seeds")]
     pub worker: Option<u64>,
+    /// This process is the parent of one instance.
+    #[arg(long, hide = true, requires = "command")]
+    pub reaper: Option<Reach>,
     /// How long faults are injected, from the application's first write or fetch. Default: 60s, or until Ctrl-C without a command.
     #[arg(long, value_name = "TIME")]
     pub duration: Option<Span>,
@@ -117,17 +121,23 @@ pub struct Args {
     /// The topic that the application consumes.
     #[arg(long, value_name = "TOPIC", requires = "input_use", help_heading = VERDICT)]
     pub input: Option<String>,
+    /// A file with the ids that must reach the output, one on each line. It takes the place of the input's ids, and is read after the faults.
+    #[arg(long, value_name = "FILE", requires = "sink", conflicts_with = "may_drop", help_heading = VERDICT)]
+    pub expected: Option<PathBuf>,
+    /// A shell command that prints those ids, such as a query of an outbox. It runs several times, and gets the ids of --input on stdin.
+    #[arg(long, value_name = "COMMAND", requires = "sink", conflicts_with_all = ["expected", "may_drop"], help_heading = VERDICT)]
+    pub expected_command: Option<String>,
     /// Every record of the input must reach this topic, or one of several, such as invoices,dead-letters.
     #[arg(long, value_name = "TOPICS", value_delimiter = ',', requires = "output_use", help_heading = VERDICT)]
     pub output: Vec<String>,
     /// The application must append the id of every input record to this file, one on each line.
-    #[arg(long, value_name = "FILE", requires = "input", help_heading = VERDICT)]
+    #[arg(long, value_name = "FILE", requires = "origin", help_heading = VERDICT)]
     pub processed: Option<PathBuf>,
     /// A shell command that prints all processed ids, one on each line, such as a database query. It runs several times.
-    #[arg(long, value_name = "COMMAND", requires = "input", conflicts_with = "processed", help_heading = VERDICT)]
+    #[arg(long, value_name = "COMMAND", requires = "origin", conflicts_with = "processed", help_heading = VERDICT)]
     pub processed_command: Option<String>,
     /// Every record must reach each of the outputs, not just one.
-    #[arg(long, requires_all = ["input", "output"], help_heading = VERDICT)]
+    #[arg(long, requires_all = ["origin", "output"], help_heading = VERDICT)]
     pub fan_out: bool,
     /// An input record needs no result if this regular expression matches in its value.
     #[arg(long, value_name = "REGEX", value_parser = pattern, requires_all = ["input", "sink"], help_heading = VERDICT)]
@@ -139,11 +149,14 @@ pub struct Args {
     #[arg(long, requires = "output", help_heading = VERDICT)]
     pub unique: bool,
     /// How often each record must get there.
-    #[arg(long, value_parser = ["at-least-once", "exactly-once"], default_value = "at-least-once", requires_all = ["input", "sink"], help_heading = VERDICT)]
+    #[arg(long, value_parser = ["at-least-once", "exactly-once"], default_value = "at-least-once", requires_all = ["origin", "sink"], help_heading = VERDICT)]
     pub expect: String,
     /// The id of a record: key, value or header:NAME.
-    #[arg(long = "match", value_name = "FIELD", default_value = "key", requires = "id_use", help_heading = VERDICT)]
+    #[arg(long = "match", value_name = "FIELD", default_value = "key", help_heading = VERDICT)]
     pub id_field: IdField,
+    /// The id is only a part of that field: the first group of this regular expression that has matched, or else the entire match.
+    #[arg(long, value_name = "REGEX", value_parser = pattern, help_heading = VERDICT)]
+    id_pattern: Option<Regex>,
     /// Write this many records a second to the input. Their key, value and `id` header hold their number.
     #[arg(long, value_name = "RATE", value_parser = clap::value_parser!(u32).range(1..=1000), requires = "input", help_heading = VERDICT)]
     pub feed: Option<u32>,
@@ -153,7 +166,7 @@ pub struct Args {
     /// Those records share this many keys, from key-1 on.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000), requires = "feed", help_heading = VERDICT)]
     pub feed_keys: Option<u32>,
-    /// Feed the records of this file instead. Each line is a JSON object with key or key_base64, value or value_base64, and headers.
+    /// Feed the records of this file instead. Each line is a JSON object with key, value and headers, or a line of `trialog consume --json` or `kcat -J`.
     #[arg(long, value_name = "FILE", requires = "feed", conflicts_with_all = ["feed_value", "feed_keys"], help_heading = VERDICT)]
     pub feed_file: Option<PathBuf>,
     /// Feed the records that this shell command prints, in the same format.
@@ -200,6 +213,15 @@ pub struct InstanceCommands {
 }
 
 impl Args {
+    /// The id of a record, by `--match` and `--id-pattern`.
+    pub fn record_id(&self) -> IdField {
+        let field = self.id_field.clone();
+        match &self.id_pattern {
+            Some(pattern) => IdField::Part(Box::new(field), pattern.clone()),
+            None => field,
+        }
+    }
+
     pub fn advertised_host(&self) -> String {
         let default = if self.bind.is_unspecified() {
             "localhost".to_owned()

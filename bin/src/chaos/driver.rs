@@ -56,7 +56,7 @@ pub struct Driver<'a> {
     recorder: &'a mut RunRecorder,
     instances: Instances<'a>,
     processed: Option<ProcessedFile<'a>>,
-    query: Option<Query<'a>>,
+    queries: Vec<Query<'a>>,
     security: &'a Security,
     load: Load,
     /// The reasons for which the run cannot pass. The first one ends it.
@@ -88,7 +88,7 @@ impl<'a> Driver<'a> {
         recorder: &'a mut RunRecorder,
         instances: Instances<'a>,
         processed: Option<ProcessedFile<'a>>,
-        query: Option<Query<'a>>,
+        queries: Vec<Query<'a>>,
         security: &'a Security,
         load: Load,
     ) -> Driver<'a> {
@@ -98,7 +98,7 @@ impl<'a> Driver<'a> {
             recorder,
             instances,
             processed,
-            query,
+            queries,
             security,
             load,
             lacking: Vec::new(),
@@ -147,8 +147,9 @@ impl<'a> Driver<'a> {
             self.lacking.push("the application was killed while it still wrote, at the limit of 30 s after SIGTERM; lower the load, or see --wait".to_owned());
         }
         self.lacking.extend(self.instances.control_failure);
-        self.lacking
-            .extend(self.query.and_then(|query| query.finish(self.run).err()));
+        for query in self.queries {
+            self.lacking.extend(query.finish(self.run).err());
+        }
         Ok(Observations {
             failure: self.instances.failure,
             lacking: self.lacking,
@@ -244,15 +245,17 @@ impl<'a> Driver<'a> {
         {
             self.run.on_terminated(process);
         }
+        if !self.instances.is_any_paused() {
+            self.run.on_resumed();
+        }
         self.instances.start_due()?;
         self.announce();
         let has_faults = self.run.is_healed() || !self.run.faults().is_empty();
         self.lacking.extend(self.load.advance(has_faults).err());
-        if let Some(query) = &mut self.query
-            && self.run.is_healed()
-            && !self.run.is_complete()
-        {
-            query.poll(self.run);
+        if self.run.is_healed() && !self.run.is_complete() {
+            for query in &mut self.queries {
+                query.poll(self.run);
+            }
         }
         match self.state {
             State::Running if self.is_over() => self.stop(),

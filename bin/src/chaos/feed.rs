@@ -1,35 +1,19 @@
 //! Reads the records of `--feed-file` and `--feed-command`: one JSON object on each line.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::process::Stdio;
 use std::time::Duration;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
-use serde::Deserialize;
 use trialog_chaos::rule::{Feed, Source};
-use trialog_core::wire::batch::RecordToWrite;
 use trialog_sim::clock::SECOND;
 
 use super::args::Args;
+use super::feed_line;
 use super::shell::{self, Job};
 use crate::exit::Failure;
 
 /// A run without a duration gets the records for this time.
 const OPEN_DURATION: u64 = 3600 * SECOND;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Line {
-    key: Option<String>,
-    key_base64: Option<String>,
-    value: Option<String>,
-    value_base64: Option<String>,
-    #[serde(default)]
-    headers: BTreeMap<String, String>,
-}
 
 /// Reads no more than faults of this duration can use, so a command need not end.
 pub fn of(args: &Args, seed: u64, duration: Option<u64>) -> Result<Option<Feed>, Failure> {
@@ -80,7 +64,7 @@ fn listed(name: &str, lines: &[Vec<u8>]) -> Result<Source, Failure> {
         .zip(1..)
         .filter(|(line, _)| !line.trim_ascii().is_empty());
     let records = lines.map(|(line, number)| {
-        record(line).map_err(|why| Failure::config(format_args!(
+        feed_line::parse(line).map_err(|why| Failure::config(format_args!(
             r#"{name}, line {number}: {why}. A line looks like {{"key": "a", "value": "text"}} or {{"value_base64": "AAE="}}"#
         )))
     });
@@ -89,34 +73,4 @@ fn listed(name: &str, lines: &[Vec<u8>]) -> Result<Source, Failure> {
         return Err(Failure::config(format_args!("{name} has no records")));
     }
     Ok(Source::Listed(records))
-}
-
-fn record(line: &[u8]) -> Result<RecordToWrite, String> {
-    let line: Line = serde_json::from_slice(line)
-        .map_err(|error| error.to_string().replace(" at line 1 ", " at "))?;
-    let headers = line
-        .headers
-        .into_iter()
-        .map(|(name, value)| (name, Some(value.into())));
-    Ok(RecordToWrite {
-        key: field("key", line.key, line.key_base64)?,
-        value: field("value", line.value, line.value_base64)?,
-        headers: headers.collect(),
-        ..RecordToWrite::default()
-    })
-}
-
-fn field(
-    name: &str,
-    text: Option<String>,
-    base64: Option<String>,
-) -> Result<Option<Bytes>, String> {
-    match (text, base64) {
-        (text, None) => Ok(text.map(Bytes::from)),
-        (None, Some(encoded)) => match STANDARD.decode(encoded) {
-            Ok(bytes) => Ok(Some(bytes.into())),
-            Err(_) => Err(format!("{name}_base64 is not padded Base64")),
-        },
-        (Some(_), Some(_)) => Err(format!("it has both {name} and {name}_base64")),
-    }
 }

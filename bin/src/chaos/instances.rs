@@ -1,22 +1,26 @@
-//! The processes of the application. Each instance is a process group, so a signal also reaches the children of a shell or a build tool.
+//! The instances of the application: starts, disrupts, stops and replaces them.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io::{self, IsTerminal};
 use std::net::TcpStream;
-use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::os::fd::AsFd;
+use std::os::unix::process::ExitStatusExt;
+use std::process::{Command, ExitStatus};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::Signal;
 use trialog_chaos::Process;
 use trialog_chaos::faults::Disruption;
 
 use super::args::Args;
 use super::capture::Capture;
 use super::control::Control;
+use super::process_tree::{ProcessTree, Reach};
 use super::procfs;
-use super::shell::{self, Environment};
+use super::reaper::Reaper;
+use super::shell::Environment;
 use crate::exit::{self, Failure};
 
 /// The time from SIGTERM to SIGKILL, as in Kubernetes.
@@ -78,7 +82,7 @@ impl Access {
 
 /// The latest process of each instance, for the threads that accept connections.
 #[derive(Clone, Default)]
-pub struct Owners(Arc<Mutex<BTreeMap<usize, (Pid, Process)>>>);
+pub struct Owners(Arc<Mutex<BTreeMap<usize, (ProcessTree, Process)>>>);
 
 struct Instance {
     process: Process,
@@ -105,13 +109,11 @@ enum State {
     Ended,
 }
 
-/// A process group. Dropping it kills its processes.
+/// The processes of one start of an instance. Dropping it kills them.
 struct Group {
-    leader: Child,
-    /// Kills the group when its stdin closes, so the application does not outlive a killed `trialog`. It needs a shell.
-    watchdog: Option<Child>,
-    /// Takes the place of signals. The group then only has the start command.
+    /// Takes the place of signals. It is dropped first, so the user's kill command runs first.
     control: Option<Control>,
+    reaper: Reaper,
 }
 
 impl<'a> Instances<'a> {
@@ -150,6 +152,12 @@ impl<'a> Instances<'a> {
             .all(|instance| instance.state == State::Ended)
     }
 
+    pub fn is_any_paused(&self) -> bool {
+        self.list
+            .iter()
+            .any(|instance| matches!(instance.state, State::Paused { .. }))
+    }
+
     /// Whether an instance was killed at the end, soon after this time or before it.
     pub fn was_killed_near(&self, time: Instant) -> bool {
         self.list
@@ -169,7 +177,10 @@ impl<'a> Instances<'a> {
                     &self.capture,
                     instance.process.instance,
                 )?;
-                owners.insert(instance.process.instance, (group.id(), instance.process));
+                owners.insert(
+                    instance.process.instance,
+                    (group.reaper.tree, instance.process),
+                );
                 (instance.group, instance.state) = (Some(group), State::Running);
             }
         }
@@ -297,16 +308,12 @@ impl Instance {
             return match self.state {
                 State::Stopping { .. } => control.has_ended().then(ExitStatus::default),
                 // A start command that succeeds has left the instance running.
-                _ => group
-                    .leader
-                    .try_wait()
-                    .ok()?
-                    .filter(|status| !status.success()),
+                _ => group.reaper.status().filter(|status| !status.success()),
             };
         }
-        let status = group.leader.try_wait().ok()??;
+        let status = group.reaper.status()?;
         // A shell ends at SIGTERM, while its child still flushes.
-        (!matches!(self.state, State::Stopping { .. }) || !procfs::has_processes(group.id()))
+        (!matches!(self.state, State::Stopping { .. }) || group.reaper.tree.is_empty())
             .then_some(status)
     }
 }
@@ -327,61 +334,48 @@ impl Group {
         instance: usize,
     ) -> Result<Group, Failure> {
         let environment = access.environment(instance);
-        let mut command = Command::new(&args.command[0]);
-        command
-            .args(
-                args.command[1..]
-                    .iter()
-                    .map(|argument| access.expand(argument, instance)),
-            )
-            .envs(environment.iter().cloned())
-            .process_group(0);
-        if args.worker.is_some()
-            && let Ok(folder) = std::env::current_dir()
-        {
-            command.env("PWD", folder);
-        }
-        // A background process group that reads the terminal is stopped.
-        if io::stdin().is_terminal() || instance > 1 || args.worker.is_some() {
-            command.stdin(Stdio::null());
-        }
-        let leader = match (args.record_payloads, args.json) {
-            (true, true) => capture.spawn(&mut command, instance, io::stderr()),
-            (true, false) => capture.spawn(&mut command, instance, io::stdout()),
-            (false, true) => command.stdout(io::stderr()).spawn(),
-            (false, false) => command.spawn(),
+        let spawn = |mut command: Command| {
+            let arguments = args.command[1..]
+                .iter()
+                .map(|argument| access.expand(argument, instance));
+            command
+                .arg(&args.command[0])
+                .args(arguments)
+                .envs(environment.iter().cloned());
+            if args.worker.is_some()
+                && let Ok(folder) = std::env::current_dir()
+            {
+                command.env("PWD", folder);
+            }
+            match (args.record_payloads, args.json) {
+                (true, true) => capture.spawn(&mut command, instance, io::stderr()),
+                (true, false) => capture.spawn(&mut command, instance, io::stdout()),
+                (false, true) => command.stdout(io::stderr()).spawn(),
+                (false, false) => command.spawn(),
+            }
         };
-        let leader = leader.map_err(|error| {
-            Failure::usage(format_args!("cannot run {}: {error}", args.command[0]))
-        })?;
+        let reach = match args.commands.start_command {
+            Some(_) => Reach::Group,
+            None => Reach::Descendants,
+        };
+        // A background process group that reads the terminal is stopped.
+        let reaper = if io::stdin().is_terminal() || instance > 1 || args.worker.is_some() {
+            File::open("/dev/null").and_then(|empty| Reaper::start(reach, empty.as_fd(), spawn))
+        } else {
+            Reaper::start(reach, io::stdin().as_fd(), spawn)
+        };
         Ok(Group {
-            watchdog: shell::watchdog(&leader),
-            leader,
+            reaper: reaper.map_err(|error| {
+                Failure::usage(format_args!("cannot run {}: {error}", args.command[0]))
+            })?,
             control: Control::new(&args.commands, &environment),
         })
-    }
-
-    fn id(&self) -> Pid {
-        Pid::from_child(&self.leader)
     }
 
     fn signal(&mut self, signal: Signal) {
         match &mut self.control {
             Some(control) => control.signal(signal),
-            // Its processes may all have ended.
-            None => _ = kill_process_group(self.id(), signal),
-        }
-    }
-}
-
-impl Drop for Group {
-    fn drop(&mut self) {
-        // The user's kill command runs first.
-        self.control = None;
-        self.signal(Signal::KILL);
-        for child in self.watchdog.iter_mut().chain([&mut self.leader]) {
-            let _ = child.kill();
-            let _ = child.wait();
+            None => self.reaper.tree.signal(signal),
         }
     }
 }
@@ -393,15 +387,21 @@ impl Owners {
 
     /// The process that has opened an accepted connection.
     pub fn of(&self, stream: &TcpStream) -> Option<Process> {
-        let (groups, processes): (Vec<Pid>, Vec<Process>) = self.lock().values().copied().unzip();
-        if processes.len() < 2 {
-            return processes.first().copied();
+        let owners = Vec::from_iter(self.lock().values().copied());
+        if owners.len() < 2 {
+            return owners.first().map(|(_, process)| *process);
         }
-        let group = procfs::group_of_peer(stream, &groups)?;
-        Some(processes[groups.iter().position(|other| *other == group)?])
+        let socket = procfs::peer(stream)?;
+        let all = procfs::processes()?;
+        owners.into_iter().find_map(|(tree, process)| {
+            tree.members(&all)
+                .iter()
+                .any(|member| member.has_socket(&socket))
+                .then_some(process)
+        })
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<usize, (Pid, Process)>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<usize, (ProcessTree, Process)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -7,14 +7,17 @@ mod capture;
 mod control;
 mod driver;
 mod feed;
+mod feed_line;
 mod instances;
 mod junit;
 mod link;
 mod load;
 mod outcome;
+mod process_tree;
 mod processed;
 mod procfs;
 mod query;
+mod reaper;
 mod results;
 mod security;
 mod seeds;
@@ -45,6 +48,9 @@ use sockets::Listeners;
 
 /// Runs the command. The exit code is 1 for a finding, else 2 if the run was inconclusive.
 pub fn run(args: &Args) -> Result<(), Failure> {
+    if let Some(reach) = args.reaper {
+        return reaper::run(reach, &args.command).map_err(Failure::failed);
+    }
     let mut args = args.clone();
     if let Some(start) = &args.commands.start_command {
         args.command = ["sh", "-c", start].map(str::to_owned).into();
@@ -116,11 +122,7 @@ fn run_seed(args: &Args, settings: Settings) -> Result<(), Failure> {
         .map(ProcessedFile::open)
         .transpose()?;
     let environment = vec![("TRIALOG_SEED", seed.to_string())];
-    let query = args
-        .processed_command
-        .as_deref()
-        .map(|text| Query::new(text, &environment))
-        .transpose()?;
+    let queries = Query::all(args, &environment)?;
     let mut recorder = RunRecorder::create(&args.out, seed, args.record_payloads)?;
     let access = Access {
         seed,
@@ -155,7 +157,7 @@ fn run_seed(args: &Args, settings: Settings) -> Result<(), Failure> {
         &mut recorder,
         instances,
         processed,
-        query,
+        queries,
         &security,
         load,
     )

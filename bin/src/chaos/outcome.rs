@@ -28,6 +28,8 @@ pub struct Violation {
 struct Coverage {
     covered: Vec<String>,
     not_covered: Vec<String>,
+    checked: Vec<String>,
+    not_checked: Vec<String>,
 }
 
 impl Outcome {
@@ -52,10 +54,25 @@ impl Outcome {
     pub fn lines(&self) -> Vec<String> {
         let mut lines = self.trace.clone();
         lines.push(self.summary.clone());
+        let Coverage {
+            covered,
+            not_covered,
+            checked,
+            not_checked,
+        } = &self.coverage;
+        let without = |all: &[String], properties: &[String]| {
+            Vec::from_iter(
+                all.iter()
+                    .filter(|text| !properties.contains(text))
+                    .cloned(),
+            )
+        };
         for (label, texts) in [
             ("not tested", self.lacking.as_slice()),
-            ("covered", &self.coverage.covered),
-            ("not covered", &self.coverage.not_covered),
+            ("checked", checked),
+            ("not checked", not_checked),
+            ("covered", &without(covered, checked)),
+            ("not covered", &without(not_covered, not_checked)),
             ("report", self.report.as_slice()),
         ] {
             lines.extend(texts.iter().map(|text| format!("  {label}: {text}")));

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::exit::Failure;
 
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+pub const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 pub struct ProcessedFile<'a> {
     path: &'a Path,

@@ -1,51 +1,66 @@
-//! Reads from `/proc` which processes a process group has, and which of them has the client end of a connection.
+//! Reads from `/proc` which processes exist, and which of them has the client end of a connection.
 
 use std::fs;
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use rustix::process::{Pid, test_kill_process_group};
+use rustix::process::Pid;
 use trialog_net::platform;
 
-/// The directory and the group of each process that has not exited.
-fn processes(procfs: &Path) -> impl Iterator<Item = (PathBuf, Pid)> {
-    fs::read_dir(procfs)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter_map(|entry| {
-            let stat = fs::read_to_string(entry.path().join("stat")).ok()?;
-            // The state, the parent and the group follow the name, which may contain anything.
-            let mut fields = stat.rsplit_once(") ")?.1.split(' ');
-            fields.next().filter(|state| *state != "Z")?;
-            Some((
-                entry.path(),
-                Pid::from_raw(fields.nth(1)?.parse().ok().filter(|id| *id > 0)?)?,
-            ))
-        })
+/// One process.
+pub struct Entry {
+    pub id: Pid,
+    pub parent: Pid,
+    pub group: Pid,
+    /// Its main thread has ended, and it has yet to be reaped.
+    pub has_exited: bool,
+    directory: PathBuf,
 }
 
-pub fn has_processes(group: Pid) -> bool {
-    match platform::current().procfs() {
-        Some(procfs) => processes(procfs).any(|(_, other)| other == group),
-        // This may also count a process that has exited, until it is reaped.
-        None => test_kill_process_group(group).is_ok(),
-    }
+/// A socket, as the target of a descriptor's link.
+pub struct Socket(PathBuf);
+
+/// `None` on a system without `/proc`.
+pub fn processes() -> Option<Vec<Entry>> {
+    let entries = fs::read_dir(platform::current().procfs()?).ok()?.flatten();
+    Some(
+        entries
+            .filter_map(|entry| Entry::read(entry.path()))
+            .collect(),
+    )
 }
 
-/// The one of `groups` that has opened the accepted `stream`.
-pub fn group_of_peer(stream: &TcpStream, groups: &[Pid]) -> Option<Pid> {
-    let socket = PathBuf::from(format!("socket:[{}]", inode_of_peer(stream)?));
-    let has_socket = |process: &Path| {
-        let mut descriptors = fs::read_dir(process.join("fd"))
+/// The client end of the accepted `stream`.
+pub fn peer(stream: &TcpStream) -> Option<Socket> {
+    Some(Socket(
+        format!("socket:[{}]", inode_of_peer(stream)?).into(),
+    ))
+}
+
+impl Entry {
+    pub fn has_socket(&self, socket: &Socket) -> bool {
+        let mut descriptors = fs::read_dir(self.directory.join("fd"))
             .into_iter()
             .flatten()
             .flatten();
-        descriptors.any(|entry| fs::read_link(entry.path()).is_ok_and(|target| target == socket))
-    };
-    processes(platform::current().procfs()?)
-        .find(|(process, group)| groups.contains(group) && has_socket(process))
-        .map(|(_, group)| group)
+        descriptors.any(|entry| fs::read_link(entry.path()).is_ok_and(|target| target == socket.0))
+    }
+
+    fn read(directory: PathBuf) -> Option<Entry> {
+        let pid = |text: &str| Pid::from_raw(text.parse().ok().filter(|id| *id > 0)?);
+        let id = pid(directory.file_name()?.to_str()?)?;
+        let stat = fs::read(directory.join("stat")).ok()?;
+        let stat = String::from_utf8_lossy(&stat);
+        // The state, the parent and the group follow the name, which may contain anything.
+        let mut fields = stat.rsplit_once(") ")?.1.split(' ');
+        Some(Entry {
+            id,
+            has_exited: fields.next()? == "Z",
+            parent: pid(fields.next()?)?,
+            group: pid(fields.next()?)?,
+            directory,
+        })
+    }
 }
 
 fn inode_of_peer(stream: &TcpStream) -> Option<String> {

@@ -54,7 +54,7 @@ pub fn run(args: &Args, seeds: Seeds) -> Result<(), Failure> {
     ));
     if args.jobs.is_none() && may_share_results(args) {
         exit::say(
-            "--processed-command does not use $TRIALOG_SEED; if each seed has its own database anyway, pass --jobs",
+            "a command that lists ids does not use $TRIALOG_SEED; if each seed has its own database anyway, pass --jobs",
         );
     }
     let mut waiting = seeds.range();
@@ -128,9 +128,15 @@ pub fn exit_with_parent() {
 /// Seeds that wrote to one database at once would hide each other's losses. One after the other,
 /// the second finds the ids of the first, and is rejected.
 fn may_share_results(args: &Args) -> bool {
+    // With an input, the expected ids usually follow from it alone.
+    let expected = args
+        .expected_command
+        .iter()
+        .filter(|_| args.input.is_none());
     args.processed_command
-        .as_ref()
-        .is_some_and(|text| !text.contains("TRIALOG_SEED"))
+        .iter()
+        .chain(expected)
+        .any(|text| !text.contains("TRIALOG_SEED"))
 }
 
 fn start(seed: u64, events: Sender<Event>) -> io::Result<Child> {

@@ -6,7 +6,7 @@ use trialog_chaos::Settings;
 use trialog_chaos::faults::{Disruption, Kind, Selection};
 use trialog_chaos::library::Library;
 use trialog_chaos::plan::Plan;
-use trialog_chaos::rule::{IdField, OutputChecks, Rule, Sink};
+use trialog_chaos::rule::{IdField, Origin, OutputChecks, Rule, Sink};
 use trialog_sim::clock::SECOND;
 use trialog_sim::hosted::Layout;
 use trialog_sim::hosted::Topic;
@@ -61,10 +61,12 @@ pub fn of(args: &Args) -> Result<Settings, Failure> {
     let outputs = outputs(args)?;
     let rule = rule(args)?;
     let feed = feed::of(args, seed, faults.cover_within.or(duration))?;
-    if rule.is_some()
+    if rule
+        .as_ref()
+        .is_some_and(|rule| matches!(rule.origin, Origin::Topic(_)))
         && feed
             .as_ref()
-            .is_some_and(|feed| feed.source.repeats(&args.id_field))
+            .is_some_and(|feed| feed.source.repeats(&args.record_id()))
     {
         return Err(Failure::usage(
             "the feed has an id twice, so a repeated record could hide a lost one; give --match a unique field, such as value or header:id",
@@ -81,7 +83,7 @@ pub fn of(args: &Args) -> Result<Settings, Failure> {
         duration,
         recovery: args.recovery.nanos(),
         instances: args.instances.into(),
-        id_field: args.id_field.clone(),
+        id_field: args.record_id(),
         allowed: args.allow.clone(),
         library: args.library.as_deref().and_then(Library::named),
         keeps_payloads: args.record_payloads,
@@ -92,21 +94,24 @@ fn rule(args: &Args) -> Result<Option<Rule>, Failure> {
     let mut sinks = Vec::from_iter(args.output.iter().cloned().map(Sink::Topic));
     sinks.extend(args.processed.as_ref().map(|_| Sink::File));
     sinks.extend(args.processed_command.as_ref().map(|_| Sink::Command));
-    let Some(input) = args.input.clone().filter(|_| !sinks.is_empty()) else {
-        return Ok(None);
+    let has_list = args.expected.is_some() || args.expected_command.is_some();
+    let origin = match args.input.clone() {
+        input if has_list => Origin::List { input },
+        Some(input) if !sinks.is_empty() => Origin::Topic(input),
+        _ => return Ok(None),
     };
-    if args.output.contains(&input) {
+    if args.input.iter().any(|input| args.output.contains(input)) {
         return Err(Failure::usage(
             "--input and --output must be different topics",
         ));
     }
-    if args.feed_keys.is_some() && args.id_field == IdField::Key {
+    if args.feed_keys.is_some() && matches!(args.id_field, IdField::Key) {
         return Err(Failure::usage(
             "with --feed-keys, a key does not identify a record; add --match value or --match header:id",
         ));
     }
     Ok(Some(Rule {
-        input,
+        origin,
         sinks,
         is_fan_out: args.fan_out,
         is_exactly_once: args.expect == "exactly-once",
@@ -118,7 +123,7 @@ fn outputs(args: &Args) -> Result<OutputChecks, Failure> {
     if BTreeSet::from_iter(&args.output).len() < args.output.len() {
         return Err(Failure::usage("--output names a topic twice"));
     }
-    if args.ordered && args.id_field == IdField::Key {
+    if args.ordered && matches!(args.id_field, IdField::Key) {
         return Err(Failure::usage(
             "--ordered compares the records of one key, so they need another id; add --match value or --match header:NAME",
         ));

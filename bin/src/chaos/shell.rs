@@ -40,7 +40,7 @@ pub fn command(text: &str, environment: &Environment) -> Command {
 }
 
 /// Kills the group of `leader` when its own stdin closes, as when `trialog` is killed.
-pub fn watchdog(leader: &Child) -> Option<Child> {
+fn watchdog(leader: &Child) -> Option<Child> {
     let mut command = command("read line; kill -s KILL -- -$0", &Environment::new());
     command
         .arg(leader.id().to_string())

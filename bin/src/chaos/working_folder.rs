@@ -37,6 +37,9 @@ pub fn enter(args: &mut Args) -> io::Result<TempDir> {
         .permissions(Permissions::from_mode(0o700))
         .tempdir()?;
     args.out = path::absolute(&args.out)?;
+    if let Some(file) = args.expected.as_mut().filter(|file| file.starts_with("..")) {
+        *file = path::absolute(&file)?;
+    }
     for argument in &mut args.command {
         if argument.starts_with("../") && Path::new(argument).exists() {
             *argument = path::absolute(&argument)?.display().to_string();

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use trialog_core::ids::NodeId;
+use trialog_core::ids::{ConnId, NodeId};
 use trialog_core::wire::{
     FrameDecoder, FrameError, Reader, RequestHeader, response_correlation_id,
 };
@@ -15,6 +15,7 @@ use crate::history::{Action, ClientNo, Exchange, History, Pending, Process};
 /// One connection. The history sees requests when the application sends them, and responses when it receives them.
 #[derive(Debug)]
 pub struct Connection {
+    pub id: ConnId,
     pub node: NodeId,
     process: Option<Process>,
     /// Known from the first request on.
@@ -50,8 +51,14 @@ impl From<FrameError> for Broken {
 }
 
 impl Connection {
-    pub fn new(node: NodeId, process: Option<Process>, request_bytes_max: u32) -> Connection {
+    pub fn new(
+        id: ConnId,
+        node: NodeId,
+        process: Option<Process>,
+        request_bytes_max: u32,
+    ) -> Connection {
         Connection {
+            id,
             node,
             process,
             client: None,

@@ -8,11 +8,11 @@ use regex::bytes::Regex;
 use trialog_core::wire::batch::RecordToWrite;
 use trialog_core::work::decoded::Record;
 
-/// Every record of a topic must reach a sink.
+/// Every record of a topic, or every id of a list, must reach a sink.
 #[derive(Clone, Debug)]
 pub struct Rule {
-    /// The input topic.
-    pub input: String,
+    /// The ids that need a result.
+    pub origin: Origin,
     /// Where the results appear.
     pub sinks: Vec<Sink>,
     /// A record must reach each sink. Otherwise one of them is enough.
@@ -21,6 +21,18 @@ pub struct Rule {
     pub is_exactly_once: bool,
     /// A record whose value matches needs no result.
     pub may_drop: Option<Regex>,
+}
+
+/// The source of the ids that need a result.
+#[derive(Clone, Debug)]
+pub enum Origin {
+    /// The records of this input topic.
+    Topic(String),
+    /// The user's list, which the driver passes to [`crate::Run::on_expected`].
+    List {
+        /// The topic from which the application derives these results, if there is one.
+        input: Option<String>,
+    },
 }
 
 /// The checks of results that also work without an input.
@@ -46,7 +58,7 @@ pub enum Sink {
 }
 
 /// The part of a record that identifies it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub enum IdField {
     /// Its key.
     #[default]
@@ -55,6 +67,8 @@ pub enum IdField {
     Value,
     /// The last header of this name.
     Header(String),
+    /// The pattern's first matching group in a field, or else its entire match.
+    Part(Box<IdField>, Regex),
 }
 
 /// The records that a run writes to a topic.
@@ -83,6 +97,22 @@ pub enum Source {
 }
 
 impl Rule {
+    /// The topic that the application consumes.
+    pub(crate) fn input(&self) -> Option<&str> {
+        match &self.origin {
+            Origin::Topic(topic) => Some(topic),
+            Origin::List { input } => input.as_deref(),
+        }
+    }
+
+    /// The same, if its records have the ids of their results.
+    pub(crate) fn matched_input(&self) -> Option<&str> {
+        match &self.origin {
+            Origin::Topic(topic) => Some(topic),
+            Origin::List { .. } => None,
+        }
+    }
+
     /// The sets of sinks. A record must reach one sink of each set.
     pub(crate) fn destinations(&self) -> impl Iterator<Item = &[Sink]> {
         self.sinks
@@ -101,15 +131,15 @@ impl Source {
         let Source::Listed(records) = self else {
             return false;
         };
-        let mut ids = records.iter().filter_map(|record| match field {
-            IdField::Key => record.key.as_ref(),
-            IdField::Value => record.value.as_ref(),
-            IdField::Header(name) => record
-                .headers
-                .iter()
-                .rfind(|(key, _)| key == name)?
-                .1
-                .as_ref(),
+        let mut ids = records.iter().filter_map(|record| {
+            field.select(record.key.as_deref(), record.value.as_deref(), &|name| {
+                record
+                    .headers
+                    .iter()
+                    .rfind(|(key, _)| key == name)?
+                    .1
+                    .as_deref()
+            })
         });
         let mut seen = BTreeSet::new();
         ids.any(|id| !seen.insert(id))
@@ -117,6 +147,14 @@ impl Source {
 }
 
 impl Sink {
+    pub(crate) fn describe(&self) -> &str {
+        match self {
+            Sink::Topic(topic) => topic,
+            Sink::File => "the file of processed ids",
+            Sink::Command => "the list of processed ids",
+        }
+    }
+
     pub(crate) fn topic(&self) -> Option<&str> {
         match self {
             Sink::Topic(topic) => Some(topic),
@@ -127,15 +165,38 @@ impl Sink {
 
 impl IdField {
     pub(crate) fn of<'a>(&self, record: &Record<'a>) -> Option<&'a [u8]> {
+        self.select(record.key, record.value, &|name| {
+            record
+                .headers
+                .iter()
+                .rfind(|(key, _)| *key == name.as_bytes())?
+                .1
+        })
+    }
+
+    /// The name of the header that has the id.
+    pub(crate) fn header(&self) -> Option<&str> {
         match self {
-            IdField::Key => record.key,
-            IdField::Value => record.value,
-            IdField::Header(name) => {
-                record
-                    .headers
-                    .iter()
-                    .rfind(|(key, _)| *key == name.as_bytes())?
-                    .1
+            IdField::Key | IdField::Value => None,
+            IdField::Header(name) => Some(name),
+            IdField::Part(field, _) => field.header(),
+        }
+    }
+
+    fn select<'a>(
+        &self,
+        key: Option<&'a [u8]>,
+        value: Option<&'a [u8]>,
+        header: &dyn Fn(&str) -> Option<&'a [u8]>,
+    ) -> Option<&'a [u8]> {
+        match self {
+            IdField::Key => key,
+            IdField::Value => value,
+            IdField::Header(name) => header(name),
+            IdField::Part(field, pattern) => {
+                let groups = pattern.captures(field.select(key, value, header)?)?;
+                // The entire match comes first.
+                Some(groups.iter().flatten().take(2).last()?.as_bytes())
             }
         }
     }
@@ -156,11 +217,7 @@ impl FromStr for IdField {
 
 impl fmt::Display for Rule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let sinks = self.sinks.iter().map(|sink| match sink {
-            Sink::Topic(topic) => topic.as_str(),
-            Sink::File => "the file of processed ids",
-            Sink::Command => "the list of processed ids",
-        });
+        let sinks = self.sinks.iter().map(Sink::describe);
         let sink = Vec::from_iter(sinks).join(if self.is_fan_out { " and " } else { " or " });
         let exception = self.may_drop.as_ref().map_or_else(String::new, |pattern| {
             format!(", but may be dropped if its value matches `{pattern}`")
@@ -170,10 +227,10 @@ impl fmt::Display for Rule {
         } else {
             "at least"
         };
-        write!(
-            f,
-            "Every record of {} must reach {sink} {count} once{exception}.",
-            self.input
-        )
+        match &self.origin {
+            Origin::Topic(topic) => write!(f, "Every record of {topic}")?,
+            Origin::List { .. } => f.write_str("Every expected id")?,
+        }
+        write!(f, " must reach {sink} {count} once{exception}.")
     }
 }

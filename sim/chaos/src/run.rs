@@ -1,5 +1,6 @@
 //! One run: relays the application's traffic, and takes it from its first request through the faults to its recovery.
 
+mod properties;
 mod scope;
 
 use std::collections::BTreeMap;
@@ -15,7 +16,8 @@ use trialog_sim_hosted::{Hosted, Layout, Received, Setup, Topic};
 use crate::endpoints::Endpoints;
 use crate::evictions::Evictions;
 use crate::faults::{
-    Disruption, Hits, Injected, Injector, Kind, Planned, Readiness, Schedule, Selection, Trigger,
+    Disruption, Effects, Hits, Injected, Injector, Kind, Planned, Readiness, Schedule, Selection,
+    Trigger,
 };
 use crate::feed::Feeder;
 use crate::history::{Action, ClientNo, History, Id, Labeling, Process};
@@ -23,7 +25,7 @@ use crate::library::Library;
 use crate::proxy::{Broken, Connection, with_length};
 use crate::recovery::Recovery;
 use crate::report::{Report, Timeline, lanes};
-use crate::rule::{Feed, IdField, OutputChecks, Rule};
+use crate::rule::{Feed, IdField, Origin, OutputChecks, Rule};
 use crate::verdict::{Cause, Ending, Evidence, Figures, Finding, Scope};
 
 const TICK: u64 = 100 * MILLISECOND;
@@ -84,6 +86,7 @@ pub struct Run {
     connections: BTreeMap<ConnId, Connection>,
     history: History,
     hits: Hits,
+    effects: Effects,
     readiness: Readiness,
     /// The processes that have been replaced. Their members' ids may become known only later.
     terminated: Vec<Process>,
@@ -149,13 +152,21 @@ impl Run {
         history.clients.has_instances = settings.instances > 1;
         history.clients.library = settings.library;
         history.logs.id_texts.is_enabled = settings.keeps_payloads;
+        history.expected.keeps_texts = settings.keeps_payloads;
+        if let Some(Origin::List { input }) = settings.rule.as_ref().map(|rule| &rule.origin) {
+            history.logs.id_texts.input.clone_from(input);
+        }
         history.logs.labelings = match &settings.rule {
-            Some(rule) => BTreeMap::from_iter(
-                rule.may_drop
+            Some(Rule {
+                origin: Origin::Topic(input),
+                may_drop,
+                ..
+            }) => BTreeMap::from_iter(
+                may_drop
                     .clone()
-                    .map(|pattern| (rule.input.clone(), Labeling::Droppable(pattern))),
+                    .map(|pattern| (input.clone(), Labeling::Droppable(pattern))),
             ),
-            None => {
+            _ => {
                 let ordered = settings
                     .outputs
                     .topics
@@ -178,6 +189,7 @@ impl Run {
             history,
             connections: BTreeMap::new(),
             readiness: Readiness::default(),
+            effects: Effects::default(),
             terminated: Vec::new(),
             failover: 0..0,
             heal_at: None,
@@ -255,7 +267,7 @@ impl Run {
         let limit = self.cluster.view().config().socket_request_max_bytes();
         let conn = self.cluster.connect(broker);
         self.connections
-            .insert(conn, Connection::new(broker, process, limit));
+            .insert(conn, Connection::new(conn, broker, process, limit));
         conn
     }
 
@@ -276,6 +288,7 @@ impl Run {
                     break;
                 }
 
+                run.effects.on_request(run.now(), conn);
                 if let Some((client, action)) =
                     connection.on_request(&frame, run.now(), run.cluster.view(), &mut run.history)
                 {
@@ -289,6 +302,7 @@ impl Run {
 
     /// The application has closed a connection.
     pub fn on_close(&mut self, conn: ConnId) {
+        self.effects.on_closed_by_application(conn);
         self.relay(conn, |_, connection| {
             // The member exists although its process may be dead, and its eviction needs its id.
             connection.is_abandoned = true;
@@ -306,7 +320,31 @@ impl Run {
         self.history.processed.clear();
     }
 
-    /// The processed ids cannot be read, so the checks that need them are left out.
+    /// The user's complete list of expected ids, from a reading that began at `read_at`.
+    pub fn on_expected<'a>(&mut self, read_at: u64, ids: impl Iterator<Item = &'a [u8]>) {
+        let recovered_at = match self.phase {
+            Phase::Recovery(recovery) if recovery.started_at <= read_at => {
+                Some(recovery.started_at)
+            }
+            _ => None,
+        };
+        self.history.expected.replace(ids, recovered_at);
+    }
+
+    /// The id of each input record, if the rule has a list of expected ids.
+    pub fn input_ids(&self) -> impl Iterator<Item = &[u8]> {
+        let logs = &self.history.logs;
+        let input = logs
+            .id_texts
+            .input
+            .iter()
+            .flat_map(|topic| logs.of_topic(topic));
+        input
+            .flat_map(|(_, log)| log.visible())
+            .filter_map(|record| logs.id_texts.of_input(&record.digest))
+    }
+
+    /// A list of ids cannot be read, so the checks that need it are left out.
     pub fn skip_rule(&mut self) {
         self.settings.rule = None;
         self.settings.outputs.is_ordered = false;
@@ -317,6 +355,11 @@ impl Run {
         self.history.clients.terminate(process);
         self.readiness.on_disrupted(process, u64::MAX);
         self.terminated.push(process);
+    }
+
+    /// No process of the application is paused any longer.
+    pub fn on_resumed(&mut self) {
+        self.effects.on_resumed(self.now());
     }
 
     /// Ends the faults and the feed, unless they have ended.
@@ -370,12 +413,14 @@ impl Run {
     /// Lets the cluster settle without the application, and checks the history. `failure` describes a failure of the application's command.
     pub fn finish(&mut self, failure: Option<String>) -> Report {
         let (cutoff, at, ending) = self.complete();
+        self.discard_unseen_faults();
         let failure = failure.map(|message| Finding {
             faults: Vec::from_iter(self.faults().last().cloned()),
             ..Finding::new(Cause::CommandFailed, message, self.now())
         });
         let is_settled = self.settle();
         let unverified = self.history.logs.restore(&self.history.sends);
+        self.remove_missed_faults();
         let idle_faults = self.discard_idle_faults();
         let (view, figures) = (self.cluster.view(), Figures::of(&self.history));
         let (mut findings, mut scope) = match view.failure() {
@@ -404,6 +449,7 @@ impl Run {
             lacking.extend(self.lack_of_faults());
         }
         lacking.extend(unverified);
+        lacking.splice(..0, self.lack_of_effect());
         // The other findings may be consequences of the failure.
         findings.splice(..0, failure);
         for finding in &mut findings {
@@ -419,7 +465,7 @@ impl Run {
             events: view.events(),
             duration: self.now(),
             findings,
-            coverage: self.coverage(&scope, idle_faults),
+            coverage: self.coverage(&scope, &figures, idle_faults),
             lacking: scope.lacking,
             figures,
             faults: self.faults().to_vec(),
@@ -432,6 +478,7 @@ impl Run {
     }
 
     fn complete(&mut self) -> (u64, u64, Ending) {
+        self.effects.end();
         self.end_faults();
         let (cutoff, at, ending) = match self.phase {
             Phase::Complete { cutoff, at, ending } => (cutoff, at, ending),
@@ -486,6 +533,7 @@ impl Run {
             self.connections.insert(conn, connection);
         } else {
             connection.on_close(self.now(), &mut self.history);
+            self.effects.on_closed(self.now(), conn);
             self.cluster.close(conn);
             self.outputs.push(Output::Close(conn));
         }
@@ -553,7 +601,8 @@ impl Run {
     fn may_end_faults(&self, until: u64, limit: u64) -> bool {
         let now = self.now();
         let is_covered = || self.hits.is_complete(now) && self.readiness.has_started(now);
-        limit <= now || (until <= now && (is_covered() || self.is_out_of_work()))
+        let is_futile = || self.is_out_of_work() || self.effects.ineffective_kind().is_some();
+        limit <= now || (until <= now && (is_covered() || is_futile()))
     }
 
     fn resume_faults_for_coverage(&mut self) {
@@ -562,6 +611,7 @@ impl Run {
             && !self.is_complete()
             && self.hits.missing().next().is_some()
             && !self.is_out_of_work()
+            && self.effects.ineffective_kind().is_none()
             && let Some(faults) = self.suspended.take()
         {
             self.phase = faults;
@@ -579,6 +629,8 @@ impl Run {
     }
 
     fn tick(&mut self) {
+        self.effects.advance(self.now());
+        self.discard_unseen_faults();
         self.resume_faults_for_coverage();
         let (now, is_healed) = (self.now(), self.is_healed());
         self.history.follow_logs(now, self.cluster.view());
@@ -613,6 +665,7 @@ impl Run {
             Phase::Healing { deadline } => {
                 let is_idle = self.feeder.as_ref().is_none_or(Feeder::is_idle)
                     && self.evictions.is_idle()
+                    && self.effects.is_idle()
                     && self.heal_at.is_none()
                     && self.injector.pauses_end() <= now;
                 if (is_idle && self.cluster.view().is_healthy()) || deadline <= now {
@@ -702,6 +755,8 @@ impl Run {
             (Kind::Instance(disruption), Some(process)) => {
                 self.outputs
                     .push(Output::Disrupt(process, disruption, fault.duration));
+                self.effects
+                    .watch(now, connection.id, disruption, fault.duration);
                 if disruption == Disruption::Pause {
                     self.evictions
                         .add(clients.take_members_of(process), now + 5 * TICK);

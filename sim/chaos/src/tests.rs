@@ -1,6 +1,8 @@
 //! Runs in simulated time, with a scripted application.
 
 mod diagnosis;
+mod effects;
+mod relays;
 mod scope;
 
 use bytes::Bytes;
@@ -14,7 +16,7 @@ use trialog_sim_hosted::{Layout, Topic};
 
 use crate::faults::{Kind, Selection, Target};
 use crate::plan::Plan;
-use crate::rule::{IdField, Rule, Sink};
+use crate::rule::{IdField, Origin, Rule, Sink};
 use crate::verdict::Cause;
 use crate::{Output, Process, Report, Run, Settings};
 
@@ -54,6 +56,8 @@ struct Producer {
     acks: i16,
     is_idempotent: bool,
     process: Option<Process>,
+    /// The next value of a header that changes with every send.
+    trace: Option<u32>,
 }
 
 impl Producer {
@@ -63,6 +67,7 @@ impl Producer {
             run: Run::start(settings, &[], EPOCH_MS).unwrap(),
             broker: 1,
             process: None,
+            trace: None,
             acks,
             is_idempotent,
         }
@@ -78,7 +83,12 @@ impl Producer {
             },
             false => BatchOptions::default(),
         };
+        self.trace = self.trace.map(|trace| trace + 1);
         let record = RecordToWrite {
+            headers: Vec::from_iter(
+                self.trace
+                    .map(|trace| ("trace".to_owned(), Some(trace.to_string().into()))),
+            ),
             timestamp: EPOCH_MS,
             value: Some(Bytes::from(value.to_owned())),
             ..Default::default()
@@ -223,7 +233,7 @@ fn a_rule_counts_the_results_of_each_record() {
         (0, false, Some(Cause::NotProcessed)),
     ] {
         let rule = Some(Rule {
-            input: "orders".to_owned(),
+            origin: Origin::Topic("orders".to_owned()),
             sinks: vec![Sink::File],
             is_fan_out: false,
             may_drop: None,

@@ -20,6 +20,10 @@ pub struct Coverage {
     pub covered: Vec<String>,
     /// Those that it did not have.
     pub not_covered: Vec<String>,
+    /// The entries of `covered` that are properties of the application.
+    pub checked: Vec<String>,
+    /// Those of `not_covered`, each with the option that would check it.
+    pub not_checked: Vec<String>,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -93,6 +97,13 @@ impl Hits {
             .values_mut()
             .map(|times| times.extract_if(.., |at| *at > end).count())
             .sum()
+    }
+
+    /// Forgets a fault whose effect was not seen.
+    pub fn discard(&mut self, kind: Kind, at: u64) {
+        for (_, times) in self.times.iter_mut().filter(|(pair, _)| pair.0 == kind) {
+            times.retain(|time| *time != at);
+        }
     }
 
     /// The time of the last write or commit.
@@ -201,6 +212,7 @@ impl Hits {
             faults: faults.collect(),
             covered: describe(hit.map(|(pair, _)| pair)),
             not_covered,
+            ..Coverage::default()
         }
     }
 

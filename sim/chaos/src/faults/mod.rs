@@ -1,6 +1,7 @@
 //! The faults of a chaos run: their kinds, when each is injected, and its effect.
 
 mod coverage;
+mod effects;
 mod inject;
 mod kind;
 mod readiness;
@@ -9,6 +10,7 @@ mod target;
 
 pub use coverage::Coverage;
 pub(crate) use coverage::Hits;
+pub(crate) use effects::{Effect, Effects};
 pub use inject::Injected;
 pub(crate) use inject::{Injector, Trigger};
 pub use kind::{Disruption, Kind};

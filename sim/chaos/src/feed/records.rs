@@ -22,10 +22,7 @@ pub struct Records {
 
 impl Records {
     pub fn new(source: Source, id_field: &IdField) -> Records {
-        let header = match id_field {
-            IdField::Header(name) => name.clone(),
-            IdField::Key | IdField::Value => "id".to_owned(),
-        };
+        let header = id_field.header().unwrap_or("id").to_owned();
         Records {
             source,
             header,

@@ -115,13 +115,19 @@ impl Clients {
         self[client].signs.software(self.library)
     }
 
-    /// The library of the application, unless it has several.
+    /// The library of the application, unless it has several or an unknown one.
     pub(crate) fn common_software(&self) -> Option<Software<'_>> {
-        let mut all = self
-            .iter()
-            .filter_map(|client| client.signs.software(self.library));
-        let first = all.next()?;
-        all.all(|other| other.library.name == first.library.name)
+        let mut all = self.iter().filter_map(|client| {
+            let software = client.signs.software(self.library);
+            // A client that has handled no record may have sent too little to be recognized.
+            let is_active = client
+                .activity
+                .values()
+                .any(|activity| *activity > Activity::Requests);
+            (is_active || software.is_some()).then_some(software)
+        });
+        let first = all.next()??;
+        all.all(|other| other.is_some_and(|other| other.library.name == first.library.name))
             .then_some(first)
     }
 

@@ -17,6 +17,8 @@ pub struct Id(u64);
 pub struct Digest {
     /// Covers the key, the value and the headers.
     pub content: u64,
+    /// Covers the key and the value.
+    pub body: u64,
     pub key: u64,
     /// The producer's timestamp. Most clients keep it in a retry.
     pub timestamp: i64,
@@ -51,8 +53,10 @@ pub fn digests(mut view: BatchView, id_field: &IdField) -> Option<Vec<(i64, Dige
         .records()
         .map(|record| {
             let record = record.ok()?;
+            let body = hash((record.key, record.value));
             let digest = Digest {
-                content: hash((record.key, record.value, &record.headers)),
+                content: hash((body, &record.headers)),
+                body,
                 key: hash(record.key),
                 timestamp: record.timestamp,
                 id: id_field.of(&record).map(Id::of),

@@ -1,12 +1,12 @@
 //! The ids of records as text, for findings. They are payloads, so only a run that may keep
-//! payloads has them.
+//! payloads has them. The input's ids are also kept for the user's command, and never saved.
 
 use std::collections::BTreeMap;
 
 use trialog_core::wire::batch::BatchView;
 use trialog_core::work::decoded::Batch;
 
-use super::digest::{Digest, digests};
+use super::digest::{Digest, Id, digests};
 use crate::rule::IdField;
 
 /// Later records go without a text.
@@ -18,11 +18,31 @@ pub struct IdTexts {
     pub is_enabled: bool,
     /// By [`Digest::content`].
     texts: BTreeMap<u64, Box<str>>,
+    /// The topic whose ids are kept in full.
+    pub input: Option<String>,
+    input_ids: BTreeMap<Id, Box<[u8]>>,
 }
 
 impl IdTexts {
     pub fn get(&self, digest: &Digest) -> Option<&str> {
         self.texts.get(&digest.content).map(|text| &**text)
+    }
+
+    pub fn of_input(&self, digest: &Digest) -> Option<&[u8]> {
+        self.input_ids.get(&digest.id?).map(|id| &**id)
+    }
+
+    pub(super) fn note_stored(&mut self, topic: &str, view: &BatchView, id_field: &IdField) {
+        self.note(view, id_field);
+        if self.input.as_deref() == Some(topic)
+            && let Ok(batch) = Batch::open(view)
+        {
+            let ids = batch
+                .records()
+                .filter_map(|record| id_field.of(&record.ok()?));
+            self.input_ids
+                .extend(ids.map(|id| (Id::of(id), id.trim_ascii().into())));
+        }
     }
 
     /// A record without the id field is shown by its value.
@@ -40,7 +60,7 @@ impl IdTexts {
     }
 }
 
-fn text(id: &[u8]) -> Box<str> {
+pub(super) fn text(id: &[u8]) -> Box<str> {
     let mut text = match str::from_utf8(id) {
         Ok(text) => text[..text.floor_char_boundary(ID_BYTES_MAX)].to_owned(),
         Err(_) => id[..id.len().min(ID_BYTES_MAX)].escape_ascii().to_string(),

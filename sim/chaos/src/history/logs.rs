@@ -338,7 +338,7 @@ impl Log {
                 if header.next_offset().0 > self.end {
                     let bytes = Bytes::copy_from_slice(&bytes[at..self.cursor.1]);
                     let batch = BatchView { header, bytes, at };
-                    id_texts.note(&batch, id_field);
+                    id_texts.note_stored(&self.topic, &batch, id_field);
                     self.append(now, batch, id_field);
                 }
             }

@@ -4,6 +4,7 @@
 
 mod clients;
 mod digest;
+mod expected;
 mod id_texts;
 mod labels;
 mod logs;
@@ -22,9 +23,10 @@ use trialog_sim_hosted::View;
 use crate::rule::IdField;
 pub use clients::{Activity, ClientNo, Clients, Member, Process, Protocol};
 pub use digest::{Digest, Id};
+pub use expected::{Entry, Expected};
 pub use labels::{Label, Labeling};
 pub use logs::{Log, Logs, Partition, Status, Stored};
-pub use reads::{CommitKind, PartitionReads, Reads, ResetCause, Rewind};
+pub use reads::{CommitKind, Delivery, Group, PartitionReads, Reads, ResetCause, Rewind};
 pub use sends::{Attempt, Outcome, SendNo, Sends};
 pub use shares::{ShareState, Shares};
 
@@ -38,6 +40,7 @@ pub struct History {
     pub shares: Shares,
     /// The ids that the application has listed as processed, in order.
     pub processed: Vec<Id>,
+    pub expected: Expected,
     /// A client has looked up the end of a log, as with `auto.offset.reset=latest`.
     pub has_listed_latest: bool,
     /// The offset that each group had when the application deleted the group or its offsets.

@@ -9,7 +9,7 @@ use trialog_core::wire::{ApiKey, ApiVersionsRequest, Message, Reader};
 
 use crate::verdict::Cause;
 pub use table::LIBRARIES;
-pub(crate) use table::{JAVA, Terms};
+pub(crate) use table::{NEUTRAL, Terms};
 
 const VERSION_CHARS_MAX: usize = 32;
 

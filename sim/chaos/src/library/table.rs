@@ -46,6 +46,7 @@ terms! {
     /// A group without an offset starts at the beginning.
     earliest,
     read_committed,
+    commit,
     /// Only processed records are committed.
     late_commit,
     /// A member stays in its group.
@@ -64,8 +65,24 @@ const EXPLICIT_ACCEPT: &str = "Acknowledge records explicitly.";
 const NO_GENERATION: &str = "This library sends only the group id. Use one transactional id for each input partition, or another library.";
 const NO_TRANSACTIONS: &str = "The Writer of kafka-go has no transactions. Let the readers skip repeated ids, or use another library.";
 
-/// Also stands in for an unknown library.
-pub const JAVA: Library = Library {
+/// The terms for an unknown library. They name no setting and no method.
+pub const NEUTRAL: Terms = Terms {
+    acks: "Have the producer wait for all in-sync replicas.",
+    idempotence: "Enable the producer's idempotence.",
+    retries: "Let the producer retry for longer than the longest outage.",
+    await_sends: "Wait for the result of every send, and check it.",
+    earliest: "Have a group without offsets start at the earliest record.",
+    read_committed: "Have the consumer read only committed records.",
+    commit: "Commit offsets.",
+    late_commit: "If the library or framework commits by itself, have it do so after the handler has finished.",
+    keep_polling: "Keep the work between two polls below the consumer's time limit.",
+    transaction: "Turn automatic commits off, and add the offsets to the producer's transaction.",
+    fencing: "Add the offsets to the transaction with the consumer's group metadata, not just the group id.",
+    transactional_id: "Give each instance a transactional id that stays the same across restarts, or lower the transaction timeout to about 10 s.",
+    explicit_accept: EXPLICIT_ACCEPT,
+};
+
+const JAVA: Library = Library {
     name: "java",
     software_names: &["apache-kafka-java"],
     reports_version: true,
@@ -86,6 +103,7 @@ pub const JAVA: Library = Library {
         fencing: "Pass consumer.groupMetadata() to sendOffsetsToTransaction, not just the group id.",
         transactional_id: "Give each instance a transactional.id that stays the same across restarts, or lower transaction.timeout.ms to about 10 s.",
         explicit_accept: "Set share.acknowledgement.mode=explicit.",
+        ..NEUTRAL
     },
     bugs: &[],
 };
@@ -127,7 +145,7 @@ const FRANZ_GO: Library = Library {
         transaction: "Consume and produce with a kgo.GroupTransactSession.",
         fencing: "Consume and produce with a kgo.GroupTransactSession.",
         transactional_id: "Give each instance a kgo.TransactionalID that stays the same across restarts, or lower kgo.TransactionTimeout to about 10 s.",
-        explicit_accept: EXPLICIT_ACCEPT,
+        ..NEUTRAL
     },
     ..JAVA
 };
@@ -152,7 +170,7 @@ const SARAMA: Library = Library {
         transaction: "Set Producer.Transaction.ID and Consumer.Offsets.AutoCommit.Enable = false, and commit with AddMessageToTxn.",
         fencing: "Use AddMessageToTxnWithGroupMetadata of recent versions, or one Producer.Transaction.ID for each input partition.",
         transactional_id: "Give each instance a Producer.Transaction.ID that stays the same across restarts, or lower Producer.Transaction.Timeout to about 10 s.",
-        explicit_accept: EXPLICIT_ACCEPT,
+        ..NEUTRAL
     },
     bugs: &[KnownBug {
         causes: &Cause::WRONG_SEQUENCES,
@@ -185,7 +203,7 @@ const KAFKA_GO: Library = Library {
         transaction: NO_TRANSACTIONS,
         fencing: NO_TRANSACTIONS,
         transactional_id: NO_TRANSACTIONS,
-        explicit_accept: EXPLICIT_ACCEPT,
+        ..NEUTRAL
     },
     bugs: &[],
 };
@@ -210,7 +228,7 @@ const KAFKAJS: Library = Library {
         transaction: "Run the consumer with autoCommit: false, and commit with transaction.sendOffsets().",
         fencing: NO_GENERATION,
         transactional_id: "Give each instance a transactionalId that stays the same across restarts, or lower transactionTimeout to about 10 s.",
-        explicit_accept: EXPLICIT_ACCEPT,
+        ..NEUTRAL
     },
     bugs: &[KnownBug {
         causes: &Cause::WRONG_SEQUENCES,
@@ -235,7 +253,7 @@ const KAFKA_PYTHON: Library = Library {
         transaction: "Pass enable_auto_commit=False, and commit with send_offsets_to_transaction.",
         fencing: "Pass consumer.group_metadata() to send_offsets_to_transaction, not just the group id.",
         transactional_id: "Give each instance a transactional_id that stays the same across restarts, or lower transaction_timeout_ms to about 10 s.",
-        explicit_accept: EXPLICIT_ACCEPT,
+        ..NEUTRAL
     },
     ..JAVA
 };

@@ -1,15 +1,12 @@
 //! States what a finished run has tested, and whether its faults suffice for a verdict.
 
-use std::collections::BTreeSet;
-
 use trialog_sim_base::clock::SECOND;
 
 use super::Run;
-use crate::faults::Coverage;
+use crate::faults::{Coverage, Effect};
 use crate::feed::Feeder;
 use crate::report::{counted, seconds};
-use crate::rule::Sink;
-use crate::verdict::Scope;
+use crate::verdict::{Figures, Scope};
 
 /// A fault still meets a record this long after its last request, as before an automatic commit.
 const PROCESSING_TIME: u64 = 5 * SECOND;
@@ -26,6 +23,33 @@ impl Run {
     pub(super) fn discard_idle_faults(&mut self) -> usize {
         self.hits
             .discard_after(self.history.last_progress_at() + PROCESSING_TIME)
+    }
+
+    /// Takes the faults whose effect the wire has not shown out of the coverage.
+    pub(super) fn discard_unseen_faults(&mut self) {
+        for (kind, at) in self
+            .effects
+            .with(Effect::Absent)
+            .chain(self.effects.with(Effect::Unknown))
+        {
+            self.hits.discard(kind, at);
+        }
+    }
+
+    /// A fault that has missed the application is neither counted nor named in a finding.
+    pub(super) fn remove_missed_faults(&mut self) {
+        for (kind, at) in self.effects.with(Effect::Absent) {
+            self.injector
+                .injected
+                .retain(|fault| fault.kind != kind.name() || fault.at_ns != at);
+        }
+    }
+
+    pub(super) fn lack_of_effect(&self) -> Option<String> {
+        let kind = self.effects.ineffective_kind()?.name();
+        Some(format!(
+            "{kind} did not reach the application, which kept using its connection; for a container or a service, see --start-command and the commands beside it"
+        ))
     }
 
     /// Why the faults have tested too little, if they have.
@@ -56,61 +80,30 @@ impl Run {
         Some(reason)
     }
 
-    pub(super) fn coverage(&self, scope: &Scope, idle_faults: usize) -> Coverage {
+    pub(super) fn coverage(
+        &self,
+        scope: &Scope,
+        figures: &Figures,
+        idle_faults: usize,
+    ) -> Coverage {
         let mut coverage = self.hits.coverage();
-        let Coverage {
-            covered,
-            not_covered,
-            ..
-        } = &mut coverage;
+        self.list_properties(scope, figures, &mut coverage);
+        let not_covered = &mut coverage.not_covered;
         if idle_faults > 0 {
             not_covered.push(format!(
                 "{} after the application's last record",
                 counted(idle_faults as u64, "fault")
             ));
         }
-        let has_records = |topic: &str| {
-            self.history
-                .logs
-                .of_topic(topic)
-                .any(|(_, log)| log.visible().next().is_some())
-        };
-        match &self.settings.rule {
-            Some(rule) => {
-                let list = if scope.has_rule {
-                    &mut *covered
-                } else {
-                    &mut *not_covered
-                };
-                list.push(format!("the rule: {rule}"));
-                if self.has_repeated_ids(&rule.input) {
-                    not_covered.push(
-                        "a loss that a repeat with the same id makes up for; see --match"
-                            .to_owned(),
-                    );
-                }
-                let unused = rule
-                    .sinks
-                    .iter()
-                    .filter_map(Sink::topic)
-                    .filter(|topic| !has_records(topic));
-                not_covered.extend(
-                    unused.map(|topic| format!("the route to {topic}, which got no record")),
-                );
-            }
-            None if self.history.reads.partitions.is_empty() => {}
-            None => not_covered.push(
-                "whether the fetched records were processed; see --output and --processed"
-                    .to_owned(),
-            ),
-        }
-        if scope.has_order {
-            covered.push("the order of each key".to_owned());
-        } else {
-            not_covered.push("the application's order of each key; see --ordered".to_owned());
-        }
-        if scope.has_unique_ids {
-            covered.push("unique ids".to_owned());
+        let unseen = self
+            .effects
+            .with(Effect::Absent)
+            .chain(self.effects.with(Effect::Unknown));
+        if let count @ 1.. = unseen.count() as u64 {
+            not_covered.push(format!(
+                "{} of an instance whose effect the wire did not show",
+                counted(count, "fault")
+            ));
         }
         if self.feeder.as_ref().and_then(Feeder::has_more) == Some(true) {
             not_covered.push("the end of the feed, which outlasted the faults".to_owned());
@@ -120,17 +113,5 @@ impl Run {
 
     fn has_feed_ended(&self) -> bool {
         self.feeder.as_ref().and_then(Feeder::has_more) == Some(false)
-    }
-
-    fn has_repeated_ids(&self, topic: &str) -> bool {
-        let mut ids = BTreeSet::new();
-        let records = self
-            .history
-            .logs
-            .of_topic(topic)
-            .flat_map(|(_, log)| log.visible());
-        records
-            .filter_map(|record| record.digest.id)
-            .any(|id| !ids.insert(id))
     }
 }

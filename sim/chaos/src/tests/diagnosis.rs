@@ -17,17 +17,21 @@ use trialog_sim_hosted::Topic;
 use super::causes;
 use crate::faults::{Kind, Selection};
 use crate::library::{LIBRARIES, Library};
-use crate::rule::{IdField, Rule, Sink};
+use crate::rule::{IdField, Origin, Rule, Sink};
 use crate::verdict::{Cause, Culprit};
-use crate::{Report, Run, Settings};
+use crate::{Process, Report, Run, Settings};
 
 /// A client of one broker without faults. It loses responses by closing its connection.
 struct Client {
     run: Run,
+    id: &'static str,
+    group: &'static str,
     topic: &'static str,
     producer: ProducerId,
     epoch: i16,
     timestamp: i64,
+    process: Option<Process>,
+    is_transactional: bool,
 }
 
 fn settings() -> Settings {
@@ -49,10 +53,14 @@ impl Client {
     fn new(settings: Settings) -> Client {
         Client {
             run: Run::start(settings, &[], EPOCH_MS).unwrap(),
+            id: "shop",
+            group: "billing",
             topic: "orders",
             producer: ProducerId(7),
             epoch: 0,
             timestamp: EPOCH_MS,
+            process: None,
+            is_transactional: false,
         }
     }
 
@@ -74,8 +82,12 @@ impl Client {
 
     /// Has fetched the records a to f, which must reach `invoices`.
     fn pipeline(version: &'static str, is_exactly_once: bool) -> Client {
+        Client::with_rule(Origin::Topic("orders".to_owned()), version, is_exactly_once)
+    }
+
+    fn with_rule(origin: Origin, version: &'static str, is_exactly_once: bool) -> Client {
         let rule = Some(Rule {
-            input: "orders".to_owned(),
+            origin,
             sinks: vec![Sink::Topic("invoices".to_owned())],
             is_fan_out: false,
             may_drop: None,
@@ -99,8 +111,8 @@ impl Client {
     }
 
     fn exchange<R: Request>(&mut self, version: i16, request: &R, timeout: u64) {
-        let frame = wire::request_frame(version, 1, Some("shop".into()), request).unwrap();
-        let conn = self.run.on_open(NodeId(1), None);
+        let frame = wire::request_frame(version, 1, Some(self.id.into()), request).unwrap();
+        let conn = self.run.on_open(NodeId(1), self.process);
         self.run.advance(self.run.now() + 50 * MILLISECOND);
         self.run.on_bytes(conn, &frame.to_bytes());
         self.run.advance(self.run.now() + timeout);
@@ -114,13 +126,14 @@ impl Client {
     /// Each letter is a record.
     fn batch(&self, sequence: i32, letters: &str) -> ProduceRequest {
         let options = BatchOptions {
-            attributes: 0,
+            attributes: i16::from(self.is_transactional) << 4,
             producer_id: self.producer,
             producer_epoch: self.epoch,
             base_sequence: sequence,
         };
         let records = letters.bytes().map(|letter| RecordToWrite {
             timestamp: self.timestamp,
+            key: Some("customer".into()),
             value: Some(Bytes::from(vec![letter])),
             ..Default::default()
         });
@@ -134,6 +147,7 @@ impl Client {
             ..Default::default()
         };
         ProduceRequest {
+            transactional_id: self.is_transactional.then(|| "billing".into()),
             acks: -1,
             timeout_ms: 1000,
             topic_data: vec![topic],
@@ -182,7 +196,7 @@ impl Client {
         self.call(
             7,
             &wire::OffsetCommitRequest {
-                group_id: "billing".into(),
+                group_id: self.group.into(),
                 topics,
                 ..Default::default()
             },
@@ -198,7 +212,7 @@ impl Client {
         self.call(
             5,
             &wire::OffsetFetchRequest {
-                group_id: "billing".into(),
+                group_id: self.group.into(),
                 topics,
                 ..Default::default()
             },
@@ -472,7 +486,7 @@ fn advice_has_the_names_of_the_recognized_or_named_library() {
             7,
             None,
             "not recognized",
-            "Set enable.idempotence",
+            "Enable the producer's idempotence",
             "a setting",
         ),
     ] {
@@ -514,4 +528,163 @@ fn no_text_has_a_java_setting_that_the_library_lacks() {
             );
         }
     }
+}
+
+#[test]
+fn a_second_group_is_not_blamed_for_the_workers_early_commit() {
+    for (commits, blamed, evidence) in [
+        (false, Some("shop"), "group billing committed"),
+        (true, None, "audit and billing"),
+    ] {
+        let mut client = Client::pipeline("2.3.0", false);
+        client.send(0, "ab");
+        client.commit(6);
+        client.id = "dashboard";
+        client.group = "audit";
+        client.fetch_committed();
+        client.fetch(0);
+        if commits {
+            client.commit(6);
+        }
+        client.run.end_faults();
+        client.run.advance(client.run.now() + 5 * SECOND);
+        assert!(client.run.is_complete(), "it waits for the entire recovery");
+        let report = client.finish();
+        assert_eq!(causes(&report), [Cause::CommitBeforeProcessing]);
+        assert_eq!(report.findings[0].client.as_deref(), blamed);
+        assert!(detail(&report, "evidence").contains(evidence));
+    }
+}
+
+#[test]
+fn a_list_shows_the_loss_of_one_of_several_results() {
+    for (results, missing) in [("aAbBcCdDeEfF", ""), ("aAbcCdDeEf", "B, F")] {
+        let input = Some("orders".to_owned());
+        let mut client = Client::with_rule(Origin::List { input }, "2.3.0", false);
+        client.send(0, results);
+        client.commit(6);
+        let run = &mut client.run;
+        let ids = Vec::from_iter(
+            run.input_ids()
+                .flat_map(|id| [id.to_vec(), id.to_ascii_uppercase()]),
+        );
+        run.on_expected(run.now(), ids.iter().map(Vec::as_slice));
+        let found = run
+            .finish(None)
+            .findings
+            .into_iter()
+            .flat_map(|finding| finding.ids);
+        assert_eq!(Vec::from_iter(found).join(", "), missing);
+    }
+}
+
+#[test]
+fn only_an_application_that_commits_early_is_advised_to_commit_later() {
+    for (first_commit, cause) in [
+        (0, Cause::DroppedRecord),
+        (6, Cause::CommitBeforeProcessing),
+    ] {
+        let mut client = Client::pipeline("2.3.0", false);
+        client.commit(first_commit);
+        client.send(0, "abdef");
+        client.commit(6);
+        assert_eq!(causes(&client.finish()), [cause]);
+    }
+}
+
+#[test]
+fn advice_omits_a_setting_that_the_client_has() {
+    for producer in [ProducerId(7), ProducerId::NONE] {
+        let mut settings = settings();
+        settings.outputs.topics.push("orders".to_owned());
+        settings.outputs.is_ordered = true;
+        let mut client = Client::new(settings).with_software("librdkafka", "2.3.0");
+        client.producer = producer;
+        client.send(0, "21");
+        let advice = detail(&client.finish(), "change");
+        assert_eq!(advice.contains("idempotence"), producer == ProducerId::NONE);
+    }
+}
+
+#[test]
+fn a_stable_transactional_id_is_not_advised_again() {
+    for (successor, cause) in [
+        (0, Cause::LateInitialization),
+        (1, Cause::ChangingTransactionalId),
+    ] {
+        let mut client = Client::new(settings());
+        let find = wire::FindCoordinatorRequest {
+            key: "billing".into(),
+            key_type: 1,
+            ..Default::default()
+        };
+        client.exchange(1, &find, SECOND);
+        let init = wire::InitProducerIdRequest {
+            transactional_id: Some("billing".into()),
+            transaction_timeout_ms: 45_000,
+            ..Default::default()
+        };
+        client.exchange(1, &init, SECOND);
+        client.producer = ProducerId(0);
+        client.is_transactional = true;
+        client.process = Some(super::scope::process(0));
+        client.call(12, &client.batch(0, "a"));
+        client.run.on_terminated(super::scope::process(0));
+        client.run.advance(60 * SECOND);
+        client.process = Some(super::scope::process(1));
+        client.producer = ProducerId(successor);
+        client.send(0, "a");
+        assert_eq!(causes(&client.finish()), [cause]);
+    }
+}
+
+#[test]
+fn a_pattern_takes_the_id_out_of_a_changed_value() {
+    for pattern in [r"\d+", r#""order":(\d+)|invoice (\d+)"#] {
+        let rule = Some(Rule {
+            origin: Origin::Topic("orders".to_owned()),
+            sinks: vec![Sink::File],
+            is_fan_out: false,
+            may_drop: None,
+            is_exactly_once: true,
+        });
+        let id_field = IdField::Part(Box::new(IdField::Value), pattern.parse().unwrap());
+        let mut producer = super::Producer::new(
+            Settings {
+                rule,
+                id_field,
+                ..settings()
+            },
+            -1,
+            true,
+        );
+        assert!(producer.send(0, r#"{"order":12}"#) && producer.send(1, "invoice 34 of 5"));
+        producer.run.on_processed(b"12");
+        producer.run.advance(30 * SECOND);
+        assert_eq!(detail(&producer.run.finish(None), "ids"), "34");
+    }
+}
+
+#[test]
+fn a_client_that_reads_the_input_back_is_not_blamed() {
+    let mut client = Client::pipeline("2.3.0", false);
+    client.send(0, "ab");
+    client.run.advance(30 * SECOND);
+    client.id = "verifier";
+    client.fetch(0);
+    assert_eq!(client.finish().findings[0].client.as_deref(), Some("shop"));
+}
+
+#[test]
+fn of_two_inputs_with_one_id_the_undelivered_one_is_missing() {
+    let mut client = Client::pipeline("2.3.0", false);
+    client.send(0, "abcdefg");
+    client.topic = "orders";
+    client.send(6, "g");
+    client.send(7, "g");
+    client.fetch(7);
+    client.commit(8);
+    let report = client.finish();
+    assert_eq!(causes(&report), [Cause::NeverDelivered]);
+    assert_eq!(detail(&report, "records"), "orders-0 at 6");
 }

@@ -10,18 +10,18 @@ use trialog_sim_hosted::Layout;
 
 use super::{Producer, causes, settings};
 use crate::faults::{Disruption, Kind};
-use crate::rule::{IdField, Rule, Sink};
+use crate::rule::{IdField, Origin, Rule, Sink};
 use crate::verdict::Cause;
 use crate::{Output, Process, Run, Settings};
 
-fn process(incarnation: u32) -> Process {
+pub(super) fn process(incarnation: u32) -> Process {
     Process {
         instance: 1,
         incarnation,
     }
 }
 
-fn send<R: Request>(run: &mut Run, conn: ConnId, version: i16, request: &R) {
+pub(super) fn send<R: Request>(run: &mut Run, conn: ConnId, version: i16, request: &R) {
     let frame = wire::request_frame(version, 1, Some("shop".into()), request).unwrap();
     run.on_bytes(conn, &frame.to_bytes());
 }
@@ -114,7 +114,7 @@ fn assert_expired(producer: &mut Producer) {
     assert!(response.topics[0].partitions[0].offset > 0);
 }
 
-fn write(producer: &mut Producer, records: i32) {
+pub(super) fn write(producer: &mut Producer, records: i32) {
     for number in 0..records {
         assert!((0..200).any(|_| producer.send(number, &number.to_string())));
     }
@@ -135,7 +135,7 @@ fn repeat_until_healed<R: Request>(
     }
 }
 
-fn assert_lacks(run: &mut Run, start: &str) {
+pub(super) fn assert_lacks(run: &mut Run, start: &str) {
     let lacking = run.finish(None).lacking;
     assert!(
         lacking.iter().any(|reason| reason.starts_with(start)),
@@ -254,7 +254,7 @@ fn a_run_that_disrupts_no_instance_is_inconclusive() {
 #[test]
 fn a_deleted_group_and_input_hide_no_missing_result() {
     let rule = Rule {
-        input: "orders".to_owned(),
+        origin: Origin::Topic("orders".to_owned()),
         sinks: vec![Sink::File],
         is_fan_out: false,
         is_exactly_once: false,

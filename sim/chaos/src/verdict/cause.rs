@@ -190,7 +190,7 @@ causes! {
         "Commit the offset of the last processed record plus one, in that record's partition.";
     ResetToLatest "skipped" [Setting]: "skipped {} in an offset reset",
         "The group had no committed offset when its partition moved, so the consumer started at the end.",
-        "{earliest} Commit offsets.";
+        "{earliest} {commit}";
     OffsetOutOfRange "skipped" [Setting]: "skipped {} in an offset reset",
         "Its position was no longer in the log, usually because of retention.",
         "Raise the topic's retention. {earliest}";
@@ -203,6 +203,9 @@ causes! {
     ChangingTransactionalId "open-transaction" [Setting]: "left a transaction with {} open when it was restarted",
         "Only a producer with the same transactional id aborts it at once. Until its timeout, it blocks all read_committed consumers.",
         "{transactional_id}";
+    LateInitialization "open-transaction" [Application, Library]: "left a transaction with {} open when it was restarted",
+        "Its transactional id stays the same, but the new process did not use it in time. It started slowly, or its producer starts only with the first send. That needs input, and the open transaction blocks the group's offsets.",
+        "Lower the transaction timeout to about 10 s. If the producer starts with its first send, initialize it before the first poll.";
     StalledByRewind "stalled" [Application, Library]: "keeps rewinding, and has not consumed {}",
         "The consumer still fetches, but keeps returning to records that it has committed. A seek and a library that loses its position look the same on the wire.",
         "Check every seek in the application and its framework. If there is none, upgrade the library, or report this run to its maintainers.";
@@ -215,6 +218,18 @@ causes! {
     StartAtLatest "missing" [Setting]: "has no result for {} before the offset at which its group started",
         "The group had no committed offset, so the consumer started at the end, behind unprocessed records.",
         "{earliest}";
+    OutputLost "missing" [Setting, Library]: "has no result for {} whose output was lost after a successful send",
+        "The library reported the output as written, and the log does not have it.",
+        "Remove the cause of the lost records, which has a finding of its own.";
+    DroppedRecord "missing" [Application, Library]: "passed over {} without sending a result",
+        "The process kept working, and did not commit early. It has filtered these records, or has skipped them after an error of its handler or of a send.",
+        "Look for errors in its output, and retry such a record or write it to a dead-letter topic. If it drops or reroutes records on purpose, see --may-drop and --output.";
+    ExpectedNotSent "missing" [Application, Setting]: "never wrote {} of the expected ids",
+        "Their row was marked as sent, or their input was committed, while they were unprocessed or in the client's queue. Or the application has dropped them, or has stopped working.",
+        "Mark a row, or commit an input, only after all of its results are stored. {await_sends}";
+    ExpectedNotStored "missing" [Application, Setting, Library]: "sent {} of the expected ids without success, and never again",
+        "The send failed, was interrupted or was aborted, and the application treated it as complete.",
+        "Mark a row, or commit an input, only after all of its sends have succeeded. {await_sends}";
     UnawaitedSend "missing" [Application]: "committed {} without waiting for the output",
         "The application moves on to further records without waiting for its sends. An output that is still queued, or fails, is lost once its input is committed.",
         "Wait for the output of a record before its offset can be committed. {await_sends}";
@@ -260,6 +275,9 @@ causes! {
     OutputWrittenTwice "repeated" [Setting, Application, Library]: "has several results for {} that it received once",
         "The output was written again, by a retry or by the application.",
         "Remove the cause of any duplicated records first. Otherwise, look for code that sends an output twice.";
+    ExpectedRepeated "repeated" [Application, Setting]: "wrote {} of the expected ids more than once",
+        "After a restart or a failed send, the application repeats the work that it has not yet marked or committed.",
+        "Store the progress in the same transaction as the results, or let the readers skip repeated ids and use --expect at-least-once.";
     IdNotUnique "repeated" [Application, Setting, Library]: "wrote {} with the id of another record",
         "An id was used again: after a restart, by another instance, or in a second send.",
         "Reserve each id durably before its send, or store the progress in the same transaction as the records.";

@@ -2,7 +2,7 @@
 
 use super::finding::{Findings, Occasion};
 use super::habits::describe_rewind;
-use super::{Cause, Ending, Evidence};
+use super::{Cause, Ending, Evidence, Workers};
 use crate::history::{
     ClientNo, Log, PartitionReads, ResetCause, ShareState, Shares, Status, Stored,
 };
@@ -20,9 +20,15 @@ pub fn backlog(evidence: &Evidence<'_>) -> usize {
 
 pub fn check<'a>(evidence: &Evidence<'a>, ending: Ending, findings: &mut Findings<'a>) {
     let history = evidence.history;
+    let workers = Workers::of(evidence);
     for (partition, log) in history.logs.iter() {
         if let Some(reads) = history.reads.partitions.get(&partition) {
-            check_reads(log, reads, findings);
+            check_reads(
+                log,
+                reads,
+                |client| workers.is_observer(partition, client),
+                findings,
+            );
         }
         for (group, records) in history
             .shares
@@ -78,7 +84,12 @@ pub fn check<'a>(evidence: &Evidence<'a>, ending: Ending, findings: &mut Finding
     }
 }
 
-fn check_reads<'a>(log: &'a Log, reads: &PartitionReads, findings: &mut Findings<'a>) {
+fn check_reads<'a>(
+    log: &'a Log,
+    reads: &PartitionReads,
+    is_observer: impl Fn(ClientNo) -> bool,
+    findings: &mut Findings<'a>,
+) {
     let mut reported = 0..0;
     for rewind in &reads.rewinds {
         // A consumer may return to the same offset thousands of times.
@@ -110,6 +121,7 @@ fn check_reads<'a>(log: &'a Log, reads: &PartitionReads, findings: &mut Findings
     }
     for (jump, cause) in &reads.resets {
         let cause = match cause {
+            ResetCause::NoOffset if is_observer(jump.client) => continue,
             ResetCause::NoOffset => Cause::ResetToLatest,
             ResetCause::OutOfRange => Cause::OffsetOutOfRange,
         };
@@ -148,6 +160,7 @@ fn check_reads<'a>(log: &'a Log, reads: &PartitionReads, findings: &mut Findings
 
 fn unconsumed<'a>(evidence: &Evidence<'a>) -> Vec<Unconsumed<'a>> {
     let (history, mut unconsumed) = (evidence.history, Vec::new());
+    let workers = Workers::of(evidence);
     for (partition, log) in history.logs.existing() {
         let due = |from| {
             log.records(from..log.end, Status::Visible)
@@ -155,7 +168,8 @@ fn unconsumed<'a>(evidence: &Evidence<'a>) -> Vec<Unconsumed<'a>> {
         };
         for name in history.clients.active_groups() {
             if let Some(reads) = history.reads.partitions.get(&partition)
-                && let Some(group) = reads.groups.get(name)
+                && let Some((_, group)) =
+                    workers.groups(partition).find(|(other, _)| *other == name)
                 && let Some(reached) = reads.reached(&group.readers)
             {
                 let client = reads

@@ -8,11 +8,12 @@ use trialog_sim_base::clock::{MILLISECOND, SECOND};
 
 use super::cause::Diagnosis;
 use super::habits::Habits;
-use super::{Cause, Culprit, Evidence};
+use super::{Cause, Culprit, Evidence, advice};
 use crate::faults::Injected;
-use crate::history::{ClientNo, Digest, Log, SendNo};
-use crate::library::{JAVA, Software};
+use crate::history::{ClientNo, Entry, Log, SendNo};
+use crate::library::{NEUTRAL, Software};
 use crate::report::counted;
+use crate::rule::Sink;
 
 /// The text of a finding lists this many partitions, ranges of each, and faults. Its JSON has all.
 const LISTED_MAX: usize = 3;
@@ -66,7 +67,8 @@ pub struct Finding {
 /// The first affected record, on which the report opens.
 #[derive(Clone, Debug)]
 pub struct Focus {
-    pub partition: String,
+    /// An expected id has none.
+    pub partition: Option<String>,
     pub at: u64,
     pub fault: Option<Injected>,
 }
@@ -100,11 +102,19 @@ pub struct Findings<'a> {
 
 #[derive(Clone, Copy)]
 struct Affected<'a> {
-    log: &'a Log,
+    /// Its partition, or the sink of an expected id.
+    location: &'a str,
     offset: Option<i64>,
-    digest: Option<&'a Digest>,
+    id: Option<&'a str>,
+    subject: Subject,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Subject {
+    Stored,
     /// Different sends may have been acknowledged with the same offset.
-    is_send: bool,
+    Send,
+    ExpectedId,
 }
 
 #[derive(Default)]
@@ -140,17 +150,16 @@ impl<'a> Findings<'a> {
     ) {
         let diagnosis = diagnosis.into();
         let narrowed = offset.and_then(|offset| self.habits.narrow(diagnosis.cause, log, offset));
-        let digest = offset
-            .and_then(|offset| log.get(offset))
-            .map(|record| &record.digest);
+        let id_texts = &self.evidence.history.logs.id_texts;
+        let id = offset.and_then(|offset| id_texts.get(&log.get(offset)?.digest));
         self.insert(
             narrowed.unwrap_or(diagnosis),
             client,
             Affected {
-                log,
+                location: &log.name,
                 offset,
-                digest,
-                is_send: false,
+                id,
+                subject: Subject::Stored,
             },
             occasion,
         );
@@ -166,21 +175,37 @@ impl<'a> Findings<'a> {
         occasion: Occasion,
     ) {
         let sends = &self.evidence.history.sends;
-        let (client, digest) = (
-            sends.attempts[send.attempt].client,
-            Some(sends.digest(send)),
-        );
+        let client = sends.attempts[send.attempt].client;
+        let id = self.evidence.history.logs.id_texts.get(sends.digest(send));
         self.insert(
             diagnosis,
             Some(client),
             Affected {
-                log,
+                location: &log.name,
                 offset,
-                digest,
-                is_send: true,
+                id,
+                subject: Subject::Send,
             },
             occasion,
         );
+    }
+
+    /// Adds a line of the list of expected ids.
+    pub(super) fn add_expected(
+        &mut self,
+        cause: Cause,
+        client: Option<ClientNo>,
+        sink: &'a Sink,
+        entry: &'a Entry,
+        occasion: Occasion,
+    ) {
+        let record = Affected {
+            location: sink.describe(),
+            offset: None,
+            id: entry.text.as_deref(),
+            subject: Subject::ExpectedId,
+        };
+        self.insert(cause.into(), client, record, occasion);
     }
 
     fn insert(
@@ -195,16 +220,13 @@ impl<'a> Findings<'a> {
         } = self.evidence;
         let name = client.map(|client| history.clients[client].name.as_str());
         let draft = self.drafts.entry((diagnosis.cause, name)).or_default();
-        let (offsets, unwritten) = draft.records.entry(&record.log.name).or_default();
-        let is_new = record.offset.is_none_or(|offset| offsets.insert(offset)) || record.is_send;
+        let (offsets, unwritten) = draft.records.entry(record.location).or_default();
+        let is_new = record.offset.is_none_or(|offset| offsets.insert(offset))
+            || record.subject == Subject::Send;
         draft.count += u64::from(is_new);
         *unwritten += u64::from(record.offset.is_none());
         if is_new && draft.ids.len() < IDS_MAX {
-            draft.ids.extend(
-                record
-                    .digest
-                    .and_then(|digest| history.logs.id_texts.get(digest)),
-            );
+            draft.ids.extend(record.id);
         }
         let (Occasion::Exchange(at, _)
         | Occasion::After(at)
@@ -216,13 +238,13 @@ impl<'a> Findings<'a> {
             .filter(|_| !Cause::REWINDS.contains(&diagnosis.cause));
         draft.faults.extend(fault);
         if draft.focus.as_ref().is_none_or(|focus| at < focus.at) {
-            let partition = record.log.name.clone();
+            let partition = record.location.to_owned();
             draft.client = client;
             draft.evidence = diagnosis
                 .evidence
                 .map(|text| format!("{partition}: {text}"));
             draft.focus = Some(Focus {
-                partition,
+                partition: (record.subject != Subject::ExpectedId).then_some(partition),
                 at,
                 fault: fault.map(|index| faults[index].clone()),
             });
@@ -262,7 +284,13 @@ impl<'a> Findings<'a> {
                 || clients.common_software(),
                 |client| clients.software(client),
             );
+            let terms = software.map_or(&NEUTRAL, |software| &software.library.terms);
             let mut finding = Finding {
+                advice: terms.fill(&advice::remaining(
+                    self.evidence.history,
+                    cause,
+                    draft.client,
+                )),
                 evidence: draft.evidence,
                 focus: draft.focus,
                 ids: draft.ids.into_iter().map(str::to_owned).collect(),
@@ -344,7 +372,7 @@ impl Finding {
             at_ms: at / MILLISECOND,
             faults: Vec::new(),
             explanation: texts.why,
-            advice: JAVA.terms.fill(texts.advice),
+            advice: NEUTRAL.fill(texts.advice),
             culprits: texts.culprits.to_vec(),
             library: None,
             evidence: None,
@@ -358,7 +386,6 @@ impl Finding {
     fn adapt_to(&mut self, software: Software<'_>) {
         self.library = Some(software.to_string());
         self.is_library_guessed = software.is_guess;
-        self.advice = software.library.terms.fill(self.cause.texts().advice);
         self.known_bug = software.known_bug(self.cause);
         if self.known_bug.is_some() {
             self.culprits
@@ -392,7 +419,7 @@ impl Finding {
                 "{name}, guessed from its requests; --library names another"
             )),
             None if self.advice != self.cause.texts().advice => Some(
-                "not recognized, so the settings have Java's names; --library names one".to_owned(),
+                "not recognized, so the advice names no setting; --library names one".to_owned(),
             ),
             name => name.clone(),
         }

@@ -90,10 +90,11 @@ fn start_behind(reads: &PartitionReads, offset: i64) -> Option<String> {
         .fresh_starts
         .iter()
         .find(|(_, start)| *start > offset)?;
+    let readers = &reads.groups.values().next()?.readers;
     (reads.groups.len() == 1
         && reads
             .deliveries_of(offset)
-            .all(|delivery| delivery.at <= at))
+            .all(|delivery| delivery.at <= at || !readers.contains(&delivery.client)))
     .then(|| {
         format!(
             "At {}, the group had no offset, and started at {start}.",
@@ -113,10 +114,21 @@ fn unawaited_send(
     reads: &PartitionReads,
 ) -> Option<String> {
     // If an id repeats, its last offset is the one that proves the least.
-    let offsets: BTreeMap<Id, i64> = log
+    let mut offsets: BTreeMap<Id, i64> = log
         .visible()
         .filter_map(|record| Some((record.digest.id?, record.offset)))
         .collect();
+    // The output for an id that another partition has too may belong to that one.
+    let others = history
+        .logs
+        .of_topic(&log.topic)
+        .filter(|(other, _)| *other != input);
+    for id in others
+        .flat_map(|(_, log)| log.visible())
+        .filter_map(|record| record.digest.id)
+    {
+        offsets.remove(&id);
+    }
     let mut outputs = history.sends.attempts.iter().filter(|attempt| {
         attempt.partition.topic != input.topic
             && matches!(attempt.outcome, Outcome::Acknowledged(_))

@@ -1,15 +1,21 @@
 //! The checks of a run, and their findings. Each check is a function of the history.
 
+mod advice;
 mod cause;
 mod consumers;
+mod drops;
+mod expected;
 mod figures;
 mod finding;
 mod habits;
 mod outputs;
 mod producers;
+mod resends;
+mod results;
 mod rule;
 mod sequences;
 mod transactions;
+mod workers;
 
 use trialog_sim_hosted::View;
 
@@ -20,6 +26,7 @@ pub use cause::{Cause, Culprit, KINDS};
 pub use figures::Figures;
 pub use finding::Finding;
 use finding::Findings;
+use workers::Workers;
 
 /// The input of the checks.
 #[derive(Clone, Copy, Debug)]
@@ -57,9 +64,21 @@ pub(crate) struct Backlog {
     pub passed: usize,
 }
 
-/// Which of the user's checks had records to compare.
+/// Which checks had records to compare.
 #[derive(Debug, Default)]
 pub(crate) struct Scope {
+    /// The requests were compared with the logs.
+    pub has_wire: bool,
+    /// The application had the time to repeat its failed sends.
+    pub has_failed_sends: bool,
+    /// It was observed until it had caught up or stalled.
+    pub has_recovery: bool,
+    /// The failed records that count as repeated by their key and value alone.
+    pub resends_with_other_headers: u64,
+    /// The expected ids without a result that were listed too late to be due.
+    pub late_ids: u64,
+    /// The groups that read the rule's input, and are not held to it.
+    pub observers: Vec<String>,
     pub has_rule: bool,
     pub has_order: bool,
     pub has_unique_ids: bool,
@@ -69,28 +88,33 @@ pub(crate) struct Scope {
 
 impl Evidence<'_> {
     pub fn backlog(&self) -> Backlog {
-        let (sends, results) = (producers::backlog(self), rule::backlog(self));
+        let parts = [
+            producers::backlog(self),
+            rule::backlog(self),
+            expected::backlog(self),
+        ];
+        let open: usize = parts.iter().map(|part| part.open).sum();
         Backlog {
-            open: sends.open
-                + results.open
-                + consumers::backlog(self)
-                + transactions::backlog(self),
-            passed: sends.passed + results.passed,
+            open: open + consumers::backlog(self) + transactions::backlog(self),
+            passed: parts.iter().map(|part| part.passed).sum(),
         }
     }
 
     /// The findings, and how far the checks applied.
     pub fn check(&self, ending: Ending, figures: &Figures) -> (Vec<Finding>, Scope) {
         let mut findings = Findings::new(self);
-        let unchecked_sends = producers::check(self, ending, &mut findings);
-        consumers::check(self, ending, &mut findings);
-        transactions::check(self, ending, &mut findings);
-        let lacking = rule::check(self, ending, &mut findings);
         let mut scope = Scope {
-            has_rule: self.rule.is_some() && lacking.is_empty() && self.cutoff > 0,
-            lacking,
+            has_wire: true,
+            has_recovery: matches!(ending, Ending::CaughtUp | Ending::Stalled) && self.cutoff > 0,
+            observers: Workers::of(self).observers().map(str::to_owned).collect(),
             ..Scope::default()
         };
+        let unchecked_sends = producers::check(self, ending, &mut findings, &mut scope);
+        consumers::check(self, ending, &mut findings);
+        transactions::check(self, ending, &mut findings);
+        scope.lacking = rule::check(self, ending, &mut findings);
+        expected::check(self, ending, &mut findings, &mut scope);
+        scope.has_rule = self.rule.is_some() && scope.lacking.is_empty() && self.cutoff > 0;
         outputs::check(self, &mut findings, &mut scope);
         let lacking = &mut scope.lacking;
         lacking.extend(unchecked_sends);

@@ -27,7 +27,8 @@ pub fn check<'a>(evidence: &Evidence<'a>, findings: &mut Findings<'a>, scope: &m
         }
     }
     if checks.is_ordered {
-        let (cause, sequences) = match evidence.rule {
+        let rule = evidence.rule.filter(|rule| rule.matched_input().is_some());
+        let (cause, sequences) = match rule {
             Some(rule) => (Cause::ProcessedOutOfOrder, by_input_offset(history, rule)),
             None => (Cause::WrittenOutOfOrder, by_number(history, &checks.topics)),
         };
@@ -37,7 +38,7 @@ pub fn check<'a>(evidence: &Evidence<'a>, findings: &mut Findings<'a>, scope: &m
             .sum();
         scope.has_order = pairs > 0;
         if pairs == 0 {
-            let advice = match evidence.rule {
+            let advice = match rule {
                 Some(_) => "see --feed-keys and --match",
                 None => "each needs a key, and a number in its id; see --match",
             };
@@ -117,7 +118,11 @@ fn by_number<'a>(history: &'a History, topics: &[String]) -> Vec<Vec<Ranked<'a>>
 fn by_input_offset<'a>(history: &'a History, rule: &Rule) -> Vec<Vec<Ranked<'a>>> {
     // An id that the input has twice has no rank.
     let mut inputs: BTreeMap<Id, Option<Ranked<'a>>> = BTreeMap::new();
-    for (_, log) in history.logs.of_topic(&rule.input) {
+    for (_, log) in rule
+        .input()
+        .into_iter()
+        .flat_map(|topic| history.logs.of_topic(topic))
+    {
         for record in log.visible() {
             if let Some(id) = record.digest.id {
                 let rank = record.offset.unsigned_abs();

@@ -8,8 +8,9 @@ use trialog_core::wire::ErrorCode;
 
 use super::cause::Diagnosis;
 use super::finding::{Findings, Occasion};
+use super::resends::Resends;
 use super::sequences::{Resend, Sequences};
-use super::{Backlog, Cause, Ending, Evidence};
+use super::{Backlog, Cause, Ending, Evidence, Scope};
 use crate::history::{Attempt, History, Log, Outcome, SendNo, Sends};
 use crate::report::{counted, seconds};
 
@@ -51,9 +52,10 @@ pub fn backlog(evidence: &Evidence<'_>) -> Backlog {
             _ => {}
         }
     }
+    let resends = Resends::of(evidence.history);
     for send in sends.unrepeated().filter(|send| is_due(evidence, *send)) {
         let attempt = &sends.attempts[send.attempt];
-        if !logs.exists(attempt.partition) {
+        if !logs.exists(attempt.partition) || resends.has_replaced(send) {
             continue;
         }
         let has_moved_on =
@@ -71,6 +73,7 @@ pub fn check<'a>(
     evidence: &Evidence<'a>,
     ending: Ending,
     findings: &mut Findings<'a>,
+    scope: &mut Scope,
 ) -> Option<String> {
     let mut tallies = tally(evidence.history);
     let sequences = Sequences::new(evidence.history);
@@ -80,7 +83,8 @@ pub fn check<'a>(
     if ending == Ending::Slow {
         return None;
     }
-    check_abandoned(evidence, &sequences, &tallies, findings)
+    scope.has_failed_sends = evidence.cutoff > 0;
+    check_abandoned(evidence, &sequences, &tallies, findings, scope)
 }
 
 /// Whether the client has had the time to repeat a failed send.
@@ -292,7 +296,9 @@ fn check_abandoned<'a>(
     sequences: &Sequences<'_>,
     tallies: &Tallies<'a>,
     findings: &mut Findings<'a>,
+    scope: &mut Scope,
 ) -> Option<String> {
+    let resends = Resends::of(evidence.history);
     let History { sends, logs, .. } = evidence.history;
     let mut undecided = 0;
     let mut diagnoses = BTreeMap::new();
@@ -312,6 +318,10 @@ fn check_abandoned<'a>(
             && let Some(log) = logs.get(attempt.partition)
             && !is_output(log)
         {
+            if resends.has_replaced(send) {
+                scope.resends_with_other_headers += u64::from(!resends.has_id(send));
+                continue;
+            }
             if !logs.allowed_retry(attempt.partition, attempt.ended_at) {
                 undecided += u64::from(!has_failed_by_deletion(attempt, log));
                 continue;

@@ -1,13 +1,16 @@
-//! Checks the user's rule, and derives the cause of each missing or repeated result from the wire.
+//! Checks a rule on an input topic, and derives the cause of each missing or repeated result from the wire.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use trialog_core::collect::set_of;
 
+use super::cause::Diagnosis;
+use super::drops::dropped_record;
 use super::finding::{Findings, Occasion};
-use super::{Backlog, Cause, Ending, Evidence};
+use super::results::{Results, has_succeeded, last_sends, require_ids};
+use super::{Backlog, Cause, Ending, Evidence, Workers};
 use crate::history::{
-    ClientNo, CommitKind, History, Id, Label, Log, Partition, ShareState, Stored,
+    ClientNo, CommitKind, Delivery, Id, Label, Log, Partition, ShareState, Stored,
 };
 use crate::rule::{Rule, Sink};
 
@@ -16,6 +19,8 @@ struct Input<'a> {
     partition: Partition,
     log: &'a Log,
     record: &'a Stored,
+    /// No result has its id.
+    is_unmatched: bool,
 }
 
 /// The inputs and the results of a rule. An id that the input has n times needs n results.
@@ -41,16 +46,17 @@ struct Trail {
 }
 
 pub fn backlog(evidence: &Evidence<'_>) -> Backlog {
-    let Some(rule) = evidence.rule else {
+    let Some((rule, topic)) = rule(evidence) else {
         return Backlog::default();
     };
+    let workers = Workers::of(evidence);
     let missing = rule
         .destinations()
-        .flat_map(|sinks| compare(evidence, rule, sinks).missing);
+        .flat_map(|sinks| compare(evidence, topic, sinks, |_| true).missing);
     let missing = Vec::from_iter(missing.filter(|input| !input.log.is_deleted()));
     let passed = missing
         .iter()
-        .filter(|input| is_passed(evidence.history, input))
+        .filter(|input| workers.have_passed(input.partition, input.record.offset))
         .count();
     Backlog {
         open: missing.len() - passed,
@@ -64,28 +70,37 @@ pub fn check<'a>(
     ending: Ending,
     findings: &mut Findings<'a>,
 ) -> Vec<String> {
-    let Some(rule) = evidence.rule else {
+    let Some((rule, topic)) = rule(evidence) else {
         return Vec::new();
     };
-    let lacking = rule
-        .destinations()
-        .filter_map(|sinks| check_destination(evidence, rule, sinks, ending, findings).err());
+    let lacking = rule.destinations().filter_map(|sinks| {
+        check_destination(evidence, rule, topic, sinks, ending, findings).err()
+    });
     Vec::from_iter(set_of(lacking))
+}
+
+/// The rule and its input.
+fn rule<'a>(evidence: &Evidence<'a>) -> Option<(&'a Rule, &'a str)> {
+    evidence.rule.zip(evidence.rule?.matched_input())
 }
 
 fn check_destination<'a>(
     evidence: &Evidence<'a>,
     rule: &Rule,
+    topic: &str,
     sinks: &[Sink],
     ending: Ending,
     findings: &mut Findings<'a>,
 ) -> Result<(), String> {
-    let (history, comparison) = (evidence.history, compare(evidence, rule, sinks));
+    let history = evidence.history;
+    let workers = Workers::of(evidence);
+    let comparison = compare(evidence, topic, sinks, |input| {
+        Trail::of(evidence, &workers, input).deliveries.is_some()
+    });
     match comparison {
         Comparison { inputs: 0, .. } => {
             return Err(format!(
-                "{} has no records; --feed writes some once the application fetches from it",
-                rule.input
+                "{topic} has no records; --feed writes some once the application fetches from it"
             ));
         }
         Comparison {
@@ -93,43 +108,50 @@ fn check_destination<'a>(
             ..
         } => {
             return Err(format!(
-                "{count} records of {} lack the field to match by; see --match",
-                rule.input
+                "{count} records of {topic} lack the field to match by; see --match and --id-pattern"
             ));
         }
         Comparison {
             results: 1..,
             matched: 0,
             ..
-        } => return Err("no result has the id of an input record; see --match".to_owned()),
-        Comparison { results: 0, .. } if sinks == [Sink::Command] => {
-            return Err("--processed-command printed no id".to_owned());
-        }
+        } => return Err("no result has the id of an input record; see --match, --id-pattern and --expected-command".to_owned()),
         Comparison {
             inputs,
             droppable,
             results,
             ..
         } if droppable == inputs && (results == 0 || !rule.is_exactly_once) => {
-            return Err(format!("--may-drop matches every record of {}", rule.input));
+            return Err(format!("--may-drop matches every record of {topic}"));
         }
-        Comparison { results: 0, .. } if sinks == [Sink::File] => {
-            return Err(
-                "the file of processed ids is missing or empty; see --processed".to_owned(),
-            );
-        }
-        _ => {}
-    }
-    let sent = sent_outputs(history, sinks);
-    let is_transactional = |input: &Input<'_>| sent.get(&input.record.digest.id?).copied();
+        _ => require_ids(sinks, comparison.results)?,
+}
+    let sent = last_sends(history, sinks);
+    let last_send = |input: &Input<'_>| sent.get(&input.record.digest.id?).copied();
+    let is_transactional = |input: &Input<'_>| Some(last_send(input)?.is_transactional);
+    let missing = set_of(
+        comparison
+            .missing
+            .iter()
+            .map(|input| (input.partition, input.record.offset)),
+    );
+    let dropped = dropped_record(history, &workers, &missing, &sent);
     let mut unfinished = 0;
     for input in &comparison.missing {
-        let (trail, is_passed) = (Trail::of(history, input), is_passed(history, input));
+        let trail = Trail::of(evidence, &workers, input);
+        let is_passed = workers.have_passed(input.partition, input.record.offset);
         let cause = match (trail.share_state, is_transactional(input)) {
             _ if !is_passed && (ending != Ending::Stalled || input.log.is_deleted()) => {
                 unfinished += 1;
                 continue;
             }
+            // A repeated id may have been sent for another input record.
+            (None, Some(false))
+                if input.is_unmatched && last_send(input).is_some_and(has_succeeded) =>
+            {
+                Cause::OutputLost
+            }
+            (None, None) if trail.deliveries.is_some() && dropped.is_some() => Cause::DroppedRecord,
             _ if !is_passed => Cause::NotProcessed,
             _ if trail.deliveries.is_none() => Cause::NeverDelivered,
             (Some(ShareState::Exhausted), _) => Cause::DeliveryLimit,
@@ -138,22 +160,25 @@ fn check_destination<'a>(
             (None, Some(false)) => Cause::OutputNotStored,
             (None, None) => Cause::CommitBeforeProcessing,
         };
+        let diagnosis = Diagnosis {
+            cause,
+            evidence: dropped.clone().filter(|_| cause == Cause::DroppedRecord),
+        };
         report(
             findings,
-            cause,
+            &workers,
+            diagnosis,
             input,
             trail.deliveries.map(|[_, last]| last),
         );
     }
     for input in comparison.repeated.iter().filter(|_| rule.is_exactly_once) {
-        let trail = Trail::of(history, input);
-        let groups = history
-            .reads
-            .partitions
-            .get(&input.partition)
-            .into_iter()
-            .flat_map(|reads| reads.groups.values());
-        let commits = set_of(groups.flat_map(|group| &group.commit_kinds));
+        let trail = Trail::of(evidence, &workers, input);
+        let commits = set_of(
+            workers
+                .groups(input.partition)
+                .flat_map(|(_, group)| &group.commit_kinds),
+        );
         let cause = match is_transactional(input) {
             None => Cause::ExternalEffect,
             Some(false) if !trail.is_redelivered => Cause::OutputWrittenTwice,
@@ -167,7 +192,8 @@ fn check_destination<'a>(
         };
         report(
             findings,
-            cause,
+            &workers,
+            cause.into(),
             input,
             trail.deliveries.map(|[first, _]| first),
         );
@@ -175,50 +201,61 @@ fn check_destination<'a>(
     match unfinished {
         0 => Ok(()),
         _ => Err(format!(
-            "the application ended before it had consumed {unfinished} records of {}",
-            rule.input
+            "the application ended before it had consumed {unfinished} records of {topic}"
         )),
     }
 }
 
 fn report<'a>(
     findings: &mut Findings<'a>,
-    cause: Cause,
+    workers: &Workers<'_>,
+    mut diagnosis: Diagnosis,
     input: &Input<'a>,
     delivery: Option<(ClientNo, u64)>,
 ) {
     let occasion = delivery.map_or(Occasion::After(input.record.at), |(_, at)| {
         Occasion::Interrupted(at)
     });
+    let groups = Vec::from_iter(
+        workers
+            .groups(input.partition)
+            .map(|(name, _)| name.as_str()),
+    );
+    let mut client = delivery.map(|(client, _)| client);
+    if groups.len() > 1 {
+        client = None;
+        diagnosis.evidence = Some(format!(
+            "The groups {} read it, and the wire does not show which of them owes the result.",
+            groups.join(" and ")
+        ));
+    } else if let [group] = groups[..]
+        && workers.observers().next().is_some()
+    {
+        diagnosis.evidence.get_or_insert_with(|| {
+            format!("The group {group} committed it. The other groups never commit.")
+        });
+    }
     findings.add(
-        cause,
-        delivery.map(|(client, _)| client),
+        diagnosis,
+        client,
         input.log,
         Some(input.record.offset),
         occasion,
     );
 }
 
-fn compare<'a>(evidence: &Evidence<'a>, rule: &Rule, sinks: &[Sink]) -> Comparison<'a> {
+/// Among inputs with the same id, the results belong first to those that were delivered.
+fn compare<'a>(
+    evidence: &Evidence<'a>,
+    topic: &str,
+    sinks: &[Sink],
+    is_delivered: impl Fn(&Input<'_>) -> bool,
+) -> Comparison<'a> {
     let (history, mut comparison) = (evidence.history, Comparison::default());
-    let mut results: BTreeMap<Option<Id>, usize> = BTreeMap::new();
-    // These may be results, so their inputs are neither missing nor repeated.
-    let mut undecided = BTreeSet::new();
-    let mut count = |id| *results.entry(id).or_default() += 1;
-    for sink in sinks {
-        match sink {
-            Sink::Topic(topic) => {
-                for (_, log) in history.logs.of_topic(topic) {
-                    log.visible().for_each(|record| count(record.digest.id));
-                    undecided.extend(log.undecided().filter_map(|record| record.digest.id));
-                }
-            }
-            Sink::File | Sink::Command => history.processed.iter().for_each(|id| count(Some(*id))),
-        }
-    }
-    comparison.results = results.values().sum();
+    let results = Results::of(history, sinks);
+    comparison.results = results.total;
     let mut inputs: BTreeMap<Id, Vec<Input<'a>>> = BTreeMap::new();
-    for (partition, log) in history.logs.of_topic(&rule.input) {
+    for (partition, log) in history.logs.of_topic(topic) {
         for record in log.visible() {
             comparison.inputs += 1;
             comparison.droppable += usize::from(record.label == Label::Droppable);
@@ -227,14 +264,18 @@ fn compare<'a>(evidence: &Evidence<'a>, rule: &Rule, sinks: &[Sink]) -> Comparis
                     partition,
                     log,
                     record,
+                    is_unmatched: results.count(id) == 0,
                 }),
                 None if record.label == Label::Droppable => {}
                 None => comparison.inputs_without_id += 1,
             }
         }
     }
-    for (id, inputs) in inputs {
-        let count = results.get(&Some(id)).copied().unwrap_or(0);
+    for (id, mut inputs) in inputs {
+        let count = results.count(id);
+        if (1..inputs.len()).contains(&count) {
+            inputs.sort_by_cached_key(|input| !is_delivered(input));
+        }
         comparison.matched += count;
         comparison
             .repeated
@@ -243,70 +284,18 @@ fn compare<'a>(evidence: &Evidence<'a>, rule: &Rule, sinks: &[Sink]) -> Comparis
             inputs
                 .into_iter()
                 .filter(|input| input.record.at <= evidence.cutoff)
-                .filter(|input| input.record.label != Label::Droppable && !undecided.contains(&id))
+                .filter(|input| {
+                    input.record.label != Label::Droppable && !results.undecided.contains(&id)
+                })
                 .skip(count),
         );
     }
     comparison
 }
 
-/// The ids of the results that the application has sent, and whether it did so in a transaction.
-fn sent_outputs(history: &History, sinks: &[Sink]) -> BTreeMap<Id, bool> {
-    let logs = sinks
-        .iter()
-        .filter_map(Sink::topic)
-        .flat_map(|topic| history.logs.of_topic(topic));
-    let partitions = set_of(logs.map(|(partition, _)| partition));
-    let attempts = history
-        .sends
-        .attempts
-        .iter()
-        .filter(|attempt| partitions.contains(&attempt.partition));
-    attempts
-        .flat_map(|attempt| {
-            attempt
-                .records
-                .iter()
-                .filter_map(|digest| Some((digest.id?, attempt.is_transactional)))
-        })
-        .collect()
-}
-
-/// Whether every group of the partition is done with the record, so that none will get it again.
-fn is_passed(history: &History, input: &Input<'_>) -> bool {
-    let offset = input.record.offset;
-    let groups = history
-        .reads
-        .partitions
-        .get(&input.partition)
-        .into_iter()
-        .flat_map(|reads| &reads.groups);
-    let deleted = |name| {
-        history
-            .deleted_offsets
-            .get(&input.partition)?
-            .get(name)
-            .copied()
-    };
-    let shares = history
-        .shares
-        .partitions
-        .get(&input.partition)
-        .into_iter()
-        .flat_map(|groups| groups.values());
-    let by_shares = shares.map(|records| match records.get(&offset) {
-        Some(record) => record.state != ShareState::Unfinished,
-        None => records.keys().next().is_some_and(|first| *first > offset),
-    });
-    groups
-        .map(|(name, group)| group.committed.or_else(|| deleted(name)) > Some(offset))
-        .chain(by_shares)
-        .reduce(|all, one| all && one)
-        .unwrap_or(false)
-}
-
 impl Trail {
-    fn of(history: &History, input: &Input<'_>) -> Trail {
+    fn of(evidence: &Evidence<'_>, workers: &Workers<'_>, input: &Input<'_>) -> Trail {
+        let history = evidence.history;
         let offset = input.record.offset;
         let shares = history.shares.partitions.get(&input.partition);
         if let Some(record) =
@@ -321,9 +310,16 @@ impl Trail {
             };
         }
         let reads = history.reads.partitions.get(&input.partition);
+        let readers = workers.readers(input.partition);
+        // Without a group, only its time shows a client that reads the topic back at the end.
+        let is_of_worker = |delivery: &&Delivery| match &readers {
+            Some(readers) => readers.contains(&delivery.client),
+            None => delivery.at <= evidence.now,
+        };
         let mut deliveries = reads
             .into_iter()
             .flat_map(|reads| reads.deliveries_of(offset))
+            .filter(is_of_worker)
             .map(|delivery| (delivery.client, delivery.at));
         let (first, last) = (deliveries.next(), deliveries.next_back());
         Trail {

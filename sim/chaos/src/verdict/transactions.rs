@@ -5,7 +5,7 @@ use trialog_sim_base::clock::SECOND;
 
 use super::finding::{Findings, Occasion};
 use super::{Cause, Ending, Evidence};
-use crate::history::{Partition, Sends, Status};
+use crate::history::{Attempt, History, Partition, Sends, Status};
 
 /// A transaction is left open if its producer neither writes nor tries to end it for this long. That is above the default
 /// `request.timeout.ms`, and below the default `transaction.timeout.ms`.
@@ -56,10 +56,12 @@ pub fn check<'a>(evidence: &Evidence<'a>, ending: Ending, findings: &mut Finding
             {
                 continue;
             }
-            let cause = if history.clients[last.client].is_terminated {
-                Cause::ChangingTransactionalId
-            } else {
+            let cause = if !history.clients[last.client].is_terminated {
                 Cause::UnfinishedTransaction
+            } else if keeps_transactional_id(history, last) {
+                Cause::LateInitialization
+            } else {
+                Cause::ChangingTransactionalId
             };
             let status = if transaction.end.is_some() {
                 Status::Aborted
@@ -80,6 +82,16 @@ pub fn check<'a>(evidence: &Evidence<'a>, ending: Ending, findings: &mut Finding
             }
         }
     }
+}
+
+/// Whether another process has had the producer id of this batch, and so its transactional id.
+fn keeps_transactional_id(history: &History, batch: &Attempt) -> bool {
+    let process = |attempt: &Attempt| history.clients[attempt.client].process;
+    history
+        .sends
+        .attempts
+        .iter()
+        .any(|other| other.producer == batch.producer && process(other) != process(batch))
 }
 
 /// Whether the producer has tried to end a transaction after its last write to the partition.

@@ -1,0 +1,47 @@
+//! A fault of an instance counts only if the wire shows its effect.
+
+use trialog_core::ids::NodeId;
+use trialog_core::wire::FetchRequest;
+use trialog_sim_base::clock::SECOND;
+
+use super::scope::{process, send, write};
+use super::{Producer, settings};
+use crate::faults::{Disruption, Kind, TimedFault};
+
+#[test]
+fn a_fault_that_misses_the_application_covers_nothing() {
+    for disruption in [Disruption::Kill, Disruption::Pause, Disruption::Restart] {
+        for is_reached in [true, false] {
+            let kind = Kind::Instance(disruption);
+            let mut settings = settings(1, Kind::LostResponse);
+            settings.faults.timed.push(TimedFault {
+                kind,
+                at: Some(0),
+                node: None,
+                peer: None,
+                duration: None,
+            });
+            let mut producer = Producer::new(settings, -1, true);
+            let conn = producer.run.on_open(NodeId(1), Some(process(0)));
+            send(&mut producer.run, conn, 4, &FetchRequest::default());
+            producer.run.advance(producer.run.now() + 2 * SECOND);
+            if !is_reached {
+                send(&mut producer.run, conn, 4, &FetchRequest::default());
+            } else if disruption != Disruption::Pause {
+                producer.run.on_close(conn);
+            }
+            producer.run.advance(producer.run.now() + SECOND);
+            producer.run.on_resumed();
+            send(&mut producer.run, conn, 4, &FetchRequest::default());
+            producer.run.advance(producer.run.now() + SECOND);
+            producer.run.take_outputs();
+            write(&mut producer, 20);
+            producer.run.advance(50 * SECOND);
+            let report = producer.run.finish(None);
+            let names_it = |lines: &[String]| lines.iter().any(|line| line.contains(kind.name()));
+            assert_eq!(names_it(&report.coverage.covered), is_reached, "{kind:?}");
+            assert_eq!(names_it(&report.lacking), !is_reached, "{kind:?}");
+            assert_eq!(report.fault_counts().contains_key(kind.name()), is_reached);
+        }
+    }
+}

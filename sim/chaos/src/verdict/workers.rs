@@ -1,0 +1,101 @@
+//! Distinguishes the groups that process a rule's input from those that only observe it.
+//!
+//! A dashboard or a cache may read the same topic and never commit. Beside a group that commits,
+//! such an *observer* neither owes a result nor delays the verdict.
+
+use std::collections::BTreeSet;
+
+use trialog_core::collect::set_of;
+
+use super::Evidence;
+use crate::history::{ClientNo, Group, History, Partition, ShareState};
+use crate::rule::Rule;
+
+pub struct Workers<'a> {
+    history: &'a History,
+    observers: BTreeSet<&'a str>,
+}
+
+impl<'a> Workers<'a> {
+    pub fn of(evidence: &Evidence<'a>) -> Workers<'a> {
+        let history = evidence.history;
+        let input = evidence.rule.and_then(Rule::input).into_iter();
+        let mut observers = BTreeSet::new();
+        let mut committers = BTreeSet::new();
+        for (partition, _) in input.flat_map(|topic| history.logs.of_topic(topic)) {
+            let reads = history.reads.partitions.get(&partition).into_iter();
+            for (name, group) in reads.flat_map(|reads| &reads.groups) {
+                if group.commit_kinds.is_empty() && group.committed.is_none() {
+                    observers.insert(name.as_str());
+                } else {
+                    committers.insert(name.as_str());
+                }
+            }
+            let shares = history
+                .shares
+                .partitions
+                .get(&partition)
+                .into_iter()
+                .flatten();
+            committers.extend(shares.map(|(name, _)| name.as_str()));
+        }
+        observers.retain(|name| !committers.is_empty() && !committers.contains(name));
+        Workers { history, observers }
+    }
+
+    pub fn observers(&self) -> impl Iterator<Item = &'a str> {
+        self.observers.iter().copied()
+    }
+
+    /// The consumer groups of a partition, without the observers.
+    pub fn groups(&self, partition: Partition) -> impl Iterator<Item = (&'a String, &'a Group)> {
+        let reads = self.history.reads.partitions.get(&partition).into_iter();
+        reads
+            .flat_map(|reads| &reads.groups)
+            .filter(|(name, _)| !self.observers.contains(name.as_str()))
+    }
+
+    /// The clients of those groups. `None` if none of them has fetched, as when the application
+    /// has no group, or commits through another client.
+    pub fn readers(&self, partition: Partition) -> Option<BTreeSet<ClientNo>> {
+        let readers = set_of(
+            self.groups(partition)
+                .flat_map(|(_, group)| group.readers.iter().copied()),
+        );
+        self.history
+            .reads
+            .partitions
+            .get(&partition)?
+            .reached(&readers)?;
+        Some(readers)
+    }
+
+    /// Whether the client reads the partition for an observer.
+    pub fn is_observer(&self, partition: Partition, client: ClientNo) -> bool {
+        let groups = &self.history.reads.partitions[&partition].groups;
+        self.observers()
+            .filter_map(|name| groups.get(name))
+            .any(|group| group.readers.contains(&client))
+    }
+
+    /// Whether every working group is done with a record, so that none will get it again.
+    pub fn have_passed(&self, partition: Partition, offset: i64) -> bool {
+        let history = self.history;
+        let deleted = |name| history.deleted_offsets.get(&partition)?.get(name).copied();
+        let shares = history
+            .shares
+            .partitions
+            .get(&partition)
+            .into_iter()
+            .flat_map(|groups| groups.values());
+        let by_shares = shares.map(|records| match records.get(&offset) {
+            Some(record) => record.state != ShareState::Unfinished,
+            None => records.keys().next().is_some_and(|first| *first > offset),
+        });
+        self.groups(partition)
+            .map(|(name, group)| group.committed.or_else(|| deleted(name)) > Some(offset))
+            .chain(by_shares)
+            .reduce(|all, one| all && one)
+            .unwrap_or(false)
+    }
+}
