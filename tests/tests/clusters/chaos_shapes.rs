@@ -7,7 +7,9 @@ use std::time::Duration;
 use trialog_tests::broker::{binary, finish, full_or_smoke, root};
 
 /// Each example, the kind of its finding, and a fault that exposes it.
-const SHAPES: [(&str, &str, &str); 10] = [
+const SHAPES: [(&str, &str, &str); 12] = [
+    ("outbox", "missing", "instance-kill"),
+    ("split", "missing", "instance-kill"),
     ("filter", "missing", "instance-kill"),
     ("dead_letters", "missing", "instance-kill"),
     ("fan_out", "missing", "instance-kill"),
@@ -36,6 +38,12 @@ fn shell(home: &Path, text: &str) -> (Option<i32>, String) {
 fn check_shape((shape, kind, fault): (&str, &str, &str), is_fixed: bool) {
     let home = tempfile::tempdir().expect("a directory");
     let small = format!("--nodes 1 --duration 1s --faults {fault} --without instance-pause");
+    // A row that a relay has lost is awaited for the entire recovery.
+    let small = if shape == "outbox" && !is_fixed {
+        small + " --recovery 9s"
+    } else {
+        small
+    };
     let run = |variant, first, last| {
         let options = full_or_smoke("", &small);
         let (code, out) = shell(
@@ -144,6 +152,13 @@ fn limits_and_broken_commands_are_named() {
         ),
         ("--output a --ordered -- true", 64, "--match"),
         ("--output a -- true", 64, "--input"),
+        ("--expected ids -- true", 64, "--output"),
+        ("--output a --expected ids -- true", 2, "cannot read ids"),
+        (
+            "--output a --expected-command false -- true",
+            2,
+            "--expected-command ended with",
+        ),
         (
             "--start-command true --kill-command true --disrupt pause",
             64,
@@ -155,6 +170,42 @@ fn limits_and_broken_commands_are_named() {
             "below the duration",
         ),
     ]);
+}
+
+/// Starts two descendants that hold a lock: an orphan in another session and without the
+/// environment, and a producer in the group of `timeout`. It fails if earlier ones are left.
+const START_SCRIPT: &str = r#"cat > start <<'END'
+exec 9> lock-$TRIALOG_INSTANCE
+flock -n 9 || exit 1
+env -i setsid -f sleep 300 >&- 2>&-
+touch started
+timeout 300 python3 -c "
+import itertools, time, confluent_kafka
+producer = confluent_kafka.Producer({'bootstrap.servers': '$KAFKA_BOOTSTRAP_SERVERS'})
+for number in itertools.count():
+    producer.produce('orders', str(number))
+    time.sleep(0.1)
+"
+END
+"#;
+
+#[test]
+fn python_behind_a_start_script_is_killed_and_leaves_no_process() {
+    let home = tempfile::tempdir().expect("a directory");
+    let run = "trialog chaos --nodes 1 --topic orders --instances 2 --faults instance-kill --duration 1s --until-covered -- sh start && flock -n lock-1 true && flock -n lock-2 true";
+    let (code, out) = shell(home.path(), &format!("{START_SCRIPT}{run}"));
+    assert_eq!(code, Some(0), "{out}");
+    for line in [
+        "  covered: at a write: instance-kill",
+        "  checked: acknowledged records",
+        "  not checked: a loss before",
+    ] {
+        assert!(out.contains(line), "{out}");
+    }
+
+    let killed = "rm started; trialog chaos --nodes 1 -- sh start > log 2>&1 & until [ -e started ]; do sleep 0.1; done; kill -9 $!; flock -w 60 lock-1 true";
+    let (code, out) = shell(home.path(), killed);
+    assert_eq!(code, Some(0), "{out}");
 }
 
 #[test]
