@@ -81,6 +81,17 @@ fn a_list_that_is_empty_or_foreign_decides_nothing() {
 }
 
 #[test]
+fn a_lost_row_that_is_purged_from_the_list_is_no_pass() {
+    let mut run = relay(false);
+    list(&mut run, 0..21);
+    list(&mut run, 0..20);
+    assert_lacks(
+        &mut run,
+        "the list of expected ids is empty, or does not keep",
+    );
+}
+
+#[test]
 fn a_pass_without_a_list_names_what_it_has_not_checked() {
     let report =
         Producer::new(settings(1, Kind::LostResponse), -1, true).retrying(|row| row.to_string());

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::finding::{Findings, Occasion};
 use super::results::{Results, has_succeeded, last_sends, require_ids};
 use super::{Backlog, Cause, Ending, Evidence, Scope, Workers};
-use crate::history::{Entry, Id};
+use crate::history::{Entry, Id, Partition};
 use crate::report::counted;
 use crate::rule::{Rule, Sink};
 
@@ -35,7 +35,7 @@ pub fn backlog(evidence: &Evidence<'_>) -> Backlog {
             .count();
     }
     // Nothing shows that a relay has moved past a row: it may return to it when a lease expires.
-    let passed = if is_input_consumed(evidence, rule) {
+    let passed = if is_input_consumed(evidence, rule, Workers::have_settled) {
         missing
     } else {
         0
@@ -78,19 +78,21 @@ fn check_destination<'a>(
     let lines = compare(evidence, &results)
         .ok_or("the expected ids could not be read while the application caught up")?;
     let count = |state| lines.iter().filter(|line| line.1 == state).count() as u64;
-    if evidence
-        .history
-        .expected
-        .due(evidence.cutoff)
-        .is_none_or(|due| lines.iter().all(|(entry, _)| !due.contains_key(&entry.id)))
-    {
+    let expected = &evidence.history.expected;
+    let (due, listed) = (
+        expected.due(evidence.cutoff).unwrap_or_default(),
+        expected.counts(),
+    );
+    // An outbox may purge a row that was lost.
+    let has_vanished = |(id, count)| listed.get(id) < Some(count) && results.count(*id) < *count;
+    if !due.keys().any(|id| listed.contains_key(id)) || due.iter().any(has_vanished) {
         return Err("the list of expected ids is empty, or does not keep its ids; it must also have those that were sent".to_owned());
     }
     require_ids(sinks, results.total)?;
     if results.total > 0 && lines.iter().all(|(entry, _)| results.count(entry.id) == 0) {
         return Err("no result has an expected id; see --match and --id-pattern".to_owned());
     }
-    let is_consumed = is_input_consumed(evidence, rule);
+    let is_consumed = is_input_consumed(evidence, rule, Workers::have_passed);
     let is_final = match ending {
         Ending::CaughtUp | Ending::Stalled => true,
         Ending::Exited => is_consumed || rule.input().is_none(),
@@ -162,7 +164,11 @@ fn compare<'a>(evidence: &Evidence<'a>, results: &Results) -> Option<Vec<(&'a En
 }
 
 /// Whether the rule has an input, and the application has committed all of it that is due.
-fn is_input_consumed(evidence: &Evidence<'_>, rule: &Rule) -> bool {
+fn is_input_consumed<'a>(
+    evidence: &Evidence<'a>,
+    rule: &Rule,
+    is_done: fn(&Workers<'a>, Partition, i64) -> bool,
+) -> bool {
     let workers = Workers::of(evidence);
     rule.input().is_some_and(|topic| {
         evidence
@@ -171,7 +177,7 @@ fn is_input_consumed(evidence: &Evidence<'_>, rule: &Rule) -> bool {
             .of_topic(topic)
             .all(|(partition, log)| {
                 log.visible().all(|record| {
-                    record.at > evidence.cutoff || workers.have_passed(partition, record.offset)
+                    record.at > evidence.cutoff || is_done(&workers, partition, record.offset)
                 })
             })
     })

@@ -56,7 +56,7 @@ pub fn backlog(evidence: &Evidence<'_>) -> Backlog {
     let missing = Vec::from_iter(missing.filter(|input| !input.log.is_deleted()));
     let passed = missing
         .iter()
-        .filter(|input| workers.have_passed(input.partition, input.record.offset))
+        .filter(|input| workers.have_settled(input.partition, input.record.offset))
         .count();
     Backlog {
         open: missing.len() - passed,

@@ -1,7 +1,7 @@
 //! Distinguishes the groups that process a rule's input from those that only observe it.
 //!
 //! A dashboard or a cache may read the same topic and never commit. Beside a group that commits,
-//! such an *observer* neither owes a result nor delays the verdict.
+//! such an *observer* owes no result, and delays the verdict only until it has read the input.
 
 use std::collections::BTreeSet;
 
@@ -76,6 +76,21 @@ impl<'a> Workers<'a> {
         self.observers()
             .filter_map(|name| groups.get(name))
             .any(|group| group.readers.contains(&client))
+    }
+
+    /// Whether the observers have received the record too. One of them may be the real worker, which
+    /// keeps its offsets in a database.
+    pub fn have_settled(&self, partition: Partition, offset: i64) -> bool {
+        self.have_passed(partition, offset)
+            && self
+                .history
+                .reads
+                .partitions
+                .get(&partition)
+                .is_none_or(|reads| {
+                    let mut groups = self.observers().filter_map(|name| reads.groups.get(name));
+                    groups.all(|group| reads.reached(&group.readers).is_none_or(|end| end > offset))
+                })
     }
 
     /// Whether every working group is done with a record, so that none will get it again.
