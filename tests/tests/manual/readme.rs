@@ -374,7 +374,9 @@ fn a_node_of_a_cluster_is_killed_and_comes_back() {
     run(home.path(), kill);
     let (code, out, err) = finish(&mut shell(home.path(), status), TIMEOUT);
     assert_eq!(code.code(), Some(1), "something is wrong: {out}{err}");
-    assert!(out.contains("Broker 2 "), "{out}");
+    // The controller may have fenced it already.
+    let names = ["Broker 2 ", "Node 2 is down"];
+    assert!(names.iter().any(|name| out.contains(name)), "{out}");
     let out = run(home.path(), restart);
     assert!(out.contains("node 2 serves clients"), "{out}");
     cluster.ends_at(Signal::INT);

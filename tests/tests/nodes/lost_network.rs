@@ -197,8 +197,9 @@ impl Hosts {
 
     /// Waits until the cluster is healthy, so that it can lose this node.
     fn controller(&self) -> u64 {
-        let cli = Cli(self.addresses().join(","));
-        until("it is healthy", || cli.spawn("status").wait() == 0);
+        let mut status = Command::new(binary());
+        status.args(["status", "-b", &self.addresses().join(",")]);
+        until("it is healthy", || Process::spawn(&mut status).wait() == 0);
         let elections = self.events("controller_elected");
         let latest = elections.iter().max_by_key(|line| line["epoch"].as_u64());
         latest.unwrap()["leader"].as_u64().unwrap()

@@ -174,22 +174,15 @@ impl JournalSearch {
         ]
     }
 
-    /// The stages that write the link. The new file with number `created` must be durable first.
-    pub(super) fn write_link(&self, cx: &mut Cx<'_>, io: &mut Io, created: u64) -> Vec<Stage> {
+    /// The stages that write the link. The new journal file must be durable first.
+    ///
+    /// The link keeps covering files that are missing, because an operator may put them back.
+    pub(super) fn write_link(&self, cx: &mut Cx<'_>, io: &mut Io) -> Vec<Stage> {
         if cx.mutants.has(Mutant::JournalWithoutLink) {
             return Vec::new();
         }
-        let kept = self
-            .numbers
-            .iter()
-            .copied()
-            .filter(|number| self.link.covers(*number));
-        let link = JournalLink {
-            path: self.link.path.clone(),
-            first: kept.fold(created, u64::min),
-        };
         let root = io.volumes[self.folder.dir].root;
-        files::replace(cx, io, root, journal_link::FILE, link.encode())
+        files::replace(cx, io, root, journal_link::FILE, self.link.encode())
     }
 
     fn is_continued(&self) -> bool {

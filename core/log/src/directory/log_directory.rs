@@ -276,7 +276,7 @@ impl Directory {
         }
         stages.extend(self.journal.files.create_first(cx, io, last));
         if let Some(search) = &startup.search {
-            stages.extend(search.write_link(cx, io, last + 1));
+            stages.extend(search.write_link(cx, io));
         }
         // The marker or a journal file must exist at all times. A directory with neither looks like
         // one in which Apache Kafka has crashed, and its broker has to leave every ELR.

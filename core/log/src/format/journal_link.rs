@@ -25,7 +25,7 @@ const SERIES_MAX: u64 = 1 << 30;
 pub struct JournalLink {
     /// The folder with the journal's files, where the last start has found it.
     pub path: String,
-    /// The files of the series below this number were retired or lost.
+    /// The first number of the series.
     pub first: u64,
 }
 
