@@ -389,11 +389,12 @@ impl Responses {
                 (params.follower.is_none() && !node.store().awaits_remote(replica.log, offset))
                     .then_some(since.max(*loaded_at))
             }
-            // The record may have been remote until retention deleted it during this fetch.
+            // The record may have been remote until retention deleted it, or its log went offline, during this fetch.
             Some((node, replica))
-                if node.store().view(replica.log).is_some_and(|view| {
-                    view.config.tiering.is_some() && offset < view.log_start
-                }) =>
+                if node
+                    .store()
+                    .view(replica.log)
+                    .is_some_and(|view| view.config.tiering.is_some() && offset < view.start) =>
             {
                 None
             }
