@@ -179,6 +179,15 @@ impl Cluster {
 
     /// All of them at once.
     pub fn kill_all(&mut self) {
+        // Otherwise a controller could fence the first nodes before its own end.
+        for at in 0..self.setups.len() {
+            if self.brokers[at]
+                .as_mut()
+                .is_some_and(|broker| broker.exit_status().is_none())
+            {
+                self.signal(at, Signal::STOP);
+            }
+        }
         (0..self.setups.len()).for_each(|at| self.kill(at));
     }
 

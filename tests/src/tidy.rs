@@ -639,7 +639,11 @@ const COMMON_PATHS: &[&str] = &[
     "/data/",
 ];
 /// URLs that only identify a licence or an XML schema.
-const NAMING_HOSTS: &[&str] = &["www.apache.org/", "maven.apache.org/POM/"];
+const NAMING_HOSTS: &[&str] = &[
+    "www.apache.org/",
+    "maven.apache.org/POM/",
+    "www.w3.org/2000/svg",
+];
 
 /// No text names a path of its author's machine, an external host, or a document that is not in the repository.
 pub fn portable(path: &str, text: &str, documents: &BTreeSet<String>) -> Vec<Complaint> {

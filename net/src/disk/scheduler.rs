@@ -186,10 +186,10 @@ impl Scheduler {
     pub(super) fn pace(&self) {
         let (mut state, now) = (lock(&self.state), Instant::now());
         if self.has_producers(&state) {
-            let turn = state.next_paced.map_or(now, |next| next.max(now));
-            state.next_paced = Some(turn + PACE_INTERVAL);
+            let start = state.next_paced.map_or(now, |next| next.max(now));
+            state.next_paced = Some(start + PACE_INTERVAL);
             drop(state);
-            std::thread::sleep(turn - now);
+            std::thread::sleep(start - now);
         }
     }
 
@@ -201,13 +201,13 @@ impl Scheduler {
         }
         let mut state = lock(&self.state);
         // The higher priorities do not wait, so they must not push the turn far ahead.
-        let turn = state
+        let start = state
             .spread_until
             .unwrap_or(now)
             .clamp(now, now + 2 * WINDOW_TIME);
-        state.spread_until = Some(turn + SPREAD_TIME.mul_f64(bytes as f64 / measured as f64));
+        state.spread_until = Some(start + SPREAD_TIME.mul_f64(bytes as f64 / measured as f64));
         if priority >= DiskPriority::Bulk && self.has_producers(&state) {
-            turn - now
+            start - now
         } else {
             Duration::ZERO
         }

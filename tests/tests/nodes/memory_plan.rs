@@ -40,7 +40,7 @@ fn the_start_warns_of_memory_that_the_node_does_not_have() {
     ];
     let (_home, broker) = Setup::serve_with(Kind::Trialog, &properties);
     for text in [
-        "Budgets in MiB: cache 64, ",
+        "Budgets in MiB: cache 160, ",
         "but the machine or cgroup allows only",
         "(in MiB): requests ",
     ] {

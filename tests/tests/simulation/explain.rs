@@ -66,7 +66,14 @@ fn explanation_with(plan: &Value, mutant: Mutant, cause: &str) -> String {
         assert!(trace.events.is_sorted_by_key(|event| event.at_ns));
         Some(explanation(&trace))
     });
-    texts.find(|text| text.contains(cause)).expect(cause)
+    // An ellipsis in `cause` stands for any text.
+    let has_cause = |text: &String| {
+        let mut parts = cause.split('…');
+        parts
+            .try_fold(text.as_str(), |rest, part| Some(rest.split_once(part)?.1))
+            .is_some()
+    };
+    texts.find(has_cause).expect(cause)
 }
 
 /// A single node whose transactional producers often stall.
@@ -184,7 +191,11 @@ fn an_explanation_shows_the_heartbeats_of_an_evicted_member() {
 fn an_explanation_follows_a_transaction_to_the_abort_after_its_timeout() {
     let mutant = const { mutant::named("AbortWithoutEpochBump") };
     assert_in_order(
-        &explanation_with(&stalling_transactions(), mutant, "after its TIMEOUT"),
+        &explanation_with(
+            &stalling_transactions(),
+            mutant,
+            "after its TIMEOUT…ABORT marker",
+        ),
         &[
             "begins a transaction",
             "decides to abort",

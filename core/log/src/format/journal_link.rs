@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn the_file_round_trips_and_is_no_readable_journal() {
-        let link = JournalLink::draw("/journal/id".to_owned(), u64::MAX);
+        let link = JournalLink::draw("/data/journal/id".to_owned(), u64::MAX);
         let file = link.encode();
         assert!(is_linked(&journal::name(link.first)));
         assert_eq!(JournalLink::decode(&file), Some(link));
