@@ -71,6 +71,9 @@ impl Hosted {
         for (index, (machine, hardware)) in machines.iter_mut().zip(&cluster.machines).enumerate() {
             machine.is_checked = false;
             machine.prepares = true;
+            // As on a real node, which the replay of a recording assumes.
+            let config = machine.config();
+            machine.set_hot_bytes(config.cache_bytes() - config.block_cache_bytes());
             machine.captured = setup.is_observed.then(Vec::new);
             machine.clock = Clock::new(
                 setup.wall_ms - EPOCH_MS + hardware.skew_ms,
