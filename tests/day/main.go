@@ -46,6 +46,16 @@ func run(options options) (err error) {
 	if err != nil {
 		return err
 	}
+	for _, disk := range options.disks {
+		data, err := os.MkdirTemp(disk, "trialog-day-")
+		if err != nil {
+			return err
+		}
+		if options.keep == "" {
+			defer os.RemoveAll(data)
+		}
+		config.DataDirs = append(config.DataDirs, data)
+	}
 	if config.ClassPath, err = compileJava(config.Home); err != nil {
 		return err
 	}

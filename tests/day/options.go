@@ -35,6 +35,7 @@ type options struct {
 	canaryRecordsPerSecond                 int
 	niceness                               int
 	keep                                   string
+	disks                                  []string
 }
 
 func parseOptions() (o options, err error) {
@@ -54,6 +55,10 @@ func parseOptions() (o options, err error) {
 	flag.Float64Var(&o.minutes, "minutes", 0, "repeat the phases for this long; restarts run once, at the end")
 	flag.IntVar(&o.niceness, "nice", 5, "the niceness of the workloads, which would have machines of their own")
 	flag.StringVar(&o.keep, "keep", "", "keep the data and the logs in this new `directory`")
+	flag.Func("disk", "keep the next node's data in this `directory`, such as a limited disk; repeatable", func(directory string) error {
+		o.disks = append(o.disks, directory)
+		return nil
+	})
 	lagSeconds := flag.Int("replica-lag", 10, "the `seconds` after which a lagging replica leaves the ISR")
 	flag.Func("X", "a broker property, as `NAME=VALUE`", func(property string) error {
 		if !strings.Contains(property, "=") {

@@ -25,6 +25,8 @@ type Config struct {
 	IsKafka   bool
 	Binary    string
 	ClassPath string
+	// DataDirs receive the data of the first nodes, in place of Home.
+	DataDirs []string
 	// Home receives the data, the properties and the logs.
 	Home        string
 	MemoryBytes int64
@@ -151,7 +153,7 @@ func (c *Cluster) TakeObservations() (Observations, error) {
 	}
 	// Any one node may lag behind the others.
 	for _, node := range c.nodes {
-		directory := filepath.Join(node.path("data"), "__cluster_metadata-0")
+		directory := filepath.Join(node.dataDir(), "__cluster_metadata-0")
 		if err := c.isrs.read(directory, onChange); err != nil {
 			return observations, err
 		}

@@ -67,6 +67,13 @@ func (n *node) path(extension string) string {
 	return filepath.Join(n.config.Home, fmt.Sprintf("node-%d.%s", n.id, extension))
 }
 
+func (n *node) dataDir() string {
+	if int(n.id) <= len(n.config.DataDirs) {
+		return n.config.DataDirs[n.id-1]
+	}
+	return n.path("data")
+}
+
 func (n *node) format(voters string) error {
 	if err := os.WriteFile(n.path("properties"), []byte(n.properties(voters)), 0o644); err != nil {
 		return err

@@ -26,7 +26,7 @@ var commonProperties = []string{
 func (n *node) properties(voters string) string {
 	specific := []string{
 		fmt.Sprint("node.id=", n.id),
-		"log.dirs=" + n.path("data"),
+		"log.dirs=" + n.dataDir(),
 		"controller.quorum.voters=" + voters,
 		"listeners=" + endpoints(n.listeners, clientListener, brokerListener, controllerListener),
 		"advertised.listeners=" + endpoints(n.relays, clientListener, brokerListener),

@@ -1,10 +1,12 @@
 //! Both brokers with syncs and without, on the machine's disk and on a limited one.
 //!
 //! Each rate includes a final sync. Without it, a broker that only fills the page cache would
-//! "write" at several times the speed of its disk.
+//! "write" at several times the speed of its disk. The kernel would leave the disk idle during a
+//! short run, unlike under a lasting load, so Kafka without syncs gets one in the background.
 
 use std::process::Command;
-use std::time::Instant;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::{Duration, Instant};
 
 use trialog_tests::broker::{self, Kind};
 use trialog_tests::cli::Cli;
@@ -18,6 +20,7 @@ pub const COLUMNS: &str = "Disk | Load | Figure | Trialog with syncs | Kafka wit
 const RUN_SECONDS: f64 = 30.0;
 /// A run writes at most what the limited disk takes in its time, or Kafka's final sync would take minutes.
 const LIMITED_MB_PER_SECOND: f64 = 125.0;
+const WRITEBACK_INTERVAL: Duration = Duration::from_secs(1);
 const JAVA_RECORDS_PER_SECOND: f64 = 50_000.0;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -84,7 +87,14 @@ fn table(
                     let topic = target.create_topic(partitions);
                     for (column, syncs) in [(column, Syncs::With), (column + 2, Syncs::Without)] {
                         syncs.apply(target, &topic);
-                        figures[column] = load.measure(settings, target, &topic, size_flag);
+                        target.settle();
+                        let measure = || load.measure(settings, target, &topic, size_flag);
+                        figures[column] = match (target.kind(), syncs, load) {
+                            (Kind::Kafka, Syncs::Without, Load::Saturating(_) | Load::Java) => {
+                                beside_writeback(measure)
+                            }
+                            _ => measure(),
+                        };
                     }
                     target.delete_topic(&topic);
                 }
@@ -118,7 +128,6 @@ impl Load {
 
     fn measure(self, settings: &Settings, target: &Target, topic: &str, size_flag: &str) -> f64 {
         let saturating = format!("{} {size_flag}", settings.durations(0.0, RUN_SECONDS));
-        target.settle();
         match self {
             Load::Saturating(kib) => {
                 let run = target.perf(topic, &format!("--batch-size {kib}KiB {saturating}"));
@@ -144,6 +153,22 @@ impl Load {
             }
         }
     }
+}
+
+/// Syncs the disks once a second during `measure`.
+fn beside_writeback(measure: impl FnOnce() -> f64) -> f64 {
+    std::thread::scope(|scope| {
+        let (_running, ended) = mpsc::channel::<()>();
+        scope.spawn(move || {
+            let mut pause = WRITEBACK_INTERVAL;
+            while ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
+                let started = Instant::now();
+                rustix::fs::sync();
+                pause = WRITEBACK_INTERVAL.saturating_sub(started.elapsed());
+            }
+        });
+        measure()
+    })
 }
 
 /// Syncs the disks, and returns the rate of a run that has just ended, including that time.

@@ -258,7 +258,13 @@ impl Target<'_> {
         };
         let topic = self.topic(self.settings.scaled(100));
         let durations = format!("--warm-up 0s --duration {}ms", seconds * 1e3);
-        for flags in ["--batches-per-request 2", "--rate 1MB"] {
+        for flags in [
+            "--batches-per-request 2",
+            "--rate 1MB",
+            "--rate 1MB",
+            "--rate 4MB",
+            "",
+        ] {
             self.perf(
                 &topic,
                 &format!("--batch-size 1KiB --record-size 250 {flags} {durations}"),
