@@ -251,6 +251,10 @@ impl Responses {
             return;
         };
         for (&log, partition) in fetch.partitions {
+            // The request's name of a deleted topic has no id any more, so its offset here is outdated.
+            if node_view.image.topics.by_id(log.topic).is_none() {
+                continue;
+            }
             let backlog = self.known_backlog(fetch, log, model);
             if backlog.min(partition.max_bytes.into()) >= i64::from(params.min_bytes) {
                 let message = format!(
