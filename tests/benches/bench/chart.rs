@@ -14,9 +14,10 @@ const LABEL_WIDTH: f64 = 370.0;
 const PANEL_WIDTH: f64 = 190.0;
 const ROW_HEIGHT: f64 = 22.0;
 const TOP: f64 = 62.0;
-/// The length of a bar for each factor of two, and the longest bar.
+/// The length of a bar for each factor of two.
 const DOUBLING_WIDTH: f64 = 20.0;
-const BAR_WIDTH_MAX: f64 = 88.0;
+/// A larger factor comes from an overload, and grows with the length of the run.
+const FACTOR_MAX: f64 = 20.0;
 
 pub fn draw() {
     let page = std::fs::read_to_string(root().join("docs/performance.md")).expect("the manual");
@@ -41,7 +42,7 @@ pub fn draw() {
             10.0,
             20.0,
             "start",
-            "How many times better Trialog (blue, right) or Apache Kafka (orange, left) is. The scale is logarithmic, and ends at 20.",
+            "How many times better Trialog (blue, right) or Apache Kafka (orange, left) is. The scale is logarithmic.",
         ),
     ];
     for (panel, (title, ..)) in PANELS.iter().enumerate() {
@@ -76,7 +77,7 @@ fn draw_row(lines: &mut Vec<String>, y: f64, row: &str) {
             ours / kafka
         };
         let (x, factor) = (axis(panel), gain.max(1.0 / gain));
-        let width = (factor.log2() * DOUBLING_WIDTH).min(BAR_WIDTH_MAX);
+        let width = factor.min(FACTOR_MAX).log2() * DOUBLING_WIDTH;
         let (left, color, label_x, anchor) = if gain >= 1.0 {
             (x, "#0072b2", x - 5.0, "end")
         } else {
@@ -85,7 +86,12 @@ fn draw_row(lines: &mut Vec<String>, y: f64, row: &str) {
         lines.push(format!(
             r#"<rect x="{left:.1}" y="{y}" width="{width:.1}" height="16" fill="{color}"/>"#
         ));
-        lines.push(text(label_x, y + 13.0, anchor, &format!("{factor:.1}")));
+        let label = if factor > FACTOR_MAX {
+            format!("over {FACTOR_MAX}")
+        } else {
+            format!("{factor:.1}")
+        };
+        lines.push(text(label_x, y + 13.0, anchor, &label));
     }
 }
 
