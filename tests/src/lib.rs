@@ -29,6 +29,7 @@ pub mod golden;
 pub mod guide;
 #[cfg(not(madsim))]
 pub mod layout;
+#[cfg(not(madsim))]
 pub mod links;
 #[cfg(not(madsim))]
 pub mod load;
