@@ -95,7 +95,7 @@ impl NodeMemory {
             }
         }
         self.match_uses(model);
-        self.update_waits(node, model);
+        self.update_waits(node, effects, model);
     }
 
     /// Checks that each use of memory belongs to a pending request or to an unsent response.

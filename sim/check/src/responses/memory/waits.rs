@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use trialog_core::config::memory::Budget;
 use trialog_core::ids::ConnId;
-use trialog_core::io::CloseWhy;
+use trialog_core::io::{CloseWhy, Effect};
 use trialog_core::node::{MemoryUse, Node};
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::net::{ConnRole, conn_role};
@@ -34,11 +34,19 @@ impl NodeMemory {
         }
     }
 
-    pub(super) fn update_waits(&mut self, node: &Node, model: &mut Model) {
+    /// A response ends its request's wait. If the connection waits after that step, its next
+    /// pipelined request has joined the end of the queue.
+    pub(super) fn update_waits(&mut self, node: &Node, effects: &[Effect], model: &mut Model) {
         let mut earlier = std::mem::take(&mut self.waits);
         for &(conn, budget, used) in &self.uses {
             if used == MemoryUse::Waiting {
-                let since = earlier.remove(&conn).map_or(model.now, |wait| wait.since);
+                let has_response = (effects.iter())
+                    .any(|effect| matches!(effect, Effect::Send { conn: to, .. } if *to == conn));
+                let since = if has_response {
+                    model.now
+                } else {
+                    earlier.remove(&conn).map_or(model.now, |wait| wait.since)
+                };
                 self.waits.insert(conn, Wait { budget, since });
             }
         }
