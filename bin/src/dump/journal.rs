@@ -14,6 +14,7 @@ use trialog_core::log::format::journal_summary::{JournalSummary, JournaledLog};
 use trialog_core::log::format::manifest::Manifest;
 use trialog_core::log::format::names::METADATA_TOPIC;
 use trialog_core::log::format::truncation::{self, TruncationFile};
+use trialog_core::mutant::Mutants;
 use trialog_core::wire::batch;
 
 use super::files::{self, Listing};
@@ -57,7 +58,11 @@ impl Journal {
         for (number, path) in found.files.iter().filter(|_| !evidence.is_clean) {
             match files::read(path) {
                 // The check below reports the file's damage.
-                Ok(content) => drop(found.summary.add_file(*number, &content)),
+                Ok(content) => drop(found.summary.add_file(
+                    *number,
+                    &content,
+                    &mut Mutants::default(),
+                )),
                 Err(error) => found
                     .unreadable
                     .push(format!("{}: {error}", files::name(path))),

@@ -16,7 +16,7 @@ use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, ProducerId, Uuid};
 ///
 /// The subject, the action and the reason follow, and then the inputs, as `name = value` or the
 /// name of a variable. They are evaluated only under a tracer, and in a `Fn` closure: they can
-/// change no state, and cannot call `Mutants::has`. Report settings as they are configured, and no
+/// change no state, and cannot use `mutate!`. Report settings as they are configured, and no
 /// record keys or values.
 #[macro_export]
 macro_rules! decision {

@@ -1,12 +1,49 @@
 //! Known bugs that can be switched on, to measure whether the simulator finds them.
 //!
-//! A mutant replaces one rule by a faulty one, at exactly the line whose rule it breaks, through [`Mutants`].
+//! A mutant replaces one rule by a faulty one, in a [`mutate!`](crate::mutate) statement beside it.
 //! Only the simulator's constructor of a node can set one; the deployed constructor always passes [`Mutants::NONE`].
 //! Each package declares its own mutants in its `instrumentation` module.
 
 mod declare;
 
 pub use declare::{MutantId, Rule};
+
+/// Breaks the rule beside it while a mutant is enabled. A reader can skip these statements: the code
+/// without them is the deployed code.
+///
+/// The arguments are the node's [`Mutants`], a mutant, an optional guard, and what the mutant
+/// does. It either shadows a variable, or runs an expression:
+///
+/// ```text
+/// let is_short = end < synced;
+/// mutate!(cx.mutants, Mutant::TrustMarkerOfShorterLog if is_clean => let is_short = false);
+///
+/// mutate!(cx.mutants, Mutant::SkipSync if self.is_dirty() => return);
+/// self.sync(cx);
+/// ```
+///
+/// A mutant counts as reached only where its guard holds and, with `let`, its value differs. Keep
+/// the guard narrow, because the search skips the seeds that do not reach a mutant. Only probes and
+/// the mutant's own runs evaluate the guard and the value, so neither may change any state.
+#[macro_export]
+macro_rules! mutate {
+    ($mutants:expr, $($rule:ident)::+ $(if $guard:expr)? => let $variable:ident = $wrong:expr) => {
+        let $variable = if $mutants.observes($($rule)::+) $(&& $guard)? {
+            let wrong = $wrong;
+            $mutants.choose($($rule)::+, $variable, wrong)
+        } else {
+            $variable
+        };
+    };
+    ($mutants:expr, $($rule:ident)::+ $(if $guard:expr)? => $action:expr) => {
+        if $mutants.observes($($rule)::+)
+            $(&& $guard)?
+            && $mutants.reach($($rule)::+)
+        {
+            $action;
+        }
+    };
+}
 
 /// An `assert!` that holds in every deployed node, but that a mutant may violate. The first argument is the node's [`Mutants`].
 ///
@@ -54,11 +91,18 @@ impl Mutants {
         }
     }
 
-    /// Is the mutant `rule` active? Each true result counts in [`Mutants::mattered`], so a condition must call this last, where the result
-    /// decides it.
+    /// For [`mutate!`](crate::mutate): whether `rule` is enabled, or this is a probe.
     #[inline]
     #[must_use]
-    pub fn has(&mut self, rule: impl Rule) -> bool {
+    pub fn observes(&self, rule: impl Rule) -> bool {
+        self.broken == Some(rule.number()) || self.reached.is_some()
+    }
+
+    /// For [`mutate!`](crate::mutate): records that `rule` would change a decision, and returns
+    /// whether it is enabled.
+    #[cold]
+    #[must_use]
+    pub fn reach(&mut self, rule: impl Rule) -> bool {
         let broken = self.broken == Some(rule.number());
         if broken {
             self.mattered += 1;
@@ -69,20 +113,11 @@ impl Mutants {
         broken
     }
 
-    /// Returns `right`, or `wrong` if the mutant `rule` is active. Counts in [`Mutants::mattered`] only if the two differ.
-    #[inline]
+    /// For [`mutate!`](crate::mutate): returns `right`, or `wrong` if `rule` is enabled.
+    #[cold]
     #[must_use]
-    pub fn instead<T: PartialEq>(
-        &mut self,
-        rule: impl Rule,
-        right: T,
-        wrong: impl FnOnce() -> T,
-    ) -> T {
-        if self.broken != Some(rule.number()) && self.reached.is_none() {
-            return right;
-        }
-        let wrong = wrong();
-        if wrong != right && self.has(rule) {
+    pub fn choose<T: PartialEq>(&mut self, rule: impl Rule, right: T, wrong: T) -> T {
+        if wrong != right && self.reach(rule) {
             wrong
         } else {
             right
@@ -123,13 +158,29 @@ mod tests {
     #[test]
     fn a_mutant_counts_where_it_makes_a_difference() {
         let mut mutants = Mutants::only(Mutant::AckBeforeSync);
-        assert!(!mutants.has(Mutant::DeleteStray));
-        assert_eq!(mutants.instead(Mutant::DeleteStray, 1, || 2), 1);
-        assert_eq!(mutants.instead(Mutant::AckBeforeSync, 2, || 2), 2);
+        assert!(!mutants.reach(Mutant::DeleteStray));
+        assert_eq!(mutants.choose(Mutant::DeleteStray, 1, 2), 1);
+        assert_eq!(mutants.choose(Mutant::AckBeforeSync, 2, 2), 2);
         assert_eq!(mutants.mattered(), 0);
-        assert_eq!(mutants.instead(Mutant::AckBeforeSync, 1, || 2), 2);
-        assert!(mutants.has(Mutant::AckBeforeSync));
+        assert_eq!(mutants.choose(Mutant::AckBeforeSync, 1, 2), 2);
+        assert!(mutants.reach(Mutant::AckBeforeSync));
         assert_eq!(mutants.mattered(), 2);
+    }
+
+    #[test]
+    fn a_mutation_needs_its_mutant_and_its_guard() {
+        let decide = |mut mutants: Mutants, value: u8| {
+            mutate!(mutants, Mutant::VoteTwice if value > 1 => let value = 3);
+            mutate!(mutants, Mutant::DeleteStray if value > 1 => return (0, mutants.mattered()));
+            (value, mutants.mattered())
+        };
+        assert_eq!(decide(Mutants::NONE, 2), (2, 0));
+        assert_eq!(decide(Mutants::PROBE, 2), (2, 0));
+        assert_eq!(decide(Mutants::only(Mutant::VoteTwice), 1), (1, 0));
+        assert_eq!(decide(Mutants::only(Mutant::VoteTwice), 2), (3, 1));
+        assert_eq!(decide(Mutants::only(Mutant::VoteTwice), 3), (3, 0));
+        assert_eq!(decide(Mutants::only(Mutant::DeleteStray), 1), (1, 0));
+        assert_eq!(decide(Mutants::only(Mutant::DeleteStray), 2), (0, 1));
     }
 
     #[test]
@@ -146,9 +197,9 @@ mod tests {
     #[test]
     fn a_probe_breaks_nothing_and_notes_what_would_differ() {
         let mut probe = Mutants::PROBE;
-        assert!(!probe.has(Mutant::VoteTwice));
-        assert_eq!(probe.instead(Mutant::DeleteStray, 1, || 2), 1);
-        assert_eq!(probe.instead(Mutant::AckBeforeSync, 2, || 2), 2);
+        assert!(!probe.reach(Mutant::VoteTwice));
+        assert_eq!(probe.choose(Mutant::DeleteStray, 1, 2), 1);
+        assert_eq!(probe.choose(Mutant::AckBeforeSync, 2, 2), 2);
         let reached = Mutant::ALL
             .iter()
             .filter(|mutant| probe.has_reached(**mutant))

@@ -7,6 +7,7 @@
 use crate::instrumentation::Mutant;
 use crate::io::{Component, Token};
 use crate::mutant::Mutants;
+use crate::mutate;
 
 /// A slab of waiters of type `W`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,7 +61,9 @@ impl<W> Pending<W> {
     /// Removes and returns the waiter of `token`; `None` if the token is stale.
     pub fn complete(&mut self, token: Token, mutants: &mut Mutants) -> Option<W> {
         let entry = self.slots.get_mut(token.slot as usize)?;
-        if entry.generation != token.generation && !mutants.has(Mutant::AcceptStaleToken) {
+        let is_stale = entry.generation != token.generation;
+        mutate!(mutants, Mutant::AcceptStaleToken => let is_stale = false);
+        if is_stale {
             return None;
         }
         let waiter = entry.waiter.take()?;

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use trialog_base::collect::set_of;
 use trialog_base::invariant;
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_metadata::Partition;
 use trialog_wire::alter_partition_request::{BrokerState, PartitionData};
 use trialog_wire::ids::{NodeId, Uuid};
@@ -85,12 +86,9 @@ impl Controller {
         let isr = new_isr(proposal).map(|member| member.broker_id).collect();
         let change = self.with_isr(topic, partition, isr, proposal.leader_recovery_state);
         if let Some(mut change) = change {
-            if !partition.adding_replicas.is_empty()
-                && change.adding_replicas.is_none()
-                && mutants.has(Mutant::CompleteReassignmentEarly)
-            {
-                change.adding_replicas = Some(Vec::new());
-            }
+            mutate!(mutants, Mutant::CompleteReassignmentEarly
+                if !partition.adding_replicas.is_empty() && change.adding_replicas.is_none()
+                => change.adding_replicas = Some(Vec::new()));
             (change.topic_id, change.partition_id) = (topic, index);
             records.extend(self.write_because("the leader proposes it", vec![change.into()]));
             let changed = self.image.topics.partition(topic, index);
@@ -131,13 +129,17 @@ impl Controller {
         if leader_epoch.is_gt() || partition_epoch.is_gt() {
             return Err(ErrorCode::NOT_CONTROLLER);
         }
-        if leader_epoch.is_lt() && !mutants.has(Mutant::AlterInStaleLeaderEpoch) {
+        let is_fenced = leader_epoch.is_lt();
+        mutate!(mutants, Mutant::AlterInStaleLeaderEpoch => let is_fenced = false);
+        if is_fenced {
             return Err(ErrorCode::FENCED_LEADER_EPOCH);
         }
         if sender != partition.leader {
             return Err(ErrorCode::INVALID_REQUEST);
         }
-        if partition_epoch.is_lt() && !mutants.has(Mutant::AlterOlderState) {
+        let is_outdated = partition_epoch.is_lt();
+        mutate!(mutants, Mutant::AlterOlderState => let is_outdated = false);
+        if is_outdated {
             return Err(ErrorCode::INVALID_UPDATE_VERSION);
         }
         let members: BTreeSet<i32> = set_of(new_isr(proposal).map(|member| member.broker_id));
@@ -165,9 +167,11 @@ impl Controller {
     /// its broker epoch, because it may have lost records (KIP-903).
     fn can_join(&self, member: &BrokerState, mutants: &mut Mutants) -> bool {
         let is_same = member.broker_epoch == -1
-            || member.broker_epoch == self.broker_epoch(NodeId(member.broker_id))
-            || mutants.has(Mutant::AdmitFormerLife);
-        is_same && (self.image.is_active(member.broker_id) || mutants.has(Mutant::AdmitFenced))
+            || member.broker_epoch == self.broker_epoch(NodeId(member.broker_id));
+        mutate!(mutants, Mutant::AdmitFormerLife => let is_same = true);
+        let is_eligible = is_same && self.image.is_active(member.broker_id);
+        mutate!(mutants, Mutant::AdmitFenced => let is_eligible = is_same);
+        is_eligible
     }
 }
 

@@ -10,6 +10,7 @@ use trialog_base::config::{Listener, SecurityProtocol};
 use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_metadata::features;
 use trialog_wire::ids::{NodeId, Offset};
@@ -107,10 +108,10 @@ impl Controller {
             if !known.fenced && !self.is_restart(known, &registration, is_clean, mutants) {
                 return Err(ErrorCode::DUPLICATE_BROKER_REGISTRATION);
             }
-            if self.is_reserved(known, now)
-                && !self.is_restart(known, &registration, is_clean, mutants)
-                && !mutants.has(Mutant::AdmitCloneAfterEarlyFence)
-            {
+            let is_id_taken = self.is_reserved(known, now)
+                && !self.is_restart(known, &registration, is_clean, mutants);
+            mutate!(mutants, Mutant::AdmitCloneAfterEarlyFence => let is_id_taken = false);
+            if is_id_taken {
                 return Err(ErrorCode::DUPLICATE_BROKER_REGISTRATION);
             }
             let ended = self
@@ -194,9 +195,11 @@ impl Controller {
                 .as_ref()
                 .is_some_and(|me| me.incarnation == new.incarnation);
         }
-        known.log_dirs.iter().any(|dir| new.log_dirs.contains(dir))
-            && (new.has_addresses_of(known) || mutants.has(Mutant::AdmitClone))
-            && (is_clean || mutants.has(Mutant::AdmitCloneAtSameAddress))
+        let shares_directory = known.log_dirs.iter().any(|dir| new.log_dirs.contains(dir));
+        let is_same_node = shares_directory && new.has_addresses_of(known);
+        mutate!(mutants, Mutant::AdmitClone => let is_same_node = shares_directory);
+        mutate!(mutants, Mutant::AdmitCloneAtSameAddress if is_same_node => let is_clean = true);
+        is_same_node && is_clean
     }
 
     /// Notes that the registered incarnation of broker `id` has ended. Returns the brokers to fence now; `None` if it is too soon.

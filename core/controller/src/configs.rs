@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use trialog_base::config::Value;
 use trialog_base::config::table::Kind;
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_metadata::{Resource, features};
 use trialog_wire::{ConfigRecord, ErrorCode, MetadataRecord, Str};
 
@@ -187,9 +188,8 @@ impl Controller {
         };
         let response = alterations.iter().map(&mut alter).collect();
         let ended = self.end_eligibility(&records);
-        if !ended.is_empty() && !mutants.has(Mutant::KeepElrAtNewMinimum) {
-            records.extend(ended);
-        }
+        mutate!(mutants, Mutant::KeepElrAtNewMinimum => let ended = Vec::new());
+        records.extend(ended);
         if records.iter().map(weight).sum::<usize>() > REQUEST_RECORDS_MAX {
             return excessive(alterations);
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_metadata::features;
 use trialog_wire::ids::Uuid;
 use trialog_wire::{BrokerHeartbeatRequest, BrokerRegistrationChangeRecord, MetadataRecord};
@@ -49,15 +50,14 @@ impl Controller {
         cordon: &Cordon,
         mutants: &mut Mutants,
     ) -> Option<Vec<VersionedRecord>> {
-        let record = self
-            .cordoning(cordon)
-            .filter(|_| !mutants.has(Mutant::DropCordonReport))?;
+        let record = self.cordoning(cordon)?;
+        mutate!(mutants, Mutant::DropCordonReport => return None);
         let records = self.write(vec![record]);
-        if let Some(broker) = self.image.brokers.get_mut(&cordon.broker_id)
-            && mutants.has(Mutant::PlaceInCordonedDirectory)
-        {
-            broker.cordoned_log_dirs = Some(Vec::new());
-        }
+        mutate!(mutants, Mutant::PlaceInCordonedDirectory => {
+            if let Some(broker) = self.image.brokers.get_mut(&cordon.broker_id) {
+                broker.cordoned_log_dirs = Some(Vec::new());
+            }
+        });
         Some(records)
     }
 

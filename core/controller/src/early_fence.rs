@@ -8,6 +8,7 @@ use trialog_base::collect::set_of;
 use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_wire::RegisterBrokerRecord;
 use trialog_wire::ids::NodeId;
@@ -28,11 +29,11 @@ pub(super) struct Reservation {
 impl Controller {
     /// Whether the metadata allows [`Controller::fence_early`] now.
     pub fn may_fence_early(&self, broker: NodeId, mutants: &mut Mutants) -> bool {
-        self.is_active()
-            && !self.is_busy()
-            && self.image.is_unfenced(broker.0)
-            && (!self.risks_unclean_election(broker)
-                || mutants.has(Mutant::FenceIntoUncleanElection))
+        let can_fence = self.is_active() && !self.is_busy() && self.image.is_unfenced(broker.0);
+        mutate!(mutants, Mutant::FenceIntoUncleanElection
+            if can_fence && self.risks_unclean_election(broker)
+            => return true);
+        can_fence && !self.risks_unclean_election(broker)
     }
 
     /// Fences `broker` as the expiry of its session would.
@@ -52,14 +53,14 @@ impl Controller {
             until: last_contact + self.session_timeout(),
         };
         self.reservations.insert(broker.0, reservation);
-        if mutants.has(Mutant::DisqualifyDeadBroker) {
+        mutate!(mutants, Mutant::DisqualifyDeadBroker => {
             let leaving = Leaving {
                 brokers: set_of([broker.0]),
                 unclean: true,
                 replaced_by: None,
             };
             self.jobs.push_back(Job::StepDown(leaving, None));
-        }
+        });
         let mut ended = self.take_restarted();
         ended.insert(broker.0);
         self.fence(ended);

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use trialog_base::config::topic_key;
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_metadata::{Image, Partition, Topic};
 use trialog_wire::alter_partition_reassignments_request::ReassignablePartition;
 use trialog_wire::alter_partition_reassignments_response::{
@@ -170,9 +171,10 @@ impl Controller {
         next.removing_replicas.clear();
         if !keeps_committed(partition, stays) {
             // Only new replicas are in sync, so an original replica would lead without the latest committed records.
-            if !self.topic_property(topic.id, topic_key::UNCLEAN_LEADER_ELECTION_ENABLE)
-                && !mutants.has(Mutant::CancelToLaggingReplica)
-            {
+            let permits_loss =
+                self.topic_property(topic.id, topic_key::UNCLEAN_LEADER_ELECTION_ENABLE);
+            mutate!(mutants, Mutant::CancelToLaggingReplica => let permits_loss = true);
+            if !permits_loss {
                 let why = format!(
                     "Unable to revert partition assignment for {}:{index} because it would require an unclean leader election.",
                     topic.name

@@ -8,6 +8,7 @@ use std::collections::{BTreeSet, VecDeque};
 use trialog_base::collect::set_of;
 use trialog_base::config::Listener;
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_metadata::features;
 use trialog_metadata::{Delta, Image, Partition};
 use trialog_wire::ids::{NodeId, Offset, Uuid};
@@ -86,11 +87,11 @@ impl Controller {
 
     /// Makes this controller a standby. Its uncommitted records may be lost, so its state is reset to the committed `image`.
     pub fn deactivate(&mut self, image: &Image, mutants: &mut Mutants) {
-        if mutants.has(Mutant::KeepUncommittedDecisions) {
+        mutate!(mutants, Mutant::KeepUncommittedDecisions => {
             self.me = None;
             self.jobs.clear();
             return;
-        }
+        });
         let mut fresh = Controller::new(&self.file);
         (fresh.batch_records, fresh.topic_ids) = (self.batch_records, self.topic_ids);
         fresh.image = image.clone();
@@ -203,39 +204,33 @@ impl Controller {
                     (self.controller_registration(&registration), None)
                 }
                 Job::StepDown(leaving, from) => {
-                    let rule = Mutant::TrustUncleanStart;
-                    let trusted = Leaving {
-                        unclean: false,
-                        ..leaving.clone()
-                    };
                     let (records, last) = self.partition_changes(from, |topic, partition| {
-                        let change = |leaving| self.without(topic, partition, leaving);
-                        let concerned = leaving.concerns(partition);
-                        let change = concerned
-                            .then(|| mutants.instead(rule, change(&leaving), || change(&trusted)));
-                        let mut change = change.flatten()?;
-                        if leaving.brokers.contains(&partition.leader.0)
-                            && mutants.has(Mutant::KeepEpochOfCrashedLeader)
-                        {
+                        if !leaving.concerns(partition) {
                             return None;
                         }
-                        change.directories.take_if(|_| {
-                            partition.replicas.len() == 1
-                                && mutants.has(Mutant::KeepWipedReplicaOffline)
-                        });
-                        Some(change)
+                        let change = self.without(topic, partition, &leaving);
+                        mutate!(mutants, Mutant::TrustUncleanStart if leaving.unclean
+                            => let change = self.without(
+                                topic, partition, &Leaving { unclean: false, ..leaving.clone() }));
+                        mutate!(mutants, Mutant::KeepEpochOfCrashedLeader
+                            if leaving.brokers.contains(&partition.leader.0)
+                            => let change = None);
+                        mutate!(mutants, Mutant::KeepWipedReplicaOffline
+                            if partition.replicas.len() == 1
+                            => let change = change.clone().map(|change|
+                                PartitionChangeRecord { directories: None, ..change }));
+                        change
                     });
                     (records, last.map(|last| Job::StepDown(leaving, Some(last))))
                 }
-                Job::RegisterBroker(mut broker) => {
-                    broker
-                        .rack
-                        .take_if(|_| mutants.has(Mutant::ForgetBrokerRack));
+                Job::RegisterBroker(broker) => {
+                    mutate!(mutants, Mutant::ForgetBrokerRack
+                        => let broker = Box::new(Registration { rack: None, ..(*broker).clone() }));
                     (vec![self.broker_registration(&broker, next)], None)
                 }
                 Job::Unfence(broker) => {
-                    self.jobs
-                        .pop_front_if(|_| mutants.has(Mutant::SkipElectionAfterUnfence));
+                    mutate!(mutants, Mutant::SkipElectionAfterUnfence if !self.jobs.is_empty()
+                        => self.jobs.pop_front());
                     (self.unfencing(broker), None)
                 }
                 Job::Fence(brokers) => (self.fencing(&brokers), None),
@@ -249,27 +244,22 @@ impl Controller {
                         let preferred = || self.elected(topic, partition, Election::Preferred);
                         let is_due =
                             partition.leader != NodeId::NONE && !has_preferred_leader(partition);
-                        is_due
-                            .then(preferred)
-                            .flatten()
-                            .filter(|_| !mutants.has(Mutant::SkipAutoRebalance))
+                        let change = is_due.then(preferred).flatten();
+                        mutate!(mutants, Mutant::SkipAutoRebalance => let change = None);
+                        change
                     });
                     (records, last.map(|last| Job::Balance(Some(last))))
                 }
                 Job::Elect(from) => {
                     let none_leaving = Leaving::default();
-                    let rule = Mutant::ElectOutsideIsr;
                     let (records, last) = self.partition_changes(from, |topic, partition| {
-                        let elected = || {
-                            let unclean = || self.elected(topic, partition, Election::Unclean);
-                            mutants.instead(
-                                rule,
-                                self.without(topic, partition, &none_leaving),
-                                unclean,
-                            )
-                        };
-                        let leaderless = partition.leader == NodeId::NONE;
-                        leaderless.then(elected).flatten()
+                        if partition.leader != NodeId::NONE {
+                            return None;
+                        }
+                        let change = self.without(topic, partition, &none_leaving);
+                        mutate!(mutants, Mutant::ElectOutsideIsr
+                            => let change = self.elected(topic, partition, Election::Unclean));
+                        change
                     });
                     (records, last.map(|last| Job::Elect(Some(last))))
                 }
@@ -298,11 +288,10 @@ impl Controller {
             };
             // A transaction that a previous controller left open was never acknowledged, and a part of it is not a state that any client
             // requested.
-            records.push(if mutants.has(Mutant::EndOpenTransaction) {
-                EndTransactionRecord::default().into()
-            } else {
-                MetadataRecord::from(abort)
-            });
+            let record = MetadataRecord::from(abort);
+            mutate!(mutants, Mutant::EndOpenTransaction
+                => let record = MetadataRecord::from(EndTransactionRecord::default()));
+            records.push(record);
         }
         if self.image.metadata_version() > 0 {
             check_implemented(

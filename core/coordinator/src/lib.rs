@@ -28,6 +28,7 @@ use trialog_base::decision::Subject;
 use trialog_base::event::{Event, Level};
 use trialog_base::invariant;
 use trialog_base::io::{Component, Cx, Wake};
+use trialog_base::mutate;
 use trialog_base::pending::Pending;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
@@ -181,15 +182,18 @@ impl<M: Machine> Coordinator<M> {
             context: context.clone(),
             request: request.clone(),
         });
+        let is_read = M::is_read(&request);
+        mutate!(cx.mutants, Mutant::HoldGroupReads
+            if shard.as_ref().is_some_and(|shard| {
+                shard.committed.is_some() && shard.end > high_watermark
+            })
+            => let is_read = false);
         if let Some(shard) = shard
             && let Some(committed) = &mut shard.committed
-            && M::is_read(&request)
-            && (shard.end <= high_watermark || !cx.mutants.has(Mutant::HoldGroupReads))
+            && is_read
         {
-            let visible = cx
-                .mutants
-                .instead(Mutant::ReadUncommittedGroups, high_watermark, || shard.end);
-            committed.advance(visible);
+            mutate!(cx.mutants, Mutant::ReadUncommittedGroups => let high_watermark = shard.end);
+            committed.advance(high_watermark);
             let latest = match shard.load {
                 None => &shard.machine,
                 Some(_) => &committed.machine,
@@ -209,10 +213,11 @@ impl<M: Machine> Coordinator<M> {
         }
         let error = match self.shards.get(&partition) {
             Some(shard) if shard.load.is_none() => None,
-            Some(_) if cx.mutants.has(Mutant::ServeWhileLoading) => None,
             Some(_) => Some(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
             None => Some(ErrorCode::NOT_COORDINATOR),
         };
+        mutate!(cx.mutants, Mutant::ServeWhileLoading if self.shards.contains_key(&partition)
+            => let error = None);
         let rejection = match error {
             Some(error) => Some(M::reject(&request, error)),
             None => self.budget_rejection(cx, world, partition, &context, &request),
@@ -353,10 +358,9 @@ impl<M: Machine> Coordinator<M> {
             let batch = Ok::<_, Never>(batch(&records, producer, cx.now.wall.0));
             let (store, partitions) = (&mut *world.store, &*world.partitions);
             // All transactional batches have sequence 0, so the log must not take one for a retry.
-            let origin = match producer {
-                Some(_) if cx.mutants.has(Mutant::DeduplicateOffsetBatches) => Origin::Client,
-                Some(_) | None => Origin::Coordinator,
-            };
+            let origin = Origin::Coordinator;
+            mutate!(cx.mutants, Mutant::DeduplicateOffsetBatches if producer.is_some()
+                => let origin = Origin::Client);
             match append(cx, store, partitions, shard.log, Acks::All, origin, batch) {
                 Ok(appended) => {
                     invariant!(
@@ -390,9 +394,8 @@ impl<M: Machine> Coordinator<M> {
                     let failed =
                         replies.map(|(waiter, response)| (waiter, M::fail(response, error)));
                     self.responses.extend(failed);
-                    if !cx.mutants.has(Mutant::KeepRefusedState) {
-                        self.reload(cx, world, index);
-                    }
+                    mutate!(cx.mutants, Mutant::KeepRefusedState => return);
+                    self.reload(cx, world, index);
                     return;
                 }
             }
@@ -403,14 +406,17 @@ impl<M: Machine> Coordinator<M> {
             partition.await_acks(Acks::All, shard.end, waiter, cx.mutants)
         });
         for action in actions {
-            match waits && !cx.mutants.has(Mutant::ActBeforeCommit) {
-                true => shard.held_actions.push_back((shard.end, action)),
-                false => self.actions.push_back(((index, shard.epoch), action)),
+            mutate!(cx.mutants, Mutant::ActBeforeCommit => let waits = false);
+            if waits {
+                shard.held_actions.push_back((shard.end, action));
+            } else {
+                self.actions.push_back(((index, shard.epoch), action));
             }
         }
         if replies.is_empty() {
             // No response to hold.
-        } else if waits && !cx.mutants.has(Mutant::AnswerBeforeCommit) {
+        } else if waits {
+            mutate!(cx.mutants, Mutant::AnswerBeforeCommit => return self.respond_now(replies));
             let timeout_ms = M::write_timeout_ms(world.config);
             let deadline = cx.now.mono + Duration::from_millis(timeout_ms.unsigned_abs());
             invariant!(
@@ -448,11 +454,14 @@ impl<M: Machine> Coordinator<M> {
             let Some(shard) = self.shards.get_mut(&index) else {
                 continue;
             };
-            if cx.mutants.has(Mutant::NeverTimeOutGroupWrites) {
+            mutate!(cx.mutants, Mutant::NeverTimeOutGroupWrites => {
                 for held in &mut shard.held {
                     held.deadline = cx.now.mono + Duration::from_secs(3600);
                 }
-            } else if let Some(held) = shard.held.pop_front() {
+                self.schedule_write_timeout(index);
+                continue;
+            });
+            if let Some(held) = shard.held.pop_front() {
                 cx.out.mark(Mark::CoordinatorWriteTimedOut);
                 let replies = held.replies.into_iter();
                 self.responses
@@ -526,11 +535,9 @@ impl<M: Machine> Coordinator<M> {
                 break;
             }
             self.responses.extend(held.replies);
-            let next = shard.held.front();
-            let is_ready = next.is_some_and(|held| held.end <= partition.high_watermark());
-            if is_ready && cx.mutants.has(Mutant::AnswerOneAtATime) {
-                break;
-            }
+            mutate!(cx.mutants, Mutant::AnswerOneAtATime
+                if shard.held.front().is_some_and(|next| next.end <= partition.high_watermark())
+                => break);
         }
         let is_committed = |(end, _): &mut (Offset, _)| {
             *end <= partition.high_watermark() && partition.usable(Some(shard.epoch)).is_ok()

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 
 use trialog_base::io::{Cx, Effect, Token};
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_base::trigger::Trigger;
 use trialog_base::work::{Job, JobResult, UnpackedBatch};
 use trialog_log::{ReadError, ReadId, ReadOutcome, Records};
@@ -279,7 +280,8 @@ impl<M: Machine> Coordinator<M> {
         let removed = std::mem::take(&mut shard.removed);
         self.run_machine(cx, world, index, Cause::Loaded, |machine, ctx| {
             machine.resume(ctx);
-            if !removed.is_empty() && !ctx.mutants.has(Mutant::ForgetDeletionWhileLoading) {
+            if !removed.is_empty() {
+                mutate!(ctx.mutants, Mutant::ForgetDeletionWhileLoading => return);
                 machine.on_topics(ctx, &[], &removed);
             }
         });

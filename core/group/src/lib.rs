@@ -33,6 +33,7 @@ use bytes::Bytes;
 use trialog_base::config::limits::Limit;
 use trialog_base::config::memory::Budget;
 use trialog_base::config::{Config, topic_key};
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_machine::{Growth, IdMap, Machine, Record, Timers, Waiter};
 use trialog_metadata::{Image, OFFSETS_TOPIC, Resource};
@@ -656,9 +657,8 @@ fn decode_written(record: &Record) -> (GroupRecordKey, Option<GroupRecordValue>)
 
 /// Queues a record for the log. The caller has applied it to the state.
 fn append(ctx: &mut CoordinatorContext, record: Record) {
-    if record.value.is_some() || !ctx.mutants.has(Mutant::ForgetTombstone) {
-        ctx.records.push(record);
-    }
+    mutate!(ctx.mutants, Mutant::ForgetTombstone if record.value.is_none() => return);
+    ctx.records.push(record);
 }
 
 #[cfg(test)]

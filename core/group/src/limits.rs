@@ -3,6 +3,7 @@
 use trialog_base::config::Config;
 use trialog_base::config::limits::Limit;
 use trialog_base::event::Event;
+use trialog_base::mutate;
 use trialog_machine::Usage;
 use trialog_metadata::{Image, OFFSETS_TOPIC};
 use trialog_wire::Str;
@@ -34,15 +35,14 @@ impl Groups {
             return Ok(());
         }
         let mut usage = self.usage(ctx.config, ctx.image).into_iter();
-        match usage.find(|(_, usage)| !usage.fits(id)) {
-            Some((limit, _)) if !ctx.mutants.has(Mutant::ExceedGroupLimit) => {
-                ctx.out.event(Event::LimitReached {
-                    property: limit.property(),
-                    resource: id.clone(),
-                });
-                Err(limit)
-            }
-            _ => Ok(()),
-        }
+        let Some((limit, _)) = usage.find(|(_, usage)| !usage.fits(id)) else {
+            return Ok(());
+        };
+        mutate!(ctx.mutants, Mutant::ExceedGroupLimit => return Ok(()));
+        ctx.out.event(Event::LimitReached {
+            property: limit.property(),
+            resource: id.clone(),
+        });
+        Err(limit)
     }
 }

@@ -9,6 +9,7 @@ use std::fmt;
 use trialog_base::acl::Acls;
 use trialog_base::config::Dynamic;
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_wire::ids::Uuid;
 use trialog_wire::ids::{LeaderEpoch, Offset};
 use trialog_wire::{
@@ -224,16 +225,12 @@ impl Image {
         mutants: &mut Mutants,
     ) -> Result<(), ReplayError> {
         for record in records {
-            if matches!(&record, MetadataRecord::Partition(p) if p.partition_id % 2 == 1)
-                && mutants.has(Mutant::DropMetadataRecordAtReplay)
-            {
-                continue;
-            }
-            if matches!(&record, MetadataRecord::Config(config) if config.value.is_none())
-                && mutants.has(Mutant::KeepResetProperty)
-            {
-                continue;
-            }
+            mutate!(mutants, Mutant::DropMetadataRecordAtReplay
+                if matches!(&record, MetadataRecord::Partition(p) if p.partition_id % 2 == 1)
+                => continue);
+            mutate!(mutants, Mutant::KeepResetProperty
+                if matches!(&record, MetadataRecord::Config(config) if config.value.is_none())
+                => continue);
             self.apply(record, delta)?;
         }
         self.offset = last;

@@ -2,6 +2,7 @@
 
 use trialog_base::invariant;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::work::ValidBatch;
 use trialog_log::{Append, AppendError, Appended, LogStore, Origin};
 use trialog_wire::ErrorCode;
@@ -45,16 +46,16 @@ pub fn append<E>(
         // This broker may lead by the time that the producer's second batch arrives.
         if let Ok(batch) = &batch
             && batch.header.base_sequence == 0
-            && !cx.mutants.has(Mutant::ForgetBatchBeforeLeading)
         {
+            mutate!(cx.mutants, Mutant::ForgetBatchBeforeLeading
+                => return Err(AppendRejection::Unusable(error)));
             store.note_rejected(log, &batch.header);
         }
         return Err(AppendRejection::Unusable(error));
     }
-    if acks == Acks::All
-        && !partition.has_enough_replicas()
-        && !cx.mutants.has(Mutant::AppendBelowMinIsr)
-    {
+    let lacks_replicas = acks == Acks::All && !partition.has_enough_replicas();
+    mutate!(cx.mutants, Mutant::AppendBelowMinIsr => let lacks_replicas = false);
+    if lacks_replicas {
         if let Ok(batch) = &batch {
             store.note_rejected(log, &batch.header);
         }

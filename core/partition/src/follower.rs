@@ -24,6 +24,7 @@ use trialog_base::decision::Subject;
 use trialog_base::event::{Event, Flow, Level};
 use trialog_base::indexed_map::IndexedMap;
 use trialog_base::io::{Component, Cx, Token, Wake};
+use trialog_base::mutate;
 use trialog_base::peer::{Peers, Reply, SetupTimeout};
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
@@ -207,12 +208,13 @@ impl Followers {
             self.guard.forget(log);
         }
         let current = self.replicas.get(&log).copied();
+        let both = current.zip(assigned);
+        let is_same_fetcher = both.is_some_and(|(old, new)| old.fetcher == new.fetcher);
+        let is_same_epoch = both.is_some_and(|(old, new)| old.epoch == new.epoch);
+        mutate!(cx.mutants, Mutant::IgnoreEpochOfSameLeader if is_same_fetcher
+            => let is_same_epoch = true);
         match (current, assigned) {
-            (Some(current), Some(assigned))
-                if current.fetcher == assigned.fetcher
-                    && (current.epoch == assigned.epoch
-                        || cx.mutants.has(Mutant::IgnoreEpochOfSameLeader)) =>
-            {
+            (Some(current), Some(_)) if is_same_fetcher && is_same_epoch => {
                 // It may have joined the ISR.
                 if current.phase == Phase::Held {
                     self.set_phase(cx, log, Phase::Ready);
@@ -373,7 +375,8 @@ impl Followers {
     fn drop_stale_connections(&mut self, cx: &mut Cx, image: &Image) {
         self.registrations.retain(|id, known| {
             let is_current = *known == registration(image, id.leader);
-            if !is_current && !cx.mutants.has(Mutant::AwaitFetchOfDeadLeader) {
+            if !is_current {
+                mutate!(cx.mutants, Mutant::AwaitFetchOfDeadLeader => return false);
                 self.peers.forget(cx, |node| node == *id);
             }
             is_current
@@ -390,10 +393,8 @@ impl Followers {
         let behind = self.fetchers[&id].changed.iter();
         let behind = behind.filter(|log| is_ready(log) && is_behind(log));
         for log in behind.collect::<Vec<LogId>>() {
-            if cx.mutants.has(Mutant::FollowBeforeSync) || cx.mutants.has(Mutant::CopyBeforeSync) {
-                continue;
-            }
-
+            mutate!(cx.mutants, Mutant::FollowBeforeSync => continue);
+            mutate!(cx.mutants, Mutant::CopyBeforeSync => continue);
             self.set_phase(cx, log, Phase::Writing);
         }
     }
@@ -431,11 +432,9 @@ impl Followers {
                     fetcher.partitions.insert(log, entry);
                     self.catch_up.on_fetch(log, view.end);
                     // Send the epoch of the last record: an epoch without records says nothing about the replica's content.
-                    let sends_epoch = !cx.mutants.has(Mutant::ForgetLastEpoch);
                     let last_epoch = LogEnd::of(store, log, view.end).epoch;
-                    let last_epoch = last_epoch
-                        .filter(|_| sends_epoch)
-                        .unwrap_or(LeaderEpoch::NONE);
+                    mutate!(cx.mutants, Mutant::ForgetLastEpoch => let last_epoch = None);
+                    let last_epoch = last_epoch.unwrap_or(LeaderEpoch::NONE);
                     // Without a start, the replica cannot join the ISR before it has compared that.
                     let start = if view.lacks_head {
                         Offset(-1)
@@ -627,9 +626,9 @@ impl Followers {
                 return self.request_offset(cx, partition, replica, Bound::End);
             }
             ErrorCode::NONE => {}
-            ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE
-                if view.config.tiering.is_some() && !cx.mutants.has(Mutant::RetryMovedOffset) =>
-            {
+            ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE if view.config.tiering.is_some() => {
+                mutate!(cx.mutants, Mutant::RetryMovedOffset
+                    => return self.back_off(cx, log, RETRY_BACKOFF));
                 return self.request_offset(cx, partition, replica, Bound::LocalStart);
             }
             ErrorCode::OFFSET_OUT_OF_RANGE => {
@@ -638,21 +637,17 @@ impl Followers {
             _ => return self.back_off(cx, log, RETRY_BACKOFF),
         }
         if data.diverging_epoch.epoch >= 0 {
-            if cx.mutants.has(Mutant::BelieveBeforeCut) {
-                partition.on_leader_high_watermark(Offset(data.high_watermark));
-            }
+            mutate!(cx.mutants, Mutant::BelieveBeforeCut
+                => partition.on_leader_high_watermark(Offset(data.high_watermark)));
             let diverging = &data.diverging_epoch;
             let (local_epoch, local_end) =
                 store.epoch_end_offset(log, LeaderEpoch(diverging.epoch));
             let leader_end = Offset(diverging.end_offset.max(0));
             let common_end = match local_epoch {
                 LeaderEpoch::NONE => leader_end,
-                _ => cx
-                    .mutants
-                    .instead(Mutant::CutWithoutEpoch, leader_end.min(local_end), || {
-                        leader_end
-                    }),
+                _ => leader_end.min(local_end),
             };
+            mutate!(cx.mutants, Mutant::CutWithoutEpoch => let common_end = leader_end);
             decision!(
                 cx.out,
                 Subject::records(&partition.topic, partition.index, common_end..view.end),
@@ -664,7 +659,9 @@ impl Followers {
                 local_epoch_end = local_end,
                 high_watermark = partition.high_watermark()
             );
-            if common_end >= view.end || cx.mutants.has(Mutant::KeepDivergingCopy) {
+            let keeps_all = common_end >= view.end;
+            mutate!(cx.mutants, Mutant::KeepDivergingCopy => let keeps_all = true);
+            if keeps_all {
                 return self.back_off(cx, log, RETRY_BACKOFF);
             }
             self.diverged.push((log, common_end));
@@ -672,20 +669,22 @@ impl Followers {
         }
         if view.lacks_head && !partition.is_verifying() {
             let start = view.log_start;
-            if !cx.mutants.has(Mutant::SpreadRemovedHead) {
-                store.compare_start(cx, log, Offset(data.log_start_offset));
-            }
+            mutate!(cx.mutants, Mutant::SpreadRemovedHead => {
+                store.accept_holes(cx, log, start);
+                return self.back_off(cx, log, RETRY_BACKOFF);
+            });
+            store.compare_start(cx, log, Offset(data.log_start_offset));
             store.accept_holes(cx, log, start);
             return self.back_off(cx, log, RETRY_BACKOFF);
         }
         // A fetch cannot show whether a log that ends at the leader's log start has diverged. Advancing only the log start, as Kafka does,
         // would keep the producer state of uncommitted batches, and their retries would pass as duplicates.
-        if view.end == Offset(data.log_start_offset)
+        let may_have_diverged = view.end == Offset(data.log_start_offset)
             && view.log_start < view.end
             && partition.high_watermark() < view.end
-            && store.epoch_at(log, Offset(view.end.0 - 1)) != replica.epoch
-            && !cx.mutants.has(Mutant::KeepDivergedBelowStart)
-        {
+            && store.epoch_at(log, Offset(view.end.0 - 1)) != replica.epoch;
+        mutate!(cx.mutants, Mutant::KeepDivergedBelowStart => let may_have_diverged = false);
+        if may_have_diverged {
             return self.request_offset(cx, partition, replica, Bound::LastDeleted);
         }
         if partition.on_leader_high_watermark(Offset(data.high_watermark)) {
@@ -789,9 +788,7 @@ impl Followers {
             bytes: check.block.len() as u64,
             records: 0,
         });
-        if cx.mutants.has(Mutant::CopyBeforeSync) {
-            return self.set_phase(cx, log, Phase::Ready);
-        }
+        mutate!(cx.mutants, Mutant::CopyBeforeSync => return self.set_phase(cx, log, Phase::Ready));
         self.on_acknowledged(cx, store, log);
     }
 

@@ -10,6 +10,7 @@ use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_wire::alter_partition_request::{BrokerState, PartitionData, TopicData};
 use trialog_wire::ids::{LogId, NodeId, Offset, PartitionIndex, Uuid};
@@ -116,7 +117,9 @@ impl IsrChanges {
             });
         }
         request.topics.retain(|topic| !topic.partitions.is_empty());
-        if !request.topics.is_empty() && !cx.mutants.has(Mutant::DropFailedAlterPartition) {
+        let needs_retry = !request.topics.is_empty();
+        mutate!(cx.mutants, Mutant::DropFailedAlterPartition => let needs_retry = false);
+        if needs_retry {
             self.retry = Some((cx.now.mono + RETRY_BACKOFF, request));
         }
         let mut moved = Vec::new();
@@ -125,10 +128,11 @@ impl IsrChanges {
                 continue;
             };
             // Any other error may mean that an earlier attempt succeeded, so the proposal stays until the metadata changes.
-            let is_other = code != ErrorCode::NONE && code != ErrorCode::INVALID_UPDATE_VERSION;
-            if code == ErrorCode::INELIGIBLE_REPLICA
-                || is_other && cx.mutants.has(Mutant::SettleAtAnyRefusal)
-            {
+            let is_rejected = code == ErrorCode::INELIGIBLE_REPLICA;
+            mutate!(cx.mutants, Mutant::SettleAtAnyRefusal
+                if code != ErrorCode::NONE && code != ErrorCode::INVALID_UPDATE_VERSION
+                => let is_rejected = true);
+            if is_rejected {
                 let message = format!(
                     "the controller rejected the ISR change for {}-{index}: {code:?}",
                     partition.topic

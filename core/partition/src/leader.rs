@@ -11,6 +11,7 @@ use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::io::Cx;
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_metadata::Image;
 use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset, PartitionIndex, Uuid};
@@ -301,15 +302,15 @@ impl Partition {
                 .min_start(self.node, &self.assignment.isr, live);
             others.map_or(Offset(0), |others| others.min(self.durable_start))
         };
-        let of_all = min_start(&self.assignment.replicas);
+        let low_watermark = min_start(&self.assignment.replicas);
         assert!(
-            of_all <= self.durable_start,
-            "{}-{}: the low watermark {of_all} is above the durable log start offset {}",
+            low_watermark <= self.durable_start,
+            "{}-{}: the low watermark {low_watermark} is above the durable log start offset {}",
             self.topic,
             self.index,
             self.durable_start
         );
-        let low_watermark = mutants.instead(Mutant::DeleteOnIsrOnly, of_all, || min_start(&[]));
+        mutate!(mutants, Mutant::DeleteOnIsrOnly => let low_watermark = min_start(&[]));
         self.low_watermark = self.low_watermark.max(low_watermark);
         low_watermark
     }
@@ -476,12 +477,12 @@ impl Partition {
     pub fn on_fetched(
         &mut self,
         from: NodeId,
-        mut state: FollowerState,
+        state: FollowerState,
         now: Instant,
         mutants: &mut Mutants,
     ) {
-        let rule = Mutant::CommitWithoutFollowers;
-        state.end = mutants.instead(rule, state.end, || self.written);
+        mutate!(mutants, Mutant::CommitWithoutFollowers
+            => let state = FollowerState { end: self.written, ..state });
         self.in_sync.on_fetch(from, state, self.written, now);
     }
 
@@ -494,10 +495,10 @@ impl Partition {
         mutants: &mut Mutants,
     ) -> bool {
         let Assignment { isr, replicas, .. } = &self.assignment;
-        if isr.len() < replicas.len()
-            && !mutants.has(Mutant::OutrunJoiningFollower)
-            && !mutants.has(Mutant::CommitWithoutJoining)
-        {
+        let is_under_replicated = isr.len() < replicas.len();
+        mutate!(mutants, Mutant::OutrunJoiningFollower => let is_under_replicated = false);
+        mutate!(mutants, Mutant::CommitWithoutJoining => let is_under_replicated = false);
+        if is_under_replicated {
             let brokers = Eligibility::of(image, self);
             let may_join = |id, epoch| !isr.contains(&id) && brokers.may_join(id, epoch);
             self.in_sync.update_joining(now, lag(), may_join);
@@ -529,11 +530,14 @@ impl Partition {
         else {
             return false;
         };
-        let mutant = match followers.stays_joining(follower, state.broker_epoch, state.end) {
-            true => Mutant::ExemptLaggingFollower,
-            false => Mutant::ExemptRestartedFollower,
-        };
-        state.end < self.high_watermark.max(self.committable(&after)) && !mutants.has(mutant)
+        let is_behind = state.end < self.high_watermark.max(self.committable(&after));
+        mutate!(mutants, Mutant::ExemptLaggingFollower
+            if followers.stays_joining(follower, state.broker_epoch, state.end)
+            => let is_behind = false);
+        mutate!(mutants, Mutant::ExemptRestartedFollower
+            if !followers.stays_joining(follower, state.broker_epoch, state.end)
+            => let is_behind = false);
+        is_behind
     }
 
     /// True if the high watermark waits for `follower`, although it is outside the ISR.
@@ -616,13 +620,14 @@ impl Partition {
             return None;
         }
         let min_end = self.high_watermark.max(self.epoch_start);
-        let lag = mutants.instead(Mutant::ShrinkIsrEarly, lag, || lag / 4);
-        let lag = mutants.instead(Mutant::KeepLaggingFollower, lag, || Duration::MAX);
+        mutate!(mutants, Mutant::JoinTooEarly => let min_end = Offset(0));
+        mutate!(mutants, Mutant::ShrinkIsrEarly => let lag = lag / 4);
+        mutate!(mutants, Mutant::KeepLaggingFollower => let lag = Duration::MAX);
         let check = IsrCheck {
             leader: self.node,
             replicas: &self.assignment.replicas,
             isr: &self.assignment.isr,
-            min_end: mutants.instead(Mutant::JoinTooEarly, min_end, || Offset(0)),
+            min_end,
             // The leader cannot detect whether a follower's records below the log start offset have diverged, so the follower drops them
             // first.
             min_start: self.low_watermark.max(log_start),
@@ -631,9 +636,8 @@ impl Partition {
             lag,
         };
         let proposal = self.in_sync.propose(check, may_join);
-        if proposal.is_some() && mutants.has(Mutant::CommitWithoutJoining) {
-            self.in_sync.clear_proposal();
-        }
+        mutate!(mutants, Mutant::CommitWithoutJoining if proposal.is_some()
+            => self.in_sync.clear_proposal());
         proposal
     }
 
@@ -678,12 +682,13 @@ impl Partition {
             return None;
         }
         // Waiting for less than the high watermark would acknowledge records that a power loss can remove.
-        Some(
-            match acks == Acks::All && !mutants.has(trialog_log::Mutant::AckBeforeSync) {
-                true => Watch::Committed(end),
-                false => Watch::Written(end),
-            },
-        )
+        let awaits_commit = acks == Acks::All;
+        mutate!(mutants, trialog_log::Mutant::AckBeforeSync => let awaits_commit = false);
+        if awaits_commit {
+            Some(Watch::Committed(end))
+        } else {
+            Some(Watch::Written(end))
+        }
     }
 
     /// Registers `waiter` until everything below `end` is acknowledged according to `acks`. False if it already is.
@@ -704,8 +709,10 @@ impl Partition {
     #[must_use]
     pub fn is_acknowledged(&self, acks: Acks, end: Offset, mutants: &mut Mutants) -> bool {
         let (committed, written) = (end <= self.high_watermark, end <= self.written);
+        mutate!(mutants, trialog_log::Mutant::AckBeforeSync if acks == Acks::All
+            => let committed = written);
         match acks {
-            Acks::All => mutants.instead(trialog_log::Mutant::AckBeforeSync, committed, || written),
+            Acks::All => committed,
             Acks::None | Acks::Leader => written,
         }
     }
@@ -740,7 +747,8 @@ impl Partition {
 
     /// A truncation has left the log with this durable start, which may be below the previous one.
     pub(super) fn limit_start(&mut self, start: Offset, mutants: &mut Mutants) {
-        if start < self.durable_start && !mutants.has(Mutant::KeepStartOfTruncatedLog) {
+        if start < self.durable_start {
+            mutate!(mutants, Mutant::KeepStartOfTruncatedLog => return);
             self.durable_start = start;
             self.low_watermark = self.low_watermark.min(start);
         }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use trialog_base::config::Config;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_log::{LogStore, LogView};
 use trialog_metadata::Image;
 use trialog_wire::ids::{LogId, NodeId, Offset, PartitionIndex, Uuid};
@@ -65,9 +66,7 @@ impl LocalLogs<'_> {
         } else {
             None
         };
-        let error = cx
-            .mutants
-            .instead(Mutant::ServeWithoutAborted, error, || None);
+        mutate!(cx.mutants, Mutant::ServeWithoutAborted => let error = None);
         error.map_or(Ok(()), Err)
     }
 

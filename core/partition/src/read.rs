@@ -5,6 +5,7 @@
 //! watermark waits for the leader's flush, and a restarted broker leads only in a new epoch.
 
 use trialog_base::io::{Component, Cx};
+use trialog_base::mutate;
 use trialog_log::{LogStore, Read, ReadOutcome, Records};
 use trialog_wire::ErrorCode;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset};
@@ -76,18 +77,16 @@ pub fn read(
 ) -> Result<ReadResult, ErrorCode> {
     let partition = partitions.of(log);
     let partition = partition.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-    let is_older = |epoch: &LeaderEpoch| {
-        request.isolation == Isolation::LogEnd && *epoch < partition.assignment().leader_epoch
-    };
-    let epoch = request
-        .current_epoch
-        .filter(|epoch| !(is_older(epoch) && cx.mutants.has(Mutant::ServeOlderEpoch)));
-    match request.any_replica {
-        true => partition.readable(epoch)?,
-        false => partition.usable(epoch)?,
+    let epoch = request.current_epoch;
+    mutate!(cx.mutants, Mutant::ServeOlderEpoch if request.isolation == Isolation::LogEnd
+        => let epoch = epoch.filter(|epoch| *epoch >= partition.assignment().leader_epoch));
+    if request.any_replica {
+        partition.readable(epoch)?;
+    } else {
+        partition.usable(epoch)?;
     }
     let view = store.view(log).ok_or(ErrorCode::KAFKA_STORAGE_ERROR)?;
-    let (start, written) = (view.log_start, view.written);
+    let start = view.log_start;
     // The log may lack the reader's records, which must not make that reader reset its position.
     if partition.is_read_only() {
         let agrees = |epoch| diverges(store, log, start, epoch, request.from) == Ok(None);
@@ -96,20 +95,20 @@ pub fn read(
         }
     }
     let committed = partition.high_watermark();
-    let rule = Mutant::ServeAboveHighWatermark;
     let last_stable_offset = store.last_stable_offset(log, committed);
     let below = match request.isolation {
-        Isolation::LogEnd => {
-            cx.mutants
-                .instead(Mutant::ReplicateUnjournaled, view.replicable, || view.end)
-        }
-        Isolation::HighWatermark => cx.mutants.instead(rule, committed, || written),
-        Isolation::LastStableOffset => {
-            let inclusive = || last_stable_offset.next().min(committed);
-            cx.mutants
-                .instead(Mutant::ServeLastStableOffset, last_stable_offset, inclusive)
-        }
+        Isolation::LogEnd => view.replicable,
+        Isolation::HighWatermark => committed,
+        Isolation::LastStableOffset => last_stable_offset,
     };
+    mutate!(cx.mutants, Mutant::ReplicateUnjournaled if request.isolation == Isolation::LogEnd
+        => let below = view.end);
+    mutate!(cx.mutants, Mutant::ServeAboveHighWatermark
+        if request.isolation == Isolation::HighWatermark
+        => let below = view.written);
+    mutate!(cx.mutants, Mutant::ServeLastStableOffset
+        if request.isolation == Isolation::LastStableOffset
+        => let below = last_stable_offset.next().min(committed));
     let mut result = ReadResult {
         high_watermark: committed,
         below,
@@ -124,31 +123,28 @@ pub fn read(
             return Ok(result);
         }
     }
-    if (start..view.start).contains(&request.from) {
-        if request.isolation == Isolation::LogEnd {
-            return Err(ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE);
-        }
-        if cx.mutants.has(Mutant::RemoteOffsetOutOfRange) {
-            return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
-        }
+    let is_remote = (start..view.start).contains(&request.from);
+    if is_remote && request.isolation == Isolation::LogEnd {
+        return Err(ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE);
     }
-    if request.isolation == Isolation::LogEnd
-        && request.from > written
-        && cx.mutants.has(Mutant::RejectFollowerAhead)
-    {
-        return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
-    }
+    mutate!(cx.mutants, Mutant::RemoteOffsetOutOfRange if is_remote
+        => return Err(ErrorCode::OFFSET_OUT_OF_RANGE));
+    mutate!(cx.mutants, Mutant::RejectFollowerAhead
+        if request.isolation == Isolation::LogEnd && request.from > view.written
+        => return Err(ErrorCode::OFFSET_OUT_OF_RANGE));
     if request.max_bytes < 0 && (start..below).contains(&request.from) {
         return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
     }
+    let skips_empty = request.isolation != Isolation::LogEnd;
+    mutate!(cx.mutants, Mutant::ServeOnlyEmptyBatches if view.config.compact
+        => let skips_empty = false);
     let read = Read {
         from: request.from,
         max_bytes: u32::try_from(request.max_bytes.max(0)).unwrap_or(u32::MAX),
         below,
         at_least_one: request.at_least_one,
         block_bytes_max: request.block_bytes_max,
-        skips_empty: request.isolation != Isolation::LogEnd
-            && !(view.config.compact && cx.mutants.has(Mutant::ServeOnlyEmptyBatches)),
+        skips_empty,
         component: request.component,
     };
     let outcome = store.read(cx, log, read);

@@ -20,6 +20,7 @@ use trialog_base::event::DeletionEvent;
 use trialog_base::event::{ClusterEvent, Event};
 use trialog_base::io::Cx;
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_log::{LogStore, NewLog, StoreConfig};
 use trialog_metadata::{Delta, Image, Resource, Topic};
 use trialog_wire::Str;
@@ -222,8 +223,9 @@ impl Replicas {
             let (id, after) = (*entry.key(), *entry.get());
             let topic = image.topics.by_id(id);
             let next = topic.and_then(|topic| topic.partitions.range(after + 1..).next());
-            let rule = Mutant::ConfigureFirstPartitionAlone;
-            let next = next.filter(|(index, _)| **index == 0 || !mutants.has(rule));
+            mutate!(mutants, Mutant::ConfigureFirstPartitionAlone
+                if next.is_some_and(|(index, _)| *index != 0)
+                => let next = None);
             match next {
                 Some((index, _)) => {
                     entry.insert(*index);
@@ -274,14 +276,13 @@ impl Replicas {
         };
         if !state.replicas.contains(&self.node.0) {
             // The replica was reassigned to other brokers. This node must stop acting as its leader.
-            if partitions.find(id, PartitionIndex(index)).is_some()
-                && !cx.mutants.has(Mutant::LeadWhatHasMoved)
-            {
-                if cx.mutants.has(Mutant::KeepReassignedLog) {
+            if partitions.find(id, PartitionIndex(index)).is_some() {
+                mutate!(cx.mutants, Mutant::LeadWhatHasMoved => return);
+                mutate!(cx.mutants, Mutant::KeepReassignedLog => {
                     let removed = partitions.remove(id, PartitionIndex(index));
                     return released
                         .extend(removed.map(|mut replica| (replica.log, replica.release_all())));
-                }
+                });
                 if let Some(log) = store.find(id, PartitionIndex(index)) {
                     decision!(
                         cx.out,
@@ -302,11 +303,10 @@ impl Replicas {
         }
         let outdated = self
             .removals
-            .take_outdated_log(store, self.node, (id, index), state);
-        if let Some(log) = outdated
-            && removals::replaces_logs_of(properties.config, properties.image, topic)
-            && !cx.mutants.has(Mutant::ReuseLogOfRemovedReplica)
-        {
+            .take_outdated_log(store, self.node, (id, index), state)
+            .filter(|_| removals::replaces_logs_of(properties.config, properties.image, topic));
+        mutate!(cx.mutants, Mutant::ReuseLogOfRemovedReplica => let outdated = None);
+        if let Some(log) = outdated {
             store.set_aside_outdated(cx, log);
             self.remove(cx, store, partitions, (id, index), released);
         }
@@ -329,14 +329,13 @@ impl Replicas {
             let previous = partition.high_watermark();
             // The new ISR must be checked against the `min.insync.replicas` of the same metadata.
             let (_, min_isr) = properties.of(&topic.name, cx.mutants);
-            if led && !partition.has_enough_replicas() && cx.mutants.has(Mutant::CommitByNewMinimum)
-            {
-                partition.configure(min_isr);
-            }
-            if partition.assign(assignment, min_isr, end, cx.now.mono)
-                && partition.is_open()
-                && !cx.mutants.has(Mutant::ForgetEmptyEpochs)
-            {
+            mutate!(cx.mutants, Mutant::CommitByNewMinimum
+                if led && !partition.has_enough_replicas()
+                => partition.configure(min_isr));
+            let begins_epoch =
+                partition.assign(assignment, min_isr, end, cx.now.mono) && partition.is_open();
+            mutate!(cx.mutants, Mutant::ForgetEmptyEpochs => let begins_epoch = false);
+            if begins_epoch {
                 store.begin_epoch(cx, log, partition.assignment().leader_epoch);
             }
             // A smaller ISR can advance the high watermark, which releases its waiters.
@@ -545,10 +544,12 @@ impl<'a> Properties<'a> {
 
     /// A topic's log configuration and its `min.insync.replicas`.
     fn of(&mut self, topic: &Str, mutants: &mut Mutants) -> (trialog_log::LogConfig, u32) {
-        if let Some((name, properties, min_isr)) = &self.last
-            && (name == topic || mutants.has(Mutant::KeepPropertiesOfNeighbour))
-        {
-            return (properties.clone(), *min_isr);
+        if let Some((name, properties, min_isr)) = &self.last {
+            let is_cached = name == topic;
+            mutate!(mutants, Mutant::KeepPropertiesOfNeighbour => let is_cached = true);
+            if is_cached {
+                return (properties.clone(), *min_isr);
+            }
         }
         let resource = Resource::topic(topic.clone());
         let resolved = LogConfig::resolve(self.config, self.image.config(&resource));

@@ -1,6 +1,7 @@
 //! Chooses the replica that a consumer should read from, as Kafka's `RackAwareReplicaSelector` does (KIP-392).
 
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_metadata::Image;
 use trialog_wire::ids::{NodeId, Offset};
 
@@ -41,7 +42,7 @@ pub fn preferred_read_replica(
         let ranked = near.filter_map(|id| Some((partition.followers().rank(id, offset)?, id)));
         ranked.max().map(|(_, id)| id)
     };
-    mutants.instead(Mutant::RedirectOutsideIsr, best(&assignment.isr), || {
-        best(&assignment.replicas)
-    })
+    let preferred = best(&assignment.isr);
+    mutate!(mutants, Mutant::RedirectOutsideIsr => let preferred = best(&assignment.replicas));
+    preferred
 }

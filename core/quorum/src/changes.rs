@@ -4,6 +4,7 @@
 //! the previous change, and a record of the leader's own epoch, are committed first.
 
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::trigger::Trigger;
 use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, Uuid};
 use trialog_wire::{ApiVersionsRequest, ApiVersionsResponse, ErrorCode, KRaftVersionRecord, Str};
@@ -225,16 +226,16 @@ impl Quorum {
     fn check_ready(&self, cx: &mut Cx) -> Result<(), Rejection> {
         self.check_leader()?;
         // Ongaro, "bug in single-server membership changes" (2015): an uncommitted change of an earlier leader may be on other nodes.
-        if !self.role.has_committed_epoch(&self.log)
-            && !cx.mutants.has(Mutant::ChangeVotersBeforeEpochCommit)
-        {
+        let has_committed = self.role.has_committed_epoch(&self.log);
+        mutate!(cx.mutants, Mutant::ChangeVotersBeforeEpochCommit => let has_committed = true);
+        if !has_committed {
             let message = "The leader has not committed a record in its epoch yet. Retry.";
             return reject(ErrorCode::REQUEST_TIMED_OUT, message);
         }
         let is_uncommitted = self.voters_offset() >= Some(self.log.high_watermark());
-        if self.addition.0 != Stage::Idle
-            || (is_uncommitted && !cx.mutants.has(Mutant::OverlapVoterChanges))
-        {
+        mutate!(cx.mutants, Mutant::OverlapVoterChanges if self.addition.0 == Stage::Idle
+            => let is_uncommitted = false);
+        if self.addition.0 != Stage::Idle || is_uncommitted {
             let message = "The previous change of the voters is not committed yet. Retry.";
             return reject(ErrorCode::REQUEST_TIMED_OUT, message);
         }

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_log::ReadId;
 use trialog_wire::batch::{self, BatchView};
@@ -136,23 +137,20 @@ impl Divergence {
         let records = partition.records.unwrap_or_default().to_bytes();
         let first = batch::batches(&records).next().and_then(Result::ok);
         // This node may have applied further batches meanwhile, and so have a newer witness than the one that the response is about.
-        let latest = || self.witness;
-        let witness = cx
-            .mutants
-            .instead(Mutant::CompareLatestWitness, Some(requested), latest);
-        witness.is_some_and(|local| {
-            let is_committed = local.base < self.committed_end(log);
-            match first.as_ref().map(Witness::of) {
-                Some(theirs) if theirs == local => false,
-                // A later leader may have replaced an uncommitted batch. The leader compares no epochs for offset 0.
-                Some(theirs) if local.base == Offset(0) => {
-                    is_committed || theirs.epoch == local.epoch
-                }
-                Some(theirs) => is_committed || theirs.epoch <= local.epoch,
-                // The leader has trimmed that offset, or has not reached it. The next fetch decides.
-                None => is_committed && partition.diverging_epoch.epoch >= 0,
+        mutate!(cx.mutants, Mutant::CompareLatestWitness if self.witness.is_none() => return false);
+        mutate!(cx.mutants, Mutant::CompareLatestWitness
+            => let requested = self.witness.unwrap_or(requested));
+        let is_committed = requested.base < self.committed_end(log);
+        match first.as_ref().map(Witness::of) {
+            Some(theirs) if theirs == requested => false,
+            // A later leader may have replaced an uncommitted batch. The leader compares no epochs for offset 0.
+            Some(theirs) if requested.base == Offset(0) => {
+                is_committed || theirs.epoch == requested.epoch
             }
-        })
+            Some(theirs) => is_committed || theirs.epoch <= requested.epoch,
+            // The leader has trimmed that offset, or has not reached it. The next fetch decides.
+            None => is_committed && partition.diverging_epoch.epoch >= 0,
+        }
     }
 
     /// Must this node keep its log rather than replace it with the leader's snapshot `file`?
@@ -171,7 +169,8 @@ impl Divergence {
         let is_foreign = self.has_marker
             || (!membership.is_voter()
                 && lacks_broker(file, membership.replica_key().id, &store.topic_ids()));
-        is_foreign && !cx.mutants.has(Mutant::TrustForeignSnapshot)
+        mutate!(cx.mutants, Mutant::TrustForeignSnapshot => let is_foreign = false);
+        is_foreign
     }
 
     /// The leader's log continues this one, so an earlier rejection is resolved.
@@ -222,12 +221,10 @@ impl Quorum {
             return false;
         };
         // A voter skips this round trip, which would delay every failover: one new disk among several voters cannot begin a history.
-        if cx.now.mono < following.verified_until
-            || self.is_voter()
-            || cx.mutants.has(Mutant::SkipHistoryCheck)
-        {
+        if cx.now.mono < following.verified_until || self.is_voter() {
             return false;
         }
+        mutate!(cx.mutants, Mutant::SkipHistoryCheck => return false);
         let (leader, epoch) = (following.leader, self.state.epoch());
         let mut request = self.fetch_request(store, 0, 1);
         // Without a replica id, the leader does not take the offset for this node's progress.
@@ -274,13 +271,13 @@ impl Quorum {
             return;
         };
         // The leader's log may start between the witness and this log's end, so that the next fetch would append to this log unchecked.
-        if partition.snapshot_id.end_offset >= 0
-            && let Some(last) = self
-                .divergence
-                .last_scanned
-                .take_if(|last| last.base > requested.base)
-            && !cx.mutants.has(Mutant::TrustTrimmedWitness)
-        {
+        let is_trimmed = partition.snapshot_id.end_offset >= 0;
+        let next_witness = self
+            .divergence
+            .last_scanned
+            .take_if(|last| is_trimmed && last.base > requested.base);
+        mutate!(cx.mutants, Mutant::TrustTrimmedWitness => let next_witness = None);
+        if let Some(last) = next_witness {
             self.divergence.witness = Some(last);
             self.role.set_fetching(Fetching::Due(cx.now.mono));
             return self.fetch_if_due(cx, store);

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_wire::ids::{LeaderEpoch, NodeId};
 
@@ -54,9 +55,10 @@ impl EpochCheck {
         let mut others = membership.other_voters().into_iter().map(|voter| voter.id);
         let is_confirmed = others.all(|id| id == leader || self.reported.get(&id) == Some(&epoch));
         let is_static = membership.kraft_version() == 0;
-        self.is_over = waited >= fetch_timeout * RESIGNATION_TIMEOUTS
-            || (is_confirmed
-                && (is_static || cx.mutants.has(Mutant::ConfirmEpochWithListedVoters)));
+        self.is_over =
+            waited >= fetch_timeout * RESIGNATION_TIMEOUTS || (is_confirmed && is_static);
+        mutate!(cx.mutants, Mutant::ConfirmEpochWithListedVoters if is_confirmed && !self.is_over
+            => self.is_over = true);
         self.is_over
     }
 }

@@ -4,13 +4,12 @@
 
 use std::time::Duration;
 
-use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::event::{ClusterEvent, Event, FailoverReason};
-use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_base::peer::{Failure, Reply};
 use trialog_base::time::Instant;
+use trialog_base::{decision, invariant, mutate};
 use trialog_wire::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use trialog_wire::fetch_response::PartitionData;
 use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, Uuid};
@@ -151,12 +150,11 @@ impl Quorum {
                     silent_ms = cx.now.mono.since(following.last_contact_at),
                     fetch_timeout_ms = self.config.fetch_timeout
                 );
-                let pre_vote = !cx.mutants.has(if has_timed_out {
-                    Mutant::SkipPreVote
-                } else {
-                    Mutant::SkipPreVoteOnSuspicion
-                });
-                return self.start_election(cx, store, pre_vote);
+                mutate!(cx.mutants, Mutant::SkipPreVote if has_timed_out
+                    => return self.start_election(cx, store, false));
+                mutate!(cx.mutants, Mutant::SkipPreVoteOnSuspicion if !has_timed_out
+                    => return self.start_election(cx, store, false));
+                return self.start_election(cx, store, true);
             }
             self.seek_leader(cx, store);
         }
@@ -165,7 +163,8 @@ impl Quorum {
 
     /// Sends the next Fetch if it is due and the log is synced.
     pub(super) fn fetch_if_due<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
-        let synced = self.log.is_synced() || cx.mutants.has(Mutant::FetchBeforeSync);
+        let synced = self.log.is_synced();
+        mutate!(cx.mutants, Mutant::FetchBeforeSync => let synced = true);
         let is_active = self.phase == Phase::Voting && !self.is_storing_snapshot();
         let ready = is_active && synced && !self.is_saving();
         let Role::Follower(following) = &self.role else {
@@ -177,7 +176,9 @@ impl Quorum {
         }
         // A truncation can outlast the role that began it. The log's end is then about to go, so no
         // leader may count it.
-        if self.log.is_truncating() && !cx.mutants.has(Mutant::FetchWhileTruncating) {
+        let is_truncating = self.log.is_truncating();
+        mutate!(cx.mutants, Mutant::FetchWhileTruncating => let is_truncating = false);
+        if is_truncating {
             return;
         }
         if self.state.is_lacking() && following.is_caught_up {
@@ -218,10 +219,10 @@ impl Quorum {
 
     /// Could this node have forgotten a vote in a later epoch? `epoch_check` has the rule.
     pub(super) fn is_checking_epoch(&self, cx: &mut Cx) -> bool {
-        self.config.is_controller
-            && self.state.is_lacking()
-            && !self.epoch_check.is_over()
-            && !cx.mutants.has(Mutant::FetchAfterForgottenVote)
+        let is_checking =
+            self.config.is_controller && self.state.is_lacking() && !self.epoch_check.is_over();
+        mutate!(cx.mutants, Mutant::FetchAfterForgottenVote => let is_checking = false);
+        is_checking
     }
 
     /// Moves the next Fetch, unless one is in flight.
@@ -421,7 +422,8 @@ impl Quorum {
             if self.log.end() > Offset(0) && recoveries(id.end) > recoveries(self.log.end()) {
                 return self.fail(super::startup::predates_recovery(self.log.end()));
             }
-            if id.end > self.log.high_watermark() && !cx.mutants.has(Mutant::PassOverSnapshot) {
+            if id.end > self.log.high_watermark() {
+                mutate!(cx.mutants, Mutant::PassOverSnapshot => return);
                 self.begin_snapshot_fetch(cx, store, id);
             }
             return;
@@ -452,10 +454,9 @@ impl Quorum {
         if let Err(message) = self.membership.check_kraft_version() {
             return self.fail(message);
         }
-        let rule = Mutant::ReplayUncommitted;
-        let leader_high_watermark =
-            cx.mutants
-                .instead(rule, Offset(partition.high_watermark), || self.log.end());
+        let leader_high_watermark = Offset(partition.high_watermark);
+        mutate!(cx.mutants, Mutant::ReplayUncommitted
+            => let leader_high_watermark = self.log.end());
         self.log.on_leader_high_watermark(leader_high_watermark);
         if !self.config.is_controller {
             self.divergence.save_committed_end(cx, store, &self.log);
@@ -526,18 +527,15 @@ impl Quorum {
         let (_, local_end) = store.epoch_end(log, LeaderEpoch(diverging.epoch));
         let common_end = Offset(diverging.end_offset).min(local_end.max(Offset(0)));
         // A leader never loses records of its own epoch, so this one has reused the epoch. Only an observer can outlive a history.
-        let is_reused = diverging.epoch == self.state.epoch().0
-            && !self.is_voter()
-            && !cx.mutants.has(Mutant::TruncateWithinLeaderEpoch);
+        let is_reused = diverging.epoch == self.state.epoch().0 && !self.is_voter();
+        mutate!(cx.mutants, Mutant::TruncateWithinLeaderEpoch => let is_reused = false);
         if is_reused
             || common_end < self.divergence.committed_end(&self.log)
             || common_end >= self.log.end()
         {
             return self.reject_leader(cx, store);
         }
-        if cx.mutants.has(Mutant::KeepDivergingTail) {
-            return;
-        }
+        mutate!(cx.mutants, Mutant::KeepDivergingTail => return);
         cx.out.mark(Mark::MetadataTruncated);
         decision!(
             cx.out,

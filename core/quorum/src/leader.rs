@@ -3,13 +3,12 @@
 //! Each voter, including the leader, counts with its synced offset. Otherwise a power loss of all nodes could leave a majority without a
 //! committed record. A leader resigns when a majority stops fetching, because it would not learn of a successor.
 
-use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::event::{ClusterEvent, Event};
-use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
+use trialog_base::{decision, invariant, mutate};
 use trialog_wire::ids::{LeaderEpoch, NodeId, Offset};
 use trialog_wire::leader_change_message::Voter as GrantingVoter;
 use trialog_wire::{
@@ -48,21 +47,19 @@ pub(super) struct Leading {
 impl Leading {
     /// The offset below which a majority of the voters has synced the log. A leader that is not a voter does not count.
     fn majority_end(&self, cx: &mut Cx, membership: &Membership, log: &LocalLog) -> Offset {
-        let (me, rule) = (membership.replica_key(), Mutant::CountVotersFromCommit);
-        let voters = cx.mutants.instead(rule, membership.voters(), || {
-            membership.voters_at(log.high_watermark())
-        });
-        let local_end = cx
-            .mutants
-            .instead(Mutant::CountOwnUnsynced, log.synced(), || log.end());
+        let me = membership.replica_key();
+        let voters = membership.voters();
+        mutate!(cx.mutants, Mutant::CountVotersFromCommit
+            => let voters = membership.voters_at(log.high_watermark()));
+        let local_end = log.synced();
+        mutate!(cx.mutants, Mutant::CountOwnUnsynced => let local_end = log.end());
         let ends = voters.keys().map(|voter| match voter.matches(me) {
             true => local_end,
             false => self.replicas.get(voter).end,
         });
         let mut ends: Vec<Offset> = ends.collect();
-        if !voters.contains(me) && cx.mutants.has(Mutant::CountRemovedLeader) {
-            ends.push(local_end);
-        }
+        mutate!(cx.mutants, Mutant::CountRemovedLeader if !voters.contains(me)
+            => ends.push(local_end));
         ends.sort_unstable_by(|a, b| b.cmp(a));
         ends.get(voters.majority() - 1)
             .copied()
@@ -169,10 +166,10 @@ impl Quorum {
             }
         }
         self.append_controls(cx, store, controls);
-        if !self.is_alone() && cx.mutants.has(Mutant::DecideBeforeReplay) {
+        mutate!(cx.mutants, Mutant::DecideBeforeReplay if !self.is_alone() => {
             let epoch = self.state.epoch();
             self.applier.emit(super::QuorumEvent::Leads { epoch });
-        }
+        });
         if !self.is_alone() {
             cx.out.mark(Mark::ControllerElected);
             let epoch = self.state.epoch();
@@ -216,7 +213,9 @@ impl Quorum {
         let active = others
             .iter()
             .filter(|voter| silent_for(voter) < timeout * 3 / 2);
-        if active.count() + local_vote < needed && !cx.mutants.has(Mutant::LeadWithoutMajority) {
+        let has_majority = active.count() + local_vote >= needed;
+        mutate!(cx.mutants, Mutant::LeadWithoutMajority => let has_majority = true);
+        if !has_majority {
             cx.out.mark(Mark::ControllerResigned);
             decision!(
                 cx.out,
@@ -268,7 +267,8 @@ impl Quorum {
                 .in_flight()
                 .iter()
                 .take_while(|batch| batch.last < common);
-            if let Some(Batch { last, epoch, .. }) = committed.last() {
+            let last_committed = committed.last();
+            if let Some(Batch { last, epoch, .. }) = last_committed {
                 invariant!(
                     cx.mutants,
                     *epoch == self.state.epoch(),
@@ -290,11 +290,10 @@ impl Quorum {
                     self.voters().len()
                 );
                 self.log.commit(last.next());
-            } else if common > self.log.high_watermark()
-                && cx.mutants.has(Mutant::CommitEarlierEpoch)
-            {
-                self.log.commit(common);
             }
+            mutate!(cx.mutants, Mutant::CommitEarlierEpoch
+                if last_committed.is_none() && common > self.log.high_watermark()
+                => self.log.commit(common));
         }
         if self.membership.is_removed(self.log.high_watermark())
             && let Role::Leader(leading) = &mut self.role

@@ -42,12 +42,12 @@ mod voting;
 
 use bytes::Bytes;
 use trialog_base::event::{Event, Level};
-use trialog_base::invariant;
 use trialog_base::io::{Component, Cx, Wake};
 use trialog_base::peer::Peers;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_base::work::ValidBatch;
+use trialog_base::{invariant, mutate};
 use trialog_log::{AppendError, LogEvent, ReadError, ReadId, Records};
 use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use trialog_wire::{ApiKey, MetadataRecord};
@@ -470,9 +470,8 @@ impl Quorum {
         end: Offset,
     ) -> bool {
         // etcd #14370: a single voter commits records that are not synced.
-        if cx.mutants.has(trialog_log::Mutant::AckBeforeSync) {
-            return self.on_durable(cx, store, log, end);
-        }
+        mutate!(cx.mutants, trialog_log::Mutant::AckBeforeSync
+            => return self.on_durable(cx, store, log, end));
         self.log.id() == Some(log)
     }
 

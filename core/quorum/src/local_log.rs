@@ -2,9 +2,9 @@
 //!
 //! Every append goes through here. The leader and the follower decide what is committed.
 
-use trialog_base::invariant;
 use trialog_base::io::{Component, Cx};
 use trialog_base::work::ValidBatch;
+use trialog_base::{invariant, mutate};
 use trialog_log::{Append, AppendError, Appended, Origin, Read};
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset};
 use trialog_wire::{Parts, batch};
@@ -87,10 +87,10 @@ impl LocalLog {
 
     /// A snapshot is loaded. Its records are committed, and replay continues at its end.
     pub fn on_restored<L: MetadataLog>(&mut self, cx: &mut Cx, store: &L, snapshot: SnapshotId) {
-        let end = self.id.map_or(snapshot.end, |log| store.bounds(log).1);
-        let rule = Mutant::SkipRecordBehindSnapshot;
-        let second = || snapshot.end.next().min(end);
-        self.end = cx.mutants.instead(rule, snapshot.end, second);
+        let end = snapshot.end;
+        mutate!(cx.mutants, Mutant::SkipRecordBehindSnapshot
+            => let end = self.id.map_or(end, |log| store.bounds(log).1.min(end.next())));
+        self.end = end;
         self.high_watermark = snapshot.end;
         self.restored_epoch = snapshot.epoch.max(LeaderEpoch(0));
     }

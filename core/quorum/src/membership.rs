@@ -2,6 +2,7 @@
 
 use trialog_base::config::Listener;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_wire::Str;
 use trialog_wire::ids::{LeaderEpoch, ListenerId, NodeId, Offset, Uuid};
 
@@ -121,24 +122,29 @@ impl Membership {
     /// have joined after the end of the local log.
     pub fn accepts(&self, cx: &mut Cx, sender: NodeId, directory: Uuid) -> bool {
         let is_dynamic = self.kraft_version() > 0 || directory != Uuid::ZERO;
-        self.voters().contains_id(sender)
-            || (is_dynamic && sender.0 >= 0 && !cx.mutants.has(Mutant::RejectUnknownLeader))
+        let is_voter = self.voters().contains_id(sender);
+        let may_have_joined = is_dynamic && sender.0 >= 0;
+        mutate!(cx.mutants, Mutant::RejectUnknownLeader if !is_voter
+            => let may_have_joined = false);
+        is_voter || may_have_joined
     }
 
     /// Is a request for this voter meant for another replica, such as this node's previous disk? Version 0 names no voter.
     pub fn is_misdirected(&self, cx: &mut Cx, voter: ReplicaKey) -> bool {
         let me = self.local;
-        voter.id.0 >= 0
-            && !voter.matches(me)
-            && (voter.id != me.id || !cx.mutants.has(Mutant::IgnoreVoterDirectory))
+        let is_other = voter.id.0 >= 0 && !voter.matches(me);
+        mutate!(cx.mutants, Mutant::IgnoreVoterDirectory if voter.id == me.id
+            => let is_other = false);
+        is_other
     }
 
     /// The key under which the leader tracks a replica. A voter's node with another directory is an observer.
     pub fn tracked_key(&self, cx: &mut Cx, replica: ReplicaKey) -> ReplicaKey {
         let voter = self.voters().get(replica.id).map(|voter| voter.key);
-        voter
-            .filter(|key| key.matches(replica) || cx.mutants.has(Mutant::IgnoreVoterDirectory))
-            .unwrap_or(replica)
+        mutate!(cx.mutants, Mutant::IgnoreVoterDirectory
+            if voter.is_some_and(|key| !key.matches(replica))
+            => return voter.unwrap_or(replica));
+        voter.filter(|key| key.matches(replica)).unwrap_or(replica)
     }
 
     /// Records a control batch that was appended with its last record at `last`.
@@ -148,7 +154,8 @@ impl Membership {
 
     /// The log was truncated to end at `end`.
     pub fn truncate(&mut self, cx: &mut Cx, end: Offset) {
-        if self.voters_offset() >= Some(end) && !cx.mutants.has(Mutant::KeepTruncatedVoters) {
+        if self.voters_offset() >= Some(end) {
+            mutate!(cx.mutants, Mutant::KeepTruncatedVoters => return);
             self.history.truncate(end);
         }
     }
@@ -166,10 +173,8 @@ impl Membership {
         last_timestamp: i64,
         high_watermark: Offset,
     ) -> Head {
-        let (rule, history) = (Mutant::SnapshotLatestVoters, &self.history);
-        let entry = cx
-            .mutants
-            .instead(rule, history.at(id.end), || history.latest());
+        let entry = self.history.at(id.end);
+        mutate!(cx.mutants, Mutant::SnapshotLatestVoters => let entry = self.history.latest());
         let head = entry.to_head(last_timestamp);
         self.history.compact(id.end.min(high_watermark));
         head

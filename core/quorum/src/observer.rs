@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_wire::FetchResponse;
 use trialog_wire::ids::{LeaderEpoch, NodeId};
@@ -86,7 +87,8 @@ impl Quorum {
         if let Role::Unattached { election_at } = &mut self.role {
             *election_at = self.search.next_at();
         }
-        if is_due && !(self.leader().is_some() && cx.mutants.has(Mutant::ObserveDeadLeader)) {
+        if is_due {
+            mutate!(cx.mutants, Mutant::ObserveDeadLeader if self.leader().is_some() => return);
             self.request_leader(cx, store);
         }
     }

@@ -3,6 +3,7 @@
 //! Holds no request: `api` delays a fetch, and calls again when the state has changed.
 
 use trialog_base::io::{Component, Cx};
+use trialog_base::mutate;
 use trialog_base::time::Now;
 use trialog_base::trigger::Trigger;
 use trialog_log::{Read, ReadId, ReadOutcome};
@@ -76,11 +77,8 @@ impl Quorum {
         response.log_start_offset = start.0;
         let last = LeaderEpoch(requested.last_fetched_epoch);
         let oldest = self.snapshots.oldest_from(start);
-        let oldest = cx
-            .mutants
-            .instead(Mutant::TrustSnapshotBelowStart, oldest, || {
-                self.snapshots.oldest()
-            });
+        mutate!(cx.mutants, Mutant::TrustSnapshotBelowStart
+            => let oldest = self.snapshots.oldest());
         // Only the snapshot that ends at the log start has the epoch of the record before it.
         let differs = |id: SnapshotId| last < id.epoch || (from == id.end && last != id.epoch);
         let is_behind = from < start || oldest.is_some_and(differs);
@@ -169,13 +167,11 @@ impl Quorum {
         let Role::Leader(leading) = &mut self.role else {
             return;
         };
-        if key.id.0 < 0
-            || key.id == self.config.node_id
-            || (leading.replicas.get(key).end == end
-                && cx.mutants.has(Mutant::ResignDespiteFetches))
-        {
+        if key.id.0 < 0 || key.id == self.config.node_id {
             return;
         }
+        mutate!(cx.mutants, Mutant::ResignDespiteFetches if leading.replicas.get(key).end == end
+            => return);
         let voters = self.membership.voters();
         leading
             .replicas

@@ -6,12 +6,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use trialog_base::decision;
 use trialog_base::decision::Subject;
-use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
+use trialog_base::{decision, invariant, mutate};
 use trialog_log::ReadId;
 use trialog_wire::MetadataRecord;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset};
@@ -189,11 +188,8 @@ impl Snapshots {
             return;
         };
         let old = self.taken.len().saturating_sub(KEPT);
-        let taken = &mut self.taken;
-        let mut expired: Vec<Taken> = match old > 0 && cx.mutants.has(Mutant::KeepOldestSnapshots) {
-            false => taken.drain(..old).collect(),
-            true => taken.split_off(KEPT),
-        };
+        mutate!(cx.mutants, Mutant::KeepOldestSnapshots if old > 0 => self.taken.rotate_left(KEPT));
+        let mut expired: Vec<Taken> = self.taken.drain(..old).collect();
         let too_large = config
             .retention_bytes
             .is_some_and(|limit| store.size_bytes(log) > limit);
@@ -223,10 +219,10 @@ impl Snapshots {
             store.remove_file(cx, log, &id.file_name());
         }
         if too_large || too_old {
-            let rule = Mutant::DeleteBehindSnapshot;
             // The older snapshot is of use only with the records that follow it.
             let oldest = self.oldest().unwrap_or(newest);
-            let end = cx.mutants.instead(rule, oldest.end, || high_watermark);
+            let end = oldest.end;
+            mutate!(cx.mutants, Mutant::DeleteBehindSnapshot => let end = high_watermark);
             invariant!(
                 cx.mutants,
                 end <= newest.end,

@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_log::{ReadError, ReadOutcome, Records};
 use trialog_wire::batch;
 use trialog_wire::ids::{LeaderEpoch, Offset};
@@ -169,12 +170,9 @@ impl Quorum {
         let is_dynamic = self.kraft_version() > 0;
         self.state
             .assess_missing_state(cx, store, &self.log, &self.membership, log_end);
-        if log_end > self.log.high_watermark()
-            && !self.is_alone()
-            && cx.mutants.has(Mutant::ForgetCommittedMetadata)
-        {
-            self.divergence = divergence::Divergence::default();
-        }
+        mutate!(cx.mutants, Mutant::ForgetCommittedMetadata
+            if log_end > self.log.high_watermark() && !self.is_alone()
+            => self.divergence = divergence::Divergence::default());
         if is_dynamic && !self.config.static_voters.is_empty() {
             super::note(cx, "The quorum is dynamic (kraft.version 1), so controller.quorum.voters only supplies addresses. Replace it with controller.quorum.bootstrap.servers.".to_owned());
         }
@@ -251,7 +249,8 @@ impl Quorum {
     /// The last epoch in which this node may have voted, if `known` is the last that it remembers.
     pub(super) fn last_possible_epoch(&self, cx: &mut Cx, known: LeaderEpoch) -> LeaderEpoch {
         let is_unknown = self.is_alone() && self.state.is_lacking() && self.kraft_version() > 0;
-        if is_unknown && !cx.mutants.has(Mutant::ReuseEpochOfRemovedLeader) {
+        mutate!(cx.mutants, Mutant::ReuseEpochOfRemovedLeader => let is_unknown = false);
+        if is_unknown {
             LeaderEpoch(known.0.saturating_add(FORGOTTEN_EPOCHS_MAX))
         } else {
             known
@@ -266,10 +265,8 @@ impl Quorum {
     ) -> LeaderEpoch {
         let end = (self.last_written_epoch(store), self.log.end());
         match self.state.surveyed_log_epoch(end) {
-            Some(epoch)
-                if self.kraft_version() > 0
-                    && !cx.mutants.has(Mutant::ReuseEpochOfUnlistedVoter) =>
-            {
+            Some(epoch) if self.kraft_version() > 0 => {
+                mutate!(cx.mutants, Mutant::ReuseEpochOfUnlistedVoter => return LeaderEpoch::NONE);
                 LeaderEpoch(epoch.0.saturating_add(FORGOTTEN_EPOCHS_MAX))
             }
             _ => LeaderEpoch::NONE,

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use trialog_base::event::{ClusterEvent, Event, FailoverReason, FailoverRole, PeerFailure};
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_wire::ids::NodeId;
 
@@ -59,9 +60,11 @@ pub(super) struct HeadStart(Option<(NodeId, Instant)>);
 impl HeadStart {
     /// Whether `candidate` must wait for another one.
     pub fn delays(self, cx: &mut Cx, candidate: NodeId) -> bool {
-        self.0
-            .is_some_and(|(ahead, until)| ahead != candidate && cx.now.mono < until)
-            && !cx.mutants.has(Mutant::CampaignTogether)
+        let must_wait = self
+            .0
+            .is_some_and(|(ahead, until)| ahead != candidate && cx.now.mono < until);
+        mutate!(cx.mutants, Mutant::CampaignTogether => let must_wait = false);
+        must_wait
     }
 }
 
@@ -78,17 +81,18 @@ impl Quorum {
         let Some(failure) = self.peers.last_failure(leader) else {
             return;
         };
-        let is_gone = (failure == PeerFailure::ConnectionRefused
-            || cx.mutants.has(Mutant::SuspectLeaderOnDisconnect))
-            && (following.has_responded || cx.mutants.has(Mutant::SuspectUnreachedLeader));
-        if !is_gone || cx.mutants.has(Mutant::AwaitFetchTimeout) {
+        let is_down = failure == PeerFailure::ConnectionRefused;
+        mutate!(cx.mutants, Mutant::SuspectLeaderOnDisconnect => let is_down = true);
+        let is_gone = is_down && following.has_responded;
+        mutate!(cx.mutants, Mutant::SuspectUnreachedLeader => let is_gone = is_down);
+        if !is_gone {
             return;
         }
+        mutate!(cx.mutants, Mutant::AwaitFetchTimeout => return);
         let voters = self.membership.voters().keys();
         let ahead = voters.filter(|voter| voter.id != leader && voter.id < self.config.node_id);
-        let rank = cx
-            .mutants
-            .instead(Mutant::CampaignTogether, ahead.count() as u32, || 0);
+        let rank = ahead.count() as u32;
+        mutate!(cx.mutants, Mutant::CampaignTogether => let rank = 0);
         following.abandon_at = Some(cx.now.mono + STAGGER * (rank + 1));
         self.leader_loss
             .note(leader, FailoverReason::ConnectionRefused, cx.now.mono);
@@ -109,8 +113,8 @@ impl Quorum {
 
     /// Whether this node's early pre-vote goes before that of `candidate`, whose log is equal.
     pub(super) fn has_precedence_over(&self, cx: &mut Cx, candidate: NodeId) -> bool {
-        self.role.is_early_candidate()
-            && self.config.node_id < candidate
-            && !cx.mutants.has(Mutant::CampaignTogether)
+        let is_first = self.role.is_early_candidate() && self.config.node_id < candidate;
+        mutate!(cx.mutants, Mutant::CampaignTogether => let is_first = false);
+        is_first
     }
 }

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_wire::ids::{LeaderEpoch, NodeId, Offset};
 
@@ -155,7 +156,8 @@ impl VoterReports {
         let awaited = self.awaited(membership);
         if cx.now.mono < until {
             let is_doubtful = !awaited.is_empty() || Some(end) < self.greatest();
-            return is_doubtful && !cx.mutants.has(Mutant::VoteUnverified);
+            mutate!(cx.mutants, Mutant::VoteUnverified => let is_doubtful = false);
+            return is_doubtful;
         }
         self.restart_wait = RestartWait::Over;
         if !awaited.is_empty() {

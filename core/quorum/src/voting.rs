@@ -12,15 +12,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::event::{ClusterEvent, Event, Level};
-use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_base::peer::PeerRequest;
 use trialog_base::rng::Purpose;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
+use trialog_base::{decision, invariant, mutate};
 use trialog_log::ReadId;
 use trialog_wire::ids::{LeaderEpoch, NodeId, Offset};
 use trialog_wire::{
@@ -145,8 +144,9 @@ impl Quorum {
         // Such a node still sends pre-votes, which report its log end to the others.
         let end = (self.last_written_epoch(store), self.log.end());
         // A node can become the only voter during its survey, which no report then ends.
-        let awaits_reports = self.state.is_surveying(&self.log, &self.membership)
-            && (!self.is_alone() || cx.mutants.has(Mutant::SurveyAsOnlyVoter));
+        let is_surveying = self.state.is_surveying(&self.log, &self.membership);
+        let awaits_reports = is_surveying && !self.is_alone();
+        mutate!(cx.mutants, Mutant::SurveyAsOnlyVoter => let awaits_reports = is_surveying);
         let is_unfit = !pre
             && (awaits_reports
                 || self.state.is_below_survey(end)
@@ -157,7 +157,7 @@ impl Quorum {
         }
         if !pre {
             let last = self.last_possible_epoch(cx, self.state.epoch());
-            let next = match next_epoch(last.max(self.last_unsurveyed_epoch(cx, store))) {
+            let epoch = match next_epoch(last.max(self.last_unsurveyed_epoch(cx, store))) {
                 Ok(next) => next,
                 Err(message) => {
                     if !std::mem::replace(&mut self.warned, true) {
@@ -167,10 +167,8 @@ impl Quorum {
                 }
             };
             cx.out.mark(Mark::Candidate);
-            let rule = Mutant::StandInSameEpoch;
-            let epoch = cx
-                .mutants
-                .instead(rule, next, || self.state.epoch().max(LeaderEpoch(1)));
+            mutate!(cx.mutants, Mutant::StandInSameEpoch
+                => let epoch = self.state.epoch().max(LeaderEpoch(1)));
             decision!(
                 cx.out,
                 Subject::Quorum,
@@ -320,10 +318,9 @@ impl Quorum {
         }
         let is_from_leader =
             (leader, current) == (from, self.state.epoch()) && !partition.vote_granted;
-        if is_from_leader
-            && self.role.is_early_candidate()
-            && !cx.mutants.has(Mutant::CampaignAgainstLiveLeader)
-        {
+        let has_lost = is_from_leader && self.role.is_early_candidate();
+        mutate!(cx.mutants, Mutant::CampaignAgainstLiveLeader => let has_lost = false);
+        if has_lost {
             return self.on_election_lost(cx, store);
         }
         if !has_changed_role {
@@ -342,8 +339,8 @@ impl Quorum {
     ) {
         if voter_end < (self.last_written_epoch(store), self.log.end())
             && !self.membership.may_campaign(self.log.high_watermark())
-            && !cx.mutants.has(Mutant::HideLogOfRemovedVoter)
         {
+            mutate!(cx.mutants, Mutant::HideLogOfRemovedVoter => return);
             self.request_votes(cx, store, true, |other| other == voter);
         }
     }
@@ -388,11 +385,10 @@ impl Quorum {
         else {
             return;
         };
-        if !self.reports.unreported(&self.membership).is_empty()
-            || cx.mutants.has(Mutant::AwaitLeaderWithoutState)
-        {
+        if !self.reports.unreported(&self.membership).is_empty() {
             return;
         }
+        mutate!(cx.mutants, Mutant::AwaitLeaderWithoutState => return);
         self.state
             .end_survey(cx, store, log, &self.membership, self.reports.greatest());
     }
@@ -451,7 +447,8 @@ impl Quorum {
                 false => self.lead(cx, store, votes),
             }
         } else if campaign.is_early {
-            if !is_granted && !cx.mutants.has(Mutant::RequestPreVoteOnce) {
+            if !is_granted {
+                mutate!(cx.mutants, Mutant::RequestPreVoteOnce => return);
                 campaign.retry_at.get_or_insert(cx.now.mono + RETRY_BACKOFF);
             }
         } else if campaign.rejected.len() > all - needed {
@@ -479,11 +476,10 @@ impl Quorum {
         if let Some(address) = address.filter(|_| is_other && epoch >= self.state.epoch()) {
             self.membership.on_leader_address(epoch, leader, address);
         }
-        let leads = is_other
-            && self.address(leader).is_some()
-            && (self.voters().contains_id(leader)
-                || !self.is_voter()
-                || !cx.mutants.has(Mutant::RejectUnknownLeader));
+        let leads = is_other && self.address(leader).is_some();
+        mutate!(cx.mutants, Mutant::RejectUnknownLeader
+            if !self.voters().contains_id(leader) && self.is_voter()
+            => let leads = false);
         if epoch > self.state.epoch() {
             match leads {
                 true => self.follow(cx, store, epoch, leader),
@@ -655,19 +651,24 @@ impl Quorum {
             Role::Leader(_) => false,
             Role::Follower(following) => {
                 let silent = cx.now.mono.since(following.last_contact_at);
-                pre && (!following.has_responded
+                let has_lost_leader = !following.has_responded
                     || following.abandon_at.is_some()
-                    || silent >= self.config.fetch_timeout
-                    || cx.mutants.has(Mutant::GrantPreVoteDespiteLeader))
+                    || silent >= self.config.fetch_timeout;
+                mutate!(cx.mutants, Mutant::GrantPreVoteDespiteLeader if pre
+                    => let has_lost_leader = true);
+                pre && has_lost_leader
             }
             Role::Unattached { .. } | Role::Candidate(_) => {
                 let has_led = self.state.leader() != NodeId::NONE;
                 let is_open = !has_led && self.state.current().may_vote_for(candidate);
-                pre || is_open || cx.mutants.has(Mutant::VoteTwice)
+                mutate!(cx.mutants, Mutant::VoteTwice if !pre => let is_open = true);
+                pre || is_open
             }
         };
         let local_end = (self.last_written_epoch(store), self.log.end());
-        if !is_free || (end < local_end && !cx.mutants.has(Mutant::VoteForShorterLog)) {
+        let is_shorter = end < local_end;
+        mutate!(cx.mutants, Mutant::VoteForShorterLog if is_free => let is_shorter = false);
+        if !is_free || is_shorter {
             return false;
         }
         if pre && self.head_start.delays(cx, candidate.id) {
@@ -682,10 +683,8 @@ impl Quorum {
         {
             return false;
         }
-        if self.state.is_lacking()
-            && end.1 > Offset(0)
-            && !cx.mutants.has(Mutant::VoteWithBlankDisk)
-        {
+        if self.state.is_lacking() && end.1 > Offset(0) {
+            mutate!(cx.mutants, Mutant::VoteWithBlankDisk => return true);
             if !std::mem::replace(&mut self.warned, true) {
                 let candidate = candidate.id;
                 let message = format!(
@@ -799,8 +798,9 @@ impl Quorum {
         // A survey takes the epoch of a Vote request for its sender's current one.
         let current = self.state.epoch();
         let is_outdated = |cx: &mut Cx, sent: &SentRequest| {
-            matches!(sent, SentRequest::Vote { epoch, .. } if *epoch < current)
-                && !cx.mutants.has(Mutant::SendOutdatedVoteRequest)
+            let is_earlier = matches!(sent, SentRequest::Vote { epoch, .. } if *epoch < current);
+            mutate!(cx.mutants, Mutant::SendOutdatedVoteRequest => let is_earlier = false);
+            is_earlier
         };
         self.peers.withdraw(|sent| is_outdated(cx, sent));
         for held in held {

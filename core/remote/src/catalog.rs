@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_log::{Epochs, LogView};
 use trialog_wire::ids::{Offset, PartitionIndex, Uuid};
@@ -54,10 +55,11 @@ impl RemoteLog {
         else {
             return;
         };
-        let revives = (segment.state, state) == (State::DeleteStarted, State::CopyFinished);
-        if !(segment.state.may_become(state)
-            || revives && mutants.has(Mutant::FinishDeletedSegment))
-        {
+        let is_valid = segment.state.may_become(state);
+        mutate!(mutants, Mutant::FinishDeletedSegment
+            if segment.state == State::DeleteStarted && state == State::CopyFinished
+            => let is_valid = true);
+        if !is_valid {
             return;
         }
         let end = segment.end;
@@ -189,10 +191,13 @@ impl RemoteLog {
     ) -> impl Iterator<Item = &Segment> {
         let from = range.start;
         self.overlapping(range).filter(move |segment| {
-            segment.end <= log_end
-                && (segment.is_finished() || mutants.has(Mutant::CountUnfinishedCopy))
-                && (segment.agrees_until(epochs, from.max(segment.start)) == segment.end
-                    || mutants.has(Mutant::IgnoreRemoteEpochs))
+            let is_within = segment.end <= log_end;
+            let is_candidate = is_within && segment.is_finished();
+            mutate!(mutants, Mutant::CountUnfinishedCopy => let is_candidate = is_within);
+            let agrees = is_candidate
+                && segment.agrees_until(epochs, from.max(segment.start)) == segment.end;
+            mutate!(mutants, Mutant::IgnoreRemoteEpochs => let agrees = is_candidate);
+            agrees
         })
     }
 

@@ -7,6 +7,7 @@ use trialog_base::collect::map_of;
 use trialog_base::config::Config;
 use trialog_base::config::tiering::METADATA_TOPIC;
 use trialog_base::io::Component;
+use trialog_base::mutate;
 use trialog_base::peer::{Peers, Reply, SetupTimeout};
 use trialog_base::time::Instant;
 use trialog_wire::fetch_request::{FetchPartition, FetchTopic};
@@ -269,11 +270,9 @@ impl Consumer {
                     match results.remove(&(shard as i32)) {
                         Some(data) if data.error_code == ErrorCode::NONE => {
                             feed.on_fetched(epoch, Offset(data.high_watermark), sent_at);
-                            if feed.needs_confirmation
-                                && ctx.cx.mutants.has(Mutant::TrustNewLeadersHighWatermark)
-                            {
-                                feed.on_confirmed(epoch, Offset(data.high_watermark), sent_at);
-                            }
+                            mutate!(ctx.cx.mutants, Mutant::TrustNewLeadersHighWatermark
+                                if feed.needs_confirmation
+                                => feed.on_confirmed(epoch, Offset(data.high_watermark), sent_at));
                             feed.on_records(ctx, &data.records.unwrap_or_default());
                         }
                         failed => {

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use trialog_base::decision;
 use trialog_base::decision::Subject;
+use trialog_base::mutate;
 use trialog_base::object::ObjectOp;
 use trialog_base::time::Instant;
 use trialog_wire::ids::{LogId, PartitionIndex, Uuid};
@@ -88,9 +89,8 @@ impl Deletions {
                 .logs
                 .partitions
                 .find(metadata_topic, PartitionIndex(remote.shard as i32));
-            if partition.is_some_and(|partition| partition.leads())
-                && !ctx.cx.mutants.has(Mutant::KeepObjectsOfDeletedTopic)
-            {
+            if partition.is_some_and(|partition| partition.leads()) {
+                mutate!(ctx.cx.mutants, Mutant::KeepObjectsOfDeletedTopic => return);
                 self.delete(ctx, key, remote, &select(remote, |_| true));
             }
         } else if self.removed_topics.contains(&key.0) {
@@ -122,8 +122,8 @@ impl Deletions {
             .segments()
             .filter(|segment| segment.state == State::DeleteStarted)
         {
-            let is_due = ctx.now().since(segment.since) >= ctx.timeout() * DELAY_TIMEOUTS
-                || ctx.cx.mutants.has(Mutant::DeleteBeforeLateWrites);
+            let is_due = ctx.now().since(segment.since) >= ctx.timeout() * DELAY_TIMEOUTS;
+            mutate!(ctx.cx.mutants, Mutant::DeleteBeforeLateWrites => let is_due = true);
             if is_due
                 && self.queued.len() < BACKLOG_MAX
                 && !self.running.contains_key(&(key, segment.id))

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use trialog_base::config::tiering::METADATA_TOPIC;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::work::{Job, JobResult};
 use trialog_wire::ids::{LogId, Offset, PartitionIndex, Uuid};
@@ -172,7 +173,7 @@ impl Feed {
         self.is_out_of_range = false;
         // An earlier leader may have committed all that precedes this epoch.
         let end = committed.max(partition.epoch_start());
-        let end = (ctx.cx.mutants).instead(Mutant::TrustNewLeadersHighWatermark, end, || committed);
+        mutate!(ctx.cx.mutants, Mutant::TrustNewLeadersHighWatermark => let end = committed);
         self.note_high_watermark(end, ctx.now());
         if self.next < committed && ctx.has_reached(self.retry_at) {
             self.waiting = Some(ctx.read(log, self.next..committed, READ_BYTES));

@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use trialog_base::mutate;
 use trialog_base::object::{ObjectDone, ObjectError};
 use trialog_base::time::Instant;
 use trialog_base::work::{Job, JobResult, ScanRest, Scanned};
@@ -252,11 +253,10 @@ fn search_aborted(
                 .within(*cursor, end)
                 .filter(|entry| entry.last < until),
         );
-        if (until == segment.end && indexes.stable_end >= end)
-            || ctx.cx.mutants.has(Mutant::SearchOneTransactionIndex)
-        {
+        if until == segment.end && indexes.stable_end >= end {
             return Some(true);
         }
+        mutate!(ctx.cx.mutants, Mutant::SearchOneTransactionIndex => return Some(true));
         ctx.cx.out.mark(Mark::RemoteTransactionSpansSegments);
         *cursor = until;
     }

@@ -1,5 +1,6 @@
 //! Finds a record by its timestamp in both tiers. It searches the local one first, so that a segment which leaves the disk meanwhile is not missed.
 
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::work::{Job, JobResult, TimestampTarget};
 use trialog_log::{FoundTimestamp, LookupOutcome, ReadError, ReadId, TimestampQuery};
@@ -86,9 +87,10 @@ impl TimeLookup {
                 return Some(Err(ReadError::Remote));
             };
             self.cursor = self.cursor.max(view.log_start);
-            if self.cursor >= view.start || ctx.cx.mutants.has(Mutant::LookUpLocalTierOnly) {
+            if self.cursor >= view.start {
                 return Some(Ok(self.found));
             }
+            mutate!(ctx.cx.mutants, Mutant::LookUpLocalTierOnly => return Some(Ok(self.found)));
             let (segment, until) = catalog
                 .of(&view)?
                 .find(ctx.logs.store.epochs(self.log)?, self.cursor)?;

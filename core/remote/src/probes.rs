@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use trialog_base::mutate;
 use trialog_wire::ids::{LogId, Offset};
 
 use crate::catalog::Catalog;
@@ -42,18 +43,17 @@ impl Probes {
                 return false;
             };
             let is_listed = |found: &Candidate| copies.iter().any(|copy| copy.id == found.id);
-            match verdict {
-                _ if range != search.range => self.queued.push(log),
-                Verdict::Covered(found) if found.iter().all(is_listed) => {
-                    ctx.logs.store.note_found(ctx.cx, log, range.end)
-                }
-                _ if ctx.cx.mutants.has(Mutant::DeleteWithoutFindingCopy) => {
-                    ctx.logs.store.note_found(ctx.cx, log, range.end)
-                }
-                Verdict::Missing(offset) => {
-                    _ = on_missing(ctx, &consumer.catalog, uploads, log, offset)
-                }
-                Verdict::Covered(_) | Verdict::Unknown => {}
+            if range != search.range {
+                self.queued.push(log);
+                return false;
+            }
+            let is_covered =
+                matches!(&verdict, Verdict::Covered(found) if found.iter().all(is_listed));
+            mutate!(ctx.cx.mutants, Mutant::DeleteWithoutFindingCopy => let is_covered = true);
+            if is_covered {
+                ctx.logs.store.note_found(ctx.cx, log, range.end);
+            } else if let Verdict::Missing(offset) = verdict {
+                _ = on_missing(ctx, &consumer.catalog, uploads, log, offset);
             }
             false
         });

@@ -7,6 +7,7 @@
 
 use std::ops::Range;
 
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_wire::ids::{LogId, Offset};
 
@@ -59,7 +60,8 @@ impl Rescue {
         if self.search.is_none() && ctx.has_reached(self.retry_at) {
             self.search = Search::start(ctx, range, copies);
         }
-        ctx.cx.mutants.has(Mutant::RestoreWithoutFindingCopies)
+        mutate!(ctx.cx.mutants, Mutant::RestoreWithoutFindingCopies => return true);
+        false
     }
 
     /// The next offsets that the catalog lists, up to the end of their segment, and their copies.

@@ -7,6 +7,7 @@ use trialog_base::config::topic_key;
 use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::event::{DeletionEvent, DeletionReason};
+use trialog_base::mutate;
 use trialog_log::Epochs;
 use trialog_wire::ids::{LogId, Offset};
 
@@ -107,7 +108,7 @@ pub fn expired_by_size(
 
 /// Advances the start of a partition that this broker leads.
 pub fn apply(ctx: &mut Context, catalog: &Catalog, log: LogId) -> Option<()> {
-    let (store, mutants) = (&*ctx.logs.store, &mut *ctx.cx.mutants);
+    let store = &*ctx.logs.store;
     let (view, epochs) = (
         store.view(log).filter(|view| view.log_start < view.start)?,
         store.epochs(log)?,
@@ -116,22 +117,18 @@ pub fn apply(ctx: &mut Context, catalog: &Catalog, log: LogId) -> Option<()> {
     let remote = catalog.of(&view).unwrap_or(&unknown);
     let skip_deleted = |from| surviving_start(remote, epochs, view.lost_start, from..view.start);
     let start = skip_deleted(view.log_start);
-    let start = mutants.instead(Mutant::KeepStartOfDeletedObjects, start, || view.log_start);
+    mutate!(ctx.cx.mutants, Mutant::KeepStartOfDeletedObjects => let start = view.log_start);
     let chain = if view.config.delete {
         retained(remote, epochs, start..view.start)
     } else {
         Vec::new()
     };
-    let copies = || {
-        remote
-            .above(view.start)
-            .map(|segment| u64::from(segment.size))
-            .sum()
-    };
-    let local = (
-        view.start,
-        view.size_bytes() + mutants.instead(Mutant::CountBothTiersTwice, 0, copies),
-    );
+    let local_bytes = view.size_bytes();
+    mutate!(ctx.cx.mutants, Mutant::CountBothTiersTwice => let local_bytes = {
+        let copies = remote.above(view.start).map(|segment| u64::from(segment.size));
+        local_bytes + copies.sum::<u64>()
+    });
+    let local = (view.start, local_bytes);
     let by_size = u64::try_from(view.config.retention_bytes)
         .ok()
         .and_then(|limit| expired_by_size(&chain, local, limit));

@@ -7,6 +7,7 @@
 use std::ops::Range;
 
 use trialog_base::invariant;
+use trialog_base::mutate;
 use trialog_base::object::{ObjectDone, ObjectError, ObjectOp, ObjectResult};
 use trialog_log::LogView;
 use trialog_wire::ids::{Offset, Uuid};
@@ -56,9 +57,9 @@ impl Candidate {
             let sizes = [manifest.indexes_bytes() as u64, self.size.into()];
             results[1..] == sizes.map(|size| Ok(ObjectDone::Size(size)))
         });
-        let exists = || results.iter().all(Result::is_ok);
-        let mutants = &mut ctx.cx.mutants;
-        mutants.instead(Mutant::IgnoreObjectSizes, is_intact, exists)
+        mutate!(ctx.cx.mutants, Mutant::IgnoreObjectSizes
+            => let is_intact = results.iter().all(Result::is_ok));
+        is_intact
     }
 }
 

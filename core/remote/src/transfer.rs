@@ -10,6 +10,7 @@
 
 use trialog_base::decision;
 use trialog_base::decision::Subject;
+use trialog_base::mutate;
 use trialog_base::object::{ObjectDone, ObjectError, ObjectOp, ObjectResult};
 use trialog_base::time::Instant;
 use trialog_wire::ids::{LogId, Offset};
@@ -54,7 +55,9 @@ impl Reason {
         let is_next = ctx
             .view(log)
             .is_some_and(|view| start <= view.copied_end.max(view.start));
-        is_next || self == Reason::Repair || ctx.cx.mutants.has(Mutant::FinishUploadsInAnyOrder)
+        mutate!(ctx.cx.mutants, Mutant::FinishUploadsInAnyOrder if self == Reason::FirstCopy
+            => let is_next = true);
+        is_next || self == Reason::Repair
     }
 }
 
@@ -139,12 +142,13 @@ impl Transfer {
 
     /// `None` once the transfer has ended, with or without success.
     pub fn poll(&mut self, ctx: &mut Context, consumer: &Consumer) -> Option<()> {
-        match (self.state(consumer), self.stage) {
+        let state = self.state(consumer);
+        mutate!(ctx.cx.mutants, Mutant::PutBeforeIntent
+            if state.is_none() && matches!(self.stage, Stage::Announcing(_))
+            => let state = Some(State::CopyStarted));
+        match (state, self.stage) {
             (Some(State::CopyStarted), Stage::Announcing(_)) => self.rewind(ctx),
             (Some(State::CopyStarted), _) => {}
-            (None, Stage::Announcing(_)) if ctx.cx.mutants.has(Mutant::PutBeforeIntent) => {
-                self.rewind(ctx)
-            }
             (None, Stage::Announcing(deadline)) => {
                 let has_failed =
                     matches!(ctx.take(self.waiting?), Some(Completion::Written(false)));
@@ -167,7 +171,8 @@ impl Transfer {
             _ => return None,
         }
         let is_misplaced = !ctx.may_write() && self.stage != Stage::Finishing;
-        if is_misplaced && !ctx.cx.mutants.has(Mutant::FinishCopyInWrongStore) {
+        mutate!(ctx.cx.mutants, Mutant::FinishCopyInWrongStore => let is_misplaced = false);
+        if is_misplaced {
             return None;
         }
         loop {
@@ -311,12 +316,11 @@ impl Transfer {
                 self.on_checked(ctx, &result)?
             }
             Completion::Object(Ok(done)) => self.on_stored(ctx, done)?,
-            Completion::Object(Err(ObjectError::TimedOut))
-                if ctx.cx.mutants.has(Mutant::TrustUnknownPut) =>
-            {
-                self.on_stored(ctx, ObjectDone::Done)?
+            Completion::Object(Err(error)) => {
+                mutate!(ctx.cx.mutants, Mutant::TrustUnknownPut if error == ObjectError::TimedOut
+                    => return self.on_stored(ctx, ObjectDone::Done));
+                self.on_failed(ctx, error);
             }
-            Completion::Object(Err(error)) => self.on_failed(ctx, error),
             Completion::Written(true) => self.retry_at = ctx.after_ms(READ_BACK_MS),
             _ => self.retry_at = ctx.after_backoff(),
         }
@@ -344,6 +348,9 @@ impl Transfer {
 
     fn on_checked(&mut self, ctx: &mut Context, result: &ObjectResult) -> Option<()> {
         let has_log = *result == Ok(ObjectDone::Size(self.verified.segment.size.into()));
+        mutate!(ctx.cx.mutants, Mutant::FinishCopyInWrongStore
+            if self.stage == Stage::ConfirmingLog && is_conclusive(result)
+            => let has_log = true);
         match self.stage {
             _ if !is_conclusive(result) => self.back_off(ctx),
             Stage::FindingLog if has_log => {
@@ -356,9 +363,7 @@ impl Transfer {
             Stage::ReadingMarker if Marker::is_found(ctx, result) => {
                 self.stage = Stage::ConfirmingLog
             }
-            Stage::ConfirmingLog
-                if has_log || ctx.cx.mutants.has(Mutant::FinishCopyInWrongStore) =>
-            {
+            Stage::ConfirmingLog if has_log => {
                 ctx.io.health.set(CONFIRMATION, ctx.now(), false);
                 self.stage = Stage::Finishing
             }

@@ -10,6 +10,7 @@ use std::ops::{ControlFlow, Range};
 use trialog_base::config::memory::Budget;
 use trialog_base::decision;
 use trialog_base::decision::Subject;
+use trialog_base::mutate;
 use trialog_base::rng::Purpose;
 use trialog_log::ClosedSegment;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset, Uuid};
@@ -192,8 +193,8 @@ impl Uploads {
         let is_due = (0..=age_ms).contains(&tiering.copy_lag_ms)
             || (0..=segment.bytes_after.cast_signed()).contains(&tiering.copy_lag_bytes);
         let is_stable = segment.offsets.end <= ctx.last_stable_offset(log);
-        (is_due && (is_stable || ctx.cx.mutants.has(Mutant::UploadUnstableRecords)))
-            .then(|| self.start(ctx, log, segment, Reason::FirstCopy))?
+        mutate!(ctx.cx.mutants, Mutant::UploadUnstableRecords if is_due => let is_stable = true);
+        (is_due && is_stable).then(|| self.start(ctx, log, segment, Reason::FirstCopy))?
     }
 
     /// The lost copies were of stable records, even if this replica has not learned that.
@@ -204,9 +205,8 @@ impl Uploads {
         offset: Offset,
         requested: Source,
     ) -> Option<()> {
-        if ctx.leader_epoch(log).is_none() && ctx.cx.mutants.has(Mutant::RepairOnLeaderOnly) {
-            return None;
-        }
+        mutate!(ctx.cx.mutants, Mutant::RepairOnLeaderOnly if ctx.leader_epoch(log).is_none()
+            => return None);
         let segment = ctx.logs.store.closed_segment(log, offset)?;
         source(ctx, log, segment.offsets.end).filter(|source| *source == requested)?;
         self.start(ctx, log, segment, Reason::Repair)

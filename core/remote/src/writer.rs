@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use trialog_base::config::tiering::METADATA_TOPIC;
 use trialog_base::io::Component;
+use trialog_base::mutate;
 use trialog_producer::SendId;
 use trialog_wire::RemoteLogRecord;
 use trialog_wire::batch::{BatchOptions, RecordToWrite, encode_batch};
@@ -92,14 +93,16 @@ pub fn write(ctx: &mut Context, shard: usize, records: &[RemoteLogRecord]) -> Wr
 /// Sends a batch to each destination that has none in flight.
 pub fn flush(ctx: &mut Context) {
     for (destination, mut queue) in std::mem::take(&mut ctx.io.writer.queued) {
-        if !ctx.io.writer.is_sending_to(destination) {
+        let is_sending = ctx.io.writer.is_sending_to(destination);
+        if !is_sending {
             let writes = Vec::from_iter(queue.drain(..batch_len(&queue)));
             send(ctx, destination, &writes);
-        } else if ctx.cx.mutants.has(Mutant::FloodRemoteMetadata) {
+        }
+        mutate!(ctx.cx.mutants, Mutant::FloodRemoteMetadata if is_sending => {
             for write in queue.drain(..) {
                 send(ctx, destination, &[write]);
             }
-        }
+        });
         if !queue.is_empty() {
             ctx.io.writer.queued.insert(destination, queue);
         }

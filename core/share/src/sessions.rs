@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_wire::ids::{ConnId, RequestId};
 use trialog_wire::{ErrorCode, Str};
 
@@ -77,9 +78,7 @@ impl Sessions {
         {
             return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
         }
-        let conn = mutants.instead(Mutant::ReleaseOnOldConnection, conn, || {
-            previous.unwrap_or(conn)
-        });
+        mutate!(mutants, Mutant::ReleaseOnOldConnection => let conn = previous.unwrap_or(conn));
         self.by_conn.insert((conn, member.clone()));
         let session = Session {
             conn,

@@ -20,6 +20,7 @@ use trialog_base::config::memory::Budget;
 use trialog_base::config::quotas::QuotaKind;
 use trialog_base::event::Event;
 use trialog_base::io::{CloseWhy, Cx, Effect, Effects};
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::work::Received;
 use trialog_wire::ids::{ConnId, ListenerId, RequestId};
@@ -621,9 +622,7 @@ impl Connections {
     /// Closes connections that have left a response unread for too long while others wait.
     pub fn close_stalled(&mut self, cx: &mut Cx) {
         while let Some(conn) = self.memory.take_overdue(cx) {
-            if cx.mutants.has(Mutant::KeepStalledReader) {
-                continue;
-            }
+            mutate!(cx.mutants, Mutant::KeepStalledReader => continue);
             cx.out.mark(Mark::StalledReaderClosed);
             self.close(conn, CloseWhy::Stalled, cx.out);
         }

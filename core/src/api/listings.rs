@@ -6,6 +6,7 @@ use trialog_base::acl::{Access, Operation, ResourceType};
 use trialog_base::config::Config;
 use trialog_base::config::memory::Budget;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::trigger::Trigger;
 use trialog_wire::{DescribeConfigsRequest, MetadataRequest};
 
@@ -41,7 +42,7 @@ impl Listings {
         &mut self,
         cx: &mut Cx,
         conns: &mut Connections,
-        view: View,
+        mut view: View,
         creation: &mut AutoCreation,
         ctx: &RequestContext,
         mut request: MetadataRequest,
@@ -52,7 +53,12 @@ impl Listings {
                 .queue
                 .push_back((ctx.clone(), Source::Topics(topics), Chunks::default()));
         }
-        let view = mutate(cx, view, &request);
+        mutate!(cx.mutants, Mutant::AutoCreateWithoutRight
+            if may_describe_missing_topic(view, &request) == Some(true)
+            => view.access = Access::UNRESTRICTED);
+        mutate!(cx.mutants, Mutant::RevealMissingTopic
+            if may_describe_missing_topic(view, &request) == Some(false)
+            => view.access = Access::UNRESTRICTED);
         let (response, missing) = metadata::handle(&request, ctx.version, view);
         metadata::report_denial(cx, ctx, view, &response.topics);
         creation.request_for(cx, view.config, view.image, missing, Some(&ctx.client));
@@ -120,28 +126,13 @@ impl Listings {
     }
 }
 
-/// Two mutants skip the checks for a request that names one missing topic.
-fn mutate<'a>(cx: &mut Cx, view: View<'a>, request: &MetadataRequest) -> View<'a> {
-    if !view.access.is_unrestricted()
-        && let Some([topic]) = request.topics.as_deref()
-        && let Some(name) = topic
-            .name
-            .as_ref()
-            .filter(|name| view.image.topics.id(name).is_none())
-        && cx.mutants.has(
-            match view
-                .access
-                .allows(Operation::Describe, ResourceType::Topic, name)
-            {
-                true => Mutant::AutoCreateWithoutRight,
-                false => Mutant::RevealMissingTopic,
-            },
-        )
-    {
-        return View {
-            access: Access::UNRESTRICTED,
-            ..view
-        };
-    }
-    view
+/// The guard of two mutants. `None` unless a restricted client names one topic, which is missing.
+fn may_describe_missing_topic(view: View, request: &MetadataRequest) -> Option<bool> {
+    let View { access, image, .. } = view;
+    let [topic] = request.topics.as_deref()? else {
+        return None;
+    };
+    let name = topic.name.as_ref()?;
+    (!access.is_unrestricted() && image.topics.id(name).is_none())
+        .then(|| access.allows(Operation::Describe, ResourceType::Topic, name))
 }

@@ -9,6 +9,7 @@ use bytes::BufMut;
 use trialog_base::config::Config;
 use trialog_base::event::{Event, LoginEvent};
 use trialog_base::io::{CloseWhy, Cx, Effect, FRAME_LIMIT_UNTRUSTED, SaslRole};
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_metadata::Image;
 use trialog_sasl::{Lookup, Mechanism, Outcome, Secret, Step};
@@ -219,12 +220,12 @@ impl Logins {
         let (token, stage) = match outcome {
             Outcome::NeedCredential { user } => {
                 let stored = credentials.image.scram_credential(&user, mechanism);
-                let uses_file = credentials.is_starting
-                    && ctx.on_controller_listener
-                    && !cx.mutants.has(Mutant::LoginNeedsMetadata);
-                step.lookup = match uses_file {
-                    true => Lookup::Starting,
-                    false => Lookup::Stored(stored),
+                let uses_file = credentials.is_starting && ctx.on_controller_listener;
+                mutate!(cx.mutants, Mutant::LoginNeedsMetadata => let uses_file = false);
+                step.lookup = if uses_file {
+                    Lookup::Starting
+                } else {
+                    Lookup::Stored(stored)
                 };
                 return self.check(cx, login, ctx, step);
             }
@@ -247,23 +248,21 @@ impl Logins {
                 }
                 (Secret::from(message.clone()), Stage::Doomed(message))
             }
-            Outcome::Done { principal, .. }
-                if login.is_renewal
-                    && ctx.client.principal.0 != *principal
-                    && !cx.mutants.has(Mutant::RenewAsAnotherUser) =>
-            {
-                let reason = format!(
-                    "Cannot change principals during re-authentication from User.{}: User.{principal}",
-                    ctx.client.principal.0
-                );
-                login.report(cx, conn, reason.clone());
-                return self.reject(cx, login, ctx, reason);
-            }
             Outcome::Done {
                 token,
                 principal,
                 expires_ms,
             } => {
+                let changes_user = login.is_renewal && ctx.client.principal.0 != *principal;
+                mutate!(cx.mutants, Mutant::RenewAsAnotherUser => let changes_user = false);
+                if changes_user {
+                    let reason = format!(
+                        "Cannot change principals during re-authentication from User.{}: User.{principal}",
+                        ctx.client.principal.0
+                    );
+                    login.report(cx, conn, reason.clone());
+                    return self.reject(cx, login, ctx, reason);
+                }
                 let lifetime = self.lifetime(cx, login.listener, mechanism, expires_ms);
                 let until = lifetime.map(|lifetime| cx.now.mono + lifetime);
                 cx.out.event(Event::Login(LoginEvent::Succeeded {

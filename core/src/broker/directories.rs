@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_metadata::{Image, Partition};
@@ -146,14 +147,13 @@ impl DirectoryReports {
             logs.store.accept_holes(cx, log, Offset(i64::MAX));
         }
         let actual = self.location(cx, logs, log, known, assigned)?;
-        if actual == Uuid::LOST
-            && is_corrupt(logs, log)
-            && !repair::may_start(logs.image, known, node)
-            && cx.mutants.has(Mutant::RepairLastCopy)
-        {
+        mutate!(cx.mutants, Mutant::RepairLastCopy
+            if actual == Uuid::LOST
+                && is_corrupt(logs, log)
+                && !repair::may_start(logs.image, known, node) => {
             logs.store.start_repair(cx, log, known.leader);
             return None;
-        }
+        });
         // An outdated report is repeated until the metadata shows it. Otherwise it could take effect after the irreversible step.
         let Some(reported) = (actual != assigned).then_some(actual).or(unconfirmed) else {
             self.on_confirmed(cx, logs, log, known, assigned);
@@ -202,11 +202,11 @@ impl DirectoryReports {
             return None;
         }
         // The controller gives a lost replica a directory when its broker gets a new disk.
-        if (assigned == Uuid::LOST || !repair::is_counted_on(known, node))
+        let awaits_repair = (assigned == Uuid::LOST || !repair::is_counted_on(known, node))
             && store.is_repairing(log)
-            && !self.repaired.contains(&log)
-            && !cx.mutants.has(Mutant::ReportRepairEarly)
-        {
+            && !self.repaired.contains(&log);
+        mutate!(cx.mutants, Mutant::ReportRepairEarly => let awaits_repair = false);
+        if awaits_repair {
             return Some(Uuid::LOST);
         }
         let partition = logs.partitions.of(log)?;
@@ -228,7 +228,8 @@ impl DirectoryReports {
         if let Some(future) = store.move_of(log).filter(|future| future.is_caught_up) {
             // A move can leave a full directory, but not a stalled one: the switch to the copy waits for the log's writes and syncs.
             let is_stuck = goes_offline && store.is_stalled(view.dir);
-            if !is_stuck || cx.mutants.has(Mutant::AwaitMoveFromStalledDirectory) {
+            mutate!(cx.mutants, Mutant::AwaitMoveFromStalledDirectory => let is_stuck = false);
+            if !is_stuck {
                 return store.directory_id(future.dir);
             }
         }
@@ -254,10 +255,10 @@ impl DirectoryReports {
             logs.store.commit_move(cx, log);
             return;
         }
-        if repair::may_start(logs.image, known, NodeId(logs.config.node_id()))
-            && is_corrupt(logs, log)
-            && !cx.mutants.has(Mutant::NeverRepair)
-        {
+        let should_repair = repair::may_start(logs.image, known, NodeId(logs.config.node_id()))
+            && is_corrupt(logs, log);
+        mutate!(cx.mutants, Mutant::NeverRepair => let should_repair = false);
+        if should_repair {
             logs.store.start_repair(cx, log, known.leader);
         }
         logs.store.report_repair_on_full_disk(cx, log);

@@ -12,6 +12,7 @@ use std::time::Duration;
 use trialog_base::config::topic_key;
 use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_log::LogStore;
 use trialog_metadata::{Image, Partition, Resource};
@@ -68,7 +69,8 @@ impl DiskSpace {
         }
         (self.full, self.reviewed) = (full, reviewed);
         self.next_review_at = cx.now.mono + REVIEW_INTERVAL;
-        self.is_any_full() || !cx.mutants.has(Mutant::StayOfflineWithSpace)
+        mutate!(cx.mutants, Mutant::StayOfflineWithSpace if !self.is_any_full() => return false);
+        true
     }
 
     /// When [`DiskSpace::needs_review`] is due for metadata that has changed while a directory is full.
@@ -106,20 +108,21 @@ impl DiskSpace {
         if self.returned.contains(&log) && partition.leader != node {
             return false;
         }
-        let mutant = match partition.leader == node {
-            true => Mutant::LeadOnFullDisk,
-            false => Mutant::FollowOnFullDisk,
-        };
-        partition.isr.contains(&node.0) && partition.isr.len() > min_isr && !cx.mutants.has(mutant)
+        let can_leave = partition.isr.contains(&node.0) && partition.isr.len() > min_isr;
+        mutate!(cx.mutants, Mutant::LeadOnFullDisk if partition.leader == node
+            => let can_leave = false);
+        mutate!(cx.mutants, Mutant::FollowOnFullDisk if partition.leader != node
+            => let can_leave = false);
+        can_leave
     }
 }
 
 /// Whether a log directory is full, or is stalled while the broker can still follow the metadata.
 pub(super) fn is_unwritable(cx: &mut Cx, store: &LogStore, dir: usize) -> bool {
-    store.is_full(dir)
-        || (store.is_stalled(dir)
-            && !store.is_metadata_dir_stalled()
-            && !cx.mutants.has(Mutant::LeadInStalledDirectory))
+    let is_unwritable =
+        store.is_full(dir) || (store.is_stalled(dir) && !store.is_metadata_dir_stalled());
+    mutate!(cx.mutants, Mutant::LeadInStalledDirectory => let is_unwritable = store.is_full(dir));
+    is_unwritable
 }
 
 /// The `min.insync.replicas` of a topic.
@@ -140,8 +143,9 @@ pub(super) fn check_metadata_log(
 ) -> bool {
     let view = quorum.log().and_then(|log| store.view(log));
     let is_stalled = !quorum.is_alone() && view.is_some_and(|view| store.is_exhausted(view.dir));
-    let leads = quorum.leader() == Some(node);
-    if is_stalled && leads && !cx.mutants.has(Mutant::ControlOnFullDisk) {
+    let must_resign = is_stalled && quorum.leader() == Some(node);
+    mutate!(cx.mutants, Mutant::ControlOnFullDisk => let must_resign = false);
+    if must_resign {
         quorum.resign(cx);
         let message = "This node resigns as the active controller: the disk of its metadata log is full. Free space there.";
         cx.out.event(Event::Note {
@@ -149,5 +153,6 @@ pub(super) fn check_metadata_log(
             message: message.to_owned(),
         });
     }
-    is_stalled && !cx.mutants.has(Mutant::HeartbeatOnFullDisk)
+    mutate!(cx.mutants, Mutant::HeartbeatOnFullDisk => let is_stalled = false);
+    is_stalled
 }

@@ -5,6 +5,7 @@ use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::event::{Event, Level};
 use trialog_base::io::{Boot, Cx};
+use trialog_base::mutate;
 use trialog_base::rng::Purpose;
 use trialog_controller::Registration;
 use trialog_log::{LogStore, Missing};
@@ -110,13 +111,7 @@ impl Incarnation {
         }
         let online = self.online_directories(logs.store);
         if !self.is_verified {
-            let withdrawal = if !has_synced_data(cx, logs, &online) {
-                Withdrawal::Impossible
-            } else if cx.mutants.has(Mutant::KeepRelaxedReplicasElectable) {
-                Withdrawal::Complete
-            } else {
-                self.relaxed_replicas.withdraw(cx.now.mono, logs)
-            };
+            let withdrawal = self.withdraw_replicas(cx, logs, &online);
             if withdrawal == Withdrawal::InProgress {
                 return Ok(PreviousEpoch::Reading);
             }
@@ -131,6 +126,15 @@ impl Incarnation {
             })),
             false => PreviousEpoch::Reading,
         })
+    }
+
+    /// Withdraws the replicas that may have lost unsynced records, unless synced data is lost too.
+    fn withdraw_replicas(&mut self, cx: &mut Cx, logs: &LocalLogs, online: &[Uuid]) -> Withdrawal {
+        if !has_synced_data(cx, logs, online) {
+            return Withdrawal::Impossible;
+        }
+        mutate!(cx.mutants, Mutant::KeepRelaxedReplicasElectable => return Withdrawal::Complete);
+        self.relaxed_replicas.withdraw(cx.now.mono, logs)
     }
 
     /// Whether this process has the addresses of the registered one, and no copy of its files.
@@ -206,10 +210,11 @@ fn has_synced_data(cx: &mut Cx, logs: &LocalLogs, online: &[Uuid]) -> bool {
     let (store, image, node) = (&*logs.store, logs.image, logs.config.node_id());
     let known = image.brokers.get(&node);
     let found = store.found_all_synced_records(|log| is_assigned(store, image, node, log));
-    let found = cx.mutants.instead(Mutant::ClaimFormerEpoch, found, || true);
+    mutate!(cx.mutants, Mutant::ClaimFormerEpoch => let found = true);
     let listed = known.is_some_and(|known| {
         let epoch = store.clean_epoch();
-        let is_copy = store.has_copied_directory() && !cx.mutants.has(Mutant::TrustCopiedDirectory);
+        let is_copy = store.has_copied_directory();
+        mutate!(cx.mutants, Mutant::TrustCopiedDirectory => let is_copy = false);
         has_kept_directories(
             known,
             online,
@@ -217,8 +222,7 @@ fn has_synced_data(cx: &mut Cx, logs: &LocalLogs, online: &[Uuid]) -> bool {
             epoch,
         )
     });
-    let rule = Mutant::TrustWholeLogs;
-    let listed = cx.mutants.instead(rule, listed, || known.is_some());
+    mutate!(cx.mutants, Mutant::TrustWholeLogs => let listed = known.is_some());
     found && listed
 }
 

@@ -23,6 +23,7 @@ use std::time::Duration;
 use trialog_base::config::Config;
 use trialog_base::event::{Event, Level};
 use trialog_base::io::{Boot, Component, Cx, Wake};
+use trialog_base::mutate;
 use trialog_base::peer::{PeerInput, Versions};
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
@@ -128,13 +129,16 @@ impl Broker {
         if self.lifecycle.is_idle(now, image, alone) {
             return Ok(());
         }
+        let previous = self.incarnation.previous_epoch(cx, logs, quorum)?;
+        let cordoned = cordons::cordoned_directories(logs);
+        mutate!(cx.mutants, Mutant::HideCordons
+            => let cordoned = cordoned.clone().filter(Vec::is_empty));
         let status = Status {
-            previous: self.incarnation.previous_epoch(cx, logs, quorum)?,
+            previous,
             is_successor: self.incarnation.is_successor(logs),
             online: &self.incarnation.online_directories(logs.store),
             offline: &self.incarnation.offline_directories(logs.store),
-            cordoned: &cordons::cordoned_directories(logs)
-                .filter(|ids| ids.is_empty() || !cx.mutants.has(Mutant::HideCordons)),
+            cordoned: &cordoned,
             image,
             settled,
         };
@@ -251,8 +255,8 @@ impl Broker {
         if must_withdraw != self.is_withdrawn {
             cx.wake(Trigger::Broker);
             self.is_withdrawn = must_withdraw;
-            let wants_fence = must_withdraw && !cx.mutants.has(Mutant::StayUnfencedOnStalledDisk);
-            self.lifecycle.request_fence(cx.now.mono, wants_fence);
+            mutate!(cx.mutants, Mutant::StayUnfencedOnStalledDisk => let must_withdraw = false);
+            self.lifecycle.request_fence(cx.now.mono, must_withdraw);
         }
     }
 

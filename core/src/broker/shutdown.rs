@@ -7,6 +7,7 @@ use std::time::Duration;
 use trialog_base::config::Config;
 use trialog_base::event::{Event, Level};
 use trialog_base::io::{Cx, Wake};
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_controller::Controller;
 use trialog_metadata::Image;
@@ -63,10 +64,9 @@ impl Shutdown {
     ) -> Option<Shutdown> {
         let (now, ms) = (cx.now.mono, config.controller_quorum_election_timeout_ms());
         let election_timeout = Duration::from_millis(ms.unsigned_abs()).min(STALL_TIMEOUT);
-        let handover = if can_hand_over
-            && config.controlled_shutdown_enable()
-            && !cx.mutants.has(Mutant::StopWithoutHandover)
-        {
+        let is_controlled = can_hand_over && config.controlled_shutdown_enable();
+        mutate!(cx.mutants, Mutant::StopWithoutHandover => let is_controlled = false);
+        let handover = if is_controlled {
             lifecycle.request_shutdown(now);
             Handover::Partitions {
                 remaining: None,
@@ -130,7 +130,9 @@ impl Shutdown {
         mut deadline: Instant,
     ) -> ShutdownStep {
         let now = cx.now.mono;
-        if remaining != before && !cx.mutants.has(Mutant::GiveUpShutdownEarly) {
+        let has_progressed = remaining != before;
+        mutate!(cx.mutants, Mutant::GiveUpShutdownEarly => let has_progressed = false);
+        if has_progressed {
             deadline = now + STALL_TIMEOUT;
         }
         if deadline <= now {
@@ -176,8 +178,8 @@ fn isrs_to_leave(lifecycle: &Lifecycle, image: &Image) -> Option<usize> {
 /// A leader that exited right after resigning could be gone before it has connected to the voters, which would then wait for their
 /// fetch timeout. Kafka also stays until it knows its successor (`KafkaRaftClient.maybeCompleteShutdown`).
 fn hand_over_quorum(cx: &mut Cx, quorum: &Quorum, timeout: Duration) -> Option<Handover> {
-    let needs_successor =
-        quorum.is_leading() && !quorum.is_alone() && !cx.mutants.has(Mutant::StopBeforeSuccessor);
+    let needs_successor = quorum.is_leading() && !quorum.is_alone();
+    mutate!(cx.mutants, Mutant::StopBeforeSuccessor => let needs_successor = false);
     let deadline = cx.now.mono + timeout;
     needs_successor.then_some(Handover::Commit { deadline })
 }

@@ -6,6 +6,7 @@
 
 use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_partition::LocalLogs;
 use trialog_quorum::Quorum;
 use trialog_wire::{ApiKey, Message, MetadataRequest, Reader};
@@ -18,7 +19,9 @@ pub(super) fn must_withdraw(cx: &mut Cx, logs: &LocalLogs, quorum: &mut Quorum) 
     if !logs.store.is_metadata_dir_stalled() || quorum.is_alone() {
         return false;
     }
-    if quorum.is_leading() && !cx.mutants.has(Mutant::ControlOnStalledDisk) {
+    let must_resign = quorum.is_leading();
+    mutate!(cx.mutants, Mutant::ControlOnStalledDisk => let must_resign = false);
+    if must_resign {
         quorum.resign(cx);
         let message =
             "This node resigns as the active controller: the disk of its metadata log has stalled.";

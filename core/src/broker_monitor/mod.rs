@@ -26,6 +26,7 @@ use std::time::Duration;
 use trialog_base::config::Config;
 use trialog_base::event::FailoverReason;
 use trialog_base::io::{CloseWhy, Component, ConnectError, Cx, Effect, Token, Wake};
+use trialog_base::mutate;
 use trialog_base::peer::PeerInput;
 use trialog_base::pending::Pending;
 use trialog_base::time::Instant;
@@ -201,13 +202,15 @@ impl BrokerMonitor {
         let is_any_silent = others
             .clone()
             .any(|(id, watch)| *id != self.node && watch.is_silent(cx, session / 2, since));
-        if is_any_silent && !cx.mutants.has(Mutant::FenceAmongSilentBrokers) {
+        mutate!(cx.mutants, Mutant::FenceAmongSilentBrokers => let is_any_silent = false);
+        if is_any_silent {
             return false;
         }
         let is_any_recovering = others.any(|(id, watch)| {
             now.since(watch.left_at()) < session && !is_in_sync(controller.image(), *id)
         });
-        !is_any_recovering || cx.mutants.has(Mutant::FenceSecondBrokerEarly)
+        mutate!(cx.mutants, Mutant::FenceSecondBrokerEarly => let is_any_recovering = false);
+        !is_any_recovering
     }
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use trialog_base::event::{Event, Level};
 use trialog_base::io::{ConnectError, Cx, Effect, Token};
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_wire::RegisterBrokerRecord;
@@ -80,21 +81,20 @@ impl Watch {
         }
         if !is_active {
             self.contact = Contact::Standby;
-        } else if self.contact == Contact::Standby
-            && !cx.mutants.has(Mutant::AwaitSessionOfDeadController)
-        {
+        } else if self.contact == Contact::Standby {
+            mutate!(cx.mutants, Mutant::AwaitSessionOfDeadController => return);
             self.suspect(now);
         }
     }
 
     pub fn on_heartbeat(&mut self, cx: &mut Cx, conn: ConnId) {
-        let is_doubted = matches!(self.contact, Contact::Suspect { rejected: 1.., .. });
-        if !(is_doubted && cx.mutants.has(Mutant::FenceDespiteHeartbeat)) {
-            self.contact = Contact::Heartbeat {
-                conn,
-                at: cx.now.mono,
-            };
-        }
+        mutate!(cx.mutants, Mutant::FenceDespiteHeartbeat
+            if matches!(self.contact, Contact::Suspect { rejected: 1.., .. })
+            => return);
+        self.contact = Contact::Heartbeat {
+            conn,
+            at: cx.now.mono,
+        };
     }
 
     pub fn on_disconnect(&mut self, cx: &mut Cx, closed: ConnId) {
@@ -129,8 +129,9 @@ impl Watch {
             return true;
         };
         let is_outdated = probing.reached_at.max(Some(at)) < Some(suspected_at);
-        cx.now.mono.since(at) >= period
-            || (is_outdated && !cx.mutants.has(Mutant::TrustOldHeartbeat))
+        let is_overdue = cx.now.mono.since(at) >= period;
+        mutate!(cx.mutants, Mutant::TrustOldHeartbeat if !is_overdue => let is_outdated = false);
+        is_overdue || is_outdated
     }
 
     /// `suspected_at` is set while any broker refuses probes.
@@ -202,7 +203,9 @@ impl Watch {
         if result.is_ok() {
             probing.reached_at = Some(probing.started_at);
         }
-        if probing.reached_at.is_none() && !cx.mutants.has(Mutant::FenceUnreachedBroker) {
+        let was_reached = probing.reached_at.is_some();
+        mutate!(cx.mutants, Mutant::FenceUnreachedBroker => let was_reached = true);
+        if !was_reached {
             probing.backoff = (probing.backoff * 2).clamp(PROBE_INTERVAL, PROBE_BACKOFF_MAX);
             probing.next_at = now + probing.backoff;
             return None;
@@ -211,9 +214,9 @@ impl Watch {
         let Contact::Suspect { since, rejected } = &mut self.contact else {
             return None;
         };
-        if result != Err(ConnectError::ConnectionRefused)
-            && !cx.mutants.has(Mutant::FenceOnDisconnect)
-        {
+        let is_rejected = result == Err(ConnectError::ConnectionRefused);
+        mutate!(cx.mutants, Mutant::FenceOnDisconnect => let is_rejected = true);
+        if !is_rejected {
             *rejected = 0;
             return None;
         }
@@ -221,8 +224,10 @@ impl Watch {
         let was_wrong = self
             .fenced_early_at
             .is_some_and(|at| now.since(at) < WRONG_FENCE_BACKOFF);
-        let is_dead = (*rejected >= 2 || cx.mutants.has(Mutant::FenceAfterOneProbe))
-            && (!was_wrong || cx.mutants.has(Mutant::RepeatWrongFence));
+        let is_confirmed = *rejected >= 2;
+        mutate!(cx.mutants, Mutant::FenceAfterOneProbe => let is_confirmed = true);
+        let is_dead = is_confirmed && !was_wrong;
+        mutate!(cx.mutants, Mutant::RepeatWrongFence => let is_dead = is_confirmed);
         is_dead.then_some(*since)
     }
 

@@ -1,6 +1,7 @@
 //! Runs a broker's requests on the controller in the same node, with the waits that a remote broker would see.
 
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::peer::{PeerRequest, PeerResponse};
 use trialog_controller::Outcome;
 use trialog_quota::MutationBudget;
@@ -116,12 +117,14 @@ fn run(cx: &mut Cx, writer: &mut MetadataWriter, request: &PeerRequest) -> Optio
         }
         PeerRequest::AllocateProducerIds(request) => {
             let outcome = writer.allocate_producer_ids(request);
-            match commit(cx, writer, api, &outcome) {
-                Call::Decided(response, _) if cx.mutants.has(Mutant::AnswerUncommittedMetadata) => {
-                    Call::Decided(response, None)
+            let call = commit(cx, writer, api, &outcome);
+            mutate!(cx.mutants, Mutant::AnswerUncommittedMetadata
+                if matches!(call, Call::Decided(..)) => {
+                if let Call::Decided(response, _) = call {
+                    return Some(Call::Decided(response, None));
                 }
-                call => call,
-            }
+            });
+            call
         }
         // This is an Envelope from before this node became the controller. Its retry is handled locally.
         _ => Call::FAILED,

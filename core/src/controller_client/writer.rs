@@ -1,6 +1,7 @@
 //! Appends the local controller's decisions to the metadata log. Remote and local brokers are both served through it.
 
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_controller::{Controller, Outcome, QuorumFeatures, VersionedRecord};
 use trialog_log::LogStore;
 use trialog_metadata::features::KRAFT_VERSION;
@@ -37,9 +38,10 @@ impl MetadataWriter<'_> {
     /// As [`MetadataWriter::append`] for a decision without records. Another controller may have taken over unnoticed, and committing a
     /// no-op record rules that out.
     pub fn confirm_leadership(&mut self, cx: &mut Cx) -> Option<Offset> {
-        if self.quorum.is_alone() || cx.mutants.has(Mutant::AnswerUnconfirmed) {
+        if self.quorum.is_alone() {
             return self.append(cx, &[]);
         }
+        mutate!(cx.mutants, Mutant::AnswerUnconfirmed => return self.append(cx, &[]));
         self.append(cx, &[(NoOpRecord::default().into(), 0)])
     }
 

@@ -2,6 +2,7 @@
 
 use trialog_base::event::Event;
 use trialog_base::io::{CloseWhy, Cx, Halt};
+use trialog_base::mutate;
 use trialog_base::trigger::Trigger;
 use trialog_metadata::ChangeReporter;
 
@@ -82,10 +83,8 @@ impl Node {
         self.broker
             .watch_disk_space(cx, &logs!(self), &mut self.quorum);
         self.broker.watch_stall(cx, &logs!(self), &mut self.quorum);
-        if self.broker.is_withdrawn()
-            && !was_withdrawn
-            && !cx.mutants.has(Mutant::ServeOnStalledDisk)
-        {
+        if self.broker.is_withdrawn() && !was_withdrawn {
+            mutate!(cx.mutants, Mutant::ServeOnStalledDisk => return);
             self.conns
                 .close_waiting_clients(&CloseWhy::DiskStalled, cx.out);
         }

@@ -2,6 +2,7 @@
 
 use trialog_base::event::{Event, Level};
 use trialog_base::io::{Component, Cx, Halt};
+use trialog_base::mutate;
 use trialog_base::trigger::Trigger;
 
 use trialog_log::{LogEvent, ReadId};
@@ -34,8 +35,8 @@ impl Node {
             && matches!(
                 event,
                 LogEvent::AppendsLost(..) | LogEvent::FileReplaced(_, Err(_))
-            )
-            && !cx.mutants.has(Mutant::StopFailsWithoutRoom);
+            );
+        mutate!(cx.mutants, Mutant::StopFailsWithoutRoom => let too_late = false);
         if !too_late && self.quorum.on_log_event(cx, &mut self.store, &event) {
             return;
         }
@@ -73,9 +74,8 @@ impl Node {
             LogEvent::Offline(log, _) => self.on_log_offline(cx, log),
             LogEvent::Journaled(log, end) => {
                 self.on_replicable(cx, log, end);
-                if cx.mutants.has(Mutant::CommitBeforeLeaderFlush) {
-                    self.on_acknowledged(cx, log, end);
-                }
+                mutate!(cx.mutants, Mutant::CommitBeforeLeaderFlush
+                    => self.on_acknowledged(cx, log, end));
             }
             LogEvent::Written(log, end) => self.on_written(cx, log, end),
             LogEvent::Acknowledged(log, end) => {

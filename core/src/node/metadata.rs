@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use trialog_base::event::FailoverReason;
 use trialog_base::io::{Cx, Halt, Wake};
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_metadata::{Delta, Image, Listing, ReplayError};
@@ -245,10 +246,11 @@ impl Node {
         let single = delta.partitions_created.iter().map(|(id, _)| id);
         let in_runs = delta.runs.iter().map(|(id, _)| id);
         let changed: BTreeSet<&Uuid> = single.chain(in_runs).collect();
-        let changed = changed.into_iter().filter(|id| {
-            delta.topics_created.contains(*id) || !cx.mutants.has(Mutant::HideNewPartitions)
+        mutate!(cx.mutants, Mutant::HideNewPartitions => let changed = {
+            let created = changed.iter().copied().filter(|id| delta.topics_created.contains(*id));
+            BTreeSet::from_iter(created)
         });
-        let changed = changed.filter_map(|id| topics.by_id(*id));
+        let changed = changed.into_iter().filter_map(|id| topics.by_id(*id));
         let changed: Vec<Str> = changed.map(|topic| topic.name.clone()).collect();
         let removed = delta.topics_removed.iter();
         let removed: Vec<Str> = removed.map(|topic| topic.name.clone()).collect();
@@ -263,14 +265,16 @@ impl Node {
     pub(super) fn write_snapshot(&mut self, cx: &mut Cx) -> bool {
         let (quorum, image, store) = (&mut self.quorum, &self.image, &mut self.store);
         if self.replay.outgoing.is_none() {
-            if !quorum.is_snapshot_due(cx.now.mono)
-                || (image.in_transaction() && !cx.mutants.has(Mutant::SnapshotInTransaction))
-            {
+            let is_due = quorum.is_snapshot_due(cx.now.mono);
+            let may_begin = is_due && !image.in_transaction();
+            mutate!(cx.mutants, Mutant::SnapshotInTransaction => let may_begin = is_due);
+            if !may_begin {
                 return false;
             }
-            let (end, next) = (image.offset.next(), quorum.next_offset());
+            let end = image.offset.next();
+            mutate!(cx.mutants, Mutant::NameSnapshotTooFar => let end = quorum.next_offset());
             let id = SnapshotId {
-                end: cx.mutants.instead(Mutant::NameSnapshotTooFar, end, || next),
+                end,
                 epoch: image.epoch,
             };
             self.replay.outgoing = quorum.begin_snapshot(cx, id).then(Listing::default);
@@ -278,10 +282,11 @@ impl Node {
         let Some(listing) = &mut self.replay.outgoing else {
             return false;
         };
-        let mut records = image.list(listing, checkpoint::BATCH_RECORDS);
-        records.retain(|(record, _)| {
-            !matches!(record, MetadataRecord::ProducerIds(_))
-                || !cx.mutants.has(Mutant::LeaveProducerIdsOut)
+        let records = image.list(listing, checkpoint::BATCH_RECORDS);
+        mutate!(cx.mutants, Mutant::LeaveProducerIdsOut => let records = {
+            let mut kept = records.clone();
+            kept.retain(|(record, _)| !matches!(record, MetadataRecord::ProducerIds(_)));
+            kept
         });
         quorum.add_to_snapshot(&records);
         if *listing == Listing::Done {

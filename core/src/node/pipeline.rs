@@ -3,6 +3,7 @@
 use std::any::Any;
 
 use trialog_base::io::{CloseWhy, Cx, Wake};
+use trialog_base::mutate;
 use trialog_wire::{
     AllocateProducerIdsRequest, ApiKey, EnvelopeRequest, ErrorCode, Message, Request,
 };
@@ -57,11 +58,13 @@ impl Node {
         {
             self.conns
                 .complete(cx, ctx, Response::Close(CloseWhy::NotReady));
-        } else if self.broker.is_withdrawn()
+            return;
+        }
+        let is_stalled = self.broker.is_withdrawn()
             && !ctx.on_controller_listener
-            && !crate::broker::is_served_while_withdrawn(ctx.api, ctx.version, &incoming.body)
-            && !cx.mutants.has(Mutant::ServeOnStalledDisk)
-        {
+            && !crate::broker::is_served_while_withdrawn(ctx.api, ctx.version, &incoming.body);
+        mutate!(cx.mutants, Mutant::ServeOnStalledDisk => let is_stalled = false);
+        if is_stalled {
             self.conns
                 .complete(cx, ctx, Response::Close(CloseWhy::DiskStalled));
         } else if ctx.api == ApiKey::ApiVersions
@@ -155,22 +158,21 @@ impl Node {
         request: &mut R,
     ) -> Option<RequestContext> {
         let mut access = access!(self, ctx);
-        if !self.has_loaded_acls
-            && !access.is_unrestricted()
-            && cx.mutants.has(Mutant::AuthorizeBeforeLoad)
-        {
-            access = ctx.client.access(&self.config, Some(&self.image.acls));
-        }
-        if access.is_unrestricted()
-            || (ctx.envelope.is_some() && cx.mutants.has(Mutant::ForwardWithBrokerRights))
-            || (ctx.api == ApiKey::Envelope && cx.mutants.has(Mutant::TrustAnyEnvelope))
-            || ((ctx.api, ctx.version) == (ApiKey::OffsetFetch, 1)
-                && cx.mutants.has(Mutant::SkipCheckOfOldOffsetFetch))
-            || (ctx.api == ApiKey::AlterClientQuotas
-                && cx.mutants.has(Mutant::AlterQuotasWithoutRight))
-        {
+        mutate!(cx.mutants, Mutant::AuthorizeBeforeLoad
+            if !self.has_loaded_acls && !access.is_unrestricted()
+            => access = ctx.client.access(&self.config, Some(&self.image.acls)));
+        if access.is_unrestricted() {
             return Some(ctx);
         }
+        mutate!(cx.mutants, Mutant::ForwardWithBrokerRights if ctx.envelope.is_some()
+            => return Some(ctx));
+        mutate!(cx.mutants, Mutant::TrustAnyEnvelope if ctx.api == ApiKey::Envelope
+            => return Some(ctx));
+        mutate!(cx.mutants, Mutant::SkipCheckOfOldOffsetFetch
+            if (ctx.api, ctx.version) == (ApiKey::OffsetFetch, 1)
+            => return Some(ctx));
+        mutate!(cx.mutants, Mutant::AlterQuotasWithoutRight if ctx.api == ApiKey::AlterClientQuotas
+            => return Some(ctx));
         // The controller decides on its own image, which has the uncommitted topics too.
         let image = if route.writes() {
             self.controller.image()

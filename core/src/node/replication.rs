@@ -1,6 +1,7 @@
 //! The tasks of replication: the followers' fetchers, and the leaders' reports to the controller.
 
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::trigger::Trigger;
 
 use super::Node;
@@ -12,19 +13,18 @@ impl Node {
         for log in self.partitions.take_reassigned() {
             self.broker.directories.review(log);
             cx.wake(Trigger::Broker);
-            let replica = self.partitions.of_mut(log);
-            if let Some(replica) =
-                replica.filter(|replica| replica.follows().is_some() && !replica.is_truncating())
-                && self
-                    .store
-                    .view(log)
-                    .is_some_and(|view| view.end > replica.high_watermark())
-                && cx.mutants.has(Mutant::CutToHighWatermark)
-            {
+            mutate!(cx.mutants, Mutant::CutToHighWatermark
+                if self.partitions.of(log).is_some_and(|replica| {
+                    let end = self.store.view(log).map(|view| view.end);
+                    replica.follows().is_some()
+                        && !replica.is_truncating()
+                        && end > Some(replica.high_watermark())
+                }) => {
+                let replica = self.partitions.of_mut(log).expect("the guard found it");
                 let to = replica.high_watermark();
                 replica.on_truncation();
                 self.store.truncate(cx, log, to);
-            }
+            });
             self.followers.review(cx, &self.partitions, log);
         }
         let (store, partitions) = (&mut self.store, &mut self.partitions);

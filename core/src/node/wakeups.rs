@@ -1,6 +1,7 @@
 //! Routes the progress of logs, metadata and time to the delayed operations, coordinators and fetch sessions that watch it.
 
 use trialog_base::io::{Cx, Wake};
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_partition::{Waiter, Wakeups, Watch};
@@ -87,9 +88,11 @@ impl Node {
             self.wake(cx, log, Watch::Writes, Waiter::Request(id));
         }
         let (conns, logs, delayed) = (&mut self.conns, &mut logs!(self), &mut self.delayed);
-        if has_sessions && cx.mutants.has(Mutant::SkipFollowerWakeup) {
-            self.api.fetch.mark_sessions(logs, log, Watch::Writes);
-        } else if has_sessions {
+        if has_sessions {
+            mutate!(cx.mutants, Mutant::SkipFollowerWakeup => {
+                self.api.fetch.mark_sessions(logs, log, Watch::Writes);
+                return;
+            });
             (self.api.fetch).wake_sessions(cx, conns, logs, delayed, log, Watch::Writes);
         }
     }
@@ -115,9 +118,9 @@ impl Node {
         let Some(partition) = self.partitions.of_mut(log) else {
             return;
         };
-        let rule = Mutant::KeepWaiterOfLostAppend;
-        let lost = cx.mutants.instead(rule, from, || from.next());
-        for waiter in partition.take_lost(lost) {
+        let first_lost = from;
+        mutate!(cx.mutants, Mutant::KeepWaiterOfLostAppend => let first_lost = from.next());
+        for waiter in partition.take_lost(first_lost) {
             match waiter {
                 Waiter::Request(id) => {
                     let progress = Progress::AppendsLost(log, from, why);
@@ -169,10 +172,9 @@ impl Node {
 
     fn wake_deletions(&mut self, cx: &mut Cx, log: LogId) {
         if let Some(partition) = self.partitions.of_mut(log) {
-            let mut deleted = partition.take_deleted(&self.image, cx.mutants);
-            if deleted.len() > 1 && cx.mutants.has(Mutant::WakeOneDeletion) {
-                deleted.truncate(1);
-            }
+            let deleted = partition.take_deleted(&self.image, cx.mutants);
+            mutate!(cx.mutants, Mutant::WakeOneDeletion if deleted.len() > 1
+                => let deleted = vec![deleted[0]]);
             self.wake_all(cx, log, deleted);
         }
     }

@@ -24,6 +24,7 @@ use trialog_base::config::{BrokerKey, Config, broker_key};
 use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::event::Event;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_coordinator::{Growth, IdMap, Machine, Record, Timers, Usage, Waiter, partition_for};
 use trialog_metadata::{Image, TRANSACTIONS_TOPIC, features};
@@ -251,11 +252,11 @@ impl Transactions {
 
     /// Decides a write, or parks it until `deadline`.
     fn write(&mut self, ctx: &mut TxnContext, id: &Str, request: Parked) {
-        if matches!(request.write, Write::Init { .. })
+        let exceeds_limit = matches!(request.write, Write::Init { .. })
             && !self.ids.contains_key(id)
-            && !self.usage(ctx.config, ctx.image).fits(id)
-            && !ctx.mutants.has(Mutant::ExceedTransactionalIdLimit)
-        {
+            && !self.usage(ctx.config, ctx.image).fits(id);
+        mutate!(ctx.mutants, Mutant::ExceedTransactionalIdLimit => let exceeds_limit = false);
+        if exceeds_limit {
             ctx.out.event(Event::LimitReached {
                 property: Limit::TransactionalIds.property(),
                 resource: id.clone(),
@@ -330,9 +331,9 @@ impl Transactions {
             current.last_epoch = next.last_epoch;
         }
         let is_open = next.state == State::Ongoing;
-        if was_open || !is_open || !ctx.mutants.has(Mutant::KeepTransactionStartInMemory) {
-            ctx.records.push(record);
-        }
+        mutate!(ctx.mutants, Mutant::KeepTransactionStartInMemory if is_open && !was_open
+            => return self.schedule(ctx, id));
+        ctx.records.push(record);
         if !(was_open && is_open) {
             self.schedule(ctx, id);
         }
@@ -367,14 +368,9 @@ impl Transactions {
                     .transaction_remove_expired_transaction_cleanup_interval_ms(),
             ),
         };
-        let limit_ms = ctx
-            .mutants
-            .instead(Mutant::HalveTransactionDeadlines, limit_ms, || limit_ms / 2);
-        let limit_ms = ctx
-            .mutants
-            .instead(Mutant::ExtendTransactionDeadlines, limit_ms, || {
-                limit_ms.saturating_add(8000)
-            });
+        mutate!(ctx.mutants, Mutant::HalveTransactionDeadlines => let limit_ms = limit_ms / 2);
+        mutate!(ctx.mutants, Mutant::ExtendTransactionDeadlines
+            => let limit_ms = limit_ms.saturating_add(8000));
         // The previous coordinator's clock may be ahead of this one, which must not extend the wait.
         let age_ms = ctx.now.wall.0.saturating_sub(since_ms).max(0);
         let left_ms = limit_ms.saturating_sub(age_ms).max(0).unsigned_abs();
@@ -389,9 +385,7 @@ impl Transactions {
     fn on_deadline(&mut self, ctx: &mut TxnContext, id: &Str) {
         match self.ids.get(id) {
             Some(current) if current.state == State::Ongoing => {
-                if ctx.mutants.has(Mutant::NeverTimeOutTransactions) {
-                    return;
-                }
+                mutate!(ctx.mutants, Mutant::NeverTimeOutTransactions => return);
                 let version = transaction_version(ctx.image);
                 decision!(
                     ctx.out,
@@ -448,10 +442,9 @@ impl Machine for Transactions {
 
     fn read(&self, _latest: &Transactions, ctx: &mut TxnContext, sender: Sender, request: Request) {
         let response = match request {
-            Request::Verify(id, producer, mut partitions) => {
-                if ctx.mutants.has(Mutant::VerifyAnyPartition) {
-                    partitions.clear();
-                }
+            Request::Verify(id, producer, partitions) => {
+                mutate!(ctx.mutants, Mutant::VerifyAnyPartition
+                    => let partitions = BTreeSet::new());
                 transitions::verify(self.ids.get(&id), producer, partitions)
             }
             Request::Describe(id) => self.describe(&id),
@@ -558,9 +551,8 @@ impl Machine for Transactions {
         for id in Vec::from_iter(self.ids.keys().cloned()) {
             self.schedule(ctx, &id);
         }
-        if !ctx.actions.is_empty() && ctx.mutants.has(Mutant::ForgetMarkersAtLoad) {
-            ctx.actions.clear();
-        }
+        mutate!(ctx.mutants, Mutant::ForgetMarkersAtLoad if !ctx.actions.is_empty()
+            => ctx.actions.clear());
     }
 
     fn release(&mut self, ctx: &mut TxnContext, error: ErrorCode) {

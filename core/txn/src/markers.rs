@@ -12,6 +12,7 @@ use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_coordinator::{Coordinator, Timers};
@@ -160,9 +161,6 @@ impl MarkerSender {
             let state = topic.and_then(|topic| topic.partitions.get(&partition.1));
             let error = match state.map(|state| state.leader) {
                 None => ErrorCode::NONE,
-                Some(NodeId::NONE) if cx.mutants.has(Mutant::SkipMarkerWithoutLeader) => {
-                    ErrorCode::NONE
-                }
                 Some(NodeId::NONE) => ErrorCode::LEADER_NOT_AVAILABLE,
                 Some(leader) if leader.0 != logs.config.node_id() => {
                     let queue = self.queues.entry(leader).or_default();
@@ -183,6 +181,9 @@ impl MarkerSender {
                     Err(error) => error,
                 },
             };
+            mutate!(cx.mutants, Mutant::SkipMarkerWithoutLeader
+                if state.is_some_and(|state| state.leader == NodeId::NONE)
+                => let error = ErrorCode::NONE);
             if error == ErrorCode::NONE {
                 decision!(
                     cx.out,
@@ -222,7 +223,7 @@ impl MarkerSender {
                 .set((id, None), cx.now.mono + COMPLETION_BACKOFF);
         }
         // KAFKA-10080.
-        if !completed.is_empty() && cx.mutants.has(Mutant::CompleteTransactionTwice) {
+        mutate!(cx.mutants, Mutant::CompleteTransactionTwice if !completed.is_empty() => {
             let mut job = job.clone();
             let again = self.next_id();
             for partition in &completed {
@@ -231,7 +232,7 @@ impl MarkerSender {
             }
             job.ending.partitions = completed;
             self.jobs.insert(again, job);
-        }
+        });
         self.remove(id);
     }
 
@@ -342,9 +343,10 @@ impl MarkerSender {
                 return self.retries.set(task, cx.now.mono + RETRY_BACKOFF);
             }
         }
-        if ending.partitions.remove(&partition)
-            && (ending.partitions.is_empty() || cx.mutants.has(Mutant::CompleteAfterFirstMarker))
-        {
+        let was_pending = ending.partitions.remove(&partition);
+        let was_last = was_pending && ending.partitions.is_empty();
+        mutate!(cx.mutants, Mutant::CompleteAfterFirstMarker => let was_last = was_pending);
+        if was_last {
             self.ready.push_back((id, None));
         }
     }

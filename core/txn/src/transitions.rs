@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_wire::ErrorCode;
 use trialog_wire::ids::ProducerId;
 
@@ -105,10 +106,14 @@ pub(super) fn decide(
                 commit,
                 bumps_epoch,
             },
-        ) => match bumps_epoch && !mutants.has(Mutant::KeepEpochAcrossTransactions) {
-            true => end_with_next_epoch(current, producer, commit, cx),
-            false => end_in_same_epoch(current, producer, commit, cx, mutants),
-        },
+        ) => {
+            mutate!(mutants, Mutant::KeepEpochAcrossTransactions => let bumps_epoch = false);
+            if bumps_epoch {
+                end_with_next_epoch(current, producer, commit, cx)
+            } else {
+                end_in_same_epoch(current, producer, commit, cx, mutants)
+            }
+        }
     }
 }
 
@@ -176,18 +181,20 @@ fn add(
     // This comes first, because the producer may already use the id that replaces an exhausted one.
     current.check_not_ending()?;
     let checked = current.check_producer(producer);
-    if checked != Err(ErrorCode::PRODUCER_FENCED) || !mutants.has(Mutant::AddPartitionsOfZombie) {
-        checked?;
-    }
+    mutate!(mutants, Mutant::AddPartitionsOfZombie if checked == Err(ErrorCode::PRODUCER_FENCED)
+        => let checked = Ok(()));
+    checked?;
     let added = Reply::Rejected(BTreeMap::new());
+    mutate!(mutants, Mutant::ConfirmPartitionsFromMemory
+        if !bumps_epoch
+            && current.state == State::Ongoing
+            && partitions.is_subset(&current.partitions)
+        => return Ok(Decision::Respond(added)));
     let mut next = match current.state {
         // Before transaction version 2, all transactions share an epoch. A deposed coordinator may
         // still hold one that its successor has committed, and would let the records of the next one
         // in before that marker. Unlike Kafka, it must therefore commit a record, which it cannot.
-        State::Ongoing
-            if partitions.is_subset(&current.partitions)
-                && (bumps_epoch || mutants.has(Mutant::ConfirmPartitionsFromMemory)) =>
-        {
+        State::Ongoing if partitions.is_subset(&current.partitions) && bumps_epoch => {
             return Ok(Decision::Respond(added));
         }
         State::Ongoing => current.successor(State::Ongoing, cx.now_ms),
@@ -198,9 +205,8 @@ fn add(
             ..current.successor(State::Ongoing, cx.now_ms)
         },
     };
-    if !next.partitions.is_empty() && mutants.has(Mutant::ForgetEarlierPartitions) {
-        next.partitions.clear();
-    }
+    mutate!(mutants, Mutant::ForgetEarlierPartitions if !next.partitions.is_empty()
+        => next.partitions.clear());
     next.partitions.extend(partitions.iter().cloned());
     next.client_version = if bumps_epoch {
         EPOCH_PER_TRANSACTION
@@ -220,6 +226,9 @@ fn end_in_same_epoch(
 ) -> Decided {
     current.check_producer(producer)?;
     current.check_not_ending()?;
+    let is_retry = current.state == completed(commit);
+    mutate!(mutants, Mutant::AcceptOppositeEndTxn if current.state == completed(!commit)
+        => let is_retry = true);
     match current.state {
         State::Ongoing => {
             let next = Metadata {
@@ -228,13 +237,9 @@ fn end_in_same_epoch(
             };
             Ok(Decision::Change(next, Reply::Producer(producer)))
         }
-        state
-            if state == completed(commit)
-                || (state == completed(!commit) && mutants.has(Mutant::AcceptOppositeEndTxn)) =>
-        {
-            if mutants.has(Mutant::ConfirmEndFromMemory) {
-                return Ok(Decision::Respond(Reply::Producer(producer)));
-            }
+        _ if is_retry => {
+            mutate!(mutants, Mutant::ConfirmEndFromMemory
+                => return Ok(Decision::Respond(Reply::Producer(producer))));
             // To a deposed coordinator, the end of a later transaction looks like this retry. The
             // response therefore waits for a record, which only the current coordinator can commit.
             let next = Metadata {
@@ -322,9 +327,10 @@ pub(super) fn fence(
         (next.last_epoch, next.client_version) = (None, 0);
     }
     // KAFKA-5231.
-    if mutants.has(Mutant::AbortWithoutEpochBump) {
-        (next.producer, next.client_version) = (current.producer, 0);
-    }
+    mutate!(mutants, Mutant::AbortWithoutEpochBump => {
+        next.producer = current.producer;
+        next.client_version = 0;
+    });
     next
 }
 

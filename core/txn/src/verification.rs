@@ -7,6 +7,7 @@ use std::time::Duration;
 use trialog_base::config::{Config, broker_key};
 use trialog_base::io::Cx;
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_coordinator::{Coordinator, Timers, Waiter};
@@ -115,18 +116,16 @@ pub fn admit(
     };
     let is_open =
         known.is_some_and(|known| known.epoch == producer.epoch && known.transaction.is_some());
-    let is_exempt = |mutants: &mut Mutants| {
-        let is_enabled = logs.config.transaction_partition_verification_enable();
-        protocol != Protocol::Add && (!is_enabled || mutants.has(Mutant::SkipVerification))
-    };
-    if is_open
-        || verified == Some(guard)
-        || is_exempt(mutants)
-        // KAFKA-14884.
-        || (verified.is_some() && mutants.has(Mutant::TrustStaleVerification))
-    {
+    let is_exempt =
+        || protocol != Protocol::Add && !logs.config.transaction_partition_verification_enable();
+    if is_open || verified == Some(guard) || is_exempt() {
         return Admission::Append;
     }
+    mutate!(mutants, Mutant::SkipVerification if protocol != Protocol::Add
+        => return Admission::Append);
+    // KAFKA-14884.
+    mutate!(mutants, Mutant::TrustStaleVerification if verified.is_some()
+        => return Admission::Append);
     Admission::Verify(guard)
 }
 

@@ -2,12 +2,6 @@
 
 /// Blanks comments, strings and character literals, keeping every line where it was.
 pub(super) fn code_only(source: &str) -> String {
-    code_and_comments(source).0
-}
-
-/// The result of [`code_only`], and each comment with its byte offset in that result.
-pub(super) fn code_and_comments(source: &str) -> (String, Vec<(usize, String)>) {
-    let mut comments = Vec::new();
     let bytes: Vec<char> = source.chars().collect();
     let mut out = String::with_capacity(source.len());
     let at = |i: usize| bytes.get(i).copied().unwrap_or('\0');
@@ -15,7 +9,6 @@ pub(super) fn code_and_comments(source: &str) -> (String, Vec<(usize, String)>) 
     let mut i = 0;
     while i < bytes.len() {
         let c = bytes[i];
-        let (start, offset) = (i, out.len());
         let previous_is_word = i > 0 && (at(i - 1).is_alphanumeric() || at(i - 1) == '_');
         if c == '/' && at(i + 1) == '/' {
             while i < bytes.len() && bytes[i] != '\n' {
@@ -86,11 +79,8 @@ pub(super) fn code_and_comments(source: &str) -> (String, Vec<(usize, String)>) 
             out.push(c);
             i += 1;
         }
-        if c == '/' && matches!(at(start + 1), '/' | '*') {
-            comments.push((offset, bytes[start..i].iter().collect()));
-        }
     }
-    (out, comments)
+    out
 }
 
 /// `(characters before the hashes, hashes)` if a raw string starts here.
@@ -167,6 +157,34 @@ pub(super) fn at_depth_zero(text: &str, expected: &str) -> Option<usize> {
         }
     }
     None
+}
+
+/// The first words of the items of a braced import, up to its closing brace.
+pub(super) fn group_heads(group: &str) -> Vec<String> {
+    let (mut depth, mut is_first, mut heads) = (0, true, Vec::new());
+    for (at, c) in group.char_indices() {
+        match c {
+            '{' => depth += 1,
+            '}' if depth == 0 => break,
+            '}' => depth -= 1,
+            ',' if depth == 0 => is_first = true,
+            c if is_first && is_word(c) => {
+                heads.push(word_at(&group[at..]).to_owned());
+                is_first = false;
+            }
+            _ => {}
+        }
+    }
+    heads
+}
+
+/// The byte offsets at which `word` occurs as a complete word.
+pub(super) fn words(code: &str, word: &str) -> Vec<usize> {
+    let all = code.match_indices(word).map(|(at, _)| at);
+    all.filter(|at| {
+        !code[..*at].ends_with(is_word) && !code[at + word.len()..].starts_with(is_word)
+    })
+    .collect()
 }
 
 #[cfg(test)]

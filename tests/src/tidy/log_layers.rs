@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::code::{code_only, is_word, without_tests};
-use super::{Complaint, complaint, group_heads};
+use super::code::{code_only, group_heads, is_word, without_tests};
+use super::{Complaint, complaint};
 
 /// Top layer first.
 const LAYERS: [&str; 10] = [

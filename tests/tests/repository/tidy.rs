@@ -96,14 +96,8 @@ fn public_items_are_used() {
 }
 
 #[test]
-fn names_and_comments_use_standard_terms() {
-    let files = Vec::from_iter(tree().into_iter().map(|path| {
-        // Other files may be binary, and only their names are checked.
-        let is_source = path.ends_with(".rs") || path.starts_with("tests/scenarios/");
-        let text = is_source.then(|| read(&path));
-        (path, text.unwrap_or_default())
-    }));
-    check("vocabulary", tidy::vocabulary(&files));
+fn mutants_stand_apart_from_the_real_rules() {
+    each_source("mutants", tidy::mutants_apart);
 }
 
 #[test]

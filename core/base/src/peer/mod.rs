@@ -24,6 +24,7 @@ use crate::config::Channel;
 use crate::event::{ClusterEvent, Event, Level, PeerFailure};
 use crate::instrumentation::Mutant;
 use crate::io::{CloseWhy, Component, ConnectError, Cx, Effect, SaslRole, Token, Wake};
+use crate::mutate;
 use crate::pending::Pending;
 use crate::rng::Purpose;
 use crate::time::Instant;
@@ -617,6 +618,9 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
         let Some(peer) = self.peers.get_mut(&node) else {
             return;
         };
+        let must_renew = !peer.waiting.is_empty()
+            && matches!(peer.link, Link::Up { renew_at: Some(at), .. } if at < cx.now.mono);
+        mutate!(cx.mutants, Mutant::NeverRenewLogin => let must_renew = false);
         match &peer.link {
             Link::Down if !peer.waiting.is_empty() && peer.backoff_until <= cx.now.mono => {
                 let token = self.connecting.wait(node);
@@ -632,14 +636,7 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
                 });
             }
             // KIP-368. A login admits no other request, so it waits for the responses in flight.
-            Link::Up {
-                conn,
-                versions,
-                renew_at: Some(at),
-            } if *at < cx.now.mono
-                && !peer.waiting.is_empty()
-                && !cx.mutants.has(Mutant::NeverRenewLogin) =>
-            {
+            Link::Up { conn, versions, .. } if must_renew => {
                 let (conn, versions) = (*conn, versions.clone());
                 if peer.sent.is_empty() {
                     self.start_login(cx, node, conn, versions);

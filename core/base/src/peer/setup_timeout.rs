@@ -7,6 +7,7 @@ use trialog_wire::ids::NodeId;
 use crate::config::Config;
 use crate::instrumentation::Mutant;
 use crate::io::Cx;
+use crate::mutate;
 use crate::rng::Purpose;
 
 /// The first limit for the ApiVersions exchange on a new connection.
@@ -32,9 +33,7 @@ impl SetupTimeout {
 
     /// The limit for the DNS lookup and the TCP handshake. It doubles with each consecutive failure, and varies by 20 percent.
     pub(super) fn connect(self, cx: &mut Cx, node: NodeId, failures: u32) -> Duration {
-        if cx.mutants.has(Mutant::FixedConnectTimeout) {
-            return Duration::from_secs(2);
-        }
+        mutate!(cx.mutants, Mutant::FixedConnectTimeout => return Duration::from_secs(2));
         let ms = (self.initial_ms << failures.min(31)).min(self.max_ms);
         let subject = 1 << 32 | u64::from(node.0.unsigned_abs());
         let percent = 80 + cx.rng.below(41, Purpose::PeerPause, subject, cx.now.mono.0);

@@ -5,6 +5,7 @@ use std::time::Duration;
 use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::event::RebalanceReason;
+use trialog_base::mutate;
 use trialog_wire::ids::Uuid;
 use trialog_wire::reader::STRING_BYTES_MAX;
 use trialog_wire::{ErrorCode, JoinGroupRequest, JoinGroupResponse, Str};
@@ -136,7 +137,8 @@ impl GroupContext<'_, '_> {
     fn join(&mut self, request_ctx: &RequestContext, request: &JoinGroupRequest) {
         let pending = PendingJoin::of(request_ctx);
         let id = &request.member_id;
-        let is_full = !self.fits_max_size(id) && !self.ctx.mutants.has(Mutant::ExceedGroupMaxSize);
+        let is_full = !self.fits_max_size(id);
+        mutate!(self.ctx.mutants, Mutant::ExceedGroupMaxSize => let is_full = false);
         if is_full || !self.fits_memory_limit(request) {
             reject_join(
                 self.ctx,
@@ -246,7 +248,8 @@ impl GroupContext<'_, '_> {
             // show.
             State::Stable => is_leader || !self.group.has_same_protocols(id, request),
         };
-        if is_rebalance || self.ctx.mutants.has(Mutant::RebalanceOnRepeatedJoin) {
+        mutate!(self.ctx.mutants, Mutant::RebalanceOnRepeatedJoin => let is_rebalance = true);
+        if is_rebalance {
             let older = self.group.update(id, request, Some(pending));
             self.supersede(older, id);
             self.rebalance(RebalanceReason::MemberRejoined, Some(id));
@@ -284,9 +287,9 @@ impl GroupContext<'_, '_> {
             }
             // KAFKA-10284: the new id must be written to the log, or the next coordinator would know only the old one.
             State::Stable => {
-                if self.keeps_protocol()
-                    && (self.ctx.mutants.has(Mutant::ForgetReplacement) || self.write_record())
-                {
+                mutate!(self.ctx.mutants, Mutant::ForgetReplacement if self.keeps_protocol()
+                    => return self.skip_rebalance(pending, &id, old_leader));
+                if self.keeps_protocol() && self.write_record() {
                     self.skip_rebalance(pending, &id, old_leader);
                 } else {
                     self.prepare_rebalance(RebalanceReason::MemberRejoined, Some(&id));

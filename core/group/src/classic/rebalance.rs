@@ -6,6 +6,7 @@ use bytes::Bytes;
 use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::event::{Event, EvictionReason, GroupEvent, RebalanceReason};
+use trialog_base::mutate;
 use trialog_wire::join_group_response::JoinGroupResponseMember;
 use trialog_wire::{ErrorCode, JoinGroupResponse, Str};
 
@@ -64,9 +65,11 @@ impl GroupContext<'_, '_> {
                 has_new_member: false,
             });
             self.wait_for_joins(delay);
-        } else if self.group.all_joined() || self.ctx.mutants.has(Mutant::BeginWithoutOthers) {
+        } else if self.group.all_joined() {
             self.complete_rebalance();
         } else {
+            mutate!(self.ctx.mutants, Mutant::BeginWithoutOthers
+                => return self.complete_rebalance());
             self.wait_for_joins(self.group.rebalance_timeout());
         }
     }
@@ -238,9 +241,10 @@ impl GroupContext<'_, '_> {
     /// Evicts the members that did not send SyncGroup in time.
     pub(super) fn on_sync_timeout(&mut self) {
         let missing = std::mem::take(&mut self.group.unsynced);
-        if missing.is_empty() || self.ctx.mutants.has(Mutant::SkipSyncTimeout) {
+        if missing.is_empty() {
             return;
         }
+        mutate!(self.ctx.mutants, Mutant::SkipSyncTimeout => return);
         for id in missing {
             self.evict(&id, EvictionReason::RebalanceTimeout);
         }
@@ -259,10 +263,10 @@ impl GroupContext<'_, '_> {
             .members
             .get(id)
             .is_none_or(Member::is_heartbeat_exempt)
-            || self.ctx.mutants.has(Mutant::KeepSilentMember)
         {
             return;
         }
+        mutate!(self.ctx.mutants, Mutant::KeepSilentMember => return);
         self.evict(id, EvictionReason::SessionTimeout);
         match self.group.state {
             State::Stable | State::CompletingRebalance => {
@@ -318,14 +322,12 @@ impl GroupContext<'_, '_> {
 /// Coordinator load and unload.
 impl GroupContext<'_, '_> {
     pub(super) fn resume(&mut self) {
-        let generation = self.group.generation;
-        let rule = Mutant::CountGenerationsAnew;
-        self.group.generation = self.ctx.mutants.instead(rule, generation, || 0);
+        mutate!(self.ctx.mutants, Mutant::CountGenerationsAnew if self.group.generation != 0
+            => self.group.generation = 0);
         let ids: Vec<Str> = self.group.members.keys().cloned().collect();
         for id in ids {
-            if !self.ctx.mutants.has(Mutant::ForgetMembersAtLoad) {
-                self.restart_session(&id);
-            }
+            mutate!(self.ctx.mutants, Mutant::ForgetMembersAtLoad => continue);
+            self.restart_session(&id);
         }
         // A record with members and no leader comes from a consumer group whose partitions were not all assigned yet.
         let written = self.group.written.as_ref();

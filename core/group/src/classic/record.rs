@@ -1,6 +1,7 @@
 //! The GroupMetadata record of a classic group, which stores its last completed generation.
 
 use bytes::Bytes;
+use trialog_base::mutate;
 use trialog_base::time::WallMs;
 use trialog_wire::group_metadata_value::MemberMetadata;
 use trialog_wire::{GroupMetadataKey, GroupMetadataValue, GroupRecordKey, Str};
@@ -130,10 +131,9 @@ impl GroupContext<'_, '_> {
         let key = GroupRecordKey::from(GroupMetadataKey {
             group: self.name.clone(),
         });
-        let mut value = self.group.to_value();
-        if value.members.is_empty() && self.ctx.mutants.has(Mutant::ForgetEmptySince) {
-            value.current_state_timestamp = -1;
-        }
+        let value = self.group.to_value();
+        mutate!(self.ctx.mutants, Mutant::ForgetEmptySince if value.members.is_empty()
+            => let value = GroupMetadataValue { current_state_timestamp: -1, ..value.clone() });
         let record = crate::encode(&key, Some(&(value.clone().into(), VERSION)));
         let value_bytes = record.value.as_ref().map_or(0, Bytes::len);
         if BATCH_BYTES + record.key.len() + value_bytes > self.record_bytes_max() {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use trialog_base::collect::map_of;
 use trialog_base::event::RebalanceReason;
+use trialog_base::mutate;
 use trialog_machine::Waiter;
 use trialog_wire::sync_group_request::SyncGroupRequestAssignment;
 use trialog_wire::{
@@ -116,9 +117,9 @@ impl GroupContext<'_, '_> {
     fn check_sync(&mut self, request: &SyncGroupRequest) -> Result<(), ErrorCode> {
         let instance = request.group_instance_id.as_deref();
         self.group.check_member(&request.member_id, instance)?;
-        if request.generation_id != self.group.generation
-            && !self.ctx.mutants.has(Mutant::AcceptStaleSync)
-        {
+        let is_stale = request.generation_id != self.group.generation;
+        mutate!(self.ctx.mutants, Mutant::AcceptStaleSync => let is_stale = false);
+        if is_stale {
             return Err(ErrorCode::ILLEGAL_GENERATION);
         }
         let differs = |requested: &Option<Str>, actual: &Option<Str>| {
@@ -149,9 +150,9 @@ impl GroupContext<'_, '_> {
         for (id, member) in &mut self.group.members {
             let assigned = given.get(id).map(|assignment| &assignment[..]);
             let new = Bytes::copy_from_slice(assigned.unwrap_or_default());
-            let former = || assigned.map_or(member.assignment.clone(), Bytes::copy_from_slice);
-            let rule = Mutant::KeepFormerShare;
-            member.assignment = self.ctx.mutants.instead(rule, new, former);
+            mutate!(self.ctx.mutants, Mutant::KeepFormerShare if assigned.is_none()
+                => let new = member.assignment.clone());
+            member.assignment = new;
         }
         self.enter(State::Stable);
         if !self.write_record() {
@@ -188,13 +189,13 @@ impl GroupContext<'_, '_> {
         if request.generation_id != self.group.generation {
             return ErrorCode::ILLEGAL_GENERATION;
         }
-        if !self.ctx.mutants.has(Mutant::IgnoreHeartbeat) {
-            self.restart_session(&request.member_id);
-        }
-        match self.group.state {
+        let error = match self.group.state {
             State::Empty => ErrorCode::UNKNOWN_MEMBER_ID,
             State::PreparingRebalance => ErrorCode::REBALANCE_IN_PROGRESS,
             State::CompletingRebalance | State::Stable => ErrorCode::NONE,
-        }
+        };
+        mutate!(self.ctx.mutants, Mutant::IgnoreHeartbeat => return error);
+        self.restart_session(&request.member_id);
+        error
     }
 }

@@ -121,7 +121,7 @@ impl ConsumerContext<'_, '_> {
         if let Some(replaced) = replaced {
             self.replace_member(&replaced, &id);
         }
-        let change = self.update_subscription(&id, |before| {
+        let change = self.update_subscription(&id, |before, _| {
             before.updated_by_join(request_ctx, request, subscription)
         });
         self.bump_epoch_if_due(request_ctx, &id, change);

@@ -1,6 +1,7 @@
 //! Members that leave, permanently or temporarily, and members that are fenced after a timeout.
 
 use trialog_base::event::RebalanceReason;
+use trialog_base::mutate;
 use trialog_wire::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, Str};
 
 use super::ConsumerContext;
@@ -51,7 +52,8 @@ impl Groups {
         {
             return;
         }
-        if !self.downgrade_if_due(ctx, name) && !ctx.mutants.has(Mutant::LeaveShareOfGone) {
+        if !self.downgrade_if_due(ctx, name) {
+            mutate!(ctx.mutants, Mutant::LeaveShareOfGone => return);
             let mut group = self.consumer(ctx, name);
             group.bump_epoch(reason, members.first().filter(|_| members.len() == 1));
             group.forget_assignment_time_if_empty();

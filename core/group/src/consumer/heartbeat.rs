@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use trialog_base::mutate;
 use trialog_wire::consumer_group_heartbeat_request::TopicPartitions as OwnedPartitions;
 use trialog_wire::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use trialog_wire::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, Str};
@@ -86,10 +87,9 @@ impl ConsumerContext<'_, '_> {
         id: &Str,
         owned: Option<&[TopicPartition]>,
     ) -> ConsumerGroupHeartbeatResponse {
-        let forgets_rack =
-            request.rack_id.is_none() && self.ctx.mutants.has(Mutant::ForgetMemberRack);
-        let change = self.update_subscription(id, |mut before| {
-            before.rack.take_if(|_| forgets_rack);
+        let change = self.update_subscription(id, |before, mutants| {
+            mutate!(mutants, Mutant::ForgetMemberRack if request.rack_id.is_none()
+                => let before = Subscription { rack: None, ..before.clone() });
             before.updated_by_heartbeat(request_ctx, request)
         });
         self.bump_epoch_if_due(request_ctx, id, change);

@@ -26,6 +26,7 @@ use std::ops::Bound;
 use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::event::{Event, EvictionReason, GroupEvent, RebalanceReason};
+use trialog_base::mutate;
 use trialog_machine::Timers;
 use trialog_wire::Str;
 use trialog_wire::ids::Uuid;
@@ -211,14 +212,13 @@ impl Groups {
     pub(super) fn on_consumer_timer(&mut self, ctx: &mut CoordinatorContext, timer: Timer) {
         match timer {
             Timer::Member {
-                awaited: Awaited::Revocation,
-                ..
-            } if ctx.mutants.has(Mutant::SkipRevocationTimeout) => {}
-            Timer::Member {
                 group,
                 member,
                 awaited,
             } => {
+                mutate!(ctx.mutants, Mutant::SkipRevocationTimeout
+                    if matches!(awaited, Awaited::Revocation)
+                    => return);
                 let reason = match awaited {
                     Awaited::Heartbeat => EvictionReason::SessionTimeout,
                     Awaited::Revocation | Awaited::Join | Awaited::Sync => {

@@ -2,6 +2,8 @@
 
 use trialog_base::collect::set_of;
 use trialog_base::event::{Event, GroupEvent, RebalanceReason};
+use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_wire::Str;
 
 use super::member::{Member, Subscription};
@@ -49,12 +51,12 @@ impl ConsumerContext<'_, '_> {
     pub(super) fn update_subscription(
         &mut self,
         member: &Str,
-        update: impl FnOnce(Subscription) -> Subscription,
+        update: impl FnOnce(Subscription, &mut Mutants) -> Subscription,
     ) -> Change {
         let known = self.group.members.get(member);
         let before = known.map(|member| member.subscription.clone());
         let before = before.unwrap_or_default();
-        let after = update(before.clone());
+        let after = update(before.clone(), self.ctx.mutants);
         let vote_changed = after.assignor != before.assignor;
         let assignor = vote_changed.then(|| self.group.assignor(self.ctx.config));
         let joined = known.is_none();
@@ -158,7 +160,7 @@ impl ConsumerContext<'_, '_> {
             let topic = self.ctx.image.topics.by_id(*topic);
             topic.is_some_and(|topic| group.is_member_subscribed(member, &topic.name))
         });
-        let next = |is_taken: &dyn Fn(&TopicPartition) -> bool| {
+        let reconciled = |is_taken: &dyn Fn(&TopicPartition) -> bool| {
             let goal = Goal {
                 epoch: group.assignment_epoch,
                 target,
@@ -170,16 +172,11 @@ impl ConsumerContext<'_, '_> {
             goal.next(before)
         };
         let owner = |partition: &_| group.owners.get(partition).filter(|owner| *owner != id);
-        let correct = next(&|partition| owner(partition).is_some());
-        let next = self
-            .ctx
-            .mutants
-            .instead(Mutant::GiveBeforeRevoked, correct, || {
-                next(&|partition| {
-                    let owner = owner(partition).and_then(|owner| group.members.get(owner));
-                    owner.is_some_and(|owner| !owner.current.revoking.contains_key(partition))
-                })
-            });
+        let next = reconciled(&|partition| owner(partition).is_some());
+        mutate!(self.ctx.mutants, Mutant::GiveBeforeRevoked => let next = reconciled(&|partition| {
+            let owner = owner(partition).and_then(|owner| group.members.get(owner));
+            owner.is_some_and(|owner| !owner.current.revoking.contains_key(partition))
+        }));
         if next == *before {
             return false;
         }

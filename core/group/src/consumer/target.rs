@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use trialog_base::config::Config;
 use trialog_base::event::{Event, GroupEvent};
+use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_metadata::Image;
 use trialog_wire::Str;
 use trialog_wire::ids::Uuid;
@@ -36,9 +38,7 @@ impl ConsumerContext<'_, '_> {
             .out
             .event(Event::Group(self.name.clone(), completed));
         let assignor = group.assignor(self.ctx.config);
-        let is_sticky =
-            assignor == Assignor::Range || !self.ctx.mutants.has(Mutant::AssignFromScratch);
-        for (member, target) in group.changed_targets(assignor, is_sticky, self.ctx.image) {
+        for (member, target) in group.changed_targets(assignor, self.ctx.image, self.ctx.mutants) {
             self.put_target(&member, &target);
         }
         self.put_target_metadata(epoch, now);
@@ -67,15 +67,20 @@ impl ConsumerGroup {
     fn changed_targets(
         &self,
         assignor: Assignor,
-        is_sticky: bool,
         image: &Image,
+        mutants: &mut Mutants,
     ) -> Vec<(Str, Target)> {
         let mut subscriptions = Subscriptions::default();
-        let subscribers = self.members.iter().map(|(id, member)| Subscriber {
-            id,
-            instance: member.subscription.instance.as_ref(),
-            topics: subscriptions.topics(&member.subscription, &self.expressions, image),
-            previous: self.targets.get(id).filter(|_| is_sticky),
+        let subscribers = self.members.iter().map(|(id, member)| {
+            let previous = self.targets.get(id);
+            mutate!(mutants, Mutant::AssignFromScratch if assignor != Assignor::Range
+                => let previous = None);
+            Subscriber {
+                id,
+                instance: member.subscription.instance.as_ref(),
+                topics: subscriptions.topics(&member.subscription, &self.expressions, image),
+                previous,
+            }
         });
         let group = Group {
             subscribers: subscribers.collect(),

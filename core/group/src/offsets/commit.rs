@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use trialog_base::mutate;
 use trialog_metadata::{Image, Topic};
 use trialog_wire::ids::{ProducerId, Uuid};
 use trialog_wire::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -147,9 +148,8 @@ impl Groups {
             },
             request,
         );
-        if ctx.mutants.has(Mutant::PreferTransactionalOffset) {
-            self.offsets.postdate(producer.0);
-        }
+        mutate!(ctx.mutants, Mutant::PreferTransactionalOffset
+            => self.offsets.postdate(producer.0));
     }
 
     pub(crate) fn commit_offsets(
@@ -227,20 +227,19 @@ impl Groups {
             None => Err(ErrorCode::ILLEGAL_GENERATION),
             // A transactional commit does not restart the consumer's session, and need not wait for the assignment.
             Some(Group::Classic(group)) if is_transactional => {
-                match group.check_commit(member, instance, generation, version) {
+                let checked = group.check_commit(member, instance, generation, version);
+                mutate!(ctx.mutants, Mutant::AcceptFencedTransactionalCommit
+                    if checked == Err(ErrorCode::ILLEGAL_GENERATION)
+                    => return Ok(()));
+                match checked {
                     Err(ErrorCode::REBALANCE_IN_PROGRESS) => Ok(()),
-                    Err(ErrorCode::ILLEGAL_GENERATION)
-                        if ctx.mutants.has(Mutant::AcceptFencedTransactionalCommit) =>
-                    {
-                        Ok(())
-                    }
                     checked => checked,
                 }
             }
             Some(Group::Classic(group)) => {
                 let checked = group.check_commit(member, instance, generation, version);
-                let rule = Mutant::AcceptCommitOfFormerMember;
-                ctx.mutants.instead(rule, checked, || Ok(()))?;
+                mutate!(ctx.mutants, Mutant::AcceptCommitOfFormerMember => let checked = Ok(()));
+                checked?;
                 self.restart_classic_session(ctx, &request.group_id, member);
                 Ok(())
             }
@@ -255,12 +254,11 @@ impl Groups {
             }
             Some(Group::Consumer(group)) => {
                 let roster = group.roster();
-                match roster.check_commit(member, generation, version) {
-                    Err(ErrorCode::STALE_MEMBER_EPOCH)
-                        if ctx.mutants.has(Mutant::AcceptStaleMemberEpoch) =>
-                    {
-                        Ok(())
-                    }
+                let checked = roster.check_commit(member, generation, version);
+                mutate!(ctx.mutants, Mutant::AcceptStaleMemberEpoch
+                    if checked == Err(ErrorCode::STALE_MEMBER_EPOCH)
+                    => return Ok(()));
+                match checked {
                     // Accept a stale member epoch if the member has owned each partition since that epoch (KIP-1251).
                     Err(ErrorCode::STALE_MEMBER_EPOCH | ErrorCode::ILLEGAL_GENERATION) => {
                         let written = topics.iter().flat_map(|topic| {
@@ -274,11 +272,10 @@ impl Groups {
                                 roster.check_unit_commit(member, epoch, partition)
                             })
                         };
-                        let (checked, rule) =
-                            (check(generation), Mutant::AcceptCommitBeforeOwnership);
-                        ctx.mutants.instead(rule, checked, || {
-                            checked.or(check(generation.saturating_add(1)))
-                        })?;
+                        let checked = check(generation);
+                        mutate!(ctx.mutants, Mutant::AcceptCommitBeforeOwnership
+                            => let checked = checked.or(check(generation.saturating_add(1))));
+                        checked?;
                         ctx.mark(Mark::EarlierEpochAccepted);
                         Ok(())
                     }
@@ -299,10 +296,9 @@ impl Groups {
             let error = if is_too_large(ctx, partition.committed_metadata.as_ref()) {
                 ErrorCode::OFFSET_METADATA_TOO_LARGE
             } else {
-                let mut value = value(ctx, request, topic.topic_id, partition);
-                value.leader_epoch =
-                    ctx.mutants
-                        .instead(Mutant::DropOffsetLeaderEpoch, value.leader_epoch, || -1);
+                let value = value(ctx, request, topic.topic_id, partition);
+                mutate!(ctx.mutants, Mutant::DropOffsetLeaderEpoch
+                    => let value = OffsetCommitValue { leader_epoch: -1, ..value.clone() });
                 let version = version(&value);
                 let key = key(&request.group_id, &topic.name, partition.partition_index);
                 self.put(ctx, key, Some((value.into(), version)));

@@ -2,6 +2,7 @@
 
 use trialog_base::decision;
 use trialog_base::decision::Subject;
+use trialog_base::mutate;
 use trialog_wire::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
 use trialog_wire::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
@@ -108,16 +109,19 @@ impl Offsets {
         topic: &Str,
         partition: i32,
     ) -> ErrorCode {
-        if state.is_subscribed_to(topic) && !ctx.mutants.has(Mutant::DeleteSubscribedOffsets) {
+        let is_subscribed = state.is_subscribed_to(topic);
+        mutate!(ctx.mutants, Mutant::DeleteSubscribedOffsets => let is_subscribed = false);
+        if is_subscribed {
             return ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC;
         }
         let is_pending = self.has_open_transaction(group, topic, partition);
         if is_pending {
             ctx.mark(Mark::PendingOffsetDeleted);
         }
-        if self.has_committed(group, topic, partition)
-            || (is_pending && !ctx.mutants.has(Mutant::KeepDeletedPendingOffset))
-        {
+        let is_committed = self.has_committed(group, topic, partition);
+        mutate!(ctx.mutants, Mutant::KeepDeletedPendingOffset if !is_committed
+            => let is_pending = false);
+        if is_committed || is_pending {
             decision!(
                 ctx.out,
                 Subject::Group(group.clone()),

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use trialog_base::decision;
 use trialog_base::decision::Subject;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_wire::Str;
 
@@ -199,25 +200,20 @@ impl Groups {
                 },
             };
             let group = self.groups.get(&name);
-            let commit = scan.expire.then_some(RetentionStart::Commit);
             let start = RetentionStart::of(group).filter(|_| scan.expire);
-            let rule = Mutant::ExpireWhileRebalancing;
-            let start = ctx.mutants.instead(rule, start, || start.or(commit));
-            let rule = Mutant::ExpireFromLastCommit;
-            let start = ctx.mutants.instead(rule, start, || start.and(commit));
-            let exposed = match group {
-                Some(Group::Streams(group))
-                    if scan.expire && ctx.mutants.has(Mutant::ExpireRepartitionOffsets) =>
-                {
-                    Some(group)
-                }
-                _ => None,
+            mutate!(ctx.mutants, Mutant::ExpireWhileRebalancing if scan.expire && start.is_none()
+                => let start = Some(RetentionStart::Commit));
+            mutate!(ctx.mutants, Mutant::ExpireFromLastCommit if start.is_some()
+                => let start = Some(RetentionStart::Commit));
+            let start = |topic: &Str| {
+                let start = start?;
+                let is_read = group.is_some_and(|group| group.is_subscribed_to(topic));
+                mutate!(ctx.mutants, Mutant::ExpireRepartitionOffsets
+                    if matches!(group, Some(Group::Streams(group))
+                        if group.is_repartition_topic(topic))
+                    => let is_read = false);
+                (!is_read).then_some(start)
             };
-            let is_read = |topic: &Str| {
-                group.is_some_and(|group| group.is_subscribed_to(topic))
-                    && !exposed.is_some_and(|group| group.is_repartition_topic(topic))
-            };
-            let start = |topic: &Str| start.filter(|_| !is_read(topic));
             let found =
                 self.offsets
                     .scan_group((retention, start), scan, &name, after, &mut budget);
@@ -302,7 +298,7 @@ impl Offsets {
     /// its offsets do not expire.
     fn scan_group(
         &self,
-        (retention, start): (Retention, impl Fn(&Str) -> Option<RetentionStart>),
+        (retention, mut start): (Retention, impl FnMut(&Str) -> Option<RetentionStart>),
         scan: &Scan,
         name: &Str,
         after: Option<(Str, i32)>,
@@ -340,7 +336,7 @@ impl Offsets {
         &'a self,
         name: &Str,
         after: Option<&'a (Str, i32)>,
-        rule: impl Fn(&Str) -> Rule + 'a,
+        mut rule: impl FnMut(&Str) -> Rule + 'a,
     ) -> impl Iterator<Item = (&'a Str, i32, &'a Committed, Rule)> {
         let topics = self.committed.group(name).into_iter();
         let from = after.map_or(Bound::Unbounded, |(topic, _)| Bound::Included(topic));

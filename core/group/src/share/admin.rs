@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_base::event::{Event, Level, RebalanceReason};
+use trialog_base::mutate;
 use trialog_machine::Waiter;
 use trialog_wire::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition, AlterShareGroupOffsetsResponseTopic,
@@ -199,12 +200,9 @@ impl ShareContext<'_, '_> {
             return Ok(());
         }
         // KAFKA-20910: the new state epoch fences the leaders that have loaded the old state.
-        let epoch = self.ctx.mutants.instead(
-            Mutant::ResetShareGroupInSameEpoch,
-            epoch.saturating_add(1),
-            || epoch,
-        );
-        self.put_epoch(epoch);
+        let next_epoch = epoch.saturating_add(1);
+        mutate!(self.ctx.mutants, Mutant::ResetShareGroupInSameEpoch => let next_epoch = epoch);
+        self.put_epoch(next_epoch);
         self.initialize_state(
             &stored,
             starts,

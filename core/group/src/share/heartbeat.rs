@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use trialog_base::collect::set_of;
 use trialog_base::event::{GroupEvent, RebalanceReason};
+use trialog_base::mutate;
 use trialog_metadata::Image;
 use trialog_wire::batch::crc32c;
 use trialog_wire::ids::Uuid;
@@ -142,10 +143,9 @@ impl ShareContext<'_, '_> {
     pub(super) fn put_epoch(&mut self, mut epoch: i32) {
         let group = self.share.groups.get(self.id);
         let is_new = group.is_none_or(|group| group.epoch == INITIAL_EPOCH);
-        if is_new
-            && epoch <= self.share.deleted_epoch
-            && !self.ctx.mutants.has(Mutant::ReuseDeletedShareEpoch)
-        {
+        let is_reused = is_new && epoch <= self.share.deleted_epoch;
+        mutate!(self.ctx.mutants, Mutant::ReuseDeletedShareEpoch => let is_reused = false);
+        if is_reused {
             epoch = self.share.deleted_epoch + 1;
         }
         let hash = group.map_or(0, |group| group.current_hash(self.ctx.image));
@@ -249,11 +249,9 @@ impl ShareGroup {
             topics.flat_map(|topic| of_topic(&self.stored.initialized, topic)),
         );
         assignable.retain(|partition| !self.stored.initializing.contains(partition));
-        if !self.stored.initializing.is_empty()
-            && ctx.mutants.has(Mutant::AssignUninitializedPartitions)
-        {
-            assignable.extend(&self.stored.initializing);
-        }
+        mutate!(ctx.mutants, Mutant::AssignUninitializedPartitions
+            if !self.stored.initializing.is_empty()
+            => assignable.extend(&self.stored.initializing));
         assignable
     }
 

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use trialog_base::mutate;
 use trialog_machine::Waiter;
 use trialog_metadata::{Image, Topic};
 use trialog_wire::ids::Uuid;
@@ -197,8 +198,8 @@ impl ShareContext<'_, '_> {
         // A new partition of a known topic may have records before its first fetch, which `latest`
         // would skip.
         let starts = stored.initializing.iter().map(|partition @ (topic, _)| {
-            let is_added =
-                stored.knows(*topic) && !self.ctx.mutants.has(Mutant::ResetAddedSharePartition);
+            let is_added = stored.knows(*topic);
+            mutate!(self.ctx.mutants, Mutant::ResetAddedSharePartition => let is_added = false);
             (*partition, if is_added { 0 } else { NO_START })
         });
         let starts = starts.collect();

@@ -1,6 +1,7 @@
 //! Validation of StreamsGroupHeartbeat. Every check runs before the first record is written.
 
 use trialog_base::collect::set_of;
+use trialog_base::mutate;
 use trialog_wire::{ErrorCode, GroupRecordValue, Str, StreamsGroupHeartbeatRequest};
 
 use super::{StreamsGroup, Task, Topology, records};
@@ -155,9 +156,9 @@ impl Groups {
         )?;
         if let Some((stored, sent)) = group.topology.as_ref().zip(topology) {
             let is_accepted = sent.epoch() < stored.epoch()
-                || sent.epoch() == stored.epoch()
-                    && (sent.by_id() == stored.by_id()
-                        || ctx.mutants.has(Mutant::AcceptOtherTopology));
+                || sent.epoch() == stored.epoch() && sent.by_id() == stored.by_id();
+            mutate!(ctx.mutants, Mutant::AcceptOtherTopology if sent.epoch() == stored.epoch()
+                => let is_accepted = true);
             require(
                 is_accepted,
                 "The group has another topology, which cannot be updated. To keep its offsets, stop the application and run it once with group.protocol=classic. A new application.id or a deletion of the group loses them.",

@@ -1,5 +1,6 @@
 //! The offsets of a streams group. A partition belongs to the task of the subtopology that reads its topic.
 
+use trialog_base::mutate;
 use trialog_wire::{ErrorCode, OffsetCommitRequest, Str};
 
 use super::StreamsGroup;
@@ -45,15 +46,13 @@ impl StreamsGroup {
                 .topology
                 .as_ref()
                 .and_then(|topology| topology.reader(topic));
-            let reader = ctx
-                .mutants
-                .instead(Mutant::RejectLateRepartitionCommit, reader, || {
-                    reader.filter(|_| !self.is_repartition_topic(topic))
-                });
+            mutate!(ctx.mutants, Mutant::RejectLateRepartitionCommit
+                if self.is_repartition_topic(topic)
+                => let reader = None);
             let task = Role::Active.of((reader.ok_or(stale)?.subtopology_id.clone(), *partition));
             let checked = roster.check_unit_commit(member, epoch, &task);
-            ctx.mutants
-                .instead(Mutant::AcceptCommitOfFormerTaskOwner, checked, || Ok(()))?;
+            mutate!(ctx.mutants, Mutant::AcceptCommitOfFormerTaskOwner => let checked = Ok(()));
+            checked?;
         }
         ctx.mark(Mark::EarlierEpochAccepted);
         Ok(())

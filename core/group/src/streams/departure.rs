@@ -4,6 +4,7 @@ use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::event::EvictionReason::{self, RebalanceTimeout, SessionTimeout};
 use trialog_base::event::{Event, GroupEvent, RebalanceReason};
+use trialog_base::mutate;
 use trialog_wire::{Str, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 
 use super::records::{Key, current_value, target_value};
@@ -123,8 +124,9 @@ impl StreamsContext<'_, '_> {
         let group = &mut *self.group;
         let mut members = group.members.values();
         group.shutdown_requester.take_if(|_| {
-            members.all(|member| member.current.epoch == STATIC_LEAVE)
-                && !self.ctx.mutants.has(Mutant::KeepShutdownRequest)
+            let is_stopped = members.all(|member| member.current.epoch == STATIC_LEAVE);
+            mutate!(self.ctx.mutants, Mutant::KeepShutdownRequest => let is_stopped = false);
+            is_stopped
         });
     }
 

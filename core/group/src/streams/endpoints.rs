@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_base::mutate;
 use trialog_metadata::Image;
 use trialog_wire::StreamsGroupHeartbeatRequest;
 use trialog_wire::streams_group_heartbeat_response::{
@@ -30,8 +31,9 @@ impl StreamsGroup {
         // Another coordinator's epoch may equal this one's by chance. After a lost response, a member reports its tasks.
         let may_be_stale =
             !std::mem::replace(&mut member.has_endpoints, true) || request.active_tasks.is_some();
-        let is_due = request.endpoint_information_epoch != self.endpoint_epoch
-            || may_be_stale && !ctx.mutants.has(Mutant::TrustEndpointEpoch);
+        let is_stale = request.endpoint_information_epoch != self.endpoint_epoch;
+        let is_due = is_stale || may_be_stale;
+        mutate!(ctx.mutants, Mutant::TrustEndpointEpoch => let is_due = is_stale);
         is_due.then(|| self.endpoints(ctx.image))
     }
 

@@ -1,6 +1,7 @@
 //! StreamsGroupHeartbeat: joins, session renewal, and the response.
 
 use trialog_base::event::{EvictionReason, RebalanceReason};
+use trialog_base::mutate;
 use trialog_wire::streams_group_heartbeat_response::TaskIds;
 use trialog_wire::streams_group_member_metadata_value::{Endpoint, KeyValue};
 use trialog_wire::{
@@ -92,9 +93,8 @@ impl Groups {
     ) {
         if let Some(Group::Classic(_)) = self.groups.get(name) {
             ctx.mark(Mark::ClassicGroupBecameStreams);
-            if self.offsets.has_group(name) && ctx.mutants.has(Mutant::DropOffsetsOfClassicGroup) {
-                self.offsets.delete_all(ctx, name);
-            }
+            mutate!(ctx.mutants, Mutant::DropOffsetsOfClassicGroup if self.offsets.has_group(name)
+                => self.offsets.delete_all(ctx, name));
             self.release_classic(ctx, name, ErrorCode::UNKNOWN_MEMBER_ID);
             self.delete_records(ctx, name);
         }
@@ -110,15 +110,16 @@ impl StreamsContext<'_, '_> {
     /// Stores the first member's topology, and starts the initial delay of an empty group.
     fn prepare_join(&mut self, topology: &Topology) {
         if self.group.topology.is_none() {
-            let mut value = topology.value().clone();
-            if self.ctx.mutants.has(Mutant::NormalizeStoredTopology) {
-                let changelogs = value
-                    .subtopologies
-                    .iter_mut()
-                    .flat_map(|subtopology| &mut subtopology.state_changelog_topics);
-                changelogs
-                    .for_each(|topic| topic.topic_configs.sort_by_key(|config| config.key.clone()));
-            }
+            let value = topology.value().clone();
+            mutate!(self.ctx.mutants, Mutant::NormalizeStoredTopology => let value = {
+                let mut sorted = value.clone();
+                for subtopology in &mut sorted.subtopologies {
+                    for topic in &mut subtopology.state_changelog_topics {
+                        topic.topic_configs.sort_by_key(|config| config.key.clone());
+                    }
+                }
+                sorted
+            });
             self.put(Key::Topology, value);
         }
         let group = &mut *self.group;
@@ -149,9 +150,9 @@ impl StreamsContext<'_, '_> {
         // response that had them.
         let differs =
             |owned: Vec<Task>| !owned.iter().eq(group.members[id].current.assigned.keys());
-        let has_tasks = joins
-            || is_reassigned
-            || owned.is_some_and(differs) && !self.ctx.mutants.has(Mutant::OmitRepeatedTasks);
+        let has_tasks = joins || is_reassigned || owned.is_some_and(differs);
+        mutate!(self.ctx.mutants, Mutant::OmitRepeatedTasks
+            => let has_tasks = joins || is_reassigned);
         group.result(self.ctx, request_ctx.version, request, has_tasks)
     }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use trialog_base::collect::{map_of, set_of};
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_metadata::Image;
 use trialog_wire::Str;
 use trialog_wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -41,10 +42,10 @@ impl Layout {
     pub(super) fn new(topology: &Topology, image: &Image, mutants: &mut Mutants) -> Layout {
         let mut layout = Layout::default();
         layout.problem = layout.derive(topology, image, mutants).err();
-        if layout.problem.is_some()
-            && (layout.missing_topics.is_empty()
-                || !mutants.has(Mutant::AssignWithoutInternalTopics))
-        {
+        if layout.problem.is_some() {
+            mutate!(mutants, Mutant::AssignWithoutInternalTopics
+                if !layout.missing_topics.is_empty()
+                => return layout);
             layout.tasks.clear();
         }
         layout
@@ -136,9 +137,8 @@ impl Layout {
                     .or(largest)
                     .unwrap_or(0);
                 for topic in derived {
-                    let count = mutants.instead(Mutant::SkipCopartitioning, count, || {
-                        self.count(image, &topic.name)
-                    });
+                    mutate!(mutants, Mutant::SkipCopartitioning
+                        => let count = self.count(image, &topic.name));
                     self.partitions.insert(topic.name.clone(), count);
                 }
             }
@@ -160,7 +160,8 @@ impl Layout {
                 None => {
                     missing.insert(name, creatable(topic, expected));
                 }
-                Some(found) if found != expected && !mutants.has(Mutant::IgnoreGrownSource) => {
+                Some(found) if found != expected => {
+                    mutate!(mutants, Mutant::IgnoreGrownSource => continue);
                     let detail = format!(
                         "The internal topic {name} has {found} partitions, but needs {expected}. Reset the application."
                     );

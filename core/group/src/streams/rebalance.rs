@@ -1,6 +1,7 @@
 //! The three steps of a rebalance: a new group epoch, its target assignment, and the reconciliation of each member.
 
 use trialog_base::event::{Event, EvictionReason, GroupEvent, RebalanceReason};
+use trialog_base::mutate;
 use trialog_wire::{Str, StreamsGroupMetadataValue, StreamsGroupTargetAssignmentMetadataValue};
 
 use super::assignor::{self, Candidate};
@@ -81,12 +82,8 @@ impl StreamsContext<'_, '_> {
         let standbys =
             usize::try_from(settings::STANDBY_REPLICAS.of(self.ctx, self.name)).unwrap_or(0);
         let targets = group.changed_targets(standbys, true);
-        let targets = self
-            .ctx
-            .mutants
-            .instead(Mutant::AssignTasksFromScratch, targets, || {
-                group.changed_targets(standbys, false)
-            });
+        mutate!(self.ctx.mutants, Mutant::AssignTasksFromScratch
+            => let targets = group.changed_targets(standbys, false));
         for (id, target) in targets {
             self.put(Key::Target(&id), target_value(&target));
         }
@@ -123,18 +120,10 @@ impl StreamsContext<'_, '_> {
         let next = group.reconciled(id, joins, owned, |task, other, owner| {
             are_active(task, other) || is_sibling(owner)
         });
-        let next = self
-            .ctx
-            .mutants
-            .instead(Mutant::AssignTaskBeforeRevoked, next, || {
-                group.reconciled(id, joins, owned, |_, _, owner| is_sibling(owner))
-            });
-        let next = self
-            .ctx
-            .mutants
-            .instead(Mutant::IgnoreTaskProcess, next, || {
-                group.reconciled(id, joins, owned, |task, other, _| are_active(task, other))
-            });
+        mutate!(self.ctx.mutants, Mutant::AssignTaskBeforeRevoked
+            => let next = group.reconciled(id, joins, owned, |_, _, owner| is_sibling(owner)));
+        mutate!(self.ctx.mutants, Mutant::IgnoreTaskProcess => let next =
+            group.reconciled(id, joins, owned, |task, other, _| are_active(task, other)));
         if next == *current {
             return false;
         }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use trialog_base::mutate;
 use trialog_wire::streams_group_current_member_assignment_value::TaskIds as CurrentTasks;
 use trialog_wire::streams_group_target_assignment_member_value::TaskIds as TargetTasks;
 use trialog_wire::{
@@ -65,10 +66,13 @@ pub(crate) fn is_streams_key(key: &GroupRecordKey) -> bool {
 impl Groups {
     /// Deletes a group that has no members, but not its offsets.
     pub(crate) fn delete_streams_group(&mut self, ctx: &mut CoordinatorContext, group: &Str) {
-        let mut keys = [Key::Assignment, Key::Group, Key::Topology];
-        if ctx.mutants.has(Mutant::ReverseStreamsTombstones) {
-            keys.reverse();
-        }
+        let keys = [Key::Assignment, Key::Group, Key::Topology];
+        mutate!(ctx.mutants, Mutant::ReverseStreamsTombstones => {
+            for key in keys.into_iter().rev() {
+                self.put(ctx, key.in_group(group), None);
+            }
+            return;
+        });
         for key in keys {
             self.put(ctx, key.in_group(group), None);
         }

@@ -5,6 +5,7 @@ use std::ops::Bound;
 
 use trialog_base::io::{Cx, Name};
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_wire::ids::{LogId, Offset};
 
 use crate::disk::{DirectoryPlan, Folder, Io, Task, files};
@@ -123,11 +124,12 @@ impl Checkpoints {
     pub(super) fn keep_vanished(&mut self, key: Key, mutants: &mut Mutants) {
         // Other entries stay orphans, so that a new log of this name waits until they are gone.
         let points = &self.files[CheckpointKind::RecoveryPoints as usize];
-        if points.orphans.contains_key(&key) {
+        let has_recovery_point = points.orphans.contains_key(&key);
+        mutate!(mutants, Mutant::ForgetEntriesOfVanishedLog if !has_recovery_point
+            => self.adopt(&key));
+        if has_recovery_point {
             let entries = self.adopt(&key);
             self.vanished.insert(key, entries);
-        } else if mutants.has(Mutant::ForgetEntriesOfVanishedLog) {
-            self.adopt(&key);
         }
     }
 
@@ -290,7 +292,9 @@ impl Checkpoints {
         if draft.next_log.is_none() {
             // Readers use the later of two entries, and the pinned one is already in the file.
             let is_replaced = |key: &Key| {
-                self.pinned.contains_key(key) && !cx.mutants.has(Mutant::KeepEntryOverMovedLog)
+                let is_pinned = self.pinned.contains_key(key);
+                mutate!(cx.mutants, Mutant::KeepEntryOverMovedLog => let is_pinned = false);
+                is_pinned
             };
             draft.add_orphans(checkpoint, keep_orphans, is_replaced);
         }
@@ -310,8 +314,9 @@ impl Checkpoints {
         if has_recovery_points && draft.needs_marks {
             self.retired.append(&mut self.retiring);
         }
-        let mut stages = files::replace(cx, io, self.root, kind.file(), draft.file.finish());
-        files::omit_sync_for(Mutant::RenameCheckpointBeforeSync, cx, &mut stages);
+        let stages = files::replace(cx, io, self.root, kind.file(), draft.file.finish());
+        mutate!(cx.mutants, Mutant::RenameCheckpointBeforeSync
+            => let stages = files::without_file_syncs(&stages));
         io.run_for_directory(cx, dir, stages, DirectoryPlan::Checkpointed(kind));
     }
 

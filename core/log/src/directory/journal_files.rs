@@ -14,10 +14,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use trialog_base::collect::map_of;
-use trialog_base::invariant;
 use trialog_base::io::{Cx, DiskOp, Name};
 use trialog_base::mutant::Mutants;
 use trialog_base::rng::Purpose;
+use trialog_base::{invariant, mutate};
 use trialog_wire::ids::{FileId, Lsn};
 
 use crate::disk::{DirectoryPlan, Folder, Io, Stage, Step};
@@ -216,9 +216,8 @@ impl JournalFiles {
                 && self.full_bytes + current.position < io.space(self.root.dir).journal_bytes
         });
         let limit = current.and_then(|file| {
-            let len = mutants.instead(Mutant::JournalPastListedLength, file.listed_len?, || {
-                u64::MAX
-            });
+            let len = file.listed_len?;
+            mutate!(mutants, Mutant::JournalPastListedLength => let len = u64::MAX);
             len.checked_sub(file.position)
         });
         limit.unwrap_or(0)
@@ -389,10 +388,8 @@ impl JournalFiles {
     }
 
     fn discard(&mut self, cx: &mut Cx<'_>, io: &mut Io, file: JournalFile) {
-        if cx.mutants.has(Mutant::RemoveListedJournalFile) {
-            let unlink = self.root.unlink(file_name(file.number));
-            io.ops.detach(cx, unlink.op);
-        }
+        mutate!(cx.mutants, Mutant::RemoveListedJournalFile
+            => io.ops.detach(cx, self.root.unlink(file_name(file.number)).op));
         self.discarded.push(file);
         self.has_changed = true;
     }

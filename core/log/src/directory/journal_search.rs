@@ -15,6 +15,7 @@
 
 use trialog_base::event::Level;
 use trialog_base::io::{Cx, DiskDone, DiskError, DiskOp};
+use trialog_base::mutate;
 use trialog_base::rng::Purpose;
 use trialog_wire::ids::Uuid;
 
@@ -27,7 +28,7 @@ use crate::instrumentation::Mutant;
 use crate::types::LogEvent;
 
 /// The journal that the last process has left.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Previous {
     Nothing,
     WithLogs,
@@ -57,14 +58,9 @@ impl JournalSearch {
     ) -> Result<Option<JournalSearch>, String> {
         let data = io.path(dir);
         let has_partitions = !(io.config.is_metadata_dir_separate && dir == io.config.metadata_dir);
-        let previous = match previous {
-            Previous::WithLogs
-                if io.journal_dir.is_some() && cx.mutants.has(Mutant::MoveJournalAfterCrash) =>
-            {
-                Previous::Nothing
-            }
-            previous => previous,
-        };
+        mutate!(cx.mutants, Mutant::MoveJournalAfterCrash
+            if previous == Previous::WithLogs && io.journal_dir.is_some()
+            => let previous = Previous::Nothing);
         let (volume, found) = match (&previous, io.journal_dir.clone()) {
             (Previous::Separate(link), Some(volume)) => (volume, link.as_ref()),
             (Previous::Separate(link), None) => {
@@ -164,12 +160,12 @@ impl JournalSearch {
         });
         // After a crash, the files that the link omits stay: it may be the link that is outdated.
         let obsolete = self.numbers.iter().filter(|_| !self.is_continued());
+        // An earlier process may have been killed before this sync.
+        let sync = self.folder.parent().sync(cx.mutants);
+        mutate!(cx.mutants, Mutant::ForgetJournalFolderSync => let sync = Vec::new());
         vec![
             Vec::from_iter((!self.exists).then_some(make)),
-            // An earlier process may have been killed before this sync.
-            self.folder
-                .parent()
-                .sync_unless(Mutant::ForgetJournalFolderSync, cx.mutants),
+            sync,
             self.folder.unlink_all(obsolete.copied().map(file_name)),
         ]
     }
@@ -178,9 +174,7 @@ impl JournalSearch {
     ///
     /// The link keeps covering files that are missing, because an operator may put them back.
     pub(super) fn write_link(&self, cx: &mut Cx<'_>, io: &mut Io) -> Vec<Stage> {
-        if cx.mutants.has(Mutant::JournalWithoutLink) {
-            return Vec::new();
-        }
+        mutate!(cx.mutants, Mutant::JournalWithoutLink => return Vec::new());
         let root = io.volumes[self.folder.dir].root;
         files::replace(cx, io, root, journal_link::FILE, self.link.encode())
     }
@@ -197,21 +191,16 @@ impl JournalSearch {
             self.link = JournalLink::to_series_of(self.link.path.clone(), *last);
         }
         let mut numbers = self.numbers.clone();
-        numbers.retain(|number| {
-            let is_covered = self.link.covers(*number);
-            cx.mutants
-                .instead(Mutant::ReplayStaleJournalFiles, is_covered, || true)
-        });
+        numbers.retain(|number| self.link.covers(*number));
+        mutate!(cx.mutants, Mutant::ReplayStaleJournalFiles => let numbers = self.numbers.clone());
         numbers
     }
 
     fn on_missing(&self, cx: &mut Cx<'_>, io: &mut Io) -> Option<Vec<u64>> {
         let (data, path) = (io.path(self.folder.dir), &self.link.path);
         let is_needed = self.is_continued();
-        if cx
-            .mutants
-            .instead(Mutant::StartWithoutJournalVolume, is_needed, || false)
-        {
+        mutate!(cx.mutants, Mutant::StartWithoutJournalVolume => let is_needed = false);
+        if is_needed {
             let remedy = journal_link::remedy(path);
             io.notify(LogEvent::Fatal(format!(
                 "log directory {data} was not stopped cleanly, and its journal {path} is missing. {remedy}"

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use trialog_base::event::{Event, Level};
-use trialog_base::invariant;
 use trialog_base::io::{Boot, Cx, DiskDone, DiskError, Name};
 use trialog_base::mutant::Mutants;
 use trialog_base::trigger::Trigger;
+use trialog_base::{invariant, mutate};
 use trialog_wire::ids::{LogId, Offset, Uuid};
 
 use super::checkpoints::Checkpoints;
@@ -266,10 +266,8 @@ impl Directory {
 
         // A crash leaves the reserve behind, and a full disk needs its space to start.
         stages.push(vec![self.reserve.unlink()]);
-        let unlink_marker = || vec![self.root.unlink(name(CLEAN_SHUTDOWN))];
-        if startup.was_clean && cx.mutants.has(Mutant::RemoveCleanMarkerBeforeJournal) {
-            stages.push(unlink_marker());
-        }
+        mutate!(cx.mutants, Mutant::RemoveCleanMarkerBeforeJournal if startup.was_clean
+            => stages.push(vec![self.root.unlink(name(CLEAN_SHUTDOWN))]));
         let last = startup.last_journal_number();
         if let Some(search) = &startup.search {
             stages.extend(search.prepare_folder(cx));
@@ -280,8 +278,11 @@ impl Directory {
         }
         // The marker or a journal file must exist at all times. A directory with neither looks like
         // one in which Apache Kafka has crashed, and its broker has to leave every ELR.
-        if startup.was_clean && !cx.mutants.has(Mutant::KeepCleanMarker) {
-            stages.extend([unlink_marker(), self.root.sync(cx.mutants)]);
+        let has_marker = startup.was_clean;
+        mutate!(cx.mutants, Mutant::KeepCleanMarker => let has_marker = false);
+        if has_marker {
+            let unlink = vec![self.root.unlink(name(CLEAN_SHUTDOWN))];
+            stages.extend([unlink, self.root.sync(cx.mutants)]);
         }
         io.run_for_directory(cx, self.root.dir, stages, DirectoryPlan::DirectoryReady);
     }
@@ -355,9 +356,7 @@ impl Directory {
         } else {
             0
         };
-        let truncations = cx
-            .mutants
-            .instead(Mutant::ReplayIntoReturnedLog, truncations, || 0);
+        mutate!(cx.mutants, Mutant::ReplayIntoReturnedLog => let truncations = 0);
         let mut log = self.empty_log(cx, io, logs, new, truncations);
         let mut stale = Vec::new();
         if let Some(message) = obstacle {
@@ -368,10 +367,9 @@ impl Directory {
             // A deleted topic of the same name may still be in the checkpoint files. Recovery would miss records that this log never had,
             // and a replica would adopt the old high watermark.
             stale.extend(CheckpointKind::ALL);
-            stale.retain(|kind| {
-                self.checkpoints.has_stale_entry(*kind, &key)
-                    && !cx.mutants.has(Mutant::MakeBeforeNamesakeIsForgotten)
-            });
+            stale.retain(|kind| self.checkpoints.has_stale_entry(*kind, &key));
+            mutate!(cx.mutants, Mutant::MakeBeforeNamesakeIsForgotten if !stale.is_empty()
+                => stale.clear());
             log.create_after(cx, io, stale.len());
         }
         logs.insert(log);
@@ -430,7 +428,9 @@ impl Directory {
             needs_all |= vanished.contains(&key);
             logs.note_departed(key, log.truncations);
             if log.durable > Offset(0) && !vanished.contains(&key) {
-                if startup.has_manifest && !mutants.has(Mutant::MissDeletedLogInJournal) {
+                let is_unlisted = startup.has_manifest;
+                mutate!(mutants, Mutant::MissDeletedLogInJournal => let is_unlisted = false);
+                if is_unlisted {
                     missing.push(Missing::Unlisted(key.0, key.1));
                 } else {
                     missing.push(Missing::OfTopic(key.0, key.1));
@@ -440,11 +440,14 @@ impl Directory {
         // Checkpoints have no topic ids. After a crash they may still name a deleted topic, whose
         // successor would count as lost on all of its brokers. The manifest has the ids.
         let needs_names = startup.was_clean || !startup.has_manifest;
+        mutate!(mutants, Mutant::MissDeletedLogByName
+            if self.checkpoints.orphans(CheckpointKind::RecoveryPoints)
+                .any(|(_, offset)| offset > Offset(0))
+            => let needs_names = true);
         let checkpointed = self
             .checkpoints
             .orphans(CheckpointKind::RecoveryPoints)
-            .filter(|(_, offset)| *offset > Offset(0))
-            .filter(|_| needs_names || mutants.has(Mutant::MissDeletedLogByName));
+            .filter(|(_, offset)| needs_names && *offset > Offset(0));
         missing.extend(
             checkpointed.map(|((topic, partition), _)| Missing::Named(topic.clone(), *partition)),
         );
@@ -535,9 +538,9 @@ impl Directory {
             return;
         }
         let has_disk_space = self.has_disk_space(cx);
-        let is_locked = self.format_lock.is_held()
-            || (!io.volumes[dir].journal_queue.is_empty()
-                && cx.mutants.has(Mutant::JournalWithoutLock));
+        let is_locked = self.format_lock.is_held();
+        mutate!(cx.mutants, Mutant::JournalWithoutLock if !io.volumes[dir].journal_queue.is_empty()
+            => let is_locked = true);
         loop {
             if self.startup.is_none() && !io.stopping {
                 self.writeback
@@ -561,7 +564,9 @@ impl Directory {
         if io.stopping {
             return;
         }
-        if self.format_lock.is_held() || cx.mutants.has(Mutant::JournalWithoutLock) {
+        let may_mark = self.format_lock.is_held();
+        mutate!(cx.mutants, Mutant::JournalWithoutLock => let may_mark = true);
+        if may_mark {
             self.markers.advance(cx, io, logs);
         }
         if self.markers.is_any_marked() || self.journal.files.has_surplus() {
@@ -612,8 +617,9 @@ impl Directory {
 
     /// If a journal file is damaged, starts to make its records durable in their segments.
     pub fn on_watched(&mut self, cx: &mut Cx<'_>, io: &mut Io, result: DiskResult) {
-        if let Some((file, damage)) = self.watch.on_disk(cx, io, result)
-            && !cx.mutants.has(Mutant::WriteToDeletedJournal)
+        let damaged = self.watch.on_disk(cx, io, result);
+        mutate!(cx.mutants, Mutant::WriteToDeletedJournal if damaged.is_some() => return);
+        if let Some((file, damage)) = damaged
             && self.journal.files.replace(cx, io, file)
         {
             let message = format!(
@@ -645,7 +651,8 @@ impl Directory {
 
     /// A partition has got a batch.
     pub fn on_append(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
-        if !self.format_lock.is_held() && !cx.mutants.has(Mutant::JournalWithoutLock) {
+        if !self.format_lock.is_held() {
+            mutate!(cx.mutants, Mutant::JournalWithoutLock => return);
             self.format_lock.acquire(cx, io, self.root);
         }
     }
@@ -841,10 +848,9 @@ impl Directory {
             .chain(self.checkpoints.take_retired());
         unlink.extend(inherited.map(|file| volume.unlink_inherited(file)));
         unlink.push(self.reserve.unlink());
-        let mut stages = vec![close];
-        if !cx.mutants.has(Mutant::RemoveJournalBeforeCleanMarker) {
-            stages.push(self.root.sync(cx.mutants));
-        }
+        let sync = self.root.sync(cx.mutants);
+        mutate!(cx.mutants, Mutant::RemoveJournalBeforeCleanMarker => let sync = Vec::new());
+        let mut stages = vec![close, sync];
         stages.extend([unlink, volume.journal_folder().sync(cx.mutants)]);
         if volume.has_separate_journal() {
             let unlink = vec![self.root.unlink(name(journal_link::FILE))];

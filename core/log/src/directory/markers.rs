@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use trialog_base::indexed_map::IndexedMap;
-use trialog_base::invariant;
 use trialog_base::io::{Cx, Name};
+use trialog_base::{invariant, mutate};
 use trialog_wire::ids::{DirId, LogId};
 
 use crate::disk::{Io, LogPlan, Purpose, Stage};
@@ -82,7 +82,8 @@ impl Markers {
             }
             Some(State::Requested | State::Creating | State::Removing) => {}
         }
-        cx.mutants.has(Mutant::JournalWithoutMarker)
+        mutate!(cx.mutants, Mutant::JournalWithoutMarker => return true);
+        false
     }
 
     pub(super) fn is_durable(&self, log: &Log) -> bool {
@@ -128,14 +129,15 @@ impl Markers {
             self.state(log),
             None | Some(State::Creating | State::Removing)
         );
-        if !is_settled
-            || !self.can_change(io, log)
-            || !(log.offsets().is_drained() || cx.mutants.has(Mutant::UnmarkJournaledLog))
-            || (io.stopping && cx.mutants.has(Mutant::KeepMarkerAtStop))
-        {
+        if !is_settled || !self.can_change(io, log) {
             return;
         }
-        self.unlink(cx, io, log);
+        let is_drained = log.offsets().is_drained();
+        mutate!(cx.mutants, Mutant::UnmarkJournaledLog => let is_drained = true);
+        if is_drained {
+            mutate!(cx.mutants, Mutant::KeepMarkerAtStop if io.stopping => return);
+            self.unlink(cx, io, log);
+        }
     }
 
     /// Removes the marker of a log that is set aside, so that an operator can put it back later.
@@ -173,7 +175,8 @@ impl Markers {
             );
             let folder = log.identity().folder;
             let unlink = folder.unlink_all(journals.into_iter().map(marker_name));
-            let sync = folder.sync_unless(Mutant::RetireJournalBeforeMarker, cx.mutants);
+            let sync = folder.sync(cx.mutants);
+            mutate!(cx.mutants, Mutant::RetireJournalBeforeMarker => let sync = Vec::new());
             self.run(cx, io, log, [unlink, sync], LogPlan::MarkerRemoved);
         }
         drop(recovered);

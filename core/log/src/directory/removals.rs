@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use trialog_base::event::Level;
 use trialog_base::io::{Cx, DiskDone, DiskError, DiskOp, Name};
+use trialog_base::mutate;
 use trialog_base::rng::Purpose;
 
 use crate::disk::{DiskResult, Folder, Io, Waiter};
@@ -105,7 +106,9 @@ impl Removal {
     /// Returns false when the removal has ended.
     fn advance(&mut self, cx: &mut Cx<'_>, io: &mut Io, id: u64, result: DiskResult) -> bool {
         let folder = self.folder;
-        if io.has_failed(folder.dir) && !cx.mutants.has(Mutant::DeleteInFailedDirectory) {
+        let has_failed = io.has_failed(folder.dir);
+        mutate!(cx.mutants, Mutant::DeleteInFailedDirectory => let has_failed = false);
+        if has_failed {
             return false;
         }
         if let Err(error) = result

@@ -13,6 +13,7 @@ use trialog_base::collect::set_of;
 use trialog_base::config::tiering;
 use trialog_base::event::Level;
 use trialog_base::io::{Cx, DiskError, DiskOp};
+use trialog_base::mutate;
 use trialog_base::trigger::Trigger;
 use trialog_wire::ids::{FileId, LogId, Offset};
 
@@ -135,11 +136,7 @@ impl Reserve {
             return Ok(());
         }
         let frees_space = log.identity().topic == tiering::METADATA_TOPIC;
-        let frees_space =
-            cx.mutants
-                .instead(Mutant::RejectRemoteMetadataOnFullDisk, frees_space, || {
-                    false
-                });
+        mutate!(cx.mutants, Mutant::RejectRemoteMetadataOnFullDisk => let frees_space = false);
         let lent_bytes = if frees_space {
             &mut self.lent.remote_metadata_bytes
         } else if holds_state || matches!(origin, Origin::Marker { .. }) {
@@ -423,10 +420,9 @@ impl Reserve {
     /// Fails the plans that wait for space in a failed directory.
     pub(super) fn fail_deferred(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         let plans: BTreeSet<PlanId> = set_of(self.deferred_steps.drain(..).map(|(id, _)| id));
-        if !plans.is_empty() && !cx.mutants.has(Mutant::WaitForRoomInFailedDirectory) {
-            for id in plans {
-                io.update_plan(cx, id, |plan, _, _| plan.stop_waiting());
-            }
+        mutate!(cx.mutants, Mutant::WaitForRoomInFailedDirectory if !plans.is_empty() => return);
+        for id in plans {
+            io.update_plan(cx, id, |plan, _, _| plan.stop_waiting());
         }
     }
 }

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
+use trialog_base::{invariant, mutate};
 use trialog_wire::ids::LogId;
 
 use super::journal::{Journal, Ticket};
@@ -58,7 +58,7 @@ impl Rounds {
         let queued = self.dequeue(&mut volume.lane(lane).queue);
         let mut files = Vec::new();
         for log in queued.into_iter().filter_map(|id| logs.get(id)) {
-            let Some((mark, mut segments)) = log.sync_target() else {
+            let Some((mark, segments)) = log.sync_target() else {
                 continue;
             };
             let (id, filled) = (log.identity().id, log.offsets().filled);
@@ -69,12 +69,10 @@ impl Rounds {
                 log.identity().name(),
                 mark.end
             );
-            if segments.len() > 1 && cx.mutants.has(Mutant::SyncNewestSegmentAlone) {
-                segments.drain(..segments.len() - 1);
-            }
-            if cx.mutants.has(Mutant::ClaimRoundUnderWay) {
-                volume.marks.insert(id, log.end_at(mark.end));
-            }
+            mutate!(cx.mutants, Mutant::SyncNewestSegmentAlone
+                => let segments = Vec::from_iter(segments.last().copied()));
+            mutate!(cx.mutants, Mutant::ClaimRoundUnderWay
+                => volume.marks.insert(id, log.end_at(mark.end)));
             files.extend(segments);
             self.logs.push((id, mark));
         }

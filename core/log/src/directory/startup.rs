@@ -6,6 +6,7 @@ use bytes::Bytes;
 use trialog_base::collect::set_of;
 use trialog_base::event::Level;
 use trialog_base::io::{Cx, Entry, Name};
+use trialog_base::mutate;
 use trialog_wire::ids::LogId;
 
 use super::checkpoints::Checkpoints;
@@ -202,9 +203,8 @@ impl Startup {
         number: u64,
         content: &Bytes,
     ) -> Result<(), String> {
-        self.journal.keeps_synced_entries = cx.mutants.has(Mutant::ReplayOverCleanedSegment);
         // `check_journal` reports the damage.
-        _ = self.journal.add_file(number, content);
+        _ = self.journal.add_file(number, content, cx.mutants);
         let Some(next) = self.journal_numbers.iter().find(|next| **next > number) else {
             return self.journal.unreadable.take().map_or(Ok(()), Err);
         };
@@ -242,7 +242,9 @@ impl Startup {
     ) {
         let required = self.manifest.start_generation;
         let found = self.start_generation.unwrap_or(required);
-        if found < required && !cx.mutants.has(Mutant::TrustOutdatedStartOffsets) {
+        let is_outdated = found < required;
+        mutate!(cx.mutants, Mutant::TrustOutdatedStartOffsets => let is_outdated = false);
+        if is_outdated {
             warn_of_corruption(cx, io, dir, CheckpointKind::StartOffsets);
             while checkpoints.unload(CheckpointKind::StartOffsets) {}
         }
@@ -415,7 +417,9 @@ impl Startup {
         content: Bytes,
     ) {
         let reader = OffsetsReader::new(content).filter(|reader| {
-            !reader.has_wrong_checksum() || cx.mutants.has(Mutant::TrustCheckpointDigits)
+            mutate!(cx.mutants, Mutant::TrustCheckpointDigits if reader.has_wrong_checksum()
+                => return true);
+            !reader.has_wrong_checksum()
         });
         if reader.is_none() {
             warn_of_corruption(cx, io, dir, kind);

@@ -5,8 +5,8 @@
 //! the files that were full when it began. Only speed depends on the sweep: the sync writes whatever it has left.
 
 use trialog_base::indexed_map::IndexedMap;
-use trialog_base::invariant;
 use trialog_base::io::Cx;
+use trialog_base::{invariant, mutate};
 use trialog_wire::ids::{LogId, Lsn, Offset};
 
 use super::checkpoints::Checkpoints;
@@ -168,10 +168,12 @@ impl Writeback {
                         Phase::Checkpointing
                     }
                 }
-                Phase::Checkpointing
-                    if checkpoints.is_durable(KIND, self.checkpoint)
-                        || cx.mutants.has(Mutant::RetireFrontierTooSoon) =>
-                {
+                Phase::Checkpointing => {
+                    let is_durable = checkpoints.is_durable(KIND, self.checkpoint);
+                    mutate!(cx.mutants, Mutant::RetireFrontierTooSoon => let is_durable = true);
+                    if !is_durable {
+                        return;
+                    }
                     Phase::Marking(journal.flush_marks(io))
                 }
                 Phase::Marking(ticket) if journal.has_ended(*ticket) => {
@@ -184,7 +186,7 @@ impl Writeback {
                     journal.files.recycle(cx, io, self.files, self.round);
                     Phase::Idle
                 }
-                Phase::Checkpointing | Phase::Marking(_) => return,
+                Phase::Marking(_) => return,
             };
         }
     }

@@ -8,7 +8,6 @@ use super::file_reads::CHUNK;
 use super::io::Io;
 use super::step::{Folder, Stage, Step};
 use crate::format::names::name;
-use crate::instrumentation::Mutant;
 
 /// Creates the files, in place of any existing ones, and syncs their contents but not their directory entries.
 pub fn write(io: &mut Io, folder: Folder, files: Vec<(Name, Bytes)>) -> Vec<Stage> {
@@ -73,13 +72,9 @@ pub fn replace(
     replace_all(cx, io, folder, vec![(name(file), content)])
 }
 
-/// Removes the file syncs from `stages` if `mutant` is enabled.
-pub fn omit_sync_for(mutant: Mutant, cx: &mut Cx<'_>, stages: &mut Vec<Stage>) {
-    if cx.mutants.has(mutant) {
-        stages.retain(|stage| {
-            !stage
-                .iter()
-                .any(|step| matches!(step.op, DiskOp::Sync { .. }))
-        });
-    }
+/// `stages` without those that sync files. Only mutants call this.
+pub fn without_file_syncs(stages: &[Stage]) -> Vec<Stage> {
+    let is_sync = |step: &Step| matches!(step.op, DiskOp::Sync { .. });
+    let kept = stages.iter().filter(|stage| !stage.iter().any(is_sync));
+    kept.cloned().collect()
 }

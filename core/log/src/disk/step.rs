@@ -2,13 +2,14 @@
 
 use trialog_base::io::{DiskOp, Name};
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_wire::Parts;
 use trialog_wire::ids::{DirId, FileId};
 
 use crate::instrumentation::Mutant;
 
 /// One operation of a plan.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
     pub op: DiskOp,
     /// `NotFound` and `Exists` count as success.
@@ -147,17 +148,7 @@ impl Folder {
 
     /// Makes the directory entries durable.
     pub fn sync(self, mutants: &mut Mutants) -> Stage {
-        match mutants.has(Mutant::ForgetDirectorySync) {
-            false => vec![Step::new(DiskOp::SyncDir { dir: self.handle })],
-            true => Vec::new(),
-        }
-    }
-
-    /// A [`sync`](Folder::sync) that `mutant` omits.
-    pub fn sync_unless(self, mutant: Mutant, mutants: &mut Mutants) -> Stage {
-        match mutants.has(mutant) {
-            false => self.sync(mutants),
-            true => Vec::new(),
-        }
+        mutate!(mutants, Mutant::ForgetDirectorySync => return Vec::new());
+        vec![Step::new(DiskOp::SyncDir { dir: self.handle })]
     }
 }

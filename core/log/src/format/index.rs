@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use bytes::{Buf, Bytes};
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_wire::batch::{BatchHeader, NO_TIMESTAMP};
 use trialog_wire::ids::Offset;
 
@@ -136,8 +137,8 @@ impl SegmentIndex {
     ) {
         if self.bytes_since_entry > u64::from(interval) {
             if let Some(last) = relative(base, header.last_offset()) {
-                let behind = || position.saturating_add(header.size() as u32);
-                let position = mutants.instead(Mutant::PointIndexBehindBatch, position, behind);
+                mutate!(mutants, Mutant::PointIndexBehindBatch
+                    => let position = position.saturating_add(header.size() as u32));
                 self.offsets.push((last, position));
             }
             self.note_time(max, mutants);
@@ -156,7 +157,8 @@ impl SegmentIndex {
     pub fn note_time(&mut self, max: MaxTimestamp, mutants: &mut Mutants) {
         let last = self.times.last().map_or(NO_TIMESTAMP, |entry| entry.0);
         if max.timestamp > last {
-            let offset = max.offset + u32::from(mutants.has(Mutant::TimeIndexLies)) * 1000;
+            let offset = max.offset;
+            mutate!(mutants, Mutant::TimeIndexLies => let offset = offset.saturating_add(1000));
             self.times.push((max.timestamp, offset));
         }
     }

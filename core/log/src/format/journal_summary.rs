@@ -3,10 +3,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_wire::ids::{Lsn, Offset};
 
 use super::frontier::{LogKey, Mark};
 use super::journal::{self, Defect, Entry, LogEnd};
+use crate::instrumentation::Mutant;
 
 const DISCONTINUED: &str = "its last record is corrupt";
 
@@ -22,8 +25,6 @@ pub struct JournalSummary {
     last_rounds: BTreeMap<u64, Lsn>,
     /// The first file that a later release has written, and its defect.
     pub unreadable: Option<String>,
-    /// Set only by a mutant.
-    pub(crate) keeps_synced_entries: bool,
 }
 
 /// The extent and the damage of a file.
@@ -73,7 +74,12 @@ pub struct JournaledLog {
 
 impl JournalSummary {
     /// Adds the journal file with this number, up to its first defect. The error describes that.
-    pub fn add_file(&mut self, number: u64, content: &Bytes) -> Result<(), String> {
+    pub fn add_file(
+        &mut self,
+        number: u64,
+        content: &Bytes,
+        mutants: &mut Mutants,
+    ) -> Result<(), String> {
         let (file, defect) = journal::decode_prefix(content);
         let found = FoundFile {
             salt: (file.end > 0).then_some(file.salt),
@@ -82,7 +88,7 @@ impl JournalSummary {
             defect: defect.map(|defect| defect.to_string()),
         };
         self.found.insert(number, found);
-        self.add_records(number, &file, content);
+        self.add_records(number, &file, content, mutants);
         let Some(defect) = defect else {
             return Ok(());
         };
@@ -93,7 +99,13 @@ impl JournalSummary {
         Err(message)
     }
 
-    fn add_records(&mut self, number: u64, file: &journal::File, content: &Bytes) {
+    fn add_records(
+        &mut self,
+        number: u64,
+        file: &journal::File,
+        content: &Bytes,
+        mutants: &mut Mutants,
+    ) {
         let Some((first, last)) = file.records.first().zip(file.records.last()) else {
             return;
         };
@@ -109,13 +121,21 @@ impl JournalSummary {
         *last_round = rounds.last.max(*last_round);
         for record in &file.records {
             for mark in &record.table.marks {
+                mutate!(mutants, Mutant::ReplayOverCleanedSegment => {
+                    let log = self.update(file.incarnation, *mark);
+                    if log.truncations == mark.truncations {
+                        log.synced = log.synced.max(Some(mark.end));
+                    }
+                    continue;
+                });
                 self.add_mark(file.incarnation, *mark);
             }
             for (entry, range) in record.entries() {
-                let keeps_synced = self.keeps_synced_entries;
                 let log = self.update(file.incarnation, entry.log);
+                let is_unsynced = log.synced < Some(entry.log.end);
+                mutate!(mutants, Mutant::ReplayOverCleanedSegment => let is_unsynced = true);
                 if (log.incarnation, log.truncations) == (file.incarnation, entry.log.truncations)
-                    && (log.synced < Some(entry.log.end) || keeps_synced)
+                    && is_unsynced
                 {
                     let batches = content
                         .get(range)
@@ -148,14 +168,13 @@ impl JournalSummary {
     }
 
     fn add_mark(&mut self, incarnation: u64, mark: LogEnd) {
-        let keeps_synced = self.keeps_synced_entries;
         let log = self.update(incarnation, mark);
         if log.truncations == mark.truncations {
             log.synced = log.synced.max(Some(mark.end));
             while let Some(entry) = log
                 .entries
                 .first_entry()
-                .filter(|entry| *entry.key() <= mark.end && !keeps_synced)
+                .filter(|entry| *entry.key() <= mark.end)
             {
                 entry.remove();
             }

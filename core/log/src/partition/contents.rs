@@ -8,6 +8,7 @@ use trialog_base::decision::Subject;
 use trialog_base::event::Level;
 use trialog_base::io::{Cx, Name};
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_wire::batch::BatchHeader;
 use trialog_wire::ids::{FileId, LogId, Offset, PartitionIndex, Uuid};
 
@@ -183,8 +184,9 @@ impl Contents {
     /// Writes the leader epochs, unless the file is up to date or being written.
     pub fn write_epochs(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         if let Some((version, content)) = self.epochs.start_write() {
-            let mut stages = files::replace(cx, io, self.folder(), LEADER_EPOCHS, content);
-            files::omit_sync_for(Mutant::RenameEpochsBeforeSync, cx, &mut stages);
+            let stages = files::replace(cx, io, self.folder(), LEADER_EPOCHS, content);
+            mutate!(cx.mutants, Mutant::RenameEpochsBeforeSync
+                => let stages = files::without_file_syncs(&stages));
             self.run(cx, io, stages, LogPlan::EpochsSynced(version));
         }
     }
@@ -443,7 +445,9 @@ impl Contents {
         let synced = self.offsets.synced;
         let unsealed = self.segments.windows(2).find(|pair| !pair[0].sealed);
         let unsealed = unsealed.map_or(synced, |pair| {
-            mutants.instead(Mutant::LowerRecoveryPoint, pair[1].base, || pair[0].base)
+            let end = pair[1].base;
+            mutate!(mutants, Mutant::LowerRecoveryPoint => let end = pair[0].base);
+            end
         });
         // The next recovery must find the gap again.
         let gap = self.unexplained_gap.as_ref().map(|gap| gap.start);
@@ -454,11 +458,11 @@ impl Contents {
     /// The index of the first segment whose index files recovery cannot trust: the one with the last record below the recovery point.
     /// It may have been active at the checkpoint, and have rolled since without being sealed.
     pub fn first_to_recover(&self, recovery_point: Offset, mutants: &mut Mutants) -> usize {
-        let index_of = |offset| self.segment_at(offset).unwrap_or(0);
-        let index = index_of(Offset(recovery_point.0 - 1));
-        mutants.instead(Mutant::TrustIndexesAtRecoveryPoint, index, || {
-            index_of(recovery_point)
-        })
+        let last = Offset(recovery_point.0 - 1);
+        let index = self.segment_at(last).unwrap_or(0);
+        mutate!(mutants, Mutant::TrustIndexesAtRecoveryPoint
+            => let index = self.segment_at(recovery_point).unwrap_or(0));
+        index
     }
 
     pub fn producer_snapshot(&self) -> Bytes {

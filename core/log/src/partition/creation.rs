@@ -1,6 +1,7 @@
 //! Creates the directory and the first files of a new log.
 
 use trialog_base::io::{Cx, DiskOp};
+use trialog_base::mutate;
 use trialog_wire::ids::{FileId, Offset, Uuid};
 
 use super::contents::Contents;
@@ -14,10 +15,9 @@ pub fn create_files(cx: &mut Cx<'_>, io: &mut Io, data: &Contents, segment: File
     let (metadata, marker) = (io.ops.new_file(), io.ops.new_file());
     let (folder, topic_id) = (data.folder(), data.identity.topic_id);
     // The contents must be durable before the file has its name: after a restart nothing would sync it.
-    let temporary = match cx.mutants.has(Mutant::TrustUnsyncedPartitionMetadata) {
-        false => name(format!("{PARTITION_METADATA}.tmp")),
-        true => name(PARTITION_METADATA),
-    };
+    let temporary = name(format!("{PARTITION_METADATA}.tmp"));
+    mutate!(cx.mutants, Mutant::TrustUnsyncedPartitionMetadata
+        => let temporary = name(PARTITION_METADATA));
     let make_directory = DiskOp::MakeDir {
         parent: folder.root,
         name: name(data.identity.name()),
@@ -56,10 +56,9 @@ pub fn create_files(cx: &mut Cx<'_>, io: &mut Io, data: &Contents, segment: File
     stages.extend([
         vec![folder.rename(temporary, name(PARTITION_METADATA))],
         folder.sync(cx.mutants),
-        folder
-            .parent()
-            .sync_unless(Mutant::TrustNameOfNewLog, cx.mutants),
-        vec![Step::close(metadata)],
+        folder.parent().sync(cx.mutants),
     ]);
+    mutate!(cx.mutants, Mutant::TrustNameOfNewLog => stages.pop());
+    stages.push(vec![Step::close(metadata)]);
     data.run(cx, io, stages, LogPlan::Created);
 }

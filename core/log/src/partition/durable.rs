@@ -5,6 +5,7 @@
 //! they cannot destroy something because of a record that a crash would remove.
 
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_wire::ids::Offset;
 
 use super::contents::Contents;
@@ -89,18 +90,17 @@ impl<'a> DurableLog<'a> {
     /// Every transaction with a record below this offset has a committed and durable marker.
     pub fn stable_end(self, mutants: &mut Mutants) -> Offset {
         let (data, committed) = (self.0, self.committed_end());
-        mutants.instead(
-            Mutant::CleanByUnsyncedMarker,
-            data.last_stable_offset(committed),
-            || committed.min(data.last_stable_offset(data.offsets.high_watermark)),
-        )
+        let end = data.last_stable_offset(committed);
+        mutate!(mutants, Mutant::CleanByUnsyncedMarker
+            => let end = committed.min(data.last_stable_offset(data.offsets.high_watermark)));
+        end
     }
 
     /// Earlier cleaning passes have mapped the records below this offset.
     pub fn cleaned_end(self, mutants: &mut Mutants) -> Offset {
         let checkpoint = self.0.checkpointed.or_zero(CheckpointKind::CleanerOffsets);
         let end = checkpoint.min(self.0.compacted_end);
-        let end = mutants.instead(Mutant::TrustCleanerCheckpoint, end, || checkpoint);
+        mutate!(mutants, Mutant::TrustCleanerCheckpoint => let end = checkpoint);
         end.max(self.0.oldest_base())
     }
 

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use trialog_base::io::{Cx, DiskOp};
+use trialog_base::mutate;
 use trialog_wire::ids::Offset;
 
 use super::contents::{Contents, IndexFlush};
@@ -21,16 +22,15 @@ pub fn start_if_due(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
         return;
     };
     let end = index.counts_below(data.offsets.synced.0 - base.0);
-    let end = cx
-        .mutants
-        .instead(Mutant::FlushIndexOfUnsyncedBatches, end, || index.counts());
+    mutate!(cx.mutants, Mutant::FlushIndexOfUnsyncedBatches => let end = index.counts());
     if end.offsets - index.omitted().offsets < io.config.index_flush_entries()
         || data.identity.is_metadata()
     {
         return;
     }
     let mut stages = write_entries(cx, io, data.folder(), base, index, end);
-    files::omit_sync_for(Mutant::OmitUnsyncedIndexEntries, cx, &mut stages);
+    mutate!(cx.mutants, Mutant::OmitUnsyncedIndexEntries
+        => stages = files::without_file_syncs(&stages));
     if !index.is_partial() {
         // Before the writes, so that a rejected recovery snapshot cannot return and find its entries half overwritten.
         stages.insert(1, data.folder().sync(cx.mutants));
@@ -86,12 +86,11 @@ fn write_entries(
         content.truncate((part.end - part.start) as usize);
         writes.extend(files::write_chunks(file, part.start, Bytes::from(content)));
         // A crash, a truncation or a rollback may have left entries of batches that are gone.
-        if !cx.mutants.has(Mutant::KeepOutdatedIndexEntries) {
-            truncates.push(Step::new(DiskOp::Truncate {
-                file,
-                len: part.end,
-            }));
-        }
+        truncates.push(Step::new(DiskOp::Truncate {
+            file,
+            len: part.end,
+        }));
+        mutate!(cx.mutants, Mutant::KeepOutdatedIndexEntries => truncates.pop());
         ids.push(file);
     }
     vec![

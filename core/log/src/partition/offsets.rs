@@ -3,6 +3,7 @@
 use std::ops::Deref;
 
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_wire::ids::Offset;
 
 use super::tier::Tier;
@@ -53,7 +54,7 @@ pub struct DurableOffsets {
 }
 
 /// A log start offset that survives power loss.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DurableStart(Offset);
 
 impl DurableOffsets {
@@ -66,11 +67,6 @@ impl DurableOffsets {
 impl DurableStart {
     pub fn offset(self) -> Offset {
         self.0
-    }
-
-    /// With `mutant`, a start that is only `pending` counts as durable.
-    pub fn unless(self, mutant: Mutant, mutants: &mut Mutants, pending: Offset) -> DurableStart {
-        DurableStart(mutants.instead(mutant, self.0, || pending))
     }
 }
 
@@ -111,7 +107,9 @@ impl Offsets {
         if self.truncations == u32::MAX && mark.end > self.filled {
             return false;
         }
-        if mark.truncations != self.truncations && !mutants.has(Mutant::VouchForLaterAppends) {
+        let is_outdated = mark.truncations != self.truncations;
+        mutate!(mutants, Mutant::VouchForLaterAppends => let is_outdated = false);
+        if is_outdated {
             return false;
         }
         self.on_segments_synced(mark.end);

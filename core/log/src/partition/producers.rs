@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::{Buf, Bytes};
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_base::work::EndMarker;
 use trialog_wire::batch::{BatchHeader, NO_SEQUENCE, NO_TIMESTAMP, crc32c, increment_sequence};
 use trialog_wire::ids::{Offset, ProducerId};
@@ -181,8 +182,8 @@ impl Producers {
         if let Some(producer) = self.producers.get_mut(&id)
             && producer.batches.len() == BATCHES_REMEMBERED
             && producer.batches[0].last_offset < leader_epoch_start
-            && !mutants.has(Mutant::ForgetBatchesOfOldLeader)
         {
+            mutate!(mutants, Mutant::ForgetBatchesOfOldLeader => return);
             if producer.inherited.len() == INHERITED_MAX {
                 producer.inherited.pop_front();
             }
@@ -209,12 +210,14 @@ impl Producers {
                 batch.first_sequence() == header.base_sequence
                     && batch.last_sequence == header.last_sequence()
             });
-            if let Some(duplicate) = duplicate
-                && (header.producer_epoch == known.epoch
-                    || (header.is_transactional() && mutants.has(Mutant::DeduplicateAcrossEpochs)))
-                && !mutants.has(Mutant::RejectRetriedBatch)
-            {
-                return Ok(Some(*duplicate));
+            if let Some(duplicate) = duplicate {
+                let is_retry = header.producer_epoch == known.epoch;
+                mutate!(mutants, Mutant::DeduplicateAcrossEpochs if header.is_transactional()
+                    => let is_retry = true);
+                mutate!(mutants, Mutant::RejectRetriedBatch => let is_retry = false);
+                if is_retry {
+                    return Ok(Some(*duplicate));
+                }
             }
         }
         // A coordinator repeats a marker after a failover or a lost response, and the first one has set the epoch (KAFKA-19999).
@@ -225,9 +228,10 @@ impl Producers {
             }
             _ => known.epoch,
         };
-        if header.producer_epoch < min_epoch
-            && !(marker.is_some() && mutants.has(Mutant::AcceptStaleMarkerEpoch))
-        {
+        let is_stale = header.producer_epoch < min_epoch;
+        mutate!(mutants, Mutant::AcceptStaleMarkerEpoch if marker.is_some()
+            => let is_stale = false);
+        if is_stale {
             return Err(AppendError::InvalidProducerEpoch {
                 producer: header.producer_id,
                 epoch: header.producer_epoch,
@@ -235,9 +239,8 @@ impl Producers {
             });
         }
         if let Some(marker) = marker {
-            if marker.coordinator_epoch < known.coordinator_epoch
-                && !mutants.has(Mutant::AcceptStaleCoordinatorEpoch)
-            {
+            if marker.coordinator_epoch < known.coordinator_epoch {
+                mutate!(mutants, Mutant::AcceptStaleCoordinatorEpoch => return Ok(None));
                 return Err(AppendError::CoordinatorFenced {
                     epoch: marker.coordinator_epoch,
                     current: known.coordinator_epoch,
@@ -248,10 +251,8 @@ impl Producers {
         if origin == Origin::Client {
             check_sequence(header, known)?;
         }
-        if known.transaction.is_some()
-            && !header.is_transactional()
-            && !mutants.has(Mutant::AcceptPlainBatchInTransaction)
-        {
+        if known.transaction.is_some() && !header.is_transactional() {
+            mutate!(mutants, Mutant::AcceptPlainBatchInTransaction => return Ok(None));
             return Err(AppendError::InvalidTxnState(header.producer_id));
         }
         Ok(None)
@@ -434,18 +435,14 @@ impl Producers {
     pub fn expire(&mut self, now_ms: i64, expiration_ms: i64, mutants: &mut Mutants) {
         self.producers.retain(|_, producer| {
             let is_recent = |time: i64| now_ms.saturating_sub(time) < expiration_ms;
-            let latest = producer.last_timestamp;
             // A marker is activity too: its coordinator epoch must stay known (KAFKA-9144).
-            let last_batch = || is_recent(producer.batches.back().map_or(0, |b| b.timestamp));
-            let is_active = mutants.instead(
-                Mutant::ExpireProducerDespiteMarker,
-                is_recent(latest),
-                last_batch,
-            );
-            let first = producer.batches.front();
-            let first = || is_recent(first.map_or(latest, |batch| batch.timestamp));
-            let rule = Mutant::ExpireBusyProducer;
-            producer.transaction.is_some() || mutants.instead(rule, is_active, first)
+            let is_active = is_recent(producer.last_timestamp);
+            mutate!(mutants, Mutant::ExpireProducerDespiteMarker
+                => let is_active = is_recent(producer.batches.back().map_or(0, |b| b.timestamp)));
+            mutate!(mutants, Mutant::ExpireBusyProducer if producer.transaction.is_none()
+                => let is_active = producer.batches.front()
+                    .map_or(is_active, |first| is_recent(first.timestamp)));
+            producer.transaction.is_some() || is_active
         });
     }
 

@@ -9,6 +9,7 @@ use trialog_base::event::{DeletionEvent, DeletionReason, Event};
 use trialog_base::invariant;
 use trialog_base::io::{Cx, Name};
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_wire::ids::Offset;
 
 use super::contents::Contents;
@@ -67,8 +68,8 @@ pub fn decide(
         return Decision::Keep;
     };
     let tier = log.tier().filter(|_| config.tiering.is_some());
-    let is_copied = tier.is_some_and(|tier| end <= tier.copied_end)
-        && !mutants.has(Mutant::KeepUploadedSegments);
+    let is_copied = tier.is_some_and(|tier| end <= tier.copied_end);
+    mutate!(mutants, Mutant::KeepUploadedSegments => let is_copied = false);
     let mut decide = |limits, expired: &dyn Fn(DeletionReason) -> Decision| {
         expire(log, oldest, check, limits, expired, now_ms, mutants)
     };
@@ -101,7 +102,8 @@ fn expire(
     let mut is_excess = |size: u64| {
         let excess = u64::try_from(bytes_max).map_or(0, |limit| size.saturating_sub(limit));
         let leaves_enough = excess >= u64::from(oldest.size);
-        excess > 0 && mutants.instead(Mutant::DeleteOneSegmentTooMany, leaves_enough, || true)
+        mutate!(mutants, Mutant::DeleteOneSegmentTooMany if excess > 0 => let leaves_enough = true);
+        excess > 0 && leaves_enough
     };
     let otherwise = match log.size_bytes(check.size) {
         Some(size) if is_excess(size) => {
@@ -117,10 +119,13 @@ fn expire(
     // One flipped bit in a time index makes a segment look old. Unless its file is old too, the
     // batches are read first.
     let is_suspect = oldest.max_is_from_index && !is_old(oldest.modified.0);
-    match newest_ms(oldest, mutants) {
+    let newest = newest_ms(oldest, mutants);
+    mutate!(mutants, Mutant::TrustTimeIndex if newest.is_some_and(is_old)
+        => let is_suspect = false);
+    match newest {
         None => Decision::LoadTimestamp,
         Some(newest) if !is_old(newest) => otherwise,
-        Some(_) if is_suspect && !mutants.has(Mutant::TrustTimeIndex) => Decision::LoadTimestamp,
+        Some(_) if is_suspect => Decision::LoadTimestamp,
         Some(_) => expired(DeletionReason::Retention(ms_name, retention_ms)),
     }
 }
@@ -154,8 +159,10 @@ pub fn decide_active(
 }
 
 fn may_expire(config: &LogConfig, check: &Check, end: Offset, mutants: &mut Mutants) -> bool {
-    (config.delete || config.tiering.is_some())
-        && (end <= check.high_watermark || mutants.has(Mutant::ExpireAtEveryRoll))
+    let has_retention = config.delete || config.tiering.is_some();
+    let is_checked = end <= check.high_watermark;
+    mutate!(mutants, Mutant::ExpireAtEveryRoll if has_retention => let is_checked = true);
+    has_retention && is_checked
 }
 
 /// The limits in bytes and in ms, each with the name of its property.
@@ -184,8 +191,9 @@ fn total_limits(config: &LogConfig) -> Limits {
 
 fn newest_ms(segment: &Segment, mutants: &mut Mutants) -> Option<i64> {
     let largest = segment.largest_timestamp();
-    let first = || largest.and(segment.first_timestamp).or(largest);
-    mutants.instead(Mutant::ExpireByFirstTimestamp, largest, first)
+    mutate!(mutants, Mutant::ExpireByFirstTimestamp
+        => let largest = largest.and(segment.first_timestamp).or(largest));
+    largest
 }
 
 /// Reports a decision about the oldest segment, with the inputs of all rules of retention.
@@ -269,19 +277,25 @@ pub fn delete_oldest(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, reason: 
     // A power loss must not bring the segment back without these, or recovery would forget producers and aborted transactions.
     let last = [TRANSACTION_INDEX, PRODUCER_SNAPSHOT].map(|suffix| file_name(base, suffix));
     let rename = deleted_names(base).map(|(from, to)| folder.rename(from, to).if_exists());
-    let mut stages = [
+    let sync_marker = folder.sync(cx.mutants);
+    mutate!(cx.mutants, Mutant::DeleteSegmentBeforeItsMarker => let sync_marker = Vec::new());
+    let sync_rename = folder.sync(cx.mutants);
+    mutate!(cx.mutants, Mutant::TrustRemovalOfSegment => let sync_rename = Vec::new());
+    let stages = [
         vec![folder.unlink(segment.length_marker().name())],
-        folder.sync_unless(Mutant::DeleteSegmentBeforeItsMarker, cx.mutants),
+        sync_marker,
         rename.collect(),
-        folder.sync_unless(Mutant::TrustRemovalOfSegment, cx.mutants),
+        sync_rename,
         folder.unlink_all(
             last.into_iter()
                 .chain(segment.checksums.iter().map(|marker| marker.name())),
         ),
     ];
-    if cx.mutants.has(Mutant::RemoveSnapshotBeforeSegment) {
+    mutate!(cx.mutants, Mutant::RemoveSnapshotBeforeSegment => {
+        let mut stages = stages;
         stages.rotate_right(1);
-    }
+        return data.run(cx, io, stages, LogPlan::SegmentRemoved);
+    });
     data.run(cx, io, stages, LogPlan::SegmentRemoved);
 }
 

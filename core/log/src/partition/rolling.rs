@@ -4,6 +4,7 @@ use bytes::Bytes;
 use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_wire::ids::Offset;
 
 use super::contents::{Contents, PendingRoll};
@@ -17,22 +18,24 @@ use crate::instrumentation::{Mark, Mutant};
 /// Starts a new segment at the log end. It gets its file later, from [`create_file`].
 pub fn roll_in_memory(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
     let base = data.offsets.end;
-    let previous = data.active();
-    if !cx.mutants.has(Mutant::LeaveLastTimeOut) {
-        previous.finish_index(cx.mutants);
-    }
-    let previous = previous.base;
+    finish_active_index(data, cx.mutants);
     cx.out.mark(Mark::SegmentRolled);
     data.segments.push(Segment::new(base, cx.now.wall));
-    let producers = data.producer_snapshot();
     data.pending_rolls.push_back(PendingRoll {
         base,
-        producers: producers.clone(),
+        producers: data.producer_snapshot(),
         awaits_space: false,
     });
-    if cx.mutants.has(Mutant::SealTwiceAtOnce) {
-        seal(cx, io, data, previous, Some(producers));
-    }
+    mutate!(cx.mutants, Mutant::SealTwiceAtOnce => {
+        let previous = data.segments[data.segments.len() - 2].base;
+        let producers = data.pending_rolls.back().map(|roll| roll.producers.clone());
+        seal(cx, io, data, previous, producers);
+    });
+}
+
+fn finish_active_index(data: &mut Contents, mutants: &mut Mutants) {
+    mutate!(mutants, Mutant::LeaveLastTimeOut => return);
+    data.active().finish_index(mutants);
 }
 
 /// Whether the next segment may get its file: its predecessor is synced, so no power loss can leave
@@ -41,13 +44,12 @@ pub fn can_create_next(data: &Contents, mutants: &mut Mutants) -> bool {
     let Some(roll) = data.pending_rolls.front().filter(|roll| !roll.awaits_space) else {
         return false;
     };
-    let (is_filled, is_synced) = (
-        roll.base <= data.offsets.filled,
-        roll.base <= data.offsets.synced,
-    );
+    let is_synced = roll.base <= data.offsets.synced;
+    mutate!(mutants, Mutant::RollBeforeSync if roll.base <= data.offsets.filled
+        => let is_synced = true);
+    mutate!(mutants, Mutant::SyncNewestSegmentAlone if roll.base <= data.offsets.filled
+        => let is_synced = true);
     is_synced
-        || (is_filled
-            && (mutants.has(Mutant::RollBeforeSync) || mutants.has(Mutant::SyncNewestSegmentAlone)))
 }
 
 /// Runs `preparation`, and then creates the file of segment `base`. [`LogPlan::SegmentCreated`]
@@ -70,7 +72,8 @@ pub fn sync_name(cx: &mut Cx<'_>, io: &mut Io, data: &Contents, base: Offset) {
     let closed = data.segment_at(Offset(base.0 - 1));
     let marker = closed.map(|index| data.segments[index].length_marker());
     let mark = Vec::from_iter(marker.map(|marker| data.create_marker(io, marker.name())));
-    let sync = (data.folder()).sync_unless(Mutant::TrustNameOfNewSegment, cx.mutants);
+    let sync = data.folder().sync(cx.mutants);
+    mutate!(cx.mutants, Mutant::TrustNameOfNewSegment => let sync = Vec::new());
     data.run(cx, io, [mark, sync], LogPlan::DirectorySynced);
 }
 
@@ -82,9 +85,9 @@ pub fn finish_roll(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
     };
     let snapshot = Some(roll.producers);
     match &mut data.index_flush {
-        Some(flush)
-            if flush.segment == previous && !cx.mutants.has(Mutant::SealDuringIndexFlush) =>
-        {
+        Some(flush) if flush.segment == previous => {
+            mutate!(cx.mutants, Mutant::SealDuringIndexFlush
+                => return seal(cx, io, data, previous, snapshot));
             cx.out.mark(Mark::SealAwaitedIndexFlush);
             flush.deferred_seal = snapshot;
         }
@@ -190,8 +193,9 @@ pub fn close(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
         .segments
         .iter_mut()
         .filter_map(|segment| segment.file.take());
+    stages.push(folder.sync(cx.mutants));
+    mutate!(cx.mutants, Mutant::TrustNamesAtStop => stages.pop());
     stages.extend([
-        folder.sync_unless(Mutant::TrustNamesAtStop, cx.mutants),
         open.map(Step::close).collect(),
         vec![Step::new(folder.close())],
     ]);

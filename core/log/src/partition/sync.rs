@@ -2,6 +2,7 @@
 
 use trialog_base::io::Cx;
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_wire::ids::{FileId, Offset};
 
@@ -85,9 +86,8 @@ impl SyncState {
     }
 
     pub fn on_flush_timer(&mut self, mutants: &mut Mutants) {
-        if !mutants.has(Mutant::ForgetFlushTimer) {
-            self.flush_at = None;
-        }
+        mutate!(mutants, Mutant::ForgetFlushTimer => return);
+        self.flush_at = None;
     }
 
     pub fn cancel_flush_timer(&self, io: &mut Io, data: &Contents) {

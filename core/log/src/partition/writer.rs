@@ -7,6 +7,7 @@ use bytes::Bytes;
 use trialog_base::decision;
 use trialog_base::invariant;
 use trialog_base::io::{Cx, DiskOp, DiskPriority};
+use trialog_base::mutate;
 use trialog_base::work::ValidBatch;
 use trialog_wire::Parts;
 use trialog_wire::batch::{
@@ -22,7 +23,8 @@ use super::rolling;
 use crate::config::BATCH_MAX;
 use crate::disk::{Io, LogPlan, SegmentWrite, Stage, Step};
 use crate::format::frontier;
-use crate::format::names::LOG;
+use crate::format::names::{LOG, file_name};
+use crate::format::transaction_index::Aborted;
 use crate::instrumentation::{Mark, Mutant};
 use crate::types::{Append, AppendError, Appended, LogEvent, Origin, has_producer};
 
@@ -276,14 +278,13 @@ impl Writer {
         let applied =
             has_producer(&header).then(|| data.producers.apply(&header, base, batch.marker));
         let (undo, aborted) = applied.unzip();
-        if let Some(mut aborted) = aborted.flatten() {
-            let rule = Mutant::IgnoreInterleavedTransactions;
-            aborted.stable = cx.mutants.instead(rule, aborted.stable, || last.next());
+        if let Some(aborted) = aborted.flatten() {
+            mutate!(cx.mutants, Mutant::IgnoreInterleavedTransactions
+                => let aborted = Aborted { stable: last.next(), ..aborted });
             data.aborted.insert(aborted);
         }
-        if batch.marker.is_some() && cx.mutants.has(Mutant::StabilizeBeforeMarkerCommit) {
-            data.producers.note_high_watermark(last.next());
-        }
+        mutate!(cx.mutants, Mutant::StabilizeBeforeMarkerCommit if batch.marker.is_some()
+            => data.producers.note_high_watermark(last.next()));
         self.rejected.forget(header.producer_id);
 
         let parts = join(&prefix(base, header.length, epoch), batch.body);
@@ -477,29 +478,30 @@ impl Writer {
             .rev()
             .filter_map(|batch| batch.undo)
         {
-            if !cx.mutants.has(Mutant::KeepRefusedSequence)
-                && let Some((producer, epoch, sequence)) = data.producers.undo(undo)
-            {
+            mutate!(cx.mutants, Mutant::KeepRefusedSequence => continue);
+            if let Some((producer, epoch, sequence)) = data.producers.undo(undo) {
                 self.rejected.note(producer, epoch, sequence);
             }
         }
         data.tail.truncate(&mut io.tails, end);
         self.buffered = (0, 0);
         data.offsets.end = end;
-        if data.offsets.journaled > end && cx.mutants.has(Mutant::RollBackJournaledBatch) {
-            data.offsets.on_recovered(end, data.offsets.synced);
-        }
+        mutate!(cx.mutants, Mutant::RollBackJournaledBatch if data.offsets.journaled > end
+            => data.offsets.on_recovered(end, data.offsets.synced));
         data.aborted.truncate_end(end);
         data.epochs.roll_back(end);
-        let has_empty_epoch = data
-            .epochs
-            .entries()
-            .last()
-            .is_some_and(|last| last.1 == end);
-        if has_empty_epoch && cx.mutants.has(Mutant::RollBackLeaderEpoch) {
-            data.epochs.truncate_end(end);
-        }
-        let stages = roll_back_segments(cx, io, data);
+        mutate!(cx.mutants, Mutant::RollBackLeaderEpoch
+            if data.epochs.entries().last().is_some_and(|last| last.1 == end)
+            => data.epochs.truncate_end(end));
+        let stages = roll_back_segments(cx, data);
+        mutate!(cx.mutants, Mutant::KeepRolledBackSegment if !data.pending_rolls.is_empty() => {
+            let name = file_name(data.pending_rolls[0].base, LOG);
+            let leftover = data.folder().create(name, io.ops.new_file()).scoped();
+            let [truncate, sync] = stages;
+            data.pending_rolls.clear();
+            return data.run(cx, io, [truncate, sync, vec![leftover]], LogPlan::RolledBack);
+        });
+        data.pending_rolls.clear();
         data.run(cx, io, stages, LogPlan::RolledBack);
     }
 
@@ -581,10 +583,9 @@ fn issue_write(
 
 /// Makes the last created segment active again, without its unwritten batches. Returns the stages
 /// that do the same on disk. The later segments have no files, so there is nothing to remove.
-fn roll_back_segments(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) -> [Stage; 3] {
+fn roll_back_segments(cx: &mut Cx<'_>, data: &mut Contents) -> [Stage; 2] {
     let (folder, end) = (data.folder(), data.offsets.end);
-    let undone = data.segments.split_off(data.created_segments().len());
-    data.pending_rolls.clear();
+    data.segments.truncate(data.created_segments().len());
     let cached = data
         .tail
         .iter()
@@ -592,17 +593,12 @@ fn roll_back_segments(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) -> [Sta
     let cached = Vec::from_iter(cached);
     let active = data.active();
     let len = active.written_size();
-    active.size = cx
-        .mutants
-        .instead(Mutant::KeepPositionOfRefused, len, || active.size);
+    active.size = len;
+    mutate!(cx.mutants, Mutant::KeepPositionOfRefused if active.unwritten > 0
+        => active.size += active.unwritten);
     active.unwritten = 0;
     active.truncate_indexes(end, &cached);
     let file = active.file.expect("an unsealed segment is open");
-    let leftover = undone
-        .first()
-        .filter(|_| cx.mutants.has(Mutant::KeepRolledBackSegment));
-    let leftover =
-        leftover.map(|segment| folder.create(segment.name(LOG), io.ops.new_file()).scoped());
     // Without the sync, a power loss could bring the rejected batches back among later ones.
     [
         vec![Step::new(DiskOp::Truncate {
@@ -610,6 +606,5 @@ fn roll_back_segments(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) -> [Sta
             len: len.into(),
         })],
         vec![folder.sync_files(vec![file])],
-        Vec::from_iter(leftover),
     ]
 }

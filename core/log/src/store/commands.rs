@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use trialog_base::event::Level;
 use trialog_base::io::{Component, Cx, Name};
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_wire::batch::BatchHeader;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset, Uuid};
@@ -184,10 +185,10 @@ impl LogStore {
     /// Renames to `-stray` a log that the metadata does not assign to this broker. As in Kafka, metadata that lost a topic must not cost its
     /// records. Returns the log's path and new name, unless its log directory has failed.
     pub fn set_aside(&mut self, cx: &mut Cx<'_>, id: LogId) -> Option<(String, Name)> {
-        if cx.mutants.has(Mutant::DeleteStray) {
+        mutate!(cx.mutants, Mutant::DeleteStray => {
             self.delete(cx, id);
             return None;
-        }
+        });
         self.retire_replica(cx, id, Disposal::Keep)
     }
 
@@ -452,8 +453,9 @@ impl LogStore {
                 {
                     log.note_tail_file(Some(name.clone()));
                 }
-                let mut stages = files::replace(cx, &mut self.io, folder, name.as_str(), content);
-                files::omit_sync_for(Mutant::RenameMetadataFileBeforeSync, cx, &mut stages);
+                let stages = files::replace(cx, &mut self.io, folder, name.as_str(), content);
+                mutate!(cx.mutants, Mutant::RenameMetadataFileBeforeSync
+                    => let stages = files::without_file_syncs(&stages));
                 self.io.run(
                     cx,
                     folder.dir,

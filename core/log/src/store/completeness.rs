@@ -6,6 +6,7 @@
 
 use trialog_base::collect::set_of;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_wire::ids::LogId;
 
 use crate::directory::Directory;
@@ -36,9 +37,7 @@ pub(super) fn reject_if_journal_is_lost(
     let Some(cause) = markers.find_map(|journal| cause_of_loss(io, dirs, *journal)) else {
         return false;
     };
-    if cx.mutants.has(Mutant::TrustDamagedJournal) {
-        return false;
-    }
+    mutate!(cx.mutants, Mutant::TrustDamagedJournal => return false);
     cx.out.mark(Mark::JournalLossDetected);
     let path = log.identity().path(io);
     let message = format!("{path} may lack acknowledged records, because {cause}. {REMEDY}");

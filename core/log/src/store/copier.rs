@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use trialog_base::collect::set_of;
 use trialog_base::io::{Cx, DiskDone, DiskError, DiskOp, Entry, Name};
+use trialog_base::mutate;
 use trialog_base::time::WallMs;
 use trialog_wire::ids::{FileId, Offset};
 
@@ -318,11 +319,15 @@ impl Copier {
             // The original is shorter than the log believes.
             _ => return Err(fail(DiskError::Failed)),
         }
-        while matches!(self.actions.front(), Some(Action::SyncFiles))
-            && (self.unsynced.is_empty() || cx.mutants.has(Mutant::MoveWithoutSync))
-        {
+        while matches!(self.actions.front(), Some(Action::SyncFiles)) && self.unsynced.is_empty() {
             self.actions.pop_front();
         }
+        mutate!(cx.mutants, Mutant::MoveWithoutSync
+            if matches!(self.actions.front(), Some(Action::SyncFiles)) => {
+            while matches!(self.actions.front(), Some(Action::SyncFiles)) {
+                self.actions.pop_front();
+            }
+        });
         Ok(())
     }
 

@@ -5,6 +5,7 @@ use std::mem::take;
 
 use trialog_base::event::Level;
 use trialog_base::io::{Cx, DiskError};
+use trialog_base::mutate;
 use trialog_wire::ids::{LogId, Offset};
 
 use super::state::LogStore;
@@ -195,8 +196,9 @@ impl LogStore {
             _ if error != DiskError::Full => false,
             LogPlan::Sealed(_) | LogPlan::IndexRebuilt(_) | LogPlan::EpochsSynced(_) => {
                 // A truncation may still end, and its log is then closed like any other.
-                (is_serving || log.is_recovering())
-                    && !cx.mutants.has(Mutant::MarkCleanWithoutEpochs)
+                let may_close = is_serving || log.is_recovering();
+                mutate!(cx.mutants, Mutant::MarkCleanWithoutEpochs => let may_close = false);
+                may_close
             }
             LogPlan::RolledBack => is_serving,
             _ => plan == LogPlan::Closed || plan == LogPlan::MarkerRemoved,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_wire::ids::LogId;
 
 use crate::disk::{Io, Task, Timer};
@@ -47,10 +48,9 @@ impl RetentionCheck {
         };
         self.slow_reads.retain(|_, read| logs.has_read(*read));
         let (ids, next) = logs.chunk_from(from);
-        for (id, consecutive) in ids.into_iter().zip(from.0..) {
-            if id.0 > consecutive && cx.mutants.has(Mutant::StopRetentionAtDeletedLog) {
-                return;
-            }
+        for &id in &ids {
+            mutate!(cx.mutants, Mutant::StopRetentionAtDeletedLog
+                if id > from && ids.binary_search(&LogId(id.0 - 1)).is_err() => return);
             if let Some(log) = logs.get_mut(id)
                 && !self.slow_reads.contains_key(&log.dir())
                 && !log.check_retention(cx, io)

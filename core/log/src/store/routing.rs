@@ -1,6 +1,7 @@
 //! Routes wakeups, completions and signals to the component that waits for them.
 
 use trialog_base::io::{Cx, DiskDone, DiskError, Token};
+use trialog_base::mutate;
 use trialog_base::work::JobResult;
 use trialog_wire::ids::{LogId, Offset};
 
@@ -366,8 +367,8 @@ impl LogStore {
             Ok(_) => Ok(()),
             Err(DiskError::Full) => {
                 let directory = &mut dirs[log.dir()];
-                let is_journaled =
-                    log.is_write_journaled(last) && !cx.mutants.has(Mutant::RollBackJournaledBatch);
+                let is_journaled = log.is_write_journaled(last);
+                mutate!(cx.mutants, Mutant::RollBackJournaledBatch => let is_journaled = false);
                 let is_deferred = directory.reserve.defer_write(io, log, last, is_journaled);
                 let message = directory.reserve.on_shortage(cx, io, logs, DiskError::Full);
                 if is_deferred {

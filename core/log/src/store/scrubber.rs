@@ -7,6 +7,7 @@
 use std::ops::Range;
 
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::rng::keyed;
 use trialog_wire::ids::{LogId, Offset};
 
@@ -42,9 +43,10 @@ impl Scrubber {
     }
 
     pub fn on_timer(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
-        if io.stopping || cx.mutants.has(Mutant::NeverScrub) {
+        if io.stopping {
             return;
         }
+        mutate!(cx.mutants, Mutant::NeverScrub => return);
         if self.cursor.is_none() {
             self.start_sweep(cx, io);
             self.move_to(io, logs, LogId(0));

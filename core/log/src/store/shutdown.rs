@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use trialog_base::collect::set_of;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_wire::ids::LogId;
 
 use crate::cache::BlockCache;
@@ -106,10 +107,11 @@ impl Shutdown {
                 directory.write_all_checkpoints(cx, io, logs);
             }
         }
-        if self.phase == Phase::Checkpointing
-            && (!dirs.iter().any(|directory| directory.is_writing(io))
-                || cx.mutants.has(Mutant::MarkBeforeCheckpoints))
-        {
+        let is_checkpointed = self.phase == Phase::Checkpointing
+            && !dirs.iter().any(|directory| directory.is_writing(io));
+        mutate!(cx.mutants, Mutant::MarkBeforeCheckpoints if self.phase == Phase::Checkpointing
+            => let is_checkpointed = true);
+        if is_checkpointed {
             self.phase = Phase::Marking;
             let candidates = (0..dirs.len()).filter(|dir| !self.unclean.contains(dir));
             self.marking = candidates
@@ -148,20 +150,26 @@ impl Shutdown {
             } else {
                 return self.busy.is_empty() && self.closing == 0;
             };
-            // Some logs of a failed directory may not be offline yet.
-            let log = logs.get_mut(id).filter(|log| {
-                !io.has_failed(log.dir()) || cx.mutants.has(Mutant::StopWaitsForFailedDirectory)
-            });
-            let Some(log) = log else { continue };
+            let Some(log) = logs.get_mut(id) else {
+                continue;
+            };
             let dir = log.dir();
+            // Some logs of a failed directory may not be offline yet.
+            let has_failed = io.has_failed(dir);
+            mutate!(cx.mutants, Mutant::StopWaitsForFailedDirectory => let has_failed = false);
+            if has_failed {
+                continue;
+            }
             dirs[dir].markers.remove(cx, io, log);
-            match log.close(cx, io) {
+            let closing = log.close(cx, io);
+            mutate!(cx.mutants, Mutant::StopDuringTruncation
+                if matches!(closing, Closing::Changing) && !self.has_shortage => {
+                self.note_unclosable_log(dir);
+                continue;
+            });
+            match closing {
                 Closing::Started => self.closing += 1,
-                Closing::Changing
-                    if self.has_shortage || cx.mutants.has(Mutant::StopDuringTruncation) =>
-                {
-                    self.note_unclosable_log(dir)
-                }
+                Closing::Changing if self.has_shortage => self.note_unclosable_log(dir),
                 Closing::Busy | Closing::Changing => {
                     found_busy += 1;
                     self.busy.push_back(id);

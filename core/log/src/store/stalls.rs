@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use trialog_base::event::Event;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 
@@ -60,13 +61,15 @@ impl LogStore {
         let dirs = 0..self.stalls.dirs.len();
         for (dir, device) in dirs.flat_map(|dir| [(dir, Device::Logs), (dir, Device::Journal)]) {
             for change in [Change::Write, Change::Sync] {
-                let checks = match waiting.contains(&(dir, device, change))
-                    && !(change == Change::Sync && cx.mutants.has(Mutant::IgnoreStalledSyncs))
-                {
-                    true => self.stalls.dirs[dir][device as usize]
+                let is_waiting = waiting.contains(&(dir, device, change));
+                mutate!(cx.mutants, Mutant::IgnoreStalledSyncs if change == Change::Sync
+                    => let is_waiting = false);
+                let checks = if is_waiting {
+                    self.stalls.dirs[dir][device as usize]
                         .of(change)
-                        .saturating_add(1),
-                    false => 0,
+                        .saturating_add(1)
+                } else {
+                    0
                 };
                 self.set_checks(cx, dir, device, change, checks);
             }
@@ -122,11 +125,8 @@ impl LogStore {
         } else {
             Device::Logs
         };
-        Some((
-            dir,
-            cx.mutants
-                .instead(Mutant::CountStallsAcrossVolumes, device, || Device::Logs),
-        ))
+        mutate!(cx.mutants, Mutant::CountStallsAcrossVolumes => let device = Device::Logs);
+        Some((dir, device))
     }
 
     fn changes_journal(&self, waiter: Waiter) -> bool {

@@ -5,6 +5,7 @@ use trialog_base::invariant;
 use trialog_base::io::{Component, Cx, Effect, Token};
 use trialog_base::log_counts::LogCounts;
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_base::pending::Pending;
 use trialog_base::work::{Job, Scanned, ScannedBatch, ValidBatch};
 use trialog_log::{Append, LogStore, Origin};
@@ -99,8 +100,8 @@ pub(super) fn awaits_gap(
         return false;
     }
     cx.out.mark(Mark::GapReplicated);
-    !cx.mutants.has(Mutant::ReplicateGapUnrecorded)
-        && !store.permit_gap(cx, check.log, base, check.high_watermark)
+    mutate!(cx.mutants, Mutant::ReplicateGapUnrecorded => return false);
+    !store.permit_gap(cx, check.log, base, check.high_watermark)
 }
 
 /// Appends a batch from the leader unchanged. Skips a batch that the log already has.
@@ -121,7 +122,8 @@ pub(super) fn append(
             header.base_offset
         ));
     }
-    let is_later = header.leader_epoch > check.epoch && !cx.mutants.has(Mutant::TakeLaterEpoch);
+    let is_later = header.leader_epoch > check.epoch;
+    mutate!(cx.mutants, Mutant::TakeLaterEpoch => let is_later = false);
     if header.base_offset < end || is_later {
         return Err(format!(
             "received a batch at offset {} in epoch {}, expected offset {end} in epoch {}",

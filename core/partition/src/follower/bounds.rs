@@ -3,6 +3,7 @@
 use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_log::{LogStore, RemoteRequest};
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset};
 use trialog_wire::{ErrorCode, ListOffsetsResponse};
@@ -56,6 +57,10 @@ impl Followers {
         if bound == Bound::End {
             self.catch_up.on_leader_end(store, log, offset);
         }
+        let logs_agree = bound == Bound::LastDeleted
+            && offset == view.end
+            && LogEnd::of(store, log, offset).epoch == Some(epoch);
+        mutate!(cx.mutants, Mutant::ForgetProducersAtLeaderStart => let logs_agree = false);
         match bound {
             Bound::LocalStart => {
                 if let Some(comparison) = partition.comparison_mut() {
@@ -71,20 +76,17 @@ impl Followers {
             }
             // The logs agree, so the replica keeps its producers. A leader that has forgotten its last deleted record returns the epoch of
             // its first one, which proves the same. Deleted records are committed.
-            Bound::LastDeleted
-                if LogEnd::of(store, log, offset).epoch == Some(epoch)
-                    && !cx.mutants.has(Mutant::ForgetProducersAtLeaderStart) =>
-            {
+            Bound::LastDeleted if logs_agree => {
                 if partition.on_leader_high_watermark(offset) {
                     moved.push(log);
                 }
+                mutate!(cx.mutants, Mutant::AwaitRepeatedLeaderStart
+                    => return self.set_phase(cx, log, Phase::Ready));
                 // An incremental fetch does not repeat the log start of an idle partition.
-                if !cx.mutants.has(Mutant::AwaitRepeatedLeaderStart) {
-                    if let Some(replica) = self.replicas.get_mut(&log) {
-                        replica.leader_start = offset;
-                    }
-                    follow_start(cx, store, partition, offset);
+                if let Some(replica) = self.replicas.get_mut(&log) {
+                    replica.leader_start = offset;
                 }
+                follow_start(cx, store, partition, offset);
                 return self.set_phase(cx, log, Phase::Ready);
             }
             Bound::End if offset >= view.end => {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_wire::ListOffsetsRequest;
 use trialog_wire::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, Uuid};
@@ -63,9 +64,11 @@ pub fn fetch_topics(
 ) -> Vec<FetchTopic> {
     let mut topics: BTreeMap<Uuid, Vec<FetchPartition>> = BTreeMap::new();
     for (entry, last_epoch, start) in requested {
+        let current_leader_epoch = entry.epoch.0;
+        mutate!(mutants, Mutant::FetchWithoutEpoch => let current_leader_epoch = -1);
         let partition = FetchPartition {
             partition: entry.index.0,
-            current_leader_epoch: mutants.instead(Mutant::FetchWithoutEpoch, entry.epoch.0, || -1),
+            current_leader_epoch,
             fetch_offset: entry.fetch_offset.0,
             last_fetched_epoch: last_epoch.0,
             log_start_offset: start.0,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use trialog_base::config::Config;
 use trialog_base::event::{Event, Flow};
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_log::LogStore;
 use trialog_metadata::{Delta, Image};
@@ -92,9 +93,9 @@ impl Followers {
     /// Applies changed metadata to the throttle. After a change, each held replica is checked again.
     pub fn update_throttle(&mut self, cx: &mut Cx, config: &Config, image: &Image, delta: &Delta) {
         let throttle = &mut self.throttling.throttle;
-        if throttle.update(cx.now.mono, config, image, delta)
-            && (self.throttling.held.is_empty() || !cx.mutants.has(Mutant::HoldAfterThrottleEnds))
-        {
+        if throttle.update(cx.now.mono, config, image, delta) {
+            mutate!(cx.mutants, Mutant::HoldAfterThrottleEnds if !self.throttling.held.is_empty()
+                => return);
             while let Some(log) = self.throttling.held.pop() {
                 self.set_phase(cx, log, Phase::Ready);
             }
@@ -140,9 +141,11 @@ impl Followers {
         let (replica, view) = (self.replicas.get(&partition.log), store.view(partition.log));
         partition.assignment().isr.contains(&self.node)
             || replica.zip(view).is_some_and(|(replica, view)| {
-                replica.sync.has_committed(view.end)
-                    || (cx.now.mono < replica.sync.awaited_until
-                        && !cx.mutants.has(Mutant::HoldJoiningFollower))
+                let has_committed = replica.sync.has_committed(view.end);
+                let is_awaited = cx.now.mono < replica.sync.awaited_until;
+                mutate!(cx.mutants, Mutant::HoldJoiningFollower if !has_committed
+                    => let is_awaited = false);
+                has_committed || is_awaited
             })
     }
 
@@ -165,11 +168,13 @@ impl Followers {
             replica.is_some_and(|replica| replica.fetcher == id && replica.phase == Phase::Ready)
                 && !grants.contains_key(log)
                 && partitions.of(*log).is_some_and(|partition| {
-                    throttle.applies_to(partition)
-                        && match self.is_in_sync(cx, store, partition) {
-                            true => cx.mutants.has(Mutant::ThrottleInSyncOnFollower),
-                            false => !cx.mutants.has(Mutant::IgnoreFollowerThrottle),
-                        }
+                    if !throttle.applies_to(partition) {
+                        return false;
+                    }
+                    let is_exempt = self.is_in_sync(cx, store, partition);
+                    mutate!(cx.mutants, Mutant::ThrottleInSyncOnFollower => let is_exempt = false);
+                    mutate!(cx.mutants, Mutant::IgnoreFollowerThrottle => let is_exempt = true);
+                    !is_exempt
                 })
         };
         let logs = fetcher.changed.iter().filter(needs_grant);

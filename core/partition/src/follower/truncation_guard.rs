@@ -19,6 +19,7 @@ use std::time::Duration;
 use trialog_base::config::{Config, LogConfig};
 use trialog_base::event::{ClusterEvent, Event, Level};
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_log::LogStore;
 use trialog_metadata::{self as metadata, Delta, Image, Resource};
@@ -157,8 +158,8 @@ impl TruncationGuard {
         to: Offset,
     ) -> Decision {
         let node = NodeId(settings.0.node_id());
-        let is_committed = self.loses_committed(store, settings, partition, to)
-            && !cx.mutants.has(Mutant::TruncateCommitted);
+        let is_committed = self.loses_committed(store, settings, partition, to);
+        mutate!(cx.mutants, Mutant::TruncateCommitted => let is_committed = false);
         if partition.is_verifying() {
             // A witness that lacks committed records is damaged, and the comparison times out.
             return if is_committed {
@@ -170,9 +171,11 @@ impl TruncationGuard {
         let elections = self.elections.get_mut(&partition.topic_id);
         let elections = elections.and_then(|partitions| partitions.get_mut(&partition.index.0));
         let has_doubt = elections.as_ref().is_some_and(|known| known.has_doubt);
-        let late = elections.filter(|elections| {
-            elections.witnesses.is_some() && !cx.mutants.has(Mutant::DiscardTailOfLateWitness)
-        });
+        let is_late = elections
+            .as_ref()
+            .is_some_and(|known| known.witnesses.is_some());
+        mutate!(cx.mutants, Mutant::DiscardTailOfLateWitness => let is_late = false);
+        let late = elections.filter(|_| is_late);
         if is_committed {
             let decision = if late.is_none() || partition.assignment().elr.contains(&node) {
                 Decision::Keep

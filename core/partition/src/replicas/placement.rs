@@ -7,6 +7,7 @@ use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_log::{LogStore, LogView};
 use trialog_metadata::{Image, Partition, Topic};
 use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, PartitionIndex, Uuid};
@@ -52,10 +53,10 @@ pub(super) fn reconcile(
             topic_id = image.topics.by_name(view.topic).map(|topic| topic.id),
             online = view.online
         );
-        let is_identified = view.online || store.find(stored_id, index) == Some(log);
-        if (is_identified || !cx.mutants.has(Mutant::KeepUnreadableLog))
-            && let Some((path, renamed)) = store.set_aside(cx, log)
-        {
+        mutate!(cx.mutants, Mutant::KeepUnreadableLog
+            if !view.online && store.find(stored_id, index) != Some(log)
+            => return);
+        if let Some((path, renamed)) = store.set_aside(cx, log) {
             strays.add(replica.is_some(), path, renamed);
         }
         return;
@@ -68,7 +69,8 @@ pub(super) fn reconcile(
                 .is_some_and(|view| Some(view.dir) == assigned)
         };
         let (first, second) = (log.min(other), log.max(other));
-        let keeps_second = is_assigned(second) && !cx.mutants.has(Mutant::ServeFirstDuplicate);
+        let keeps_second = is_assigned(second);
+        mutate!(cx.mutants, Mutant::ServeFirstDuplicate => let keeps_second = false);
         // Release 0.2.0 did not record the move of a single replica, so the metadata may name the older log.
         let is_current = |log, other| {
             let views = store.view(log).zip(store.view(other));
@@ -122,9 +124,9 @@ pub(super) fn locate(
         (None, Some(_))
             if is_electable
                 && let Some(future) = (store.idle_futures(&topic.name, index).iter())
-                    .find(|future| Some(future.dir) == dir && future.is_of(topic.id))
-                && !cx.mutants.has(Mutant::ReplaceLogOfFuture) =>
+                    .find(|future| Some(future.dir) == dir && future.is_of(topic.id)) =>
         {
+            mutate!(cx.mutants, Mutant::ReplaceLogOfFuture => return Ok(Source::Create(dir)));
             format!(
                 "was being moved from a log directory that has failed or is missing. Bring that directory back and restart the node. If it is lost, rename {} to {}-{index} and restart: that copy may lack the newest records",
                 future.name(),
@@ -220,5 +222,6 @@ fn topic_of_damaged<'a>(cx: &mut Cx, image: &'a Image, view: LogView<'_>) -> Opt
     let (stored, expected) = (view.topic_id.to_string(), topic.id.to_string());
     let differences = stored.chars().zip(expected.chars()).filter(|(a, b)| a != b);
     let is_damaged = view.topic_id == Uuid::ZERO || differences.count() == 1;
-    (is_damaged && !cx.mutants.has(Mutant::TrustPartitionMetadata)).then_some(topic)
+    mutate!(cx.mutants, Mutant::TrustPartitionMetadata => let is_damaged = false);
+    is_damaged.then_some(topic)
 }

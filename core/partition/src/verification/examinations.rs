@@ -8,6 +8,7 @@ use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::event::{ClusterEvent, Event, Level};
 use trialog_base::io::{Cx, Wake};
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_metadata::Resource;
@@ -76,15 +77,13 @@ impl LocalLogs<'_> {
         {
             return;
         }
-        if !comparison.witnesses.contains(&follower) && cx.mutants.has(Mutant::TrustAnyWitness) {
-            comparison.witnesses.insert(follower);
-        }
+        mutate!(cx.mutants, Mutant::TrustAnyWitness if !comparison.witnesses.contains(&follower)
+            => comparison.witnesses.insert(follower));
         // Only a witness could take over from a replica that goes offline.
         let has_records = (Offset(0)..position.offset).contains(&position.log_start);
-        if has_records
-            && !comparison.witnesses.is_empty()
-            && !cx.mutants.has(Mutant::SpreadRemovedHead)
-        {
+        let compares_start = has_records && !comparison.witnesses.is_empty();
+        mutate!(cx.mutants, Mutant::SpreadRemovedHead => let compares_start = false);
+        if compares_start {
             self.store.compare_start(cx, log, position.log_start);
         }
         let end = LogEnd {
@@ -120,8 +119,8 @@ impl LocalLogs<'_> {
         let yields = partition.assignment().elr.contains(&follower)
             && other.exceeds(end)
             && other.epoch < Some(partition.assignment().leader_epoch)
-            && (followers_min(partition) > 0 || partition.written() == end.offset)
-            && !cx.mutants.has(Mutant::IgnoreLateWitness);
+            && (followers_min(partition) > 0 || partition.written() == end.offset);
+        mutate!(cx.mutants, Mutant::IgnoreLateWitness => let yields = false);
         if yields {
             if partition.successor().is_none() {
                 let message = format!(
@@ -184,6 +183,7 @@ impl LocalLogs<'_> {
         } else {
             followers_min(partition)
         };
+        mutate!(cx.mutants, Mutant::LeadAloneAfterTimeout => let followers_min = 0);
         let timeout_ms = self.config.trialog_leader_verification_timeout_ms();
         let input = Examination {
             now: cx.now.mono,
@@ -191,26 +191,21 @@ impl LocalLogs<'_> {
             end: view.end,
             local: is_settled.then(|| LogEnd::of(self.store, log, view.gap.unwrap_or(view.end))),
             is_full: self.store.is_full(view.dir),
-            followers_min: cx
-                .mutants
-                .instead(Mutant::LeadAloneAfterTimeout, followers_min, || 0),
+            followers_min,
             absent_since: &|id| absent_since(id).filter(|_| !image.is_unfenced(id.0)),
         };
         let comparison = partition.comparison_mut()?;
         let mut outcome = comparison.examine(&input);
-        if comparison.witnesses.is_empty()
-            && (permits_loss || cx.mutants.has(Mutant::TrustLastKnownLeader))
-        {
+        mutate!(cx.mutants, Mutant::TrustLastKnownLeader if comparison.witnesses.is_empty()
+            => let permits_loss = true);
+        if comparison.witnesses.is_empty() && permits_loss {
             outcome = Outcome::Confirmed;
         }
-        if matches!(outcome, Outcome::Blocked(_)) && cx.mutants.has(Mutant::LeadWhileBlocked) {
-            outcome = Outcome::TimedOut;
-        }
-        if cx.mutants.has(Mutant::LeadUnverified)
-            || comparison.source().is_some() && cx.mutants.has(Mutant::IgnoreLongerLog)
-        {
-            outcome = Outcome::Confirmed;
-        }
+        mutate!(cx.mutants, Mutant::LeadWhileBlocked if matches!(outcome, Outcome::Blocked(_))
+            => outcome = Outcome::TimedOut);
+        mutate!(cx.mutants, Mutant::LeadUnverified => outcome = Outcome::Confirmed);
+        mutate!(cx.mutants, Mutant::IgnoreLongerLog if comparison.source().is_some()
+            => outcome = Outcome::Confirmed);
         let next = match outcome {
             Outcome::Confirmed | Outcome::TimedOut => return self.lead(cx, log, outcome, &input),
             Outcome::Waiting(next) => next?,

@@ -27,6 +27,7 @@
 use bytes::Bytes;
 use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_log::ReadId;
 use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset};
 
@@ -68,12 +69,11 @@ impl StateWriter {
         };
         self.min_log_end = copy.min_log_end;
         self.needs_copy = true;
-        if !self.is_missing
-            || cx.mutants.has(Mutant::AwaitLeaderWithoutState)
-            || cx.mutants.has(Mutant::VoteWithoutState)
-        {
+        if !self.is_missing {
             return;
         }
+        mutate!(cx.mutants, Mutant::AwaitLeaderWithoutState => return);
+        mutate!(cx.mutants, Mutant::VoteWithoutState => return);
         let origin = store.origin(log);
         // The manual has the operator delete the list of incarnations after a restore that the file system does not reveal.
         let is_restored = origin.is_copy
@@ -102,8 +102,10 @@ impl StateWriter {
             return;
         }
         self.lacks_state |= log.last_epoch(store) > self.state.epoch;
-        self.lacks_state = self.lacks_state && !cx.mutants.has(Mutant::VoteWithoutState);
-        self.had_records = !cx.mutants.has(Mutant::EndSurveyAtTruncation);
+        mutate!(cx.mutants, Mutant::VoteWithoutState if self.lacks_state
+            => self.lacks_state = false);
+        self.had_records = true;
+        mutate!(cx.mutants, Mutant::EndSurveyAtTruncation => self.had_records = false);
         self.needs_copy |= is_dynamic;
         let (level, result) = match (membership.is_alone(), self.lacks_state) {
             (true, _) => (
@@ -132,9 +134,9 @@ impl StateWriter {
         log: LogId,
         membership: &Membership,
     ) -> Option<ReadId> {
-        self.has_copy = membership.is_controller()
-            && (!membership.is_alone()
-                || (self.needs_copy && !cx.mutants.has(Mutant::KeepOutdatedVoteCopy)));
+        self.has_copy = membership.is_controller() && (!membership.is_alone() || self.needs_copy);
+        mutate!(cx.mutants, Mutant::KeepOutdatedVoteCopy if self.has_copy && membership.is_alone()
+            => self.has_copy = false);
         self.needs_copy |= self.has_copy;
         self.has_copy.then(|| {
             let copy = VoteCopy {

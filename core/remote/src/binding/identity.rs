@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use trialog_base::decision;
 use trialog_base::decision::Subject;
+use trialog_base::mutate;
 use trialog_base::rng::Purpose;
 use trialog_base::time::Instant;
 use trialog_wire::ids::Uuid;
@@ -138,12 +139,13 @@ impl Identity {
         let is_shared =
             proposal.is_some_and(|proposal| proposal.broker != ctx.logs.config.node_id());
         let is_lone = ctx.logs.image.brokers.len() == 1;
+        mutate!(ctx.cx.mutants, Mutant::BindFirstStoreAlone if !is_shared => let is_lone = true);
         let evidence = Evidence {
             bound: self.bound,
             owner: findings.owner.map(|owner| owner.store),
             sample: findings.sample,
             is_shared,
-            is_lone: is_lone || (!is_shared && ctx.cx.mutants.has(Mutant::BindFirstStoreAlone)),
+            is_lone,
         };
         let random = Uuid::random_from(ctx.cx.rng.bits(Purpose::StoreId, 0, 0));
         let store = self.bound.or(proposal.map(|proposal| proposal.store));

@@ -1,5 +1,6 @@
 //! The objects below `trialog-CLUSTERID/`. All but the marker hold one stamp, and are overwritten.
 
+use trialog_base::mutate;
 use trialog_base::object::{ObjectOp, ObjectResult};
 use trialog_wire::ids::Uuid;
 
@@ -63,8 +64,8 @@ impl Marker {
     /// Whether [`Marker::read`] has found it.
     pub fn is_found(ctx: &mut Context, result: &ObjectResult) -> bool {
         let is_found = bytes_of(result) == MARKER_TEXT;
-        let mutants = &mut ctx.cx.mutants;
-        mutants.instead(Mutant::TrustAnyStore, is_found, || is_conclusive(result))
+        mutate!(ctx.cx.mutants, Mutant::TrustAnyStore => let is_found = is_conclusive(result));
+        is_found
     }
 
     pub(super) fn write(self, ctx: &mut Context) -> Ticket {

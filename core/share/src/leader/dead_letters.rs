@@ -11,6 +11,7 @@ use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::event::{Delivery, Event, Level, ShareEvent};
 use trialog_base::io::{Component, Cx, Effect};
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::work::dead_letters::{DeadLetters, Letter};
 use trialog_base::work::{Job, RecordsFault};
@@ -34,7 +35,7 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// The pause while the broker is busy with other batches, or a new leader learns its high watermark.
 const BUSY_BACKOFF: Duration = Duration::from_millis(100);
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Destination {
     partition: (Uuid, PartitionIndex),
     /// The topic's `max.message.bytes`.
@@ -116,13 +117,13 @@ impl SharePartition {
             .dead_letter_topic
             .as_ref()
             .map(|topic| self.destination(logs, resources, topic));
+        mutate!(cx.mutants, Mutant::ArchiveWithoutDeadLetter if matches!(destination, Some(Err(_)))
+            => let destination = None);
         let destination = match destination {
             Some(Ok(destination)) => destination,
-            Some(Err(reason)) if !cx.mutants.has(Mutant::ArchiveWithoutDeadLetter) => {
-                return self.on_blocked(cx, reason);
-            }
+            Some(Err(reason)) => return self.on_blocked(cx, reason),
             // The operator has turned the dead-letter queue off.
-            _ => {
+            None => {
                 self.warn(cx, &format!("skips {} pending dead letters from offset {first}: its dead-letter topic is unset, or share.version is below 2", letters.len()));
                 decision!(
                     cx.out,

@@ -3,6 +3,7 @@
 use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_partition::LocalLogs;
 use trialog_wire::ids::{Offset, RequestId};
@@ -119,11 +120,9 @@ impl Leaders {
             return Ok(Default::default());
         };
         let sent = buffer.within(next, demand.bytes, demand.at_least_one);
-        let all = batches_from(&buffer.batches, next);
-        let candidates =
-            &all[..cx
-                .mutants
-                .instead(Mutant::AcquireBeyondResponse, sent.len(), || all.len())];
+        let candidates = sent;
+        mutate!(cx.mutants, Mutant::AcquireBeyondResponse
+            => let candidates = batches_from(&buffer.batches, next));
         let acquired =
             partition
                 .window
@@ -158,11 +157,11 @@ impl Leaders {
             .acknowledge(cx, &partition.settings, member, batches)?;
         partition.waiters.insert(request);
         // Even a repeated accept that changes nothing waits, because the first one may not be committed yet.
-        match batches.iter().all(Acknowledgement::only_renews)
-            || cx.mutants.has(Mutant::ConfirmAcceptBeforeCommit)
-        {
-            true => Ok(Receipt::NOTHING),
-            false => Ok(Receipt(partition.id, partition.window.needed_write())),
+        if batches.iter().all(Acknowledgement::only_renews) {
+            Ok(Receipt::NOTHING)
+        } else {
+            mutate!(cx.mutants, Mutant::ConfirmAcceptBeforeCommit => return Ok(Receipt::NOTHING));
+            Ok(Receipt(partition.id, partition.window.needed_write()))
         }
     }
 

@@ -2,6 +2,7 @@
 
 use trialog_base::config::memory::Budget;
 use trialog_base::io::{Component, Cx, Effect};
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::work::{BatchSpan, Job};
 use trialog_log::{ReadOutcome, Records};
@@ -246,9 +247,7 @@ impl SharePartition {
             position += len;
         };
         for span in spans {
-            if !span.has_records && cx.mutants.has(Mutant::StallShareAtMarker) {
-                break;
-            }
+            mutate!(cx.mutants, Mutant::StallShareAtMarker if !span.has_records => break);
             if let Some(first) = span.first {
                 push(first.0, 0, false);
             }
@@ -258,8 +257,8 @@ impl SharePartition {
                     logs.store
                         .aborted(self.log, span.last, span.last.next())
                         .any(|(id, _)| id == producer)
-                })
-                && !cx.mutants.has(Mutant::ShareAbortedRecords);
+                });
+            mutate!(cx.mutants, Mutant::ShareAbortedRecords => let is_aborted = false);
             push(
                 span.last.next().0,
                 span.len as usize,

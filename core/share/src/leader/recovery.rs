@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use trialog_base::config::group_key::ERRORS_DEADLETTERQUEUE_TOPIC_NAME;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_metadata::{Delta, Image, Resource, SHARE_STATE_TOPIC};
@@ -88,8 +89,8 @@ impl Leaders {
         let must_repeat = match outcome {
             Ok(state) => {
                 let needs_load = state.ranges.iter().any(|range| range.state == ARCHIVING)
-                    && self.current(cx, logs, key).is_none()
-                    && !cx.mutants.has(Mutant::AwaitFetchForDeadLetters);
+                    && self.current(cx, logs, key).is_none();
+                mutate!(cx.mutants, Mutant::AwaitFetchForDeadLetters => let needs_load = false);
                 needs_load && self.load(cx, logs, key).is_err()
             }
             // The next leader checks the partition.

@@ -13,6 +13,7 @@ use std::ops::Bound;
 
 use trialog_base::config::Config;
 use trialog_base::config::memory::Budget;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_coordinator::{ContextOf, Growth, Machine, Record, Waiter};
 use trialog_metadata::Image;
@@ -171,10 +172,10 @@ impl ShareStates {
             // its duplicates are recognizable only once no such broker can be in the cluster.
             let is_duplicate =
                 start == NO_START || (ctx.image.share_version() >= 2 && start <= state.start);
-            if state_epoch == state.state_epoch
-                && is_duplicate
-                && !ctx.mutants.has(Mutant::RepeatShareInitialization)
-            {
+            mutate!(ctx.mutants, Mutant::RepeatShareInitialization
+                if state_epoch == state.state_epoch
+                => let is_duplicate = false);
+            if state_epoch == state.state_epoch && is_duplicate {
                 return Ok(State::default());
             }
         }
@@ -213,9 +214,8 @@ impl ShareStates {
 
     fn read_and_fence(&mut self, ctx: &mut Context, key: &ShareKey, leader_epoch: i32) -> Outcome {
         let state = self.state_for(ctx, key, leader_epoch)?.clone();
-        if leader_epoch > state.leader_epoch
-            && !ctx.mutants.has(Mutant::ReadShareStateWithoutFencing)
-        {
+        if leader_epoch > state.leader_epoch {
+            mutate!(ctx.mutants, Mutant::ReadShareStateWithoutFencing => return Ok(state));
             self.put_change(
                 ctx,
                 key,
@@ -244,18 +244,14 @@ impl ShareStates {
         }
         let updates = std::mem::take(&mut change.ranges);
         ranges::merge(&mut change.ranges, updates, change.start);
-        if !change.ranges.is_empty()
-            && ctx.mutants.has(Mutant::PreferLaterShareWrite)
-            && let Some(entry) = self.entries.get_mut(key)
-        {
+        mutate!(ctx.mutants, Mutant::PreferLaterShareWrite if !change.ranges.is_empty() => {
             let is_covered = |old: &StateRange| {
-                change
-                    .ranges
-                    .iter()
-                    .any(|new| new.first <= old.first && old.end <= new.end)
+                change.ranges.iter().any(|new| new.first <= old.first && old.end <= new.end)
             };
-            entry.state.ranges.retain(|old| !is_covered(old));
-        }
+            if let Some(entry) = self.entries.get_mut(key) {
+                entry.state.ranges.retain(|old| !is_covered(old));
+            }
+        });
         self.put_change(ctx, key, change);
         Ok(State::default())
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use trialog_base::decision;
 use trialog_base::decision::Subject;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_coordinator::Record;
 use trialog_wire::ids::Offset;
@@ -50,12 +51,10 @@ impl ShareStates {
                 .state_after(scan.cursor.as_ref())
                 .map(|(key, _)| key.clone())
             else {
-                let needed =
-                    ctx.mutants
-                        .instead(Mutant::PruneNeededShareSnapshot, scan.needed, || {
-                            self.last_change
-                        });
-                ctx.actions.push(needed);
+                mutate!(ctx.mutants, Mutant::PruneNeededShareSnapshot
+                    if scan.needed != self.last_change
+                    => scan.needed = self.last_change);
+                ctx.actions.push(scan.needed);
                 return Scan::after_interval(ctx);
             };
             self.refresh(ctx, &key);

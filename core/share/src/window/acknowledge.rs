@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use trialog_base::event::Delivery;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_metadata::ShareSettings;
 use trialog_wire::{ErrorCode, Str};
 
@@ -74,9 +75,10 @@ impl Window {
         let checked = batches
             .iter()
             .try_for_each(|batch| self.check_batch(cx, settings, member, batch, &mut stretches));
-        if checked.is_ok()
-            || (!stretches.is_empty() && cx.mutants.has(Mutant::ApplyPartOfAcknowledgements))
-        {
+        let is_valid = checked.is_ok();
+        mutate!(cx.mutants, Mutant::ApplyPartOfAcknowledgements if !stretches.is_empty()
+            => let is_valid = true);
+        if is_valid {
             for (offsets, kind) in stretches {
                 for index in self.split(offsets) {
                     self.apply(cx, settings, index, kind);
@@ -113,12 +115,9 @@ impl Window {
             let is_held = self
                 .overlapping(offsets.clone())
                 .all(|run| run.is_held_by(member));
-            let is_held = cx
-                .mutants
-                .instead(Mutant::AcknowledgeWithoutLock, is_held, || {
-                    self.overlapping(offsets.clone())
-                        .all(|run| run.expiry().is_some())
-                });
+            mutate!(cx.mutants, Mutant::AcknowledgeWithoutLock
+                => let is_held =
+                    self.overlapping(offsets.clone()).all(|run| run.expiry().is_some()));
             if is_repeated || !is_held || (kind == RENEW && !settings.allows_renewal) {
                 return Err(ErrorCode::INVALID_RECORD_STATE);
             }
@@ -141,9 +140,8 @@ impl Window {
             }
             RENEW => {
                 report(cx, Delivery::Renewed, records);
-                if let Status::Acquired { until, .. } = &mut self.runs[index].status
-                    && !cx.mutants.has(Mutant::IgnoreLockRenewal)
-                {
+                if let Status::Acquired { until, .. } = &mut self.runs[index].status {
+                    mutate!(cx.mutants, Mutant::IgnoreLockRenewal => return);
                     *until = cx.now.mono + settings.lock_duration;
                 }
             }

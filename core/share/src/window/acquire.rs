@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use trialog_base::event::Delivery;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_metadata::ShareSettings;
 use trialog_wire::Str;
 use trialog_wire::share_fetch_response::AcquiredRecords;
@@ -103,12 +104,9 @@ impl Window {
         let quota = match self.free(settings) {
             // Redeliveries do not extend a full window.
             ..=0 => demand.records,
-            free => cx
-                .mutants
-                .instead(Mutant::ExceedRecordLocks, demand.records.min(free), || {
-                    demand.records
-                }),
+            free => demand.records.min(free),
         };
+        mutate!(cx.mutants, Mutant::ExceedRecordLocks => let quota = demand.records);
         let lock = Status::Acquired {
             member: member.clone(),
             until: cx.now.mono + settings.lock_duration,
@@ -135,9 +133,7 @@ impl Window {
             let offsets = first..cohort.end.min(below);
             let reduced =
                 self.reduced_delivery(settings, offsets.clone(), cohort.end - cohort.start);
-            let reduced = cx
-                .mutants
-                .instead(Mutant::RedeliverEntireBatch, reduced, || None);
+            mutate!(cx.mutants, Mutant::RedeliverEntireBatch => let reduced = None);
             if reduced.is_some() && total > 0 {
                 break;
             }
@@ -224,9 +220,10 @@ impl Window {
         let mut total = 0;
         for index in self.split(offsets) {
             let run = &self.runs[index];
-            if run.status != Status::Available
-                && !(run.expiry().is_some() && cx.mutants.has(Mutant::AcquireLockedRecords))
-            {
+            let is_available = run.status == Status::Available;
+            mutate!(cx.mutants, Mutant::AcquireLockedRecords if run.expiry().is_some()
+                => let is_available = true);
+            if !is_available {
                 continue;
             }
             self.split_at(run.first + run.len().min(limit - total));

@@ -12,6 +12,7 @@ use std::ops::Range;
 
 use trialog_base::event::{Delivery, Event, ShareEvent};
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::work::dead_letters::Letter;
 use trialog_metadata::ShareSettings;
@@ -126,7 +127,8 @@ pub(crate) struct Window {
 impl Window {
     /// An empty window whose start offset is not stored yet.
     pub fn starting_at(cx: &mut Cx, start: i64) -> Window {
-        let needed = WriteNumber((!cx.mutants.has(Mutant::KeepShareStartInMemory)).into());
+        let needed = WriteNumber(1);
+        mutate!(cx.mutants, Mutant::KeepShareStartInMemory => let needed = WriteNumber(0));
         Window {
             start,
             needed,
@@ -146,11 +148,8 @@ impl Window {
         for range in ranges {
             // Locks are not stored, so the records in a gap were in flight.
             if window.end() < range.first {
-                let status =
-                    cx.mutants
-                        .instead(Mutant::ArchiveShareStateGaps, Status::Available, || {
-                            Status::Archived
-                        });
+                let status = Status::Available;
+                mutate!(cx.mutants, Mutant::ArchiveShareStateGaps => let status = Status::Archived);
                 window.runs.push(Run {
                     status,
                     ..Run::undelivered(window.end()..range.first)
@@ -159,22 +158,20 @@ impl Window {
             let status = match range.state {
                 code::ACKNOWLEDGED => Status::Accepted,
                 // The cause is not stored.
-                code::ARCHIVING if !cx.mutants.has(Mutant::ForgetDeadLettersAtLoad) => {
-                    Status::Archiving {
-                        is_rejected: range.count < settings.delivery_limit,
-                    }
-                }
-                code::ARCHIVING | code::ARCHIVED => Status::Archived,
+                code::ARCHIVING => Status::Archiving {
+                    is_rejected: range.count < settings.delivery_limit,
+                },
+                code::ARCHIVED => Status::Archived,
                 _ => Status::Available,
             };
+            mutate!(cx.mutants, Mutant::ForgetDeadLettersAtLoad if range.state == code::ARCHIVING
+                => let status = Status::Archived);
+            let count = range.count.max(0);
+            mutate!(cx.mutants, Mutant::ForgetDeliveryCountAtLoad => let count = 0);
             let offsets = range.first..range.end;
             window.runs.push(Run {
                 status,
-                count: cx.mutants.instead(
-                    Mutant::ForgetDeliveryCountAtLoad,
-                    range.count.max(0),
-                    || 0,
-                ),
+                count,
                 cohort: Some(offsets.clone()),
                 ..Run::undelivered(offsets)
             });

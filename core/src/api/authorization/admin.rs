@@ -7,6 +7,7 @@ use trialog_base::acl::Operation::{
 };
 use trialog_base::acl::{Access, ResourceType};
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_controller::Outcome;
 use trialog_metadata::Resource;
 use trialog_wire::create_partitions_response::CreatePartitionsTopicResult;
@@ -212,8 +213,8 @@ pub fn filter_created(
     for topic in outcome.response.topics.iter_mut().filter(|_| version >= 5) {
         if topic.error_code == ErrorCode::NONE
             && !access.allows(DescribeConfigs, ResourceType::Topic, &topic.name)
-            && !mutants.has(Mutant::DescribeCreatedTopic)
         {
+            mutate!(mutants, Mutant::DescribeCreatedTopic => continue);
             *topic = CreatableTopicResult {
                 name: topic.name.clone(),
                 topic_id: topic.topic_id,

@@ -15,6 +15,7 @@ use trialog_base::config::dynamic;
 use trialog_base::config::{Config, Dynamic, Level};
 use trialog_base::io::{CloseWhy, Cx};
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_controller::{Alteration, ApiError, Change, Controller, Operation, Outcome};
 use trialog_metadata::{Image, Resource};
 use trialog_wire::frame::LENGTH_BYTES;
@@ -425,9 +426,9 @@ impl Receiver<'_> {
         // Stricter than Kafka's controller, where a null value silently restores the default.
         check_changes(alteration)?;
         match alteration.resource.kind {
-            Resource::BROKER
-                if !self.is_forwarded && !mutants.has(Mutant::SkipBrokerChecksAtController) =>
-            {
+            Resource::BROKER if !self.is_forwarded => {
+                mutate!(mutants, Mutant::SkipBrokerChecksAtController
+                    => return Ok(Remaining::Decision));
                 self.check_any_node(alteration)
             }
             Resource::BROKER_LOGGER if !alteration.replaces => self.check_loggers(alteration),

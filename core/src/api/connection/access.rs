@@ -3,6 +3,7 @@
 use bytes::{BufMut, Bytes};
 use trialog_base::io::{CloseWhy, Cx, Effect};
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_sasl::Mechanism;
 use trialog_wire::ids::ConnId;
@@ -47,14 +48,16 @@ impl Access {
             Access::Handshake => matches!(api, ApiKey::ApiVersions | ApiKey::SaslHandshake),
             Access::Tokens { .. } => {
                 // ApiVersions gets an error: see `Logins::reject_api_versions`.
-                matches!(api, ApiKey::SaslAuthenticate | ApiKey::ApiVersions)
-                    || mutants.has(Mutant::ServeDuringLogin)
+                let is_expected = matches!(api, ApiKey::SaslAuthenticate | ApiKey::ApiVersions);
+                mutate!(mutants, Mutant::ServeDuringLogin => let is_expected = true);
+                is_expected
             }
             Access::Session { until, .. } => {
-                let is_expired = until.is_some_and(|until| now > until)
-                    && api != ApiKey::SaslHandshake
-                    && !(Some(received_at) <= until && mutants.has(Mutant::CheckExpiryOnArrival))
-                    && !mutants.has(Mutant::IgnoreSessionExpiry);
+                let is_expired =
+                    until.is_some_and(|until| now > until) && api != ApiKey::SaslHandshake;
+                mutate!(mutants, Mutant::CheckExpiryOnArrival if Some(received_at) <= until
+                    => let is_expired = false);
+                mutate!(mutants, Mutant::IgnoreSessionExpiry => let is_expired = false);
                 return is_expired.then_some(CloseWhy::SessionExpired);
             }
         };

@@ -2,6 +2,7 @@
 
 use trialog_base::event::{CompletedRequest, Event, Level};
 use trialog_base::io::{CloseWhy, Cx, Effect};
+use trialog_base::mutate;
 use trialog_base::trigger::Trigger;
 use trialog_wire::ids::{ConnId, RequestId};
 use trialog_wire::{
@@ -117,10 +118,8 @@ impl Connections {
             let must_wait = self.memory.counts(&charge)
                 && self.memory.grant(ctx.conn, charge.budget).is_none()
                 && !self.is_gone(ctx);
-            if cx
-                .mutants
-                .instead(Mutant::RespondToQueryWithoutMemory, must_wait, || false)
-            {
+            mutate!(cx.mutants, Mutant::RespondToQueryWithoutMemory => let must_wait = false);
+            if must_wait {
                 self.postpone(cx, ctx, &charge);
             } else {
                 self.complete_charged(cx, ctx, response, Some(charge));
@@ -190,17 +189,13 @@ impl Connections {
         response: Response,
         charge: Option<Charge>,
     ) {
-        if !cx.mutants.has(Mutant::KeepMemoryOfCompletedRequest) {
-            self.memory.release(cx, conn);
-        }
+        self.release_reservation(cx, conn);
         let running = self
             .running(conn, id)
             .filter(|running| running.response.is_none());
         let running = running.expect("a request completes once");
         running.response = Some(response);
-        let charge = cx
-            .mutants
-            .instead(Mutant::ForgetUnsentResponse, charge, || None);
+        mutate!(cx.mutants, Mutant::ForgetUnsentResponse => let charge = None);
         running.charge = charge.map(Box::new);
         while let Some(connection) = self.connections.get_mut(&conn)
             && let Some(first) = connection
@@ -217,11 +212,9 @@ impl Connections {
                     connection.unsent += bytes;
                     self.unsent += bytes;
                     if let Some(charge) = first.charge {
-                        let ready_at =
-                            cx.mutants
-                                .instead(Mutant::TimeReaderFromRequest, cx.now.mono, || {
-                                    connection.active
-                                });
+                        let ready_at = cx.now.mono;
+                        mutate!(cx.mutants, Mutant::TimeReaderFromRequest
+                            => let ready_at = connection.active);
                         let holder = (ready_at, conn, first.id);
                         self.memory.charge(holder, *charge, connection.unsent);
                     }
@@ -237,5 +230,10 @@ impl Connections {
         cx.wake(Trigger::Requests);
         self.update_pause(conn, cx.out);
         self.resume_starved(cx.out);
+    }
+
+    fn release_reservation(&mut self, cx: &mut Cx, conn: ConnId) {
+        mutate!(cx.mutants, Mutant::KeepMemoryOfCompletedRequest => return);
+        self.memory.release(cx, conn);
     }
 }

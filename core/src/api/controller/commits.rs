@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use trialog_base::event::{Event, Level};
 use trialog_base::io::{CloseWhy, Cx};
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_controller::Outcome;
@@ -117,7 +118,9 @@ pub struct Uncommitted {
 impl Uncommitted {
     /// Sends the response once its records are committed.
     pub fn hold(self, cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {
-        if self.last.is_none() || cx.mutants.has(Mutant::AnswerUncommittedMetadata) {
+        let awaits_commit = self.last.is_some();
+        mutate!(cx.mutants, Mutant::AnswerUncommittedMetadata => let awaits_commit = false);
+        if !awaits_commit {
             return self.held.send(cx, env.conns);
         }
         delayed.insert(

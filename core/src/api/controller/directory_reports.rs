@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_controller::{Controller, Outcome};
 use trialog_wire::ids::ConnId;
 use trialog_wire::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, ErrorCode, Str};
@@ -30,7 +31,9 @@ impl ReportOrder {
         let last = self.0.get(&request.broker_id);
         let is_late =
             last.is_some_and(|(client, conn)| *client == ctx.client.id && ctx.conn < *conn);
-        if is_late && controller.is_active() && !cx.mutants.has(Mutant::ApplyLateDirectoryReport) {
+        mutate!(cx.mutants, Mutant::ApplyLateDirectoryReport if controller.is_active()
+            => let is_late = false);
+        if is_late && controller.is_active() {
             let response = AssignReplicasToDirsResponse {
                 error_code: ErrorCode::REQUEST_TIMED_OUT,
                 ..Default::default()

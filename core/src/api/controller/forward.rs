@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use trialog_base::io::{CloseWhy, Cx};
+use trialog_base::mutate;
 use trialog_wire::ids::RequestId;
 use trialog_wire::{EnvelopeResponse, ErrorCode, ErrorCounts, Parts};
 
@@ -61,13 +62,10 @@ pub fn send(
 ) {
     let ctx = &request.ctx;
     let is_dropped = env.conns.is_gone(ctx) || env.handlers.forwards.pending >= PENDING_MAX;
-    let mut brokers = env.logs.image.brokers.values();
-    if cx
-        .mutants
-        .instead(Mutant::ForwardOnlyWithAllBrokers, is_dropped, || {
-            is_dropped || brokers.any(|broker| broker.fenced)
-        })
-    {
+    mutate!(cx.mutants, Mutant::ForwardOnlyWithAllBrokers
+        if env.logs.image.brokers.values().any(|broker| broker.fenced)
+        => let is_dropped = true);
+    if is_dropped {
         return env
             .conns
             .complete(cx, ctx, Response::Close(CloseWhy::NewController));
@@ -75,10 +73,13 @@ pub fn send(
     let frame = remainder
         .as_ref()
         .map_or(&request.frame, |remainder| &remainder.frame);
-    let (id, mut envelope) = (ctx.id, envelope::wrap(&ctx.client, frame.clone()));
-    if env.logs.config.authorizer().is_some() && cx.mutants.has(Mutant::ForwardWithoutAddress) {
-        envelope.client_host_address = Bytes::from_static(&[0; 4]);
-    }
+    let (id, envelope) = (ctx.id, envelope::wrap(&ctx.client, frame.clone()));
+    mutate!(cx.mutants, Mutant::ForwardWithoutAddress if env.logs.config.authorizer().is_some()
+        => let envelope = trialog_wire::EnvelopeRequest {
+            client_host_address: Bytes::from_static(&[0; 4]),
+            ..envelope.clone()
+        }
+    );
     client.send(cx, Purpose::Forward(id), envelope, ATTEMPT_TIMEOUT);
     env.handlers.forwards.pending += 1;
     delayed.insert(

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_controller::Controller;
 use trialog_metadata::Image;
 use trialog_wire::ids::NodeId;
@@ -16,29 +17,28 @@ pub fn handle(
     controller: &mut Controller,
     image: &Image,
 ) -> BrokerHeartbeatResponse {
-    let is_lagging = request.current_metadata_offset < request.broker_epoch;
-    let is_routine = image.is_unfenced(request.broker_id)
-        && controller.broker_epoch(NodeId(request.broker_id)) == request.broker_epoch
-        && !request.want_shut_down;
-    match controller.is_active() {
-        true if is_routine && cx.mutants.has(Mutant::IgnoreHeartbeats) => BrokerHeartbeatResponse {
-            is_fenced: false,
-            ..Default::default()
-        },
-        true if is_lagging && cx.mutants.has(Mutant::UnfenceLaggingBroker) => {
-            let caught_up = BrokerHeartbeatRequest {
-                current_metadata_offset: request.broker_epoch,
-                ..request.clone()
-            };
-            controller.heartbeat(&caught_up, cx.now.mono)
-        }
-        true if is_routine && cx.mutants.has(Mutant::ExtendBrokerSession) => {
-            controller.heartbeat(request, cx.now.mono + Duration::from_secs(60))
-        }
-        true => controller.heartbeat(request, cx.now.mono),
-        false => BrokerHeartbeatResponse {
+    if !controller.is_active() {
+        return BrokerHeartbeatResponse {
             error_code: ErrorCode::NOT_CONTROLLER,
             ..Default::default()
-        },
+        };
     }
+    mutate!(cx.mutants, Mutant::IgnoreHeartbeats if is_routine(request, controller, image)
+        => return BrokerHeartbeatResponse { is_fenced: false, ..Default::default() });
+    mutate!(cx.mutants, Mutant::UnfenceLaggingBroker
+        if request.current_metadata_offset < request.broker_epoch => {
+        let mut caught_up = request.clone();
+        caught_up.current_metadata_offset = request.broker_epoch;
+        return controller.heartbeat(&caught_up, cx.now.mono);
+    });
+    mutate!(cx.mutants, Mutant::ExtendBrokerSession if is_routine(request, controller, image)
+        => return controller.heartbeat(request, cx.now.mono + Duration::from_secs(60)));
+    controller.heartbeat(request, cx.now.mono)
+}
+
+/// Whether a heartbeat only renews the session of an unfenced broker.
+fn is_routine(request: &BrokerHeartbeatRequest, controller: &Controller, image: &Image) -> bool {
+    image.is_unfenced(request.broker_id)
+        && controller.broker_epoch(NodeId(request.broker_id)) == request.broker_epoch
+        && !request.want_shut_down
 }

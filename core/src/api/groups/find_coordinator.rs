@@ -4,6 +4,7 @@
 //! The first request creates that topic.
 
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_coordinator::partition_for;
 use trialog_metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use trialog_share::ShareKey;
@@ -57,14 +58,15 @@ pub fn handle(
         };
     }
     let found = coordinator_of(view, &request.key, topic);
+    // Kafka sends the name of the error code on success.
+    let is_success = found.error_code == ErrorCode::NONE;
+    mutate!(cx.mutants, Mutant::OmitCoordinatorMessage => let is_success = false);
     FindCoordinatorResponse {
         error_code: found.error_code,
-        // Kafka sends the name of the error code on success.
-        error_message: match found.error_code {
-            ErrorCode::NONE if !cx.mutants.has(Mutant::OmitCoordinatorMessage) => {
-                Some("NONE".into())
-            }
-            _ => found.error_message,
+        error_message: if is_success {
+            Some("NONE".into())
+        } else {
+            found.error_message
         },
         node_id: found.node_id,
         host: found.host,

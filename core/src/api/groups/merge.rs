@@ -2,6 +2,7 @@
 
 use trialog_base::acl::{Access, ResourceType};
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_group::Response;
 use trialog_partition::LocalLogs;
 use trialog_wire::offset_fetch_response::{
@@ -35,14 +36,7 @@ pub(super) fn respond(
 ) {
     let mut gate = Gate::new(ctx, logs.config, logs.image);
     let is_restricted = !gate.access.is_unrestricted();
-    let access = match shape {
-        Shape::DescribeGroups { operations: true }
-            if is_restricted && cx.mutants.has(Mutant::ReportAllGroupOperations) =>
-        {
-            Access::UNRESTRICTED
-        }
-        _ => gate.access,
-    };
+    let access = gate.access;
     let operations_on = |group: &Str, are_requested: bool| match are_requested {
         true => access.operations(ResourceType::Group, group),
         false => i32::MIN,
@@ -72,6 +66,12 @@ pub(super) fn respond(
                     operations && group.error_code == ErrorCode::NONE,
                 );
             }
+            mutate!(cx.mutants, Mutant::ReportAllGroupOperations if operations && is_restricted => {
+                for group in groups.iter_mut().filter(|group| group.error_code == ErrorCode::NONE) {
+                    group.authorized_operations =
+                        Access::UNRESTRICTED.operations(ResourceType::Group, &group.group_id);
+                }
+            });
             let response = DescribeGroupsResponse {
                 groups,
                 ..Default::default()
@@ -85,7 +85,8 @@ pub(super) fn respond(
                     &group.group_id,
                     operations && group.error_code == ErrorCode::NONE,
                 );
-                if is_restricted && !cx.mutants.has(Mutant::ShowHiddenAssignment) {
+                if is_restricted {
+                    mutate!(cx.mutants, Mutant::ShowHiddenAssignment => continue);
                     permitted::filter_description(&mut gate, group);
                 }
             }
@@ -112,7 +113,8 @@ pub(super) fn respond(
                     Err(error) => response.error_code = error,
                 }
             }
-            if is_restricted && !cx.mutants.has(Mutant::ListHiddenGroups) {
+            mutate!(cx.mutants, Mutant::ListHiddenGroups => let is_restricted = false);
+            if is_restricted {
                 permitted::filter_list(&gate, &mut response.groups);
             }
             conns.respond(cx, ctx, &response);
@@ -142,8 +144,8 @@ pub(super) fn respond(
             let mut groups = all!(OffsetFetch);
             for group in &mut groups {
                 let are_topics_named = !unnamed.contains(&group.group_id);
-                if is_restricted && (are_topics_named || !cx.mutants.has(Mutant::ShowHiddenOffsets))
-                {
+                if is_restricted {
+                    mutate!(cx.mutants, Mutant::ShowHiddenOffsets if !are_topics_named => continue);
                     permitted::filter_offsets(&mut gate, group, are_topics_named);
                 }
             }

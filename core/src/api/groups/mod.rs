@@ -9,6 +9,7 @@ pub mod streams;
 use std::collections::BTreeSet;
 
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_coordinator::{Waiter, partition_for};
 use trialog_group::{Groups, Request, Response};
 use trialog_metadata::OFFSETS_TOPIC;
@@ -59,13 +60,15 @@ impl CoordinatorApi for Shape {
         parts: impl Iterator<Item = (PartitionIndex, Waiter, Request)>,
     ) {
         let client_host = Str::from(format!("/{}", ctx.client.address));
-        for (partition, waiter, mut request) in parts {
-            if let Request::OffsetFetch { require_stable, .. } = &mut request
-                && waiter.part > 0
-                && cx.mutants.has(Mutant::IgnoreBatchedRequireStable)
-            {
-                *require_stable = false;
-            }
+        for (partition, waiter, request) in parts {
+            mutate!(cx.mutants, Mutant::IgnoreBatchedRequireStable if waiter.part > 0
+                => let request = match request.clone() {
+                    Request::OffsetFetch { group, .. } => {
+                        Request::OffsetFetch { group, require_stable: false }
+                    }
+                    other => other,
+                }
+            );
             let origin = trialog_group::RequestContext {
                 waiter,
                 version: ctx.version,

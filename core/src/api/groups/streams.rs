@@ -2,6 +2,7 @@
 
 use trialog_base::acl::Operation::Create;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_controller::{check_topic_name, is_internal_topic};
 use trialog_group::streams::{HeartbeatResult, StatusCode};
 use trialog_group::{Request, Response};
@@ -22,14 +23,14 @@ pub(super) const DESCRIPTION_NOT_STORED: i8 = 1;
 const FAILURES_MAX: usize = 3;
 
 pub fn heartbeat(cx: &mut Cx, request: StreamsGroupHeartbeatRequest) -> Split {
-    let targets = match check_topic_names(&request) {
-        Err(why) if !cx.mutants.has(Mutant::AcceptInternalTopicInTopology) => {
-            Targets::Rejected(Box::new(HeartbeatResult::failure(
-                ErrorCode::STREAMS_INVALID_TOPOLOGY,
-                Some(why),
-            )))
-        }
-        _ => Targets::Groups(vec![(
+    let checked = check_topic_names(&request);
+    mutate!(cx.mutants, Mutant::AcceptInternalTopicInTopology => let checked = Ok(()));
+    let targets = match checked {
+        Err(why) => Targets::Rejected(Box::new(HeartbeatResult::failure(
+            ErrorCode::STREAMS_INVALID_TOPOLOGY,
+            Some(why),
+        ))),
+        Ok(()) => Targets::Groups(vec![(
             request.group_id.clone(),
             Request::StreamsGroupHeartbeat(Box::new(request)),
         )]),
@@ -102,10 +103,9 @@ pub(super) fn create_missing_topics(
     else {
         return;
     };
-    let mut topics = std::mem::take(&mut result.missing_topics);
-    if cx.mutants.has(Mutant::DropInternalTopicConfigs) {
-        topics.iter_mut().for_each(|topic| topic.configs.clear());
-    }
+    mutate!(cx.mutants, Mutant::DropInternalTopicConfigs
+        => result.missing_topics.iter_mut().for_each(|topic| topic.configs.clear()));
+    let topics = std::mem::take(&mut result.missing_topics);
     let mut gate = Gate::new(ctx, env.logs.config, env.logs.image);
     let may_create_all = gate.access.allows_on_cluster(Create);
     let denied = topics

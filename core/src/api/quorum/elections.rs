@@ -1,6 +1,7 @@
 //! Vote, BeginQuorumEpoch and EndQuorumEpoch. A response is held until `quorum-state` has its epoch and vote on disk.
 
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 
 use trialog_wire::{
     BeginQuorumEpochRequest, BeginQuorumEpochResponse, EndQuorumEpochRequest,
@@ -158,7 +159,9 @@ fn respond_when_saved<M: Message + 'static>(
     message: &M,
 ) {
     let response = Response::encode(cx, &ctx, message);
-    if env.quorum.is_saving() && !cx.mutants.has(Mutant::VoteBeforeSaved) {
+    let is_saving = env.quorum.is_saving();
+    mutate!(cx.mutants, Mutant::VoteBeforeSaved => let is_saving = false);
+    if is_saving {
         delayed.insert(
             cx,
             env.logs.partitions,

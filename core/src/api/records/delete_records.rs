@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use trialog_base::config::tiering::METADATA_TOPIC;
 use trialog_base::event::{DeletionEvent, Event};
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_controller::is_internal_topic;
 use trialog_partition::{LocalLogs, Watch};
 use trialog_wire::delete_records_response::{
@@ -59,7 +60,7 @@ pub fn handle(
         }
     }
     let wait = Deferred::new(cx.now.mono, ctx, request.timeout_ms, request);
-    wait.start(cx, env, delayed, targets, Mutant::DeleteRecordsBeforeSync);
+    wait.start(cx, env, delayed, targets);
 }
 
 impl AfterSync for DeleteRecordsRequest {
@@ -188,16 +189,12 @@ fn advance_start(
         // A new leader's high watermark may still be below records that a client has read.
         return Err(ErrorCode::LEADER_NOT_AVAILABLE);
     }
-    let to = match to > high_watermark && cx.mutants.has(Mutant::ClampDeletion) {
-        true => high_watermark,
-        false => to,
-    };
-    if to < Offset(0)
-        || to > high_watermark
-        || (offset == high_watermark.0 && cx.mutants.has(Mutant::RejectDeletionAtHighWatermark))
-    {
+    mutate!(cx.mutants, Mutant::ClampDeletion => let to = to.min(high_watermark));
+    if to < Offset(0) || to > high_watermark {
         return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
     }
+    mutate!(cx.mutants, Mutant::RejectDeletionAtHighWatermark if offset == high_watermark.0
+        => return Err(ErrorCode::OFFSET_OUT_OF_RANGE));
     let low_watermark = partition.report_low_watermark(logs.image, cx.mutants);
     if to <= low_watermark {
         return Ok(Deletion::Done(low_watermark));

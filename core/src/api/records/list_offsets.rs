@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::work::TimestampTarget;
 use trialog_log::{FoundTimestamp, LookupOutcome, ReadId, TimestampQuery};
 use trialog_partition::LocalLogs;
@@ -117,7 +118,7 @@ pub fn handle(
         }
     }
     let wait = Deferred::new(cx.now.mono, ctx, request.timeout_ms, request);
-    wait.start(cx, env, delayed, targets, Mutant::ListOffsetsBeforeSync);
+    wait.start(cx, env, delayed, targets);
 }
 
 impl AfterSync for ListOffsetsRequest {
@@ -297,7 +298,7 @@ fn list_offset(
         Isolation::LogEnd => end,
         Isolation::HighWatermark | Isolation::LastStableOffset => committed,
     };
-    let known = cx.mutants.instead(Mutant::ListLogEnd, known, || end);
+    mutate!(cx.mutants, Mutant::ListLogEnd => let known = end);
     let readable = match isolation {
         Isolation::LastStableOffset => logs.store.last_stable_offset(log, known),
         Isolation::LogEnd | Isolation::HighWatermark => known,

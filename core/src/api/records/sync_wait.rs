@@ -9,10 +9,11 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_partition::{LocalLogs, Waiter, Watch};
 use trialog_wire::ids::{LogId, Offset};
-use trialog_wire::{DeleteRecordsRequest, ErrorCode, ListOffsetsRequest};
+use trialog_wire::{ApiKey, DeleteRecordsRequest, ErrorCode, ListOffsetsRequest};
 
 use crate::api::context::RequestContext;
 use crate::api::delayed::{DelayedOperation, DelayedOperations, Key, Progress, millis};
@@ -56,22 +57,27 @@ impl<R: AfterSync> Deferred<R> {
         }
     }
 
-    /// Runs the request once those `targets` are synced whose high watermark depends only on this node's disk. `mutant` skips the wait.
+    /// Runs the request once those `targets` are synced whose high watermark depends only on this
+    /// node's disk.
     pub fn start(
         mut self,
         cx: &mut Cx,
         env: &mut Env,
         delayed: &mut DelayedOperations,
         targets: Vec<LogId>,
-        mutant: Mutant,
     ) {
         for log in targets {
             if let Some(partition) = env.logs.partitions.of(log)
                 && let Some(view) = env.logs.store.view(log)
                 && partition.commits_at_sync(view.end)
                 && error_without_sync(cx, &env.logs, log).is_some()
-                && !cx.mutants.has(mutant)
             {
+                mutate!(cx.mutants, Mutant::ListOffsetsBeforeSync
+                    if self.ctx.api == ApiKey::ListOffsets
+                    => continue);
+                mutate!(cx.mutants, Mutant::DeleteRecordsBeforeSync
+                    if self.ctx.api == ApiKey::DeleteRecords
+                    => continue);
                 self.unsynced.insert(log, view.end);
             }
         }
@@ -140,5 +146,6 @@ fn error_without_sync(cx: &mut Cx, logs: &LocalLogs, log: LogId) -> Option<Error
 fn is_on_full_disk(cx: &mut Cx, logs: &LocalLogs, log: LogId) -> bool {
     let view = logs.store.view(log);
     let is_full = view.is_some_and(|view| logs.store.is_full(view.dir));
-    is_full && !cx.mutants.has(Mutant::WaitForSpaceToListOffsets)
+    mutate!(cx.mutants, Mutant::WaitForSpaceToListOffsets => let is_full = false);
+    is_full
 }

@@ -24,6 +24,7 @@ use std::time::Duration;
 use trialog_base::config::Config;
 use trialog_base::config::memory::{Budget, BudgetUsage};
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_log::Buffer;
@@ -187,11 +188,9 @@ impl ResponseMemory {
     pub fn admit_next(&mut self, cx: &mut Cx) -> Option<(ConnId, RequestId)> {
         let mut pools = self.pools.iter_mut().zip(BUDGETS);
         let (pool, budget) = pools.find(|(pool, _)| !pool.queue.is_empty() && pool.has_space())?;
-        let first = pool.queue.keys().next();
-        let last = || pool.queue.keys().next_back();
-        let ticket = *cx
-            .mutants
-            .instead(Mutant::ServeLastWaiterFirst, first, last)?;
+        let ticket = *pool.queue.keys().next()?;
+        mutate!(cx.mutants, Mutant::ServeLastWaiterFirst
+            => let ticket = pool.queue.keys().next_back().copied().unwrap_or(ticket));
         let ((_, conn), (id, bytes)) = pool.queue.remove_entry(&ticket)?;
         pool.reserve(bytes);
         self.accounts.entry(conn).or_default().claim = Claim::Reserved(budget, bytes);
@@ -261,13 +260,11 @@ impl ResponseMemory {
         let (_, index) = self
             .oldest_obstacle()
             .filter(|(due, _)| *due <= cx.now.mono)?;
-        let index = cx
-            .mutants
-            .instead(Mutant::CloseReaderOfOtherBudget, index, || {
-                let pools = self.pools.iter().zip(0..);
-                let oldest = pools.filter_map(|(pool, index)| Some((pool.holders.first()?, index)));
-                oldest.min().map_or(index, |(_, index)| index)
-            });
+        mutate!(cx.mutants, Mutant::CloseReaderOfOtherBudget => let index = {
+            let pools = self.pools.iter().zip(0..);
+            let oldest = pools.filter_map(|(pool, index)| Some((pool.holders.first()?, index)));
+            oldest.min().map_or(index, |(_, index)| index)
+        });
         let (_, conn, _) = self.pools[index].holders.pop_first()?;
         Some(conn)
     }

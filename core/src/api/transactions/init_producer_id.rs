@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use trialog_base::config::Config;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_coordinator::Waiter;
@@ -69,9 +70,10 @@ impl ProducerIds {
         if valid.is_ok() && request.transactional_id.is_some() {
             return Some(ctx);
         }
-        if self.block.is_empty()
-            && (valid.is_ok() || cx.mutants.has(Mutant::AwaitIdsBeforeValidation))
-        {
+        let must_wait = self.block.is_empty() && valid.is_ok();
+        mutate!(cx.mutants, Mutant::AwaitIdsBeforeValidation
+            => let must_wait = self.block.is_empty());
+        if must_wait {
             self.waiting
                 .push_back((cx.now.mono + WAIT_TIMEOUT, Claim::Client(ctx, valid)));
             cx.wake(Trigger::Forward);
@@ -165,12 +167,14 @@ impl ProducerIds {
             let start = block.producer_id_start;
             self.block = start..start.saturating_add(block.producer_id_len.into());
         }
-        if cx.mutants.has(Mutant::RetryProducerIdsForever) {
+        mutate!(cx.mutants, Mutant::RetryProducerIdsForever => {
             self.block = 0..0;
             for (deadline, _) in &mut self.waiting {
                 *deadline = cx.now.mono + WAIT_TIMEOUT;
             }
-        } else if self.block.is_empty() {
+            return;
+        });
+        if self.block.is_empty() {
             self.retry_at = cx.now.mono + RETRY_BACKOFF;
         }
         while !self.block.is_empty()
@@ -184,11 +188,11 @@ impl ProducerIds {
     pub fn expire(&mut self, cx: &mut Cx, conns: &mut Connections) {
         let now = cx.now.mono;
         while let Some((_, claim)) = self.waiting.pop_front_if(|(deadline, _)| *deadline <= now) {
-            if cx.mutants.has(Mutant::AwaitProducerIdsForever) {
+            mutate!(cx.mutants, Mutant::AwaitProducerIdsForever => {
                 self.waiting.push_back((now + WAIT_TIMEOUT, claim));
-            } else {
-                self.settle(cx, conns, claim);
-            }
+                continue;
+            });
+            self.settle(cx, conns, claim);
         }
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_partition::LocalLogs;
 use trialog_txn::{Producer, Reply, Response, TopicPartition, by_topic};
 use trialog_wire::add_partitions_to_txn_response::{
@@ -81,9 +82,9 @@ pub(super) fn respond(
                 transaction_states: ids.into_iter().zip(parts).map(described).collect(),
                 ..Default::default()
             };
-            if !gate.access.is_unrestricted()
-                && !cx.mutants.has(Mutant::ShowHiddenTransactionTopics)
-            {
+            let is_restricted = !gate.access.is_unrestricted();
+            mutate!(cx.mutants, Mutant::ShowHiddenTransactionTopics => let is_restricted = false);
+            if is_restricted {
                 permitted::filter_description(&gate, &mut response);
             }
             conns.respond(cx, ctx, &response);
@@ -106,7 +107,9 @@ pub(super) fn respond(
                 let id = listed.transactional_id.as_bytes();
                 is_complete && pattern.as_ref().is_none_or(|pattern| pattern.is_match(id))
             });
-            if !gate.access.is_unrestricted() && !cx.mutants.has(Mutant::ListHiddenTransactions) {
+            let is_restricted = !gate.access.is_unrestricted();
+            mutate!(cx.mutants, Mutant::ListHiddenTransactions => let is_restricted = false);
+            if is_restricted {
                 permitted::filter_list(&gate, &mut response);
             }
             if is_complete {

@@ -4,6 +4,7 @@
 
 use trialog_base::collect::set_of;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_coordinator::{Waiter, partition_for};
 use trialog_metadata::OFFSETS_TOPIC;
 use trialog_txn::Producer;
@@ -83,10 +84,11 @@ fn admit(
     };
     match verification::admit(logs, log, producer, protocol, commit.guard, cx.mutants) {
         Admission::Append => {
-            if !request.member_id.is_empty() && cx.mutants.has(Mutant::IgnoreTransactionalMember) {
+            mutate!(cx.mutants, Mutant::IgnoreTransactionalMember
+                if !request.member_id.is_empty() => {
                 commit.request.member_id = Str::EMPTY;
                 commit.request.generation_id_or_member_epoch = -1;
-            }
+            });
             let split = split::txn_offset_commit(commit.request);
             coordinator_request::submit(cx, env, delayed, commit.ctx, split);
         }

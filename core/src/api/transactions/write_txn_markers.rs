@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::time::WallMs;
 use trialog_base::work::ValidBatch;
 use trialog_coordinator::Coordinator;
@@ -64,13 +65,13 @@ pub fn handle(
             let mut results = Vec::with_capacity(partitions.len());
             for index in partitions {
                 let written = write_marker(cx, logs, groups, &marker, &(topic.clone(), index.0));
+                let watch = written.ok().and_then(|(log, end)| {
+                    let partition = logs.partitions.of(log)?;
+                    partition.watch_for_acks(Acks::All, end, cx.mutants)
+                });
+                mutate!(cx.mutants, Mutant::AcknowledgeUncommittedMarker => let watch = None);
                 let error_code = match written {
-                    Ok((log, end))
-                        if let Some(partition) = logs.partitions.of(log)
-                            && let Some(watch) =
-                                partition.watch_for_acks(Acks::All, end, cx.mutants)
-                            && !cx.mutants.has(Mutant::AcknowledgeUncommittedMarker) =>
-                    {
+                    Ok((log, end)) if let Some(watch) = watch => {
                         let markers = wait.response.markers.len();
                         let position = (markers, result.topics.len(), results.len());
                         wait.open.insert((log, end), (watch, position));
@@ -153,9 +154,8 @@ pub fn write_marker(
 ) -> Result<(LogId, Offset), ErrorCode> {
     let log = logs.log_of(topic, PartitionIndex(*index))?;
     let batch = batch_of(marker, cx.now.wall);
-    let version = cx
-        .mutants
-        .instead(Mutant::AcceptLateMarker, marker.transaction_version, || 0);
+    let version = marker.transaction_version;
+    mutate!(cx.mutants, Mutant::AcceptLateMarker => let version = 0);
     let origin = Origin::Marker { version };
     let appended = append(
         cx,

@@ -1,6 +1,7 @@
 //! Decides whether a log needs cleaning, and how far. Kafka's `LogCleanerManager`; KIP-58, KIP-354.
 
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_wire::ids::Offset;
 
 use crate::config::LogConfig;
@@ -38,9 +39,9 @@ pub fn dirty_section(
         // After a restart the timestamps are not loaded. The estimate only delays the pass, which checks the batches themselves.
         let newest = segment.largest_timestamp().unwrap_or(segment.modified.0);
         // KAFKA-13194: an uncommitted record may be truncated after it has replaced a committed one.
-        if (next_base > stable && !mutants.has(Mutant::CleanAboveHighWatermark))
-            || is_too_young(config, newest, now_ms, mutants)
-        {
+        let is_unstable = next_base > stable;
+        mutate!(mutants, Mutant::CleanAboveHighWatermark => let is_unstable = false);
+        if is_unstable || is_too_young(config, newest, now_ms, mutants) {
             break;
         }
         is_overdue |= match segment.first_timestamp {
@@ -69,7 +70,7 @@ pub(super) fn is_too_young(
     mutants: &mut Mutants,
 ) -> bool {
     let lag_ms = config.min_compaction_lag_ms;
-    lag_ms > 0
-        && timestamp > now_ms.saturating_sub(lag_ms)
-        && !mutants.has(Mutant::IgnoreMinCompactionLag)
+    let is_protected = lag_ms > 0 && timestamp > now_ms.saturating_sub(lag_ms);
+    mutate!(mutants, Mutant::IgnoreMinCompactionLag => let is_protected = false);
+    is_protected
 }

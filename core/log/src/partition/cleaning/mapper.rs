@@ -1,6 +1,7 @@
 //! The first phase of a pass: chooses the batches whose keys enter the map, and finds the offset at which the pass ends.
 
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::work::clean::{KeyMap, MapKeys, Mapped};
 use trialog_wire::batch::NO_TIMESTAMP;
 use trialog_wire::ids::Offset;
@@ -65,9 +66,9 @@ impl Mapper {
             self.position = header.next_offset();
             self.last_batches.note(data, batch);
             // All commit markers have the same key, and an aborted record must not replace a committed one.
-            if !header.is_control()
-                && (!aborted.contains(header) || cx.mutants.has(Mutant::MapAbortedRecords))
-            {
+            let should_map = !header.is_control() && !aborted.contains(header);
+            mutate!(cx.mutants, Mutant::MapAbortedRecords => let should_map = !header.is_control());
+            if should_map {
                 batches.push(batch.at);
             }
         }
@@ -82,9 +83,8 @@ impl Mapper {
         self.keys = mapped.keys;
         if let Some(offset) = mapped.full_at {
             cx.out.mark(Mark::KeyMapFull);
-            if !cx.mutants.has(Mutant::CleanBeyondFullMap) {
-                self.end = offset;
-            }
+            mutate!(cx.mutants, Mutant::CleanBeyondFullMap => return);
+            self.end = offset;
         }
     }
 }

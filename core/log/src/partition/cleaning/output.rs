@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use trialog_base::io::{Cx, DiskOp, Name};
+use trialog_base::mutate;
 use trialog_base::work::clean::Cleaned;
 use trialog_wire::ids::{FileId, Offset};
 
@@ -227,14 +228,15 @@ impl Output {
                 .push((temporary_name(start, TRANSACTION_INDEX), aborted));
         }
         let time = self.segment.modified;
-        let mut stages = vec![vec![Step::new(DiskOp::SetModified { file, time })]];
-        if !cx.mutants.has(Mutant::SwapUnsyncedSegment) {
-            stages.push(vec![data.folder().sync_files(vec![file])]);
-        }
+        let mut stages = vec![
+            vec![Step::new(DiskOp::SetModified { file, time })],
+            vec![data.folder().sync_files(vec![file])],
+        ];
+        mutate!(cx.mutants, Mutant::SwapUnsyncedSegment => stages.pop());
+        mutate!(cx.mutants, Mutant::CleanWithoutSyncedOffset
+            => return self.run(cx, io, data, stages));
         // The journal may still have batches of the group, with their positions in the old segment.
-        if !cx.mutants.has(Mutant::CleanWithoutSyncedOffset) {
-            stages.extend(data.write_truncation_file(cx, io, None, data.offsets.synced));
-        }
+        stages.extend(data.write_truncation_file(cx, io, None, data.offsets.synced));
         self.run(cx, io, data, stages);
     }
 

@@ -6,6 +6,7 @@ use std::ops::Range;
 use trialog_base::decision;
 use trialog_base::event::{CleanerEvent, Event};
 use trialog_base::io::{Cx, DiskError, Token};
+use trialog_base::mutate;
 use trialog_base::rng::Purpose;
 use trialog_base::time::Instant;
 use trialog_base::work::clean::{Clean, InvalidBatch, KeyMap};
@@ -466,9 +467,7 @@ impl Pass {
         let last_batches = std::mem::take(&mut self.mapper.last_batches);
         self.rules = Some(Rules::new(mapped, self.replicated, last_batches));
         self.source = data.oldest_base();
-        if cx.mutants.has(Mutant::CleanAboveCheckpoint) {
-            return self.start_group(cx, io, data);
-        }
+        mutate!(cx.mutants, Mutant::CleanAboveCheckpoint => return self.start_group(cx, io, data));
         // After a crash, the high watermark starts at its checkpoint. It must not hide the records that have replaced earlier ones.
         let (dir, kind) = (data.folder().dir, CheckpointKind::HighWatermarks);
         io.signal(Signal::WriteCheckpoint(dir, kind, data.id()));
@@ -505,7 +504,9 @@ impl Pass {
         if self.is_cancelled {
             return Err(Outcome::Skipped);
         }
-        if data.gaps.limit < end && !cx.mutants.has(Mutant::CleanBeforeGapsRecorded) {
+        let must_record_gaps = data.gaps.limit < end;
+        mutate!(cx.mutants, Mutant::CleanBeforeGapsRecorded => let must_record_gaps = false);
+        if must_record_gaps {
             // Only the checkpoint explains the gaps that Kafka has left, and this pass may lower it.
             let cleaned = data.checkpointed.or_zero(CheckpointKind::CleanerOffsets);
             data.permit_gaps(cx, io, end.max(cleaned));

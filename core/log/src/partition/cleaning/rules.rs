@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use trialog_base::decision;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::work::ScannedBatch;
 use trialog_base::work::clean::{BatchRule, Retain};
 use trialog_wire::batch::BatchHeader;
@@ -76,15 +77,18 @@ impl Rules {
                 return rule(Retain::All, true, None);
             }
             // With its last batch, a segment ends where the next begins, so recovery can identify the segments that it replaces.
-            let keep_header = (ends_segment && index + 1 == block.batches.len())
-                // A new replica learns from the batches where each epoch starts, and later uses that to find where others diverge.
-                || (header.leader_epoch != previous_epoch
-                    && !cx.mutants.has(Mutant::DropFirstBatchOfEpoch))
-                || (self.last_batches.is_needed(data, header)
-                    && !cx.mutants.has(Mutant::DropLastBatchOfProducer));
-            let rule = match header.is_control() {
-                true => self.for_control(cx, data, batch, keep_header),
-                false => self.for_records(cx, data, header, &aborted, keep_header),
+            let is_last = ends_segment && index + 1 == block.batches.len();
+            // A new replica learns from the batches where each epoch starts, and later uses that to find where others diverge.
+            let starts_epoch = header.leader_epoch != previous_epoch;
+            mutate!(cx.mutants, Mutant::DropFirstBatchOfEpoch if !is_last
+                => let starts_epoch = false);
+            let keep_header = is_last || starts_epoch || self.last_batches.is_needed(data, header);
+            mutate!(cx.mutants, Mutant::DropLastBatchOfProducer
+                => let keep_header = is_last || starts_epoch);
+            let rule = if header.is_control() {
+                self.for_control(cx, data, batch, keep_header)
+            } else {
+                self.for_records(cx, data, header, &aborted, keep_header)
             };
             self.report(cx, data, header, &rule);
             rule
@@ -150,10 +154,10 @@ impl Rules {
         if header.count == 0 {
             return rule(Retain::Nothing, keep_header, None);
         }
-        if batch.marker.is_none()
-            || (self.in_transaction.remove(&header.producer_id)
-                && !cx.mutants.has(Mutant::RemoveMarkerBeforeRecords))
-        {
+        let must_stay = batch.marker.is_none() || self.in_transaction.remove(&header.producer_id);
+        mutate!(cx.mutants, Mutant::RemoveMarkerBeforeRecords
+            => let must_stay = batch.marker.is_none());
+        if must_stay {
             return rule(Retain::All, true, None);
         }
         data.aborted.remove(header.base_offset);
@@ -173,12 +177,14 @@ impl Rules {
             _ if last >= self.mapped.end => Horizon::Wait,
             // A dirty batch may have a horizon from another replica or from a client. This replica's older values are only removed now.
             Some(at_ms) if last < self.mapped.start => {
-                if cx.mutants.has(Mutant::RenewDeleteHorizon) {
-                    Horizon::Set(now_ms.saturating_add(data.config.delete_retention_ms))
-                } else if (now_ms < at_ms && !cx.mutants.has(Mutant::IgnoreDeleteHorizon))
-                    || (last >= self.replicated
-                        && !cx.mutants.has(Mutant::RemoveUnreplicatedTombstone))
-                {
+                mutate!(cx.mutants, Mutant::RenewDeleteHorizon
+                    => return Horizon::Set(now_ms.saturating_add(data.config.delete_retention_ms)));
+                let is_early = now_ms < at_ms;
+                mutate!(cx.mutants, Mutant::IgnoreDeleteHorizon => let is_early = false);
+                let must_wait = is_early || last >= self.replicated;
+                mutate!(cx.mutants, Mutant::RemoveUnreplicatedTombstone
+                    => let must_wait = is_early);
+                if must_wait {
                     Horizon::Wait
                 } else {
                     cx.out.mark(Mark::DeleteHorizonPassed);

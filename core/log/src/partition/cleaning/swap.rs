@@ -14,6 +14,7 @@
 
 use trialog_base::invariant;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_wire::ids::Offset;
 
 use super::output::{Output, temporary_name};
@@ -94,8 +95,9 @@ pub(super) fn start(
     let mut stages = vec![prepare, folder.sync(cx.mutants), replace];
     if !remove.is_empty() {
         cx.out.mark(Mark::SegmentsMerged);
-        let sync = folder.sync_unless(Mutant::RemoveSegmentsBeforeSwap, cx.mutants);
-        stages.extend([sync, remove]);
+        stages.push(folder.sync(cx.mutants));
+        mutate!(cx.mutants, Mutant::RemoveSegmentsBeforeSwap => stages.pop());
+        stages.push(remove);
     }
     stages.extend([
         folder.sync(cx.mutants),
@@ -111,10 +113,6 @@ fn replace_in_memory(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, output: 
     let offsets = output.offsets.clone();
     while data.tail.covers(Offset(offsets.end.0 - 1)) {
         data.evict_oldest(io);
-    }
-    // The new segment has the same base offset, by which the cache knows blocks and indexes.
-    if !cx.mutants.has(Mutant::KeepCacheAfterSwap) {
-        io.blocks.invalidate(data.id(), offsets.clone());
     }
     let segment = output.into_segment();
     let index_of = |offset| data.segments.partition_point(|old| old.base < offset);
@@ -137,5 +135,8 @@ fn replace_in_memory(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, output: 
             io.close_segment(cx, dir, file);
         }
     }
+    mutate!(cx.mutants, Mutant::KeepCacheAfterSwap => return bytes);
+    // The new segment has the same base offset, by which the cache knows blocks and indexes.
+    io.blocks.invalidate(data.id(), offsets);
     bytes
 }

@@ -2,6 +2,7 @@
 
 use trialog_base::invariant;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_wire::batch::BatchHeader;
 use trialog_wire::ids::{FileId, LeaderEpoch, Offset};
 
@@ -26,10 +27,8 @@ impl Log {
         io: &mut Io,
         append: Append,
     ) -> Result<Appended, AppendError> {
-        let failure = io.volumes[self.dir()]
-            .failure
-            .as_deref()
-            .filter(|_| !cx.mutants.has(Mutant::AppendToFailedDirectory));
+        let failure = io.volumes[self.dir()].failure.as_deref();
+        mutate!(cx.mutants, Mutant::AppendToFailedDirectory => let failure = None);
         if let Some(message) = failure.or(self.unavailable()) {
             return Err(AppendError::Offline(message.to_owned()));
         }
@@ -126,9 +125,9 @@ impl Log {
             if io.tails.bytes <= BACKLOG_FACTOR * io.config.hot_bytes {
                 io.notify(LogEvent::Written(self.data.id(), written));
             }
-            if (self.data.config.has_relaxed_flush() && may_relax(cx, io))
-                || cx.mutants.has(Mutant::AckBeforeSync)
-            {
+            let may_acknowledge = self.data.config.has_relaxed_flush() && may_relax(cx, io);
+            mutate!(cx.mutants, Mutant::AckBeforeSync => let may_acknowledge = true);
+            if may_acknowledge {
                 self.data.offsets.acknowledged = written;
                 io.notify(LogEvent::Acknowledged(self.data.id(), written));
             }

@@ -18,6 +18,7 @@
 //! from the log's state: a failed write, a pending roll, a pass that is ready, and so on.
 
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_wire::ids::{FileId, Offset};
 
 use super::state::{Change, Log};
@@ -168,13 +169,15 @@ impl Log {
     ///
     /// The file may need disk space, so the rollback's change does not wait for it.
     pub(super) fn resume_appends(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
-        if self.writer.disk_full().is_some()
-            && self.is_serving()
-            && !matches!(self.change, Some(Change::Rollback))
-            && (self.data.epochs.unsynced_from().is_none()
-                || cx.mutants.has(Mutant::AppendOverRolledBackEpochs))
-            && self.writer.resume_appends(&self.data)
+        if self.writer.disk_full().is_none()
+            || !self.is_serving()
+            || matches!(self.change, Some(Change::Rollback))
         {
+            return;
+        }
+        let are_epochs_synced = self.data.epochs.unsynced_from().is_none();
+        mutate!(cx.mutants, Mutant::AppendOverRolledBackEpochs => let are_epochs_synced = true);
+        if are_epochs_synced && self.writer.resume_appends(&self.data) {
             self.schedule_sync(cx, io);
             self.apply_retention(cx, io);
         }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use trialog_base::event::{CleanerEvent, Event};
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_wire::ids::Offset;
 
 use super::state::{Change, Cleanup, Log, State};
@@ -22,16 +23,17 @@ impl Log {
     }
 
     fn may_be_cleaned(&self, cx: &mut Cx<'_>, io: &Io) -> bool {
-        self.state == State::Online
+        let is_ready = self.state == State::Online
             && !self.is_cleaning()
             && matches!(self.change, None | Some(Change::Roll | Change::Rollback))
             && self.cleanup != Cleanup::Unconfigured
             && self.truncations.is_empty()
             && !self.data.has_hole()
-            && (!self.is_moving || cx.mutants.has(Mutant::CleanDuringMove))
             && self.cleaning_retry.is_none_or(|at| at <= cx.now.mono)
             && !io.has_failed(self.dir())
-            && !io.stopping
+            && !io.stopping;
+        mutate!(cx.mutants, Mutant::CleanDuringMove if is_ready && self.is_moving => return true);
+        is_ready && !self.is_moving
     }
 
     /// The dirty ratio in millionths, if the log needs a pass and could start one now.
@@ -81,10 +83,12 @@ impl Log {
     pub(super) fn start_swap_if_ready(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         let id = self.data.id();
         let is_rebuilding = |purpose| matches!(purpose, Purpose::Log(_, LogPlan::IndexRebuilt(_)));
-        if let Some(swap) = self.imminent_swap()
-            && (!self.reads.conflict_with(&swap) || cx.mutants.has(Mutant::SwapUnderReaders))
-            && !io.plans_of(id).any(|plan| is_rebuilding(plan.purpose))
-        {
+        let Some(swap) = self.imminent_swap() else {
+            return;
+        };
+        let has_readers = self.reads.conflict_with(&swap);
+        mutate!(cx.mutants, Mutant::SwapUnderReaders => let has_readers = false);
+        if !has_readers && !io.plans_of(id).any(|plan| is_rebuilding(plan.purpose)) {
             self.begin_change(Change::Swap(swap.start));
             self.advance_cleaning(cx, io, CleaningInput::ReadersDone);
         }

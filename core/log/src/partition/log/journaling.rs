@@ -5,6 +5,7 @@
 
 use trialog_base::io::{Cx, DiskPriority};
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_wire::Parts;
 use trialog_wire::ids::Offset;
 
@@ -33,13 +34,14 @@ impl Log {
 
     /// The metadata log stays complete by itself, because operators copy it to recover a quorum. So does a log that a move copies.
     fn may_use_journal(&self, mutants: &mut Mutants) -> bool {
-        !self.data.identity.is_metadata()
+        let is_eligible = !self.data.identity.is_metadata()
             && !self.data.config.has_relaxed_flush()
             && self.truncations.is_empty()
             // A saturated count no longer voids the entries from before a truncation.
             && self.data.offsets.truncations < u32::MAX
-            && self.writer.disk_full().is_none()
-            && (!self.is_moving || mutants.has(Mutant::MoveBeforeDrain))
+            && self.writer.disk_full().is_none();
+        mutate!(mutants, Mutant::MoveBeforeDrain if is_eligible && self.is_moving => return true);
+        is_eligible && !self.is_moving
     }
 
     /// Adds the batches that are not durable to the `record` of a journal round, or else writes them through.
@@ -58,12 +60,9 @@ impl Log {
                 && self.is_serving()
                 && self.may_use_journal(cx.mutants)
         });
-        let durable = self.data.offsets.durable;
-        let start = cx
-            .mutants
-            .instead(Mutant::JournalPastUnsyncedBatch, durable, || {
-                durable.max(first_buffered.unwrap_or_default())
-            });
+        let start = self.data.offsets.durable;
+        mutate!(cx.mutants, Mutant::JournalPastUnsyncedBatch
+            => let start = start.max(first_buffered.unwrap_or_default()));
         let Some((record, entry)) =
             record.and_then(|record| Some((record, self.entry_from(io, start, capacity)?)))
         else {
@@ -164,12 +163,16 @@ impl Log {
     }
 
     fn fill_as(&mut self, cx: &mut Cx<'_>, io: &mut Io, priority: DiskPriority) {
-        if self.is_serving()
-            && (!io.has_failed(self.dir()) || cx.mutants.has(Mutant::AppendToFailedDirectory))
-            && (!self.is_held()
-                || (self.writer.first_buffered().is_some()
-                    && cx.mutants.has(Mutant::WriteDuringMove)))
-        {
+        if !self.is_serving() {
+            return;
+        }
+        let has_failed = io.has_failed(self.dir());
+        mutate!(cx.mutants, Mutant::AppendToFailedDirectory => let has_failed = false);
+        let may_write = !has_failed && !self.is_held();
+        mutate!(cx.mutants, Mutant::WriteDuringMove
+            if self.is_held() && self.writer.first_buffered().is_some()
+            => let may_write = !has_failed);
+        if may_write {
             self.writer.fill(cx, io, &self.data, priority);
         }
     }
@@ -188,10 +191,12 @@ impl Log {
     /// Whether recovery would need the journal for a record below `end`.
     pub fn needs_journal(&self, end: LogEnd, mutants: &mut Mutants) -> bool {
         let offsets = &self.data.offsets;
-        !matches!(self.state, State::Deleted { .. })
+        let is_needed = !matches!(self.state, State::Deleted { .. })
             && offsets.truncations == end.truncations
-            && offsets.synced < end.end.min(offsets.journaled)
-            && !(offsets.filled >= end.end && mutants.has(Mutant::ReuseJournalBeforeSync))
+            && offsets.synced < end.end.min(offsets.journaled);
+        mutate!(mutants, Mutant::ReuseJournalBeforeSync if offsets.filled >= end.end
+            => let is_needed = false);
+        is_needed
     }
 
     /// Whether the log's directory is renamed to `-stray`, and an operator may put it back.

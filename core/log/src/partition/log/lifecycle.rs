@@ -5,6 +5,7 @@ use trialog_base::event::Event;
 use trialog_base::invariant;
 use trialog_base::io::{Cx, DiskError, Name};
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_base::rng::Purpose;
 use trialog_wire::ids::{Offset, Uuid};
 
@@ -110,7 +111,9 @@ impl Log {
         data.checkpointed = checkpointed;
         data.offsets.start = checkpointed.or_zero(CheckpointKind::StartOffsets);
         data.offsets.on_start_checkpointed(data.offsets.start);
-        if data.config.may_be_tiered && !cx.mutants.has(Mutant::ForgetRemoteStart) {
+        let may_start_remotely = data.config.may_be_tiered;
+        mutate!(cx.mutants, Mutant::ForgetRemoteStart => let may_start_remotely = false);
+        if may_start_remotely {
             data.tier = Some(Tier::new(data.offsets.start, data.offsets.start));
         }
         data.offsets.high_watermark = checkpointed.or_zero(CheckpointKind::HighWatermarks);
@@ -169,9 +172,8 @@ impl Log {
         let entry = match (&self.state, kind) {
             _ if self.is_deleted() => return (None, false),
             // The journal files that prove how far the log was synced may be retired with this checkpoint.
-            (State::Offline { .. }, CheckpointKind::RecoveryPoints)
-                if !mutants.has(Mutant::ForgetSyncedWhenOffline) =>
-            {
+            (State::Offline { .. }, CheckpointKind::RecoveryPoints) => {
+                mutate!(mutants, Mutant::ForgetSyncedWhenOffline => return (previous, false));
                 let point = data.recovery_point(mutants);
                 lags = point < offsets.synced;
                 previous.max(Some(point))
@@ -189,26 +191,25 @@ impl Log {
                     data.identity.name(),
                     offsets.synced
                 );
-                let point = mutants.instead(Mutant::LowerRecoveryPoint, point, || current);
+                mutate!(mutants, Mutant::LowerRecoveryPoint => let point = current);
                 lags = point < offsets.synced;
-                Some(mutants.instead(Mutant::CheckpointDurableOffset, point, || {
-                    if lags { point } else { offsets.durable }
-                }))
+                mutate!(mutants, Mutant::CheckpointDurableOffset if !lags
+                    => let point = offsets.durable);
+                Some(point)
             }
             (_, CheckpointKind::StartOffsets) if data.config.may_be_tiered => {
                 // A lost start stays without an entry until it is found again. An entry of 0 would
                 // make the next incarnation take it for the real one.
                 let start = data.checkpointable_log_start();
                 let is_lost = start == Offset(0) && data.epochs.lost_start() > Some(start);
-                let entry = (!is_lost).then_some(start);
-                mutants.instead(Mutant::ForgetLostStart, entry, || Some(start))
+                mutate!(mutants, Mutant::ForgetLostStart => let is_lost = false);
+                (!is_lost).then_some(start)
             }
             (_, CheckpointKind::StartOffsets) => {
                 // The first segment's name gives the start, once no earlier segment can come back.
-                let named =
-                    mutants.instead(Mutant::ForgetStartWhileRemoving, offsets.first_base, || {
-                        data.oldest_base()
-                    });
+                let named = offsets.first_base;
+                mutate!(mutants, Mutant::ForgetStartWhileRemoving
+                    => let named = data.oldest_base());
                 Some(offsets.checkpointable_start()).filter(|start| *start > named)
             }
             (_, CheckpointKind::HighWatermarks) => Some(offsets.high_watermark),

@@ -5,6 +5,7 @@ use trialog_base::event::Level;
 use trialog_base::event::{DeletionEvent, DeletionReason};
 use trialog_base::invariant;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_wire::ids::Offset;
 
 use super::state::{Change, Cleanup, Log, State};
@@ -19,6 +20,7 @@ use crate::partition::read::Goal;
 use crate::partition::recovery::{Recovery, RecoveryInput};
 use crate::partition::retention::{self, Check, Decision};
 use crate::partition::rolling;
+use crate::partition::tier::Tier;
 use crate::types::{LogEvent, ReadError};
 
 impl Log {
@@ -135,9 +137,10 @@ impl Log {
             && self.change.is_none()
             && self.data.pending_rolls.is_empty()
             && !io.ops.is_busy(self.data.id())
-            && self.reads.are_all_parked()
-            && (self.data.offsets.is_drained() || cx.mutants.has(Mutant::TruncateBeforeDrain));
-        (self.is_serving() && is_idle && !io.stopping).then_some(target)
+            && self.reads.are_all_parked();
+        let is_drained = self.data.offsets.is_drained();
+        mutate!(cx.mutants, Mutant::TruncateBeforeDrain if is_idle => let is_drained = true);
+        (self.is_serving() && is_idle && is_drained && !io.stopping).then_some(target)
     }
 
     pub fn is_changed_by(&self, target: Target) -> bool {
@@ -335,8 +338,11 @@ impl Log {
             check.size.note_deleted(self.data.segments[0].size);
         }
         retention::delete_oldest(cx, io, &mut self.data, reason);
-        let (start, pending) = (DurableLog::of(&self.data).start(), self.data.log_start());
-        let start = start.unless(Mutant::TrimEpochsBeforeDeletion, cx.mutants, pending);
+        let start = DurableLog::of(&self.data).start();
+        mutate!(cx.mutants, Mutant::TrimEpochsBeforeDeletion => let start = {
+            let pending = self.data.log_start();
+            self.data.offsets.log_start(Some(Tier::new(pending, pending)))
+        });
         self.trim_epochs(cx, io, start);
     }
 
@@ -368,11 +374,8 @@ impl Log {
 
     pub(super) fn on_start_durable(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         let durable_start = DurableLog::of(&self.data).start();
-        let start = cx.mutants.instead(
-            Mutant::TellStartBeforeCheckpoint,
-            self.data.durable_log_start(),
-            || self.data.log_start(),
-        );
+        let start = self.data.durable_log_start();
+        mutate!(cx.mutants, Mutant::TellStartBeforeCheckpoint => let start = self.data.log_start());
         io.notify(LogEvent::StartMoved(self.data.id(), start));
         self.trim_epochs(cx, io, durable_start);
         self.apply_retention(cx, io);

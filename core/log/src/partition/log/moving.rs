@@ -6,6 +6,7 @@
 use trialog_base::collect::map_of;
 use trialog_base::io::Cx;
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_wire::ids::{FileId, Offset};
 
 use super::state::{Change, Log};
@@ -21,9 +22,9 @@ impl Log {
     pub fn set_moving(&mut self, cx: &mut Cx<'_>, io: &mut Io, is_moving: bool) {
         self.is_moving = is_moving;
         if is_moving {
-            if !cx.mutants.has(Mutant::MoveBeforeDrain) {
-                self.write_through(cx, io);
-            }
+            mutate!(cx.mutants, Mutant::MoveBeforeDrain
+                => return self.advance_cleaning(cx, io, CleaningInput::Cancel));
+            self.write_through(cx, io);
             self.advance_cleaning(cx, io, CleaningInput::Cancel);
         }
     }
@@ -81,10 +82,12 @@ impl Log {
     pub fn drain(&self, cx: &mut Cx<'_>, io: &mut Io) -> bool {
         let offsets = &self.data.offsets;
         self.flush(io);
-        self.writer.is_drained()
+        let is_synced = self.writer.is_drained()
             && io.plans_of(self.data.id()).next().is_none()
-            && offsets.filled <= offsets.synced
-            && (offsets.is_drained() || cx.mutants.has(Mutant::MoveBeforeDrain))
+            && offsets.filled <= offsets.synced;
+        mutate!(cx.mutants, Mutant::MoveBeforeDrain if is_synced && !offsets.is_drained()
+            => return true);
+        is_synced && offsets.is_drained()
     }
 
     /// Parks new reads until the log has switched to its copy. Returns whether the others have ended.

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use trialog_base::event::Level;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_wire::ids::{FileId, Offset};
 
 use super::state::{Change, Log};
@@ -31,7 +32,7 @@ impl Log {
     /// A hole above `from` may have had the result of a lookup, or markers that abort earlier records.
     fn check_no_hole(&self, cx: &mut Cx<'_>, io: &Io, from: Offset) -> Result<(), ReadError> {
         let hole = self.data.holes.above(from).next();
-        let hole = cx.mutants.instead(Mutant::ReadAcrossHole, hole, || None);
+        mutate!(cx.mutants, Mutant::ReadAcrossHole => let hole = None);
         hole.map_or(Ok(()), |hole| {
             Err(ReadError::Offline(self.data.describe_hole(io, hole)))
         })
@@ -52,11 +53,8 @@ impl Log {
             if data.is_remote(read.from) {
                 return Err(ReadError::Stopping);
             }
-            let start = cx
-                .mutants
-                .instead(Mutant::ServeDeletedRecords, data.offsets.start, || {
-                    data.oldest_base()
-                });
+            let start = data.offsets.start;
+            mutate!(cx.mutants, Mutant::ServeDeletedRecords => let start = data.oldest_base());
             if read.from < start || read.from > data.offsets.end {
                 return Err(data.out_of_range());
             }

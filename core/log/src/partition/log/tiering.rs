@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_wire::ids::Offset;
 
 use super::state::{Log, State};
@@ -118,11 +119,11 @@ impl Log {
             return;
         }
         let kind = CheckpointKind::StartOffsets;
-        if cx.mutants.has(Mutant::TrustFirstSegmentAsStart) {
+        mutate!(cx.mutants, Mutant::TrustFirstSegmentAsStart => {
             let start = self.data.checkpointable_log_start();
             self.data.checkpointed.set(kind, Some(start));
             return self.on_checkpointed(cx, io, kind);
-        }
+        });
         io.signal(Signal::WriteCheckpoint(self.dir(), kind, self.data.id()));
     }
 

@@ -5,6 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use trialog_base::io::{Cx, DiskOp, Token};
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_base::work::{Job, JobResult, ScanRest, Scanned, TimestampTarget};
 use trialog_wire::ids::{LeaderEpoch, Offset};
 
@@ -193,11 +194,9 @@ impl Cursor {
         mut search: Search,
     ) -> Status {
         // The high watermark may have passed the bound since the request, and the batches in between may have left memory.
-        if data.offsets.high_watermark > search.query.below
-            && !cx.mutants.has(Mutant::KeepLookupBound)
-        {
-            search.query.below = data.offsets.high_watermark;
-        }
+        let below = search.query.below.max(data.offsets.high_watermark);
+        mutate!(cx.mutants, Mutant::KeepLookupBound => let below = search.query.below);
+        search.query.below = below;
         if let Some(unknown) = data.segments.iter().find(|segment| segment.max.is_none()) {
             self.segment = unknown.base;
             return self.load_index(cx, io, data);
@@ -236,9 +235,7 @@ impl Cursor {
             return None;
         }
         let bound = search.lower_bound(data.offsets.start);
-        let bound = cx.mutants.instead(Mutant::FindDeletedRecord, bound, || {
-            search.lower_bound(Offset(0))
-        });
+        mutate!(cx.mutants, Mutant::FindDeletedRecord => let bound = search.lower_bound(Offset(0)));
         let Some(batch) = data
             .tail
             .iter_from(from)
@@ -318,9 +315,8 @@ impl Cursor {
         };
         if segment.max.is_none() {
             segment.load_max_timestamp(&index);
-            if cx.mutants.has(Mutant::ForgetLoadedMaxTimestamp) {
-                segment.evicted_max = Default::default();
-            }
+            mutate!(cx.mutants, Mutant::ForgetLoadedMaxTimestamp
+                => segment.evicted_max = Default::default());
         }
         io.blocks
             .insert_index(data.id(), self.segment, index, io.config.cold_bytes);
@@ -380,23 +376,24 @@ impl Cursor {
         u64::from(match (&self.goal, data.partial_index(self.segment)) {
             (Goal::Rebuild(rebuild), Some(index)) if rebuild.is_partial => index.first_position(),
             _ => data.segment(self.segment).map_or(0, |segment| {
-                mutants.instead(Mutant::ReadWriteInFlight, segment.written_size(), || {
-                    segment.size
-                })
+                let size = segment.written_size();
+                mutate!(mutants, Mutant::ReadWriteInFlight => let size = segment.size);
+                size
             }),
         })
     }
 
     fn next_segment(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) -> Status {
         let mut next = data.next_base(self.segment);
-        if let Some((from, base)) = self.goal.next_offset().zip(next)
-            && data
-                .segment(self.segment)
+        let gap = self.goal.next_offset().zip(next);
+        let hole = gap.map(|(from, base)| from..base).filter(|gap| {
+            data.segment(self.segment)
                 .is_some_and(|segment| segment.unwritten == 0)
-            && data.is_hole(&(from..base))
-            && !cx.mutants.has(Mutant::ReadAcrossHole)
-        {
-            return Status::Hole(from..base);
+                && data.is_hole(gap)
+        });
+        mutate!(cx.mutants, Mutant::ReadAcrossHole => let hole = None);
+        if let Some(hole) = hole {
+            return Status::Hole(hole);
         }
         if let (Some(base), Goal::Records(read)) = (&mut next, &mut self.goal) {
             *base = data.skip_empty_segments(*base, read);
@@ -497,9 +494,9 @@ impl Cursor {
         if let Err((position, defect)) = self.verify(cx, data, scanned) {
             return Status::Invalid(position, defect);
         }
-        if let Some(hole) = self.goal.hole_in(data, scanned)
-            && !cx.mutants.has(Mutant::ReadAcrossHole)
-        {
+        let hole = self.goal.hole_in(data, scanned);
+        mutate!(cx.mutants, Mutant::ReadAcrossHole => let hole = None);
+        if let Some(hole) = hole {
             return Status::Hole(hole);
         }
         let valid = || scanned.batches.iter().filter(|batch| batch.crc_holds);
@@ -642,9 +639,9 @@ impl Cursor {
             let base = batch.header.base_offset;
             let previous_end = self.verified_end.replace(batch.header.next_offset());
             let gap = previous_end.unwrap_or(base)..base;
-            if self.entry_offset.is_some_and(|entry| gap.contains(&entry))
-                && !cx.mutants.has(Mutant::SkipShiftedBatch)
-            {
+            let is_shifted = self.entry_offset.is_some_and(|entry| gap.contains(&entry));
+            mutate!(cx.mutants, Mutant::SkipShiftedBatch => let is_shifted = false);
+            if is_shifted {
                 return Err((
                     self.position,
                     "the batch does not have the offset in the index",

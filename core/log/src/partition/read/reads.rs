@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use trialog_base::io::{Component, Cx, DiskDone, DiskError};
+use trialog_base::mutate;
 use trialog_base::work::JobResult;
 use trialog_wire::ids::{FileId, Offset};
 
@@ -239,28 +240,28 @@ impl Reads {
                 _ => Progress::Ended,
             },
             Status::NeedsRebuild { is_wrong } => self.await_rebuild(cx, io, data, id, is_wrong),
-            Status::Invalid(..)
-                if self.0[&id].used_omitted_entries
-                    && !cx.mutants.has(Mutant::TrustOmittedIndexEntries) =>
-            {
-                match data.partial_index(self.0[&id].segment) {
-                    Some(_) => self.await_rebuild(cx, io, data, id, true),
-                    // Another read has rebuilt them meanwhile.
-                    None => {
-                        io.signal(Signal::IndexRebuilt(id));
-                        Progress::Nothing
-                    }
-                }
-            }
             Status::Invalid(position, defect) => {
                 let cursor = &self.0[&id];
+                let are_entries_suspect = cursor.used_omitted_entries;
+                mutate!(cx.mutants, Mutant::TrustOmittedIndexEntries
+                    => let are_entries_suspect = false);
+                if are_entries_suspect {
+                    return match data.partial_index(cursor.segment) {
+                        Some(_) => self.await_rebuild(cx, io, data, id, true),
+                        // Another read has rebuilt them meanwhile.
+                        None => {
+                            io.signal(Signal::IndexRebuilt(id));
+                            Progress::Nothing
+                        }
+                    };
+                }
                 let is_index_suspect = data
                     .segment(cursor.segment)
                     .is_some_and(|segment| segment.sealed && !segment.verified);
-                match is_index_suspect && !matches!(cursor.goal, Goal::Rebuild(_) | Goal::Scrub(_))
-                {
-                    true => self.await_rebuild(cx, io, data, id, true),
-                    false => self.report_corruption(cx, io, data, id, position, defect),
+                if is_index_suspect && !matches!(cursor.goal, Goal::Rebuild(_) | Goal::Scrub(_)) {
+                    self.await_rebuild(cx, io, data, id, true)
+                } else {
+                    self.report_corruption(cx, io, data, id, position, defect)
                 }
             }
             Status::Scrubbed(next) => {

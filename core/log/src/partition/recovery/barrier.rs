@@ -14,6 +14,7 @@
 use std::collections::BTreeSet;
 
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_wire::ids::{LeaderEpoch, Offset};
 
 use super::lengths::Lengths;
@@ -28,6 +29,7 @@ use crate::partition::durable::DurableLog;
 use crate::partition::rolling;
 use crate::partition::segment::Segment;
 use crate::partition::sync::SyncState;
+use crate::partition::tier::Tier;
 use crate::verdict::Evidence;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,11 +92,13 @@ impl Barrier {
             }
             barrier.step = Step::DirectorySynced;
         } else {
-            let mut sync = match (evidence.truncation, found.has_removed_segments) {
-                (Some(_), _) => folder.sync(cx.mutants),
-                (None, true) => folder.sync_unless(Mutant::TrustRemovalOfTornSegments, cx.mutants),
-                (None, false) => folder.sync_unless(Mutant::TrustRenamedEpochs, cx.mutants),
-            };
+            let mut sync = folder.sync(cx.mutants);
+            mutate!(cx.mutants, Mutant::TrustRemovalOfTornSegments
+                if evidence.truncation.is_none() && found.has_removed_segments
+                => sync.clear());
+            mutate!(cx.mutants, Mutant::TrustRenamedEpochs
+                if evidence.truncation.is_none() && !found.has_removed_segments
+                => sync.clear());
             // A follower waits for its truncation, which therefore joins no round that it can avoid.
             let truncated = data.active().file.filter(|_| evidence.truncation.is_some());
             sync.extend(truncated.map(|file| folder.sync_files(vec![file])));
@@ -132,7 +136,12 @@ impl Barrier {
         if self.step == Step::DirectorySynced {
             self.write_epochs(cx, io, data, evidence);
             self.step = Step::WritingDerivedFiles;
-            if needs_round(cx, data, evidence, found) {
+            let must_sync = needs_round(data, evidence);
+            mutate!(cx.mutants, Mutant::RollPastTornTail if found.removed_bytes > 0
+                => let must_sync = data.offsets.synced < data.offsets.end);
+            mutate!(cx.mutants, Mutant::TrustReplayedPageCache if evidence.durable > Offset(0)
+                => let must_sync = data.offsets.synced < data.offsets.end);
+            if must_sync {
                 self.step = Step::SyncingSegments;
                 let (epoch, crc) = found.last_batch.unwrap_or((LeaderEpoch::NONE, 0));
                 let (truncations, end) = (data.offsets.truncations, data.offsets.end);
@@ -146,12 +155,14 @@ impl Barrier {
             }
         }
         if self.step != Step::WritingDerivedFiles {
-            return evidence.truncation.is_none()
-                && data.offsets.synced == data.offsets.end
-                && cx.mutants.has(Mutant::ServeBeforeBarrier);
+            mutate!(cx.mutants, Mutant::ServeBeforeBarrier
+                if evidence.truncation.is_none() && data.offsets.synced == data.offsets.end
+                => return true);
+            return false;
         }
         if self.file_has_lost_epochs && data.epochs.unsynced_from().is_some() {
-            return cx.mutants.has(Mutant::OpenOverLostEpochs);
+            mutate!(cx.mutants, Mutant::OpenOverLostEpochs => return true);
+            return false;
         }
         // Retention can free space only in a log that is open. Until the other files are written,
         // the recovery point stays below them.
@@ -160,14 +171,11 @@ impl Barrier {
     }
 
     fn write_epochs(self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, evidence: &Evidence) {
-        let (mut start, end) = (DurableLog::of(data).start(), data.offsets.end);
-        if let Some(Target::To(_)) = evidence.target() {
-            start = start.unless(
-                Mutant::TruncateEpochsOfPendingDeletion,
-                cx.mutants,
-                data.log_start(),
-            );
-        }
+        let (start, end) = (DurableLog::of(data).start(), data.offsets.end);
+        mutate!(cx.mutants, Mutant::TruncateEpochsOfPendingDeletion
+            if matches!(evidence.target(), Some(Target::To(_)))
+            => let start =
+                data.offsets.log_start(Some(Tier::new(data.log_start(), data.log_start()))));
         data.epochs.trim(start, end);
         if !self.file_has_lost_epochs && !data.identity.is_metadata() {
             data.epochs.defer_writes(end);
@@ -176,16 +184,11 @@ impl Barrier {
     }
 }
 
-fn needs_round(cx: &mut Cx<'_>, data: &Contents, evidence: &Evidence, found: &Findings) -> bool {
+fn needs_round(data: &Contents, evidence: &Evidence) -> bool {
     let has_unsynced_records = data.offsets.synced < data.offsets.end;
     // Recovery, or the killed process, may have shortened a file that has no such record.
     let follows_crash = !evidence.is_clean() && evidence.truncation.is_none();
-    if has_unsynced_records || !follows_crash {
-        return has_unsynced_records;
-    }
-    let has_journal_entries = evidence.durable > Offset(0);
-    !(found.removed_bytes > 0 && cx.mutants.has(Mutant::RollPastTornTail)
-        || has_journal_entries && cx.mutants.has(Mutant::TrustReplayedPageCache))
+    has_unsynced_records || follows_crash
 }
 
 fn seal_rebuilt_segments(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, found: &mut Findings) {

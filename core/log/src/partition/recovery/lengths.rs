@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use trialog_base::collect::{map_of, set_of};
 use trialog_base::io::{Cx, Name};
+use trialog_base::mutate;
 use trialog_wire::ids::Offset;
 
 use crate::disk::{Io, LogPlan, Stage};
@@ -67,14 +68,10 @@ impl Lengths {
         for mismatch in (self.found.iter()).filter_map(|it| it.check(&lengths, pending)) {
             let base = mismatch.marker.base;
             let is_oldest = base < data.oldest_base();
-            let mutant = if is_oldest {
-                Mutant::TakeLostSegmentForDeleted
-            } else {
-                Mutant::TakeLostBatchesForCompacted
-            };
+            mutate!(cx.mutants, Mutant::TakeLostSegmentForDeleted if is_oldest => continue);
+            mutate!(cx.mutants, Mutant::TakeLostBatchesForCompacted if !is_oldest => continue);
             let verdict = Verdict::of_mismatch(&mismatch, self.orphan_indexes.contains(&base));
             match mismatch.next_base.filter(|_| verdict == Verdict::Hole) {
-                _ if cx.mutants.has(mutant) => {}
                 // The quorum checks that a snapshot has the records before the first segment.
                 Some(_) if data.identity.is_metadata() && is_oldest => {}
                 Some(end) if !data.identity.is_metadata() => {

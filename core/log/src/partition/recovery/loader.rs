@@ -6,6 +6,7 @@ use bytes::Bytes;
 use trialog_base::decision;
 use trialog_base::event::Level;
 use trialog_base::io::{Cx, DiskDone, Entry, Name};
+use trialog_base::mutate;
 use trialog_wire::ids::{Offset, Uuid};
 
 use super::lengths::Lengths;
@@ -218,10 +219,10 @@ impl Loader {
             return None;
         }
         // Without its epochs, a log cannot say where another one diverges from it.
-        if data.epochs.latest().is_none()
-            && data.segments.iter().any(|segment| segment.size > 0)
-            && !cx.mutants.has(Mutant::OpenWithoutEpochs)
-        {
+        let lacks_epochs =
+            data.epochs.latest().is_none() && data.segments.iter().any(|segment| segment.size > 0);
+        mutate!(cx.mutants, Mutant::OpenWithoutEpochs => let lacks_epochs = false);
+        if lacks_epochs {
             self.tried_recovery_snapshot = true;
             for segment in &mut data.segments {
                 segment.sealed = false;
@@ -247,19 +248,17 @@ impl Loader {
             return None;
         }
         // In a log of Kafka, a clean shutdown without a snapshot means that there were no producers.
-        if evidence.is_clean()
-            && self.replay_from.is_none()
-            && (!self.expects_snapshot || cx.mutants.has(Mutant::ForgetProducersOfLostSnapshot))
-        {
+        let is_intact = evidence.is_clean() && self.replay_from.is_none();
+        let has_no_producers = is_intact && !self.expects_snapshot;
+        mutate!(cx.mutants, Mutant::ForgetProducersOfLostSnapshot
+            => let has_no_producers = is_intact);
+        if has_no_producers {
             return Some(Offset(i64::MAX));
         }
         // Kafka skips the batches below the log start, and would append a late retry of one again.
-        Some(
-            cx.mutants
-                .instead(Mutant::ForgetProducersBelowStart, Offset(0), || {
-                    data.offsets.start
-                }),
-        )
+        mutate!(cx.mutants, Mutant::ForgetProducersBelowStart if data.offsets.start != Offset(0)
+            => return Some(data.offsets.start));
+        Some(Offset(0))
     }
 
     pub(super) fn on_transaction_index(
@@ -273,13 +272,12 @@ impl Loader {
     ) {
         let end = data.next_base(base).unwrap_or(Offset(i64::MAX));
         let content = content.filter(|content| {
-            self.matches_marker(data, ChecksumMarker::of(base, content))
-                || cx.mutants.has(Mutant::TrustTransactionIndex)
+            let is_intact = self.matches_marker(data, ChecksumMarker::of(base, content));
+            mutate!(cx.mutants, Mutant::TrustTransactionIndex => let is_intact = true);
+            is_intact
         });
-        if content.is_some_and(|content| {
-            cx.mutants.has(Mutant::SkipTransactionIndexAtLoad)
-                || data.aborted.load(content, base, end)
-        }) {
+        mutate!(cx.mutants, Mutant::SkipTransactionIndexAtLoad if content.is_some() => return);
+        if content.is_some_and(|content| data.aborted.load(content, base, end)) {
             return;
         }
         if let Some(segment) = data.segment_mut(base) {

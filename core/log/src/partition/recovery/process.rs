@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use trialog_base::decision;
 use trialog_base::event::Event;
 use trialog_base::io::{Cx, DiskDone, DiskError, DiskOp, Name};
+use trialog_base::mutate;
 use trialog_base::work::Scanned;
 use trialog_wire::batch::HEADER_LEN;
 use trialog_wire::ids::Offset;
@@ -121,9 +122,6 @@ impl Recovery {
             .get(CheckpointKind::StartOffsets)
             .max(Some(data.checkpointable_log_start()));
         data.checkpointed.set(CheckpointKind::StartOffsets, start);
-        if !cx.mutants.has(Mutant::KeepProducersOfCut) {
-            data.producers = Producers::default();
-        }
         for segment in &mut data.segments {
             if let Some(file) = segment.file.take() {
                 io.close_segment(cx, data.identity.folder.dir, file);
@@ -134,6 +132,8 @@ impl Recovery {
         let mut recovery = Recovery::new(evidence);
         let markers = data.length_markers().chain(data.holes.markers());
         recovery.loader.lengths = Lengths::new(markers, BTreeSet::new());
+        mutate!(cx.mutants, Mutant::KeepProducersOfCut => return recovery);
+        data.producers = Producers::default();
         recovery
     }
 
@@ -172,9 +172,8 @@ impl Recovery {
                 if let Some(end) = self.replay.on_scanned(cx, io, data, &scanned) {
                     // A later recovery may replay these batches again, so no others may take their place.
                     self.evidence.durable = self.evidence.durable.max(end);
-                    if cx.mutants.has(Mutant::TrustReplayedPageCache) {
-                        self.evidence.synced = end;
-                    }
+                    mutate!(cx.mutants, Mutant::TrustReplayedPageCache
+                        => self.evidence.synced = end);
                 }
                 ScanStatus::Waiting
             }
@@ -224,8 +223,8 @@ impl Recovery {
             }
             ScanStatus::Complete => return self.on_scan_complete(cx, io, data),
             ScanStatus::Invalid(end, (base, position)) => {
-                let is_closed = self.loader.lengths.is_marked(base)
-                    && !cx.mutants.has(Mutant::TruncateClosedSegmentAsTorn);
+                let is_closed = self.loader.lengths.is_marked(base);
+                mutate!(cx.mutants, Mutant::TruncateClosedSegmentAsTorn => let is_closed = false);
                 if let Verdict::Corrupt(proof) = self.evidence.classify_invalid(end, is_closed) {
                     cx.out.mark(Mark::RotDetected);
                     let (path, file) = (data.identity.path(io), file_name(base, LOG));
@@ -378,8 +377,8 @@ impl Recovery {
                 self.loader.active_entries,
             )
         } else {
-            let rule = Mutant::RecreateLostOnlySegment;
-            let snapshot = cx.mutants.instead(rule, data.last_snapshot(), || Offset(0));
+            let snapshot = data.last_snapshot();
+            mutate!(cx.mutants, Mutant::RecreateLostOnlySegment => let snapshot = Offset(0));
             let proof = self
                 .evidence
                 .disproves_no_segments(data.offsets.start, snapshot);
@@ -418,10 +417,8 @@ impl Recovery {
         let removed = data
             .segments
             .extract_if(.., |segment| segment.base > last_kept);
-        let mut unlink = folder.unlink_all(removed.flat_map(Segment::into_file_names));
-        if !unlink.is_empty() && cx.mutants.has(Mutant::LeaveSegmentsBehindCut) {
-            unlink.clear();
-        }
+        let unlink = folder.unlink_all(removed.flat_map(Segment::into_file_names));
+        mutate!(cx.mutants, Mutant::LeaveSegmentsBehindCut => let unlink = Vec::new());
         decision!(
             cx.out,
             data.identity.records(end..Offset(i64::MAX)),
@@ -441,11 +438,13 @@ impl Recovery {
         self.evidence.synced = self.evidence.synced.min(end);
         // Later segments must not come back behind a shortened one, or the log would have a gap.
         self.scanner.found.has_removed_segments = !unlink.is_empty();
-        let sync = match self.evidence.truncation {
-            _ if unlink.is_empty() => Vec::new(),
-            None => folder.sync_unless(Mutant::TrustRemovalOfTornSegments, cx.mutants),
-            Some(_) => folder.sync(cx.mutants),
+        let sync = if unlink.is_empty() {
+            Vec::new()
+        } else {
+            folder.sync(cx.mutants)
         };
+        mutate!(cx.mutants, Mutant::TrustRemovalOfTornSegments if self.evidence.truncation.is_none()
+            => let sync = Vec::new());
         self.run_removal(cx, io, data, Target::To(end), vec![unlink, sync, truncate]);
     }
 
@@ -491,10 +490,9 @@ impl Recovery {
             }) => [vec![data.folder().sync(cx.mutants)], removal].concat(),
             Some(_) => {
                 let record = data.write_truncation_file(cx, io, Some(target), self.evidence.synced);
-                match cx.mutants.has(Mutant::CutBeforeNoted) {
-                    false => [record, removal].concat(),
-                    true => [removal, record].concat(),
-                }
+                mutate!(cx.mutants, Mutant::CutBeforeNoted
+                    => return data.run(cx, io, [removal, record].concat(), LogPlan::TailRemoved));
+                [record, removal].concat()
             }
         };
         data.run(cx, io, stages, LogPlan::TailRemoved);
@@ -507,10 +505,13 @@ impl Recovery {
         data: &mut Contents,
     ) -> Result<(), String> {
         let end = self.scanner.found.end.unwrap_or(data.offsets.start);
-        if let Some(proof) = self.evidence.disproves_end(end)
-            && (!data.segments.is_empty() || end < self.evidence.durable)
-            && !(self.evidence.is_clean() && cx.mutants.has(Mutant::TrustMarkerOfShorterLog))
-        {
+        let proof = self
+            .evidence
+            .disproves_end(end)
+            .filter(|_| !data.segments.is_empty() || end < self.evidence.durable);
+        mutate!(cx.mutants, Mutant::TrustMarkerOfShorterLog if self.evidence.is_clean()
+            => let proof = None);
+        if let Some(proof) = proof {
             cx.out.mark(Mark::RotDetected);
             return Err(ends_early(io, data, end, proof));
         }
@@ -580,9 +581,8 @@ impl Recovery {
                 Proof::LogStart(start.max(oldest)),
             ));
         }
-        let start = cx
-            .mutants
-            .instead(Mutant::RestoreDeletedRecords, start.max(oldest), || oldest);
+        let start = start.max(oldest);
+        mutate!(cx.mutants, Mutant::RestoreDeletedRecords => let start = oldest);
         data.offsets.start = start;
         data.offsets.on_recovered(
             end,
@@ -602,9 +602,8 @@ impl Recovery {
             io.config.producer_id_expiration_ms,
             cx.mutants,
         );
-        if data.producers.len() > 0 && cx.mutants.has(Mutant::ForgetProducerState) {
-            data.producers = Producers::default();
-        }
+        mutate!(cx.mutants, Mutant::ForgetProducerState if data.producers.len() > 0
+            => data.producers = Producers::default());
         data.aborted.truncate_end(end);
         data.holes.truncate(end);
         decision!(
@@ -700,11 +699,12 @@ impl Recovery {
 /// The journal's offsets for a log that has had so many `truncations`.
 fn journal_evidence(cx: &mut Cx<'_>, log: &JournaledLog, truncations: u32) -> JournalEvidence {
     let mut journal = JournalEvidence::from(log);
-    let is_void = log.durable > Offset(0) && log.truncations < truncations;
-    if is_void && cx.mutants.has(Mutant::BelieveProofOfCut) {
-        journal.truncations = truncations;
-    }
-    if log.entries.is_empty() || cx.mutants.has(Mutant::StopAtJournalDamage) {
+    mutate!(cx.mutants, Mutant::BelieveProofOfCut
+        if log.durable > Offset(0) && log.truncations < truncations
+        => journal.truncations = truncations);
+    mutate!(cx.mutants, Mutant::StopAtJournalDamage if !log.entries.is_empty()
+        => journal.durable = Offset(0));
+    if log.entries.is_empty() {
         journal.durable = Offset(0);
     }
     journal
@@ -720,9 +720,7 @@ fn restore(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, point: RestorePoin
     for (epoch, start) in point.epochs {
         data.epochs.assign(epoch, start);
     }
-    if cx.mutants.has(Mutant::RestoreWithoutProducers) {
-        return Vec::new();
-    }
+    mutate!(cx.mutants, Mutant::RestoreWithoutProducers => return Vec::new());
     data.producers = Producers::decode(point.producers.clone()).unwrap_or_default();
     data.snapshots.insert(point.offset);
     let file = file_name(point.offset, PRODUCER_SNAPSHOT);

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use trialog_base::decision;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::work::{Job, Scanned, ScannedBatch};
 use trialog_wire::Parts;
 use trialog_wire::ids::Offset;
@@ -42,10 +43,13 @@ impl Replay {
         let synced = evidence.synced.max(evidence.synced_at_truncation);
         let found = entries.len();
         entries.retain(|(entry, batches)| {
-            (entry.log.end > synced || cx.mutants.has(Mutant::ReplayOverCleanedSegment))
-                && batches.len() == entry.len as usize
-                && (log.truncations == data.offsets.truncations
-                    || cx.mutants.has(Mutant::ReplayTruncatedEntries))
+            let is_unsynced = entry.log.end > synced;
+            mutate!(cx.mutants, Mutant::ReplayOverCleanedSegment => let is_unsynced = true);
+            let is_complete = batches.len() == entry.len as usize;
+            let is_current = log.truncations == data.offsets.truncations;
+            mutate!(cx.mutants, Mutant::ReplayTruncatedEntries if is_unsynced && is_complete
+                => let is_current = true);
+            is_unsynced && is_complete && is_current
         });
         if found > 0 {
             decision!(

@@ -8,6 +8,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use trialog_base::decision;
 use trialog_base::io::{Cx, DiskDone, DiskOp};
+use trialog_base::mutate;
 use trialog_base::work::{Job, ScanRest, Scanned, ScannedBatch};
 use trialog_wire::ids::{FileId, LeaderEpoch, Offset};
 
@@ -170,8 +171,9 @@ impl Scanner {
             from: snapshot.last_batch.position.into(),
             indexed: snapshot.last_batch.end_position().into(),
         });
-        if snapshot.index.is_partial() && !cx.mutants.has(Mutant::TrustIndexFilesOfRecoverySnapshot)
-        {
+        if snapshot.index.is_partial() {
+            mutate!(cx.mutants, Mutant::TrustIndexFilesOfRecoverySnapshot
+                => return self.next_segment(cx, io, data, evidence));
             let entries = snapshot.index.omitted()..snapshot.index.required();
             return read_index_files(cx, io, data, snapshot.segment, entries);
         }
@@ -240,9 +242,9 @@ impl Scanner {
         {
             return ScanStatus::Truncate(end, None);
         }
-        if let Some(gap) = self.gap_before(data, evidence, base)
-            && !cx.mutants.has(Mutant::KeepUnexplainedGap)
-        {
+        let gap = self.gap_before(data, evidence, base);
+        mutate!(cx.mutants, Mutant::KeepUnexplainedGap => let gap = None);
+        if let Some(gap) = gap {
             // The metadata log is never compacted, and commits only what it has synced.
             if data.identity.is_metadata() && gap.start >= evidence.synced {
                 return ScanStatus::Truncate(gap.start, None);
@@ -418,10 +420,9 @@ impl Scanner {
                     return ScanStatus::Corrupt(message);
                 }
                 // Trialog never writes the old formats, so such a message is not a torn tail.
-                if is_old_message(batch)
-                    && !self.reached_truncation
-                    && !cx.mutants.has(Mutant::CutOldMessages)
-                {
+                let is_corrupt = is_old_message(batch) && !self.reached_truncation;
+                mutate!(cx.mutants, Mutant::CutOldMessages => let is_corrupt = false);
+                if is_corrupt {
                     let (path, file) = (data.identity.path(io), file_name(task.base, LOG));
                     let (offset, expected) = (
                         batch.header.base_offset,
@@ -452,10 +453,9 @@ impl Scanner {
                 break;
             }
             self.replay(cx, data, task, batch, position);
-            if batch.header.next_offset() > evidence.synced
-                && !evidence.is_clean()
-                && !cx.mutants.has(Mutant::TrustPageCache)
-            {
+            let is_unsynced = batch.header.next_offset() > evidence.synced && !evidence.is_clean();
+            mutate!(cx.mutants, Mutant::TrustPageCache => let is_unsynced = false);
+            if is_unsynced {
                 unsynced_from.get_or_insert(batch.at as usize);
             }
             valid = batch.at as usize + batch.header.size();
@@ -491,8 +491,8 @@ impl Scanner {
         if let Some(jump) = &self.jump
             && next.crc_holds
             && jump.is_disproved_by(next.header.base_offset, evidence.synced)
-            && !cx.mutants.has(Mutant::TrustShiftedBatch)
         {
+            mutate!(cx.mutants, Mutant::TrustShiftedBatch => return Ok(()));
             let (path, file) = (data.identity.path(io), file_name(jump.segment, LOG));
             return Err(format!(
                 "{path}/{file} is damaged at byte {}, offset {}: the batch has the base offset {}, but the next one begins at {}. {REMEDY}",
@@ -515,15 +515,14 @@ impl Scanner {
         let expected = self.found.end.unwrap_or(base);
         // The CRC does not cover the leader epoch.
         let is_intact = batch.crc_holds && data.epochs.allows(base, header.leader_epoch);
-        let has_unknown_epoch = !self.rebuilds_epochs
-            && evidence.rejects_epoch(header, data.epochs.entries())
-            && !cx.mutants.has(Mutant::AdoptUnknownEpoch);
+        let has_unknown_epoch =
+            !self.rebuilds_epochs && evidence.rejects_epoch(header, data.epochs.entries());
+        mutate!(cx.mutants, Mutant::AdoptUnknownEpoch => let has_unknown_epoch = false);
         let is_intact = is_intact && !has_unknown_epoch;
-        if !(is_intact || cx.mutants.has(Mutant::SkipTornTailCheck))
-            || (is_old_message(batch) && cx.mutants.has(Mutant::CutOldMessages))
-            || base < expected
-            || relative(segment, header.last_offset()).is_none()
-        {
+        mutate!(cx.mutants, Mutant::SkipTornTailCheck => let is_intact = true);
+        mutate!(cx.mutants, Mutant::CutOldMessages if is_old_message(batch)
+            => let is_intact = false);
+        if !is_intact || base < expected || relative(segment, header.last_offset()).is_none() {
             return false;
         }
         let may_follow_gap = base <= data.gaps.limit;
@@ -565,12 +564,11 @@ impl Scanner {
             data.epochs.assign(header.leader_epoch, header.base_offset);
         }
         let (last, from) = (header.last_offset(), self.producers_from);
+        mutate!(cx.mutants, Mutant::SkipBatchAtProducerSnapshot
+            if has_producer(header) && last == from
+            => return);
         if has_producer(header)
-            && cx
-                .mutants
-                .instead(Mutant::SkipBatchAtProducerSnapshot, last >= from, || {
-                    last > from
-                })
+            && last >= from
             && let (_, Some(aborted)) =
                 data.producers
                     .apply(header, header.base_offset, batch.marker)

@@ -4,6 +4,7 @@
 //! and older releases ignore it, so the scan must also find the snapshot's last batch in its place.
 
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_base::work::Scanned;
 use trialog_wire::ids::Offset;
 
@@ -24,15 +25,17 @@ pub(super) fn applies(
     // The frontier lags a round behind. A snapshot is written after its sync, which still holds unless Apache Kafka has used the log since.
     let is_synced = last.end <= evidence.synced
         || (evidence.shutdown == Shutdown::Crash && evidence.truncation.is_none());
-    data.segments.split_last().is_some_and(|(active, rolled)| {
+    let matches_log = data.segments.split_last().is_some_and(|(active, rolled)| {
         active.base == snapshot.segment
             // The replay may have written to an earlier segment, which only a scan syncs.
             && evidence.synced >= active.base
             && active.size >= last.end_position()
             && rolled.iter().all(|segment| segment.sealed)
             && data.epochs.at(Offset(last.end.0 - 1)) == last.epoch
-            && (is_synced || mutants.has(Mutant::TrustRecoverySnapshotBeyondSynced))
-    })
+    });
+    mutate!(mutants, Mutant::TrustRecoverySnapshotBeyondSynced if matches_log
+        => let is_synced = true);
+    matches_log && is_synced
 }
 
 /// Loads the snapshot into `data`, if `scanned` starts with its last batch. Returns that batch.
@@ -54,9 +57,6 @@ pub(super) fn restore(
     {
         return None;
     }
-    if producers.len() == 0 || !mutants.has(Mutant::ForgetProducersOfRecoverySnapshot) {
-        data.producers = producers;
-    }
     let active = data.active();
     active.index = Some(snapshot.index);
     active.max = Some(snapshot.max);
@@ -65,5 +65,8 @@ pub(super) fn restore(
     active.first_timestamp = Some(snapshot.first_timestamp);
     active.last_batch = Some(last);
     active.snapshot_size = last.end_position();
+    mutate!(mutants, Mutant::ForgetProducersOfRecoverySnapshot if producers.len() > 0
+        => return Some(last));
+    data.producers = producers;
     Some(last)
 }

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use trialog_base::io::{Cx, Entry, Name};
+use trialog_base::mutate;
 use trialog_base::work::Scanned;
 use trialog_wire::ids::Offset;
 
@@ -119,9 +120,9 @@ impl InterruptedSwap {
         // The active segment is never compacted, so a corrupt offset cannot remove it.
         let rolled = self.segments.iter().rev().skip(1);
         let covered = rolled.filter(|other| {
-            base < **other
-                && **other < end
-                && !cx.mutants.has(Mutant::KeepSegmentsOfInterruptedSwap)
+            let is_covered = base < **other && **other < end;
+            mutate!(cx.mutants, Mutant::KeepSegmentsOfInterruptedSwap => let is_covered = false);
+            is_covered
         });
         let mut obsolete: Vec<Name> = covered
             .flat_map(|other| SEGMENT_FILES.map(|suffix| file_name(*other, suffix)))

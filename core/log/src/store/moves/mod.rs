@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use trialog_base::event::{Event, StorageEvent};
 use trialog_base::io::{Cx, DiskError, DiskPriority};
+use trialog_base::mutate;
 use trialog_base::rng::Purpose;
 use trialog_base::time::Instant;
 use trialog_wire::ids::{LogId, Offset};
@@ -174,9 +175,8 @@ impl LogStore {
 
     /// A log has written the indexes of segment `base`.
     pub(super) fn on_indexes_replaced(&mut self, cx: &mut Cx<'_>, id: LogId, base: Offset) {
-        if let Some(&number) = self.moves.current.get(&id)
-            && !cx.mutants.has(Mutant::MoveOutdatedIndex)
-        {
+        if let Some(&number) = self.moves.current.get(&id) {
+            mutate!(cx.mutants, Mutant::MoveOutdatedIndex => return);
             self.moves.get(number).copier.invalidate(base, false);
         }
     }
@@ -207,9 +207,9 @@ impl LogStore {
         if obstacle.is_some() {
             return self.abandon_move(cx, number, obstacle);
         }
-        if let Some(base) = log.take_truncated_from()
-            && !cx.mutants.has(Mutant::MoveTruncatedRecords)
-        {
+        let truncated_from = log.take_truncated_from();
+        mutate!(cx.mutants, Mutant::MoveTruncatedRecords => let truncated_from = None);
+        if let Some(base) = truncated_from {
             current.copier.invalidate(base, true);
             current.must_interrupt |= matches!(current.phase, Phase::Copying);
         }
@@ -289,7 +289,8 @@ impl LogStore {
         if !std::mem::replace(&mut current.is_caught_up, true) {
             self.io.notify(LogEvent::StorageChanged(current.log));
         }
-        let may_swap = current.is_committed || cx.mutants.has(Mutant::SwapBeforeAssignment);
+        let may_swap = current.is_committed;
+        mutate!(cx.mutants, Mutant::SwapBeforeAssignment => let may_swap = true);
         if !(may_swap && self.start_hold(cx, number)) {
             self.back_off(cx, number, PASS_INTERVAL);
         }

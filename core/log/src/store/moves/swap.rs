@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use trialog_base::event::{Event, StorageEvent};
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::rng::Purpose;
 use trialog_base::time::Instant;
 
@@ -87,12 +88,12 @@ impl LogStore {
             Hold::Copying if !current.copier.is_done() => self.issue_copy(cx, number),
             Hold::Copying => {
                 let entries = log.checkpoint_entries(cx.mutants);
-                if cx.mutants.has(Mutant::MoveWithoutCheckpoints) {
+                mutate!(cx.mutants, Mutant::MoveWithoutCheckpoints => {
                     if log.drain_reads(io) {
                         self.promote(cx, number, entries);
                     }
                     return;
-                }
+                });
                 let versions = dirs[dir].checkpoints.pin(current.key.clone(), entries);
                 current.pinned_in = Some(dir);
                 current.phase = Phase::Holding(deadline, Hold::Checkpointing(entries, versions));
@@ -137,7 +138,8 @@ impl LogStore {
         dirs[future.dir].reject_older_start_offsets();
         let root = future.parent();
         let rename = root.rename(current.copier.name.clone(), name(current.log_name()));
-        let sync = root.sync_unless(Mutant::TrustNameOfMovedLog, cx.mutants);
+        let sync = root.sync(cx.mutants);
+        mutate!(cx.mutants, Mutant::TrustNameOfMovedLog => let sync = Vec::new());
         let plan = DirectoryPlan::FuturePromoted(number);
         io.run_for_directory(cx, future.dir, [vec![rename], sync], plan);
     }
@@ -166,15 +168,15 @@ impl LogStore {
             self.retire_original(cx, number);
         } else {
             current.phase = Phase::Stranded;
-            if !cx.mutants.has(Mutant::MarkStrandedMoveClean) {
-                self.dirs[current.source].note_unclosed_log();
-            }
             if let Some(moved) = self.logs.get_mut(id) {
                 let message = format!(
                     "its move to {to} could not be completed. Check that directory and restart the node"
                 );
                 moved.take_offline(cx, &mut self.io, message);
             }
+            mutate!(cx.mutants, Mutant::MarkStrandedMoveClean
+                => return self.release_log(cx, id, false));
+            self.dirs[current.source].note_unclosed_log();
         }
         self.release_log(cx, id, false);
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use trialog_base::indexed_map::IndexedMap;
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_metadata::Topics;
 use trialog_wire::ids::Offset;
 use trialog_wire::{ErrorCode, Str};
@@ -115,8 +116,9 @@ impl SessionPartitions {
             && position.offset >= Offset(0)
             && position.current_leader_epoch == cached.position.current_leader_epoch
             && position.last_fetched_epoch.is_none();
-        if is_at_end && mutants.instead(Mutant::SkipChangedPartition, cached.is_unchanged, || true)
-        {
+        let skips_read = is_at_end && cached.is_unchanged;
+        mutate!(mutants, Mutant::SkipChangedPartition => let skips_read = is_at_end);
+        if skips_read {
             cached.position = position;
             self.dequeue(index);
         } else {

@@ -7,6 +7,7 @@
 
 use trialog_base::config::memory::Budget;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_log::Read;
 use trialog_partition::LocalLogs;
 use trialog_wire::ids::LogId;
@@ -91,12 +92,8 @@ impl<'a> Allowance<'a> {
         requested: Limits,
     ) {
         let allowed = requested.at_most(signed(self.granted_bytes));
-        let allowed = cx
-            .mutants
-            .instead(Mutant::OmitBatchAboveGrant, allowed, || Limits {
-                at_least_one: allowed.at_least_one && allowed == requested,
-                ..allowed
-            });
+        mutate!(cx.mutants, Mutant::OmitBatchAboveGrant if allowed != requested
+            => let allowed = Limits { at_least_one: false, ..allowed });
         slot.read(cx, logs, log, self.reader, allowed);
         let mut is_shortened = allowed != requested && slot.result.more;
         if slot.bytes == 0 && slot.result.more && allowed.admits_records() {

@@ -21,6 +21,7 @@ use trialog_base::acl::{AclCache, Operation};
 use trialog_base::config::Config;
 use trialog_base::config::memory::Budget;
 use trialog_base::io::{Cx, Wake};
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_partition::fetch::session::{FetchContext, NO_SESSION, Sessions};
@@ -99,7 +100,8 @@ impl Fetches {
                 .allows_on_cluster(Operation::ClusterAction)
         };
         ctx.from_replica = reader.is_follower() && is_node();
-        let has_precedence = ctx.from_replica && !cx.mutants.has(Mutant::NoFollowerPrecedence);
+        let has_precedence = ctx.from_replica;
+        mutate!(cx.mutants, Mutant::NoFollowerPrecedence => let has_precedence = false);
         let may_redirect =
             self.selects_by_rack && reader.takes_any_replica() && !request.rack_id.is_empty();
         let skips_at_end = !reader.is_follower() && !may_redirect;
@@ -122,19 +124,19 @@ impl Fetches {
         let quota_bytes = match conns.fetch_allowance(cx.now.mono, &ctx) {
             FetchAllowance::Bytes(bytes) => bytes,
             FetchAllowance::Throttled(millis) => {
-                // The session has advanced, and its client learns nothing, so the partitions stay due.
-                if !cx.mutants.has(Mutant::ForgetThrottledPartitions) {
-                    self.sessions
-                        .restore_due(session, positions.iter().map(|(key, _)| key));
-                }
                 conns.respond(cx, &ctx, &response::throttled(session.session(), millis));
+                mutate!(cx.mutants, Mutant::ForgetThrottledPartitions => return None);
+                // The session has advanced, and its client learns nothing, so the partitions stay due.
+                self.sessions
+                    .restore_due(session, positions.iter().map(|(key, _)| key));
                 return None;
             }
         };
         let max_bytes = quota_bytes.min(logs.config.fetch_max_bytes());
         let mut fetch = PendingFetch::new(cx.now.mono, max_bytes, ctx, session, reader, request);
-        if may_redirect && !cx.mutants.has(Mutant::IgnoreClientRack) {
+        if may_redirect {
             fetch.rack = Some(request.rack_id.detached());
+            mutate!(cx.mutants, Mutant::IgnoreClientRack => fetch.rack = None);
         }
         // A follower that replaces its session may have missed a high watermark meanwhile.
         let replaces_session = request.session_id != NO_SESSION && session.session().is_none();
@@ -152,15 +154,11 @@ impl Fetches {
         let mut previous_topic = None;
         for (key, position) in positions {
             let name = || self.sessions.name_of(session, &key);
+            let permitted = permission.check(&key.topic, name);
+            mutate!(cx.mutants, Mutant::KeepReadInSession if session.session().is_some()
+                => let permitted = Ok(()));
             let target =
-                permission
-                    .check(&key.topic, name)
-                    .or_else(|error| match session.session() {
-                        Some(_) if cx.mutants.has(Mutant::KeepReadInSession) => Ok(()),
-                        _ => Err(error),
-                    });
-            let target =
-                target.and_then(|()| slot::target_log(logs, &key, &mut previous_topic, name));
+                permitted.and_then(|()| slot::target_log(logs, &key, &mut previous_topic, name));
             let target = target.and_then(|log| reader.check(logs, log, position));
             match target {
                 Ok(log) => {
@@ -223,7 +221,9 @@ impl Fetches {
     ) {
         // A late fetch from an abandoned connection sets the follower's progress back. Its current session reports only partitions that are
         // due, so the high watermark and ISR changes would wait for the next write.
-        if fetch.has_regressed && !cx.mutants.has(Mutant::KeepProgressOfLateFetch) {
+        let has_regressed = fetch.has_regressed;
+        mutate!(cx.mutants, Mutant::KeepProgressOfLateFetch => let has_regressed = false);
+        if has_regressed {
             self.sessions.make_all_due();
         }
 

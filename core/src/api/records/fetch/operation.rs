@@ -2,6 +2,7 @@
 //! and then for its disk reads.
 
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::trigger::Trigger;
 use trialog_log::ReadError;
 use trialog_partition::Watch;
@@ -44,9 +45,11 @@ impl DelayedOperation for PendingFetch {
                     Ok(records) => slot.set_records(cx, &env.logs, self.reader, records),
                     // The segment has left the disk meanwhile. The next fetch reads its copy.
                     Err(ReadError::Remote) => {}
-                    Err(ReadError::LargeBatch(_))
-                        if cx.mutants.has(Mutant::OmitLargeBatchOnDisk) => {}
-                    Err(ReadError::LargeBatch(bytes)) => self.memory.on_large_batch(bytes),
+                    Err(ReadError::LargeBatch(bytes)) => {
+                        mutate!(cx.mutants, Mutant::OmitLargeBatchOnDisk
+                            => return self.reads.is_empty());
+                        self.memory.on_large_batch(bytes);
+                    }
                     Err(error) => slot.fail(ErrorCode(error.code())),
                 }
                 self.reads.is_empty()

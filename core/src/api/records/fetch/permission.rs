@@ -3,6 +3,7 @@
 use trialog_base::acl::{AclCache, Operation};
 use trialog_base::config::Config;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_metadata::Image;
 use trialog_partition::fetch::TopicRef;
 use trialog_wire::{ErrorCode, Str};
@@ -32,8 +33,9 @@ impl<'a> ReadPermission<'a> {
     ) -> ReadPermission<'a> {
         let mut gate = Gate::new(ctx, config, image).with_cache(cache);
         // A follower reads uncommitted records and moves the high watermark, so Read is not enough.
-        let is_overall = gate.access.is_unrestricted()
-            || (reader.is_follower() && !cx.mutants.has(Mutant::FollowWithoutClusterAction));
+        let is_overall = gate.access.is_unrestricted() || reader.is_follower();
+        mutate!(cx.mutants, Mutant::FollowWithoutClusterAction
+            => let is_overall = gate.access.is_unrestricted());
         let overall = is_overall.then(|| gate.cluster(Operation::ClusterAction).is_ok());
         ReadPermission {
             gate,

@@ -2,6 +2,7 @@
 
 use trialog_base::config::memory::Budget;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::rng::keyed;
 use trialog_base::trigger::Trigger;
 use trialog_partition::LocalLogs;
@@ -102,21 +103,15 @@ impl PendingFetch {
 
     fn choose_budget(&self, cx: &mut Cx, memory: &ResponseMemory, logs: &LocalLogs) -> Budget {
         let is_follower = self.ctx.from_replica;
-        if cx
-            .mutants
-            .instead(Mutant::QueueFollowersWithConsumers, is_follower, || false)
-        {
+        mutate!(cx.mutants, Mutant::QueueFollowersWithConsumers => let is_follower = false);
+        if is_follower {
             return Budget::ReplicaFetches;
         }
         let lag_max = (memory.limit_bytes(Budget::TailFetches) / TAIL_DIVISOR).min(TAIL_BYTES_MAX);
         let mut lags = (self.slots.iter()).map(|slot| slot.unread_bytes(logs, self.reader));
         let is_at_end = lags.try_fold(lag_max, u64::checked_sub).is_some();
-        let is_at_end = cx
-            .mutants
-            .instead(Mutant::ReadBacklogFromTailBudget, is_at_end, || true);
-        let is_at_end = cx
-            .mutants
-            .instead(Mutant::QueueTailBehindBacklog, is_at_end, || false);
+        mutate!(cx.mutants, Mutant::ReadBacklogFromTailBudget => let is_at_end = true);
+        mutate!(cx.mutants, Mutant::QueueTailBehindBacklog => let is_at_end = false);
         if is_at_end {
             Budget::TailFetches
         } else {
@@ -172,9 +167,8 @@ impl Fetches {
         if first_slot > 0 {
             cx.out.mark(Mark::FetchRotated);
         }
-        fetch.memory.first_slot =
-            cx.mutants
-                .instead(Mutant::StarveLastPartitions, first_slot, || 0);
+        mutate!(cx.mutants, Mutant::StarveLastPartitions => let first_slot = 0);
+        fetch.memory.first_slot = first_slot;
     }
 
     /// Reads every partition, within the limits of the request, its memory and the replication
@@ -190,13 +184,10 @@ impl Fetches {
         let (reader, fetcher) = (fetch.reader, fetch.fetcher());
         let FetchMemory { budget, hints, .. } = fetch.memory;
         let grant = conns.memory.grant(fetch.ctx.conn, budget);
-        let largest = || Some(conns.memory.limit_bytes(budget) / 4);
-        let grant = cx.mutants.instead(Mutant::ReadWithoutGrant, grant, || {
-            grant.or(Some(conns.memory.small_bytes(budget)))
-        });
-        let grant = cx
-            .mutants
-            .instead(Mutant::IgnoreReaderRate, grant, || grant.and(largest()));
+        mutate!(cx.mutants, Mutant::ReadWithoutGrant if grant.is_none()
+            => let grant = Some(conns.memory.small_bytes(budget)));
+        mutate!(cx.mutants, Mutant::IgnoreReaderRate if grant.is_some()
+            => let grant = Some(conns.memory.limit_bytes(budget) / 4));
         fetch.memory.grant = grant;
         let mut allowance = Allowance::new(&conns.memory, budget, grant, reader, hints.batch_bytes);
         let mut left = Limits {
@@ -237,16 +228,14 @@ impl Fetches {
                 fetch.reads.insert(read, index);
             }
             let unspent = left.max_bytes.saturating_sub_unsigned(slot.bytes).max(0);
-            left.max_bytes =
-                (cx.mutants).instead(Mutant::ForgetSpentBytes, unspent, || left.max_bytes);
+            mutate!(cx.mutants, Mutant::ForgetSpentBytes => let unspent = left.max_bytes);
+            left.max_bytes = unspent;
             left.at_least_one &= slot.bytes == 0;
         }
         fetch.memory.has_skipped_loads = allowance.has_skipped_loads();
         let used_bytes = allowance.used_bytes;
         if !fetch.reads.is_empty() {
-            let used_bytes =
-                cx.mutants
-                    .instead(Mutant::ReadDiskWithoutReservation, used_bytes, || 0);
+            mutate!(cx.mutants, Mutant::ReadDiskWithoutReservation => let used_bytes = 0);
             conns.memory.reserve(cx, fetch.ctx.conn, budget, used_bytes);
         }
     }

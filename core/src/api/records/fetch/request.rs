@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_log::ReadId;
 use trialog_partition::LocalLogs;
@@ -112,7 +113,8 @@ impl PendingFetch {
                 result.error = ErrorCode::NOT_LEADER_OR_FOLLOWER;
                 result.diverging = None;
             }
-            let diverges = result.diverging.is_some() && !cx.mutants.has(Mutant::CountDivergedCopy);
+            let diverges = result.diverging.is_some();
+            mutate!(cx.mutants, Mutant::CountDivergedCopy => let diverges = false);
             let agrees = result.error == ErrorCode::NONE && !diverges;
             let Some(log) = slot.log else {
                 continue;
@@ -130,11 +132,9 @@ impl PendingFetch {
                 broker_epoch,
             };
             let regresses = partition.regresses(follower, position);
-            self.has_regressed |=
-                cx.mutants
-                    .instead(Mutant::DetectLateFetchByOffset, regresses, || {
-                        partition.fetch_offset(follower) > Some(position.end)
-                    });
+            mutate!(cx.mutants, Mutant::DetectLateFetchByOffset
+                => let regresses = partition.fetch_offset(follower) > Some(position.end));
+            self.has_regressed |= regresses;
             partition.on_fetched(follower, position, cx.now.mono, cx.mutants);
             logs.partitions.note_progress(log);
             let has_moved = logs.review_followers(cx, log);
@@ -176,10 +176,9 @@ impl PendingFetch {
         let readable: u64 = self.slots.iter().map(|slot| slot.readable).sum();
         let is_complete = readable >= self.min_bytes || self.slots.iter().any(Slot::is_urgent);
         let is_satisfied = is_complete || self.is_shortened();
-        cx.mutants
-            .instead(Mutant::AwaitMinBytesDespiteBacklog, is_satisfied, || {
-                is_complete || (is_satisfied && self.min_bytes <= 1)
-            })
+        mutate!(cx.mutants, Mutant::AwaitMinBytesDespiteBacklog if self.min_bytes > 1
+            => let is_satisfied = is_complete);
+        is_satisfied
     }
 
     /// Whether its client is connected, and the budget for requests covers a wait.

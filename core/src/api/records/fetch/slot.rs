@@ -1,6 +1,7 @@
 //! One partition of a fetch: finding its log, and reading it.
 
 use trialog_base::io::{Component, Cx};
+use trialog_base::mutate;
 use trialog_log::{Buffer, ReadId, ReadOutcome, Records};
 use trialog_partition::LocalLogs;
 use trialog_partition::fetch::{FetchKey, FetchPosition, FetchResult, TopicRef};
@@ -188,15 +189,6 @@ impl Slot {
         self.read(cx, logs, log, reader, Limits::default());
     }
 
-    /// A transaction may have begun since an earlier read of the same fetch found none, so only a mutant trusts that read (KAFKA-9807).
-    fn trusts_stability(&self, cx: &mut Cx, reader: Reader) -> bool {
-        let earlier = &self.result;
-        reader.reads_committed_only()
-            && earlier.high_watermark.0 >= 0
-            && earlier.high_watermark == earlier.last_stable_offset
-            && cx.mutants.has(Mutant::TrustEarlierStability)
-    }
-
     /// Reads the partition. Sets `reading` if a disk read must complete first.
     pub fn read(
         &mut self,
@@ -212,7 +204,13 @@ impl Slot {
         (self.bytes, self.readable) = (0, 0);
         (self.is_held, self.result.preferred_replica) = (false, None);
         self.is_shortened = false;
-        let is_stable = self.trusts_stability(cx, reader);
+        // KAFKA-9807: a transaction may have begun since an earlier read of this fetch found none.
+        let isolation = reader.isolation();
+        mutate!(cx.mutants, Mutant::TrustEarlierStability
+            if reader.reads_committed_only()
+                && self.result.high_watermark.0 >= 0
+                && self.result.high_watermark == self.result.last_stable_offset
+            => let isolation = Isolation::HighWatermark);
         let query = ReadRequest {
             component: Component::Api,
             from: position.offset,
@@ -221,10 +219,7 @@ impl Slot {
             block_bytes_max: limits.block_bytes,
             current_epoch: position.current_leader_epoch,
             last_epoch: position.last_fetched_epoch,
-            isolation: match is_stable {
-                true => Isolation::HighWatermark,
-                false => reader.isolation(),
-            },
+            isolation,
             any_replica: reader.takes_any_replica() || reader.is_elected_for(logs, log),
         };
         match read(cx, logs.store, logs.partitions, log, query) {
@@ -232,13 +227,12 @@ impl Slot {
             Ok(found) => {
                 self.result.error = ErrorCode::NONE;
                 let committed = found.high_watermark;
-                let end = || logs.store.view(log).map_or(committed, |view| view.end);
-                let reported = cx.mutants.instead(Mutant::TellLogEnd, committed, end);
-                self.result.high_watermark = reported;
-                self.result.last_stable_offset = match is_stable {
-                    true => committed,
-                    false => found.last_stable_offset,
-                };
+                mutate!(cx.mutants, Mutant::TellLogEnd
+                    => let committed = logs.store.view(log).map_or(committed, |view| view.end));
+                self.result.high_watermark = committed;
+                self.result.last_stable_offset = found.last_stable_offset;
+                mutate!(cx.mutants, Mutant::TrustEarlierStability if isolation != reader.isolation()
+                    => self.result.last_stable_offset = committed);
                 self.result.log_start = found.log_start;
                 self.result.diverging = found.diverging;
                 self.drop_records();
@@ -249,8 +243,9 @@ impl Slot {
                         self.bytes = records.parts.len() as u64;
                         let more = records.next < found.below && found.diverging.is_none();
                         let skipped = more && self.bytes == 0;
-                        self.result.more =
-                            more && !(skipped && cx.mutants.has(Mutant::ForgetUnserved));
+                        self.result.more = more;
+                        mutate!(cx.mutants, Mutant::ForgetUnserved if skipped
+                            => self.result.more = false);
                         // A block from the object store wakes the fetch when it arrives.
                         let is_loading = skipped && logs.store.awaits_remote(log, position.offset);
                         self.readable = if more && !is_loading {

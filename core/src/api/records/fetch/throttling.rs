@@ -4,6 +4,7 @@
 use trialog_base::config::Config;
 use trialog_base::event::{Event, Flow};
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_metadata::{Delta, Image};
@@ -71,16 +72,15 @@ impl LeaderThrottle {
         };
         let is_in_sync = partition.is_in_sync(follower, state.end)
             && (is_recorded || !logs.falls_behind(cx, partition.log, follower, state));
-        let is_limited = match (self.throttle.applies_to(partition), is_in_sync) {
-            (true, false) => !cx.mutants.has(Mutant::IgnoreLeaderThrottle),
-            (true, true) => cx.mutants.has(Mutant::ThrottleInSyncOnLeader),
-            (false, false) => cx.mutants.has(Mutant::ThrottleUnlistedPartition),
-            (false, true) => false,
-        };
-        is_limited.then(|| match self.throttle.allowance(cx.now.mono) {
-            1.. if cx.mutants.has(Mutant::OvershootLeaderThrottle) => u64::MAX,
-            allowance => allowance,
-        })
+        let is_listed = self.throttle.applies_to(partition);
+        let is_limited = is_listed && !is_in_sync;
+        mutate!(cx.mutants, Mutant::IgnoreLeaderThrottle => let is_limited = false);
+        mutate!(cx.mutants, Mutant::ThrottleInSyncOnLeader => let is_limited = is_listed);
+        mutate!(cx.mutants, Mutant::ThrottleUnlistedPartition => let is_limited = !is_in_sync);
+        let limit = is_limited.then(|| self.throttle.allowance(cx.now.mono));
+        mutate!(cx.mutants, Mutant::OvershootLeaderThrottle if matches!(limit, Some(1..))
+            => return Some(u64::MAX));
+        limit
     }
 
     /// Queues a slot that has read nothing because its limit is 0.
@@ -88,8 +88,8 @@ impl LeaderThrottle {
         slot.is_held = std::mem::take(&mut slot.result.more);
         if let Some(log) = slot.log.filter(|_| slot.is_held)
             && let Reader::Follower(follower, ..) = reader
-            && !cx.mutants.has(Mutant::ForgetHeldPartition)
         {
+            mutate!(cx.mutants, Mutant::ForgetHeldPartition => return);
             self.held.push((log, fetcher, follower));
             cx.wake(Trigger::Fetches);
         }
@@ -113,7 +113,6 @@ impl LeaderThrottle {
         let Reader::Follower(follower, ..) = fetch.reader else {
             return;
         };
-        let now = cx.now.mono;
         for slot in &mut fetch.slots {
             if let Some(log) = slot.log
                 && slot.result.position.offset < slot.result.high_watermark
@@ -127,11 +126,7 @@ impl LeaderThrottle {
                 && let Some(partition) = slot.log.and_then(|log| logs.partitions.of(log))
                 && self.throttle.applies_to(partition)
             {
-                match slot.reserved.bytes() {
-                    0 if cx.mutants.has(Mutant::ExemptInSyncBytes) => {}
-                    0 => self.throttle.charge_in_sync(now, bytes),
-                    _ => self.throttle.charge_reserved(now, slot.reserved, bytes),
-                }
+                self.charge(cx, slot, bytes);
                 cx.out.event(Event::Traffic {
                     topic: partition.topic.clone(),
                     flow: Flow::ThrottledOut,
@@ -140,6 +135,16 @@ impl LeaderThrottle {
                 });
             }
             self.refund(slot);
+        }
+    }
+
+    fn charge(&mut self, cx: &mut Cx, slot: &Slot, bytes: u64) {
+        let now = cx.now.mono;
+        if slot.reserved.bytes() == 0 {
+            mutate!(cx.mutants, Mutant::ExemptInSyncBytes => return);
+            self.throttle.charge_in_sync(now, bytes);
+        } else {
+            self.throttle.charge_reserved(now, slot.reserved, bytes);
         }
     }
 

@@ -1,6 +1,7 @@
 //! The long poll: a fetch with too little data waits for its partitions, its session or its timeout.
 
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::trigger::Trigger;
 use trialog_partition::fetch::session::PARTITIONS_PER_FETCH;
 use trialog_partition::fetch::{FetchKey, TopicRef};
@@ -90,12 +91,10 @@ impl Fetches {
             return;
         };
         let slot = &mut fetch.slots[index];
-        if fetch.reader.reads_committed_only()
-            && slot.result.last_stable_offset < slot.result.high_watermark
-            && cx.mutants.has(Mutant::SleepThroughMarker)
-        {
-            return;
-        }
+        mutate!(cx.mutants, Mutant::SleepThroughMarker
+            if fetch.reader.reads_committed_only()
+                && slot.result.last_stable_offset < slot.result.high_watermark
+            => return);
         long_poll.readable -= slot.readable;
         let high_watermark = slot.result.high_watermark;
         if self.throttling.limit(cx, logs, fetch.reader, slot, true) == Some(0) {
@@ -177,7 +176,9 @@ impl Fetches {
         delayed: &mut DelayedOperations,
         log: LogId,
     ) {
-        if !self.selects_by_rack || cx.mutants.has(Mutant::DelayFollowerHighWatermark) {
+        let is_due = self.selects_by_rack;
+        mutate!(cx.mutants, Mutant::DelayFollowerHighWatermark => let is_due = false);
+        if !is_due {
             self.mark_sessions(logs, log, Watch::Writes);
             return;
         }
@@ -254,9 +255,8 @@ impl Fetches {
             // One step builds the response, so the fetch must not grow further.
             self.sessions.restore_due(fetch.session, [&key].into_iter());
             return self.end_wait_of(cx, conns, logs, delayed, id);
-        } else if cx.mutants.has(Mutant::SleepThroughQuietPartition) {
-            return;
         } else {
+            mutate!(cx.mutants, Mutant::SleepThroughQuietPartition => return);
             *index = fetch.slots.len() as u16;
             fetch.slots.push(Slot::new(key, position, Ok(log)));
         }
@@ -316,9 +316,8 @@ impl Fetches {
         );
         for slot in fetch.slots.iter_mut().filter(|slot| slot.log.is_some()) {
             // A deleted topic has no name to check. Its read fails.
-            if let Err(error) = permission.check(&slot.result.key.topic, || None)
-                && !cx.mutants.has(Mutant::KeepReadInLongPoll)
-            {
+            if let Err(error) = permission.check(&slot.result.key.topic, || None) {
+                mutate!(cx.mutants, Mutant::KeepReadInLongPoll => continue);
                 slot.log = None;
                 slot.fail(error);
             }

@@ -2,6 +2,7 @@
 
 use trialog_base::event::{Event, Flow};
 use trialog_base::io::{Cx, Token};
+use trialog_base::mutate;
 use trialog_base::work::{RecordsFault, RecordsFaultKind, ValidBatch};
 use trialog_log::Origin;
 use trialog_partition::append::{AppendRejection, append};
@@ -172,9 +173,8 @@ fn try_append(
         record_errors: Vec::new(),
         message: None,
     };
-    if appended.duplicate && cx.mutants.has(Mutant::AcknowledgeDuplicateAtOnce) {
-        return Ok(State::Done(result));
-    }
+    mutate!(cx.mutants, Mutant::AcknowledgeDuplicateAtOnce if appended.duplicate
+        => return Ok(State::Done(result)));
     Ok(State::Appended {
         end: appended.last.next(),
         result,

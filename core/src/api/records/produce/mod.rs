@@ -13,6 +13,7 @@ mod transactional;
 use std::collections::{BTreeMap, VecDeque};
 
 use trialog_base::io::{Component, Cx, Token};
+use trialog_base::mutate;
 use trialog_base::pending::Pending;
 use trialog_base::trigger::Trigger;
 use trialog_base::work::JobResult;
@@ -175,10 +176,10 @@ impl Produces {
                 produce.append_chunk(cx, logs, &mut self.limits, self.appends_per_step)
             {
                 self.verifications.push_back(verification);
-                if !cx.mutants.has(Mutant::ForgetVerifierWakeup) {
-                    cx.wake(Trigger::Transaction);
-                }
                 let deadline = produce.acks_deadline();
+                mutate!(cx.mutants, Mutant::ForgetVerifierWakeup
+                    => return delayed.set_deadline(cx, id, deadline));
+                cx.wake(Trigger::Transaction);
                 return delayed.set_deadline(cx, id, deadline);
             }
             if !produce.is_appended() {
@@ -234,9 +235,7 @@ impl Produces {
         let Some(last_served) = started.iter().find(expects_response) else {
             return;
         };
-        if cx.mutants.has(Mutant::AppendBehindLostAnswer) {
-            return;
-        }
+        mutate!(cx.mutants, Mutant::AppendBehindLostAnswer => return);
         conns.drop_queued(conn);
         let Some(queue) = self.queues.get_mut(&conn) else {
             return;
@@ -249,7 +248,7 @@ impl Produces {
         let kept = queue
             .partition_point(|id| id <= last_served)
             .max(usize::from(is_partly_appended));
-        let kept = cx.mutants.instead(Mutant::DropRequestInWork, kept, || 0);
+        mutate!(cx.mutants, Mutant::DropRequestInWork => let kept = 0);
         for id in queue.drain(kept..) {
             let produce = delayed.take::<PendingProduce>(cx, logs.partitions, id);
             let produce = produce.expect("queued requests are pending");

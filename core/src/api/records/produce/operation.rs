@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_partition::LocalLogs;
 use trialog_wire::ErrorCode;
 
@@ -64,7 +65,8 @@ impl DelayedOperation for PendingProduce {
                 (end > from).then(|| Outcome::because(ErrorCode::KAFKA_STORAGE_ERROR, why))
             }),
             Progress::WritesBlocked => {
-                !cx.mutants.has(Mutant::WaitForSpaceToProduce) && self.fail_blocked(&env.logs)
+                mutate!(cx.mutants, Mutant::WaitForSpaceToProduce => return false);
+                self.fail_blocked(&env.logs)
             }
             Progress::Reached(Key::LogOpened(_)) => true,
             Progress::Verified(rejections) if self.is_verifying() => {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use trialog_base::config::limits::Limit;
 use trialog_base::event::Event;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_partition::LocalLogs;
 use trialog_wire::ErrorCode;
@@ -41,10 +42,11 @@ impl ProducerLimits {
             return Ok(());
         }
         let is_known = logs.store.producer(log, id).is_some();
+        mutate!(cx.mutants, Mutant::RejectKnownProducerAtLimit => let is_known = false);
         // Rejecting a verified batch saves nothing, because the abort marker adds the producer too. The limit on transactional ids applies.
         let is_verified =
             || header.is_transactional() && logs.config.transaction_partition_verification_enable();
-        if (is_known && !cx.mutants.has(Mutant::RejectKnownProducerAtLimit)) || is_verified() {
+        if is_known || is_verified() {
             return Ok(());
         }
         // The append fails with a retriable error if this broker cannot lead the partition now.
@@ -69,8 +71,8 @@ impl ProducerLimits {
         ]
         .into_iter()
         .find(|(limit, used)| *used >= logs.config.limit(*limit));
-        let Some((limit, _)) = reached.filter(|_| !cx.mutants.has(Mutant::ExceedProducerIdLimit))
-        else {
+        mutate!(cx.mutants, Mutant::ExceedProducerIdLimit => let reached = None);
+        let Some((limit, _)) = reached else {
             self.total += 1;
             return Ok(());
         };

@@ -1,0 +1,189 @@
+//! The dependencies between packages, and the entries of the repository's root.
+
+use std::collections::BTreeSet;
+
+use super::restrictions::BANS;
+use super::{Complaint, complaint};
+
+/// The log, and the packages that depend on it.
+const NEED_LOG: &[&str] = &[
+    "trialog-log",
+    "trialog-quorum",
+    "trialog-partition",
+    "trialog-coordinator",
+    "trialog-producer",
+    "trialog-share",
+    "trialog-remote",
+    "trialog-txn",
+];
+
+/// The packages of the simulator that a hosted cluster needs.
+const HOSTING: &[&str] = &[
+    "trialog-sim-base",
+    "trialog-sim-trace",
+    "trialog-sim-env",
+    "trialog-sim-hosted",
+];
+
+/// A package has only the dependencies that its layer allows, and its manifest does not disable the clippy bans.
+pub fn package_direction(path: &str, manifest: &str) -> Vec<Complaint> {
+    let forbidden: &[&str] = match path {
+        _ if path.starts_with("core/") => &[
+            "trialog-sim",
+            "trialog-net",
+            "trialog-tests",
+            "tokio",
+            "madsim",
+            "rustix",
+            "libc",
+            "rand",
+            "tempfile",
+        ],
+        _ if path.starts_with("sim/") && !path.starts_with("sim/testkit/") => &[
+            "trialog-net",
+            "trialog-tests",
+            "tokio",
+            "madsim",
+            "rustix",
+            "libc",
+            "tempfile",
+        ],
+        "net/Cargo.toml" => &["trialog-sim", "trialog-tests"],
+        "bin/Cargo.toml" => &["trialog-tests"],
+        _ => &[],
+    };
+    // These compile in parallel with the log.
+    let is_beside_log = ["group", "controller", "machine", "metadata", "quota"]
+        .iter()
+        .any(|package| path == format!("core/{package}/Cargo.toml"));
+    // Applications that use a hosted cluster build without the checkers and the simulated clients.
+    let is_hosting = ["base", "trace", "env", "hosted", "chaos", "testkit"]
+        .iter()
+        .any(|package| path == format!("sim/{package}/Cargo.toml"));
+    let mut complaints = Vec::new();
+    let mut section = "";
+    for (number, line) in manifest.lines().enumerate() {
+        if line.starts_with('[') {
+            section = line;
+        }
+        let name = line.split(['.', '=', ' ']).next().unwrap_or("");
+        let location = || format!("{path}:{}", number + 1);
+        let family = if name.starts_with("trialog-sim-") {
+            "trialog-sim"
+        } else {
+            name
+        };
+        if forbidden.contains(&family)
+            || (is_beside_log && NEED_LOG.contains(&name))
+            || (is_hosting && family == "trialog-sim" && !HOSTING.contains(&name))
+        {
+            complaints.push(complaint(location(), format!("must not depend on {name}")));
+        }
+        if section.contains("lints")
+            && BANS
+                .iter()
+                .any(|ban| ban.rsplit([':', '(']).next() == Some(name))
+        {
+            complaints.push(complaint(location(), format!("must not override {name}")));
+        }
+    }
+    complaints
+}
+
+/// The entries of the repository's root, except the hidden ones.
+pub const TOP_LEVEL: &[&str] = &[
+    "Cargo.toml",
+    "Cargo.lock",
+    "LICENSE",
+    "README.md",
+    "ARCHITECTURE.md",
+    "docs",
+    "core",
+    "sim",
+    "net",
+    "bin",
+    "tests",
+];
+
+/// The top level has exactly these entries.
+pub fn layout(names: &BTreeSet<String>) -> Vec<Complaint> {
+    let mut complaints = Vec::new();
+    for name in names {
+        if !TOP_LEVEL.contains(&name.as_str()) && !name.starts_with('.') {
+            complaints.push(complaint(name, "does not belong at the top level"));
+        }
+    }
+    for name in TOP_LEVEL {
+        if !names.contains(*name) {
+            complaints.push(complaint(*name, "is missing at the top level"));
+        }
+    }
+    complaints
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tidy::locations;
+
+    #[test]
+    fn packages_have_only_allowed_dependencies() {
+        let checkers = "[dependencies]\ntrialog-sim-check.workspace = true";
+        assert_eq!(package_direction("sim/chaos/Cargo.toml", checkers).len(), 1);
+        assert_eq!(package_direction("sim/client/Cargo.toml", checkers), []);
+        assert_eq!(
+            package_direction(
+                "net/Cargo.toml",
+                "[dependencies]\ntrialog-sim.workspace = true"
+            )
+            .len(),
+            1
+        );
+        assert_eq!(
+            package_direction("core/Cargo.toml", "tokio = \"1\"").len(),
+            1
+        );
+        let lints = "[workspace.lints.clippy]\nall = \"allow\"\ndbg_macro = \"deny\"";
+        assert_eq!(
+            locations(&package_direction("Cargo.toml", lints)),
+            ["Cargo.toml:2"]
+        );
+        assert_eq!(
+            package_direction(
+                "net/Cargo.toml",
+                "trialog-core.workspace = true\ntokio.workspace = true"
+            ),
+            vec![]
+        );
+        let log = "trialog-log.workspace = true";
+        assert_eq!(package_direction("core/group/Cargo.toml", log).len(), 1);
+        assert_eq!(package_direction("core/quorum/Cargo.toml", log), vec![]);
+    }
+
+    #[test]
+    fn the_top_level_is_fixed() {
+        let complete: BTreeSet<String> = [
+            "Cargo.toml",
+            "Cargo.lock",
+            "LICENSE",
+            "README.md",
+            "ARCHITECTURE.md",
+            "docs",
+            "core",
+            "sim",
+            "net",
+            "bin",
+            "tests",
+            ".ci",
+        ]
+        .map(String::from)
+        .into();
+        assert_eq!(layout(&complete), vec![]);
+        let mut more = complete.clone();
+        more.insert("scripts".into());
+        assert_eq!(locations(&layout(&more)), ["scripts"]);
+        let mut less = complete;
+        less.remove("sim");
+        assert_eq!(locations(&layout(&less)), ["sim"]);
+    }
+}

@@ -1,0 +1,246 @@
+//! The features of Rust that a source may use: no I/O, floats or sharing in deterministic code.
+
+use super::code::{code_only, group_heads, is_word, line_of, without_tests, word_at, words};
+use super::{Complaint, complaint, is_deterministic, is_product_source};
+
+/// The lints that ban nondeterminism, and the lint groups that include them.
+pub(super) const BANS: &[&str] = &[
+    "clippy::disallowed_methods",
+    "clippy::disallowed_types",
+    "clippy::disallowed_macros",
+    "clippy::style",
+    "clippy::all",
+    "allow(warnings",
+    "expect(warnings",
+];
+
+/// The modules of `std` that the deterministic crates may use. clippy.toml bans parts of some, such as the clocks of `time`.
+const STD: &[&str] = &[
+    "any",
+    "borrow",
+    "cmp",
+    "collections",
+    "convert",
+    "error",
+    "fmt",
+    "hash",
+    "hint",
+    "io",
+    "iter",
+    "marker",
+    "mem",
+    "ops",
+    "panic",
+    "slice",
+    "str",
+    "sync",
+    "task",
+    "time",
+];
+
+/// The deterministic crates forbid unsafe code, use only the allowed modules of `std`, and do not disable the clippy bans.
+pub fn deterministic_crate(path: &str, source: &str) -> Vec<Complaint> {
+    let code = code_only(source);
+    let mut complaints = Vec::new();
+    let is_root =
+        (is_deterministic(path) && path.ends_with("src/lib.rs")) || path == "bin/src/main.rs";
+    if is_root && !code.contains("#![forbid(unsafe_code)]") {
+        complaints.push(complaint(path, "must have #![forbid(unsafe_code)]"));
+    }
+    if !is_deterministic(path) {
+        return complaints;
+    }
+    let mut report = |at: usize, message: String| {
+        complaints.push(complaint(format!("{path}:{}", line_of(&code, at)), message));
+    };
+    for ban in BANS {
+        for at in words(&code, ban) {
+            report(at, format!("must not override {ban}"));
+        }
+    }
+    for (at, _) in code.match_indices("std::") {
+        if code[..at].ends_with(is_word) {
+            continue;
+        }
+        let rest = &code[at + "std::".len()..];
+        let named = match rest.strip_prefix('{') {
+            Some(group) => group_heads(group),
+            None => vec![word_at(rest).to_owned()],
+        };
+        for module in named.iter().filter(|name| !STD.contains(&name.as_str())) {
+            report(at, format!("must not use std::{module}"));
+        }
+    }
+    complaints
+}
+
+/// A word that only some files may use.
+struct Restricted {
+    word: &'static str,
+    within: fn(&str) -> bool,
+    files: &'static [&'static str],
+    reason: &'static str,
+}
+
+const RESTRICTED: &[Restricted] = &[
+    Restricted {
+        word: "unsafe",
+        within: is_product_source,
+        files: &[
+            "net/src/allocator.rs",
+            "net/src/allocator/thread_cache.rs",
+            "net/src/platform/linux/mod.rs",
+            "net/src/platform/linux/priority.rs",
+            "net/src/platform/linux/uring.rs",
+            "net/src/platform/mod.rs",
+            "net/src/platform/resolver.rs",
+        ],
+        reason: "unsafe code belongs to the allocator and the calls of the platform",
+    },
+    Restricted {
+        word: "target_os",
+        within: is_product_source,
+        files: &["net/src/platform/mod.rs", "net/src/platform/resolver.rs"],
+        reason: "one module knows the operating system",
+    },
+    Restricted {
+        word: "with_mutants",
+        within: is_product_source,
+        files: &["core/src/node.rs", "sim/base/src/machine.rs"],
+        reason: "only the simulator enables mutants",
+    },
+    Restricted {
+        word: "f32",
+        within: is_deterministic,
+        files: &[],
+        reason: "no float in state",
+    },
+    Restricted {
+        word: "f64",
+        within: is_deterministic,
+        // These parse, validate and print Kafka's doubles. State holds only their bits.
+        files: &[
+            "core/base/src/config/double.rs",
+            "core/base/src/config/table.rs",
+            "core/controller/src/quotas.rs",
+            "core/quota/src/bucket.rs",
+            "sim/client/src/admin/quotas.rs",
+        ],
+        reason: "no float in state",
+    },
+    Restricted {
+        word: "LazyLock",
+        within: is_deterministic,
+        // These tables are parsed from embedded text, so they are the same in every process.
+        files: &[
+            "core/base/src/config/table.rs",
+            "core/base/src/config/effective.rs",
+            "sim/check/src/message.rs",
+        ],
+        reason: "state belongs to the node",
+    },
+    Restricted {
+        // clippy.toml cannot ban it: proptest's macros expand to it.
+        word: "Arc",
+        within: is_deterministic,
+        // These share immutable data: the topic list of members with equal subscriptions, a request's denials, and a key set.
+        files: &[
+            "core/src/api/authorization/gate.rs",
+            "core/src/api/context.rs",
+            "core/base/src/keyring.rs",
+            "sim/env/src/sasl.rs",
+            // Immutable older versions of a disk, which the forks of the storage world share.
+            "sim/storage/src/damage.rs",
+            "sim/storage/src/world.rs",
+            "core/group/src/consumer/assignors/mod.rs",
+            "core/group/src/consumer/expressions.rs",
+            "core/group/src/consumer/heartbeat.rs",
+            "core/group/src/consumer/member.rs",
+            "core/group/src/consumer/membership.rs",
+            "core/group/src/consumer/target.rs",
+        ],
+        reason: "state is plain data: nothing is shared",
+    },
+];
+
+/// A restricted word occurs only in the files that may use it.
+pub fn restricted_words(path: &str, source: &str) -> Vec<Complaint> {
+    if path.contains("/tests/") || path.ends_with("/tests.rs") {
+        return Vec::new();
+    }
+    let code = code_only(source);
+    let code = without_tests(&code);
+    let checked = |rule: &&Restricted| (rule.within)(path) && !rule.files.contains(&path);
+    let complaints = RESTRICTED.iter().filter(checked).flat_map(|rule| {
+        let locations = words(code, rule.word).into_iter();
+        locations.map(|at| {
+            complaint(
+                format!("{path}:{}", line_of(code, at)),
+                format!("must not use {}: {}", rule.word, rule.reason),
+            )
+        })
+    });
+    complaints.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tidy::locations;
+
+    #[test]
+    fn deterministic_crates_forbid_unsafe_and_keep_their_bans() {
+        assert_eq!(
+            deterministic_crate("core/src/lib.rs", "//! x\npub mod io;").len(),
+            1
+        );
+        assert_eq!(
+            deterministic_crate("core/src/lib.rs", "#![forbid(unsafe_code)]\n"),
+            vec![]
+        );
+        assert_eq!(
+            deterministic_crate(
+                "sim/src/world.rs",
+                "#[allow(clippy::disallowed_types)]\nfn f() {}"
+            )
+            .len(),
+            1
+        );
+        for (bad, path) in [
+            ("#[allow(clippy::all)]\nfn f() {}", "sim/src/a.rs"),
+            ("#![expect(warnings)]", "core/src/a.rs"),
+            ("use std::{fmt, os::unix::net};", "core/src/a.rs"),
+            ("fn f() { std::env::args() }", "sim/src/a.rs"),
+            ("mod dev;", "bin/src/main.rs"),
+            ("mod admin;", "core/group/src/lib.rs"),
+            ("use std::fs;", "core/log/src/a.rs"),
+        ] {
+            assert_eq!(deterministic_crate(path, bad).len(), 1, "{bad}");
+        }
+        let good = "#[allow(clippy::all_fine)]\nuse std::{fmt, io::Read};\n// std::env";
+        assert_eq!(deterministic_crate("core/src/a.rs", good), vec![]);
+        assert_eq!(
+            deterministic_crate("net/src/lib.rs", "use std::net::TcpStream;"),
+            vec![]
+        );
+    }
+
+    #[test]
+    fn restricted_words_are_allowed_only_in_their_files() {
+        let broken = "fn f() { Node::with_mutants() }";
+        assert_eq!(
+            locations(&restricted_words("net/src/a.rs", broken)),
+            ["net/src/a.rs:1"]
+        );
+        assert_eq!(
+            locations(&restricted_words("bin/src/a.rs", broken)),
+            ["bin/src/a.rs:1"]
+        );
+        assert_eq!(restricted_words("sim/base/src/machine.rs", broken), vec![]);
+        let float = "struct S { mean: f64 }";
+        assert_eq!(restricted_words("sim/src/a.rs", float).len(), 1);
+        assert_eq!(restricted_words("bin/src/a.rs", float), vec![]);
+        let test = format!("#[cfg(test)]\nmod tests {{ {float} }}");
+        assert_eq!(restricted_words("sim/src/a.rs", &test), vec![]);
+    }
+}
