@@ -4,32 +4,12 @@ use std::collections::BTreeMap;
 use std::process::Command;
 
 use serde_json::Value;
-use trialog_tests::broker::{binary, java, run};
+use trialog_tests::broker::{binary, java, root, run};
 use trialog_tests::cli::{Cli, Process};
 use trialog_tests::cluster::{TIMEOUT, until};
 use trialog_tests::guide;
 
 use super::failover::write_to_all_partitions;
-
-/// A bridge with three hosts and no other link. Names come only from a private hosts file.
-const NETWORK: &str = "
-    mount -t tmpfs tmpfs /run
-    echo 'hosts: files' >/run/nsswitch.conf
-    echo 127.0.0.1 localhost $(uname -n) >/run/hosts
-    for file in nsswitch.conf hosts; do mount --bind /run/$file /etc/$file; done
-    ip link set lo up
-    ip link add name switch up type bridge
-    ip link set switch address 02:00:00:00:00:09
-    ip address add 192.0.2.9/24 dev switch
-    for n in 1 2 3; do
-        echo 192.0.2.$n node$n >>/run/hosts
-        ip netns add node$n
-        ip link add name port$n up master switch type veth peer name eth0 netns node$n
-        ip -n node$n link set lo up
-        ip -n node$n link set eth0 up
-        ip -n node$n address add 192.0.2.$n/24 dev eth0
-    done
-    exec \"$@\"";
 
 #[test]
 fn a_killed_container_is_replaced_without_a_timeout() {
@@ -111,23 +91,11 @@ fn producers_with_the_short_timeouts_leave_a_vanished_machine() {
 
 /// Runs the current test again in new namespaces, and `test` there.
 fn in_private_network(test: impl FnOnce()) {
-    const INSIDE: &str = "TRIALOG_TEST_PRIVATE_NETWORK";
-    if std::env::var_os(INSIDE).is_some() {
+    if std::env::var_os("TRIALOG_THREE_HOSTS").is_some() {
         return test();
     }
-    let mut command = Command::new("unshare");
-    command.args([
-        "-rmnp",
-        "--kill-child",
-        "--mount-proc",
-        "sh",
-        "-ec",
-        NETWORK,
-        "sh",
-    ]);
-    command
-        .env(INSIDE, "1")
-        .arg(std::env::current_exe().unwrap());
+    let mut command = Command::new(root().join("tests/runner/three-hosts"));
+    command.arg(std::env::current_exe().unwrap());
     command.args(["--exact", std::thread::current().name().unwrap()]);
     let out = run(&mut command, 2 * TIMEOUT);
     assert!(out.contains("1 passed"), "{out}");
