@@ -91,6 +91,7 @@ mod wakeups;
 use std::collections::VecDeque;
 
 use trialog_base::acl::AclCache;
+use trialog_base::chunk::ChunkLimits;
 use trialog_base::config::Config;
 use trialog_base::config::memory::BudgetUsage;
 use trialog_base::io::{Boot, Component, Cx, Effect, Effects, Halt, Input, Wake};
@@ -130,6 +131,7 @@ pub struct Node {
     id: NodeId,
     rng: Rng,
     mutants: Mutants,
+    chunks: ChunkLimits,
     /// `server.properties`.
     file: Config,
     /// `file` with the dynamic properties of the committed metadata applied.
@@ -186,6 +188,7 @@ impl Clone for Node {
             id: self.id,
             rng: self.rng.clone(),
             mutants: self.mutants,
+            chunks: self.chunks,
             file: self.file.clone(),
             config: self.config.clone(),
             phase: self.phase,
@@ -252,6 +255,7 @@ impl Node {
             id,
             rng: Rng::new(seed),
             mutants,
+            chunks: ChunkLimits::NONE,
             phase: Phase::Starting,
             shutdown: None,
             now: Instant::default(),
@@ -291,6 +295,8 @@ impl Node {
     /// Changes the sizes of caches and chunks. For the simulator, before the first step.
     #[must_use]
     pub fn with_sizes(mut self, sizes: Sizes) -> Node {
+        self.chunks = sizes.chunk_limits();
+        self.controller.limit_chunks(self.chunks);
         self.store.resize(sizes);
         if let Some(bytes) = sizes.response_bytes {
             self.conns.memory.resize(bytes);
@@ -310,6 +316,7 @@ impl Node {
         let rng = self.rng.clone();
         let mut mutants = self.mutants;
         let mut cx = Cx::new(now, out, &rng, &mut mutants);
+        cx.chunks = self.chunks;
         self.replay.records = 0;
         self.now = now.mono;
         let is_traced = cx.out.decisions.is_enabled();

@@ -17,6 +17,7 @@ pub use trialog_sim_base::text::Nanos;
 pub use trialog_sim_base::{
     Invariant, Subject, Verdict, Violation, choice, clock, damage, disk, faults, names,
 };
+pub use trialog_sim_client::admin::properties::changeable_properties;
 pub use trialog_sim_hosted as hosted;
 pub use trialog_sim_model::rollback::Cause;
 pub use trialog_sim_model::{coverage, exemptions};

@@ -30,6 +30,8 @@ pub struct Report {
     pub marks: BTreeMap<Mark, u64>,
     /// The APIs and error codes in the responses of the nodes.
     pub coverage: Coverage,
+    /// How often each dynamic property got another value, by names such as `topic:retention.ms`.
+    pub property_changes: BTreeMap<String, u64>,
     /// How often the mutant changed what a node did.
     pub mattered: u64,
     /// The mutants that would have changed the run, if [`Options::probes`](crate::Options::probes) is set.

@@ -411,7 +411,11 @@ fn workload(plan: &Plan) -> Vec<Edit> {
 
 /// Restores the defaults of properties and sizes, and removes triggers.
 fn settings(plan: &Plan, _round: usize) -> Vec<Edit> {
-    let mut edits = vec![edit(|plan| plan.cluster.sizes = Default::default())];
+    let mut edits = vec![
+        edit(|plan| plan.cluster.sizes = Default::default()),
+        edit(|plan| plan.cluster.sizes.chunk_items = None),
+        edit(|plan| plan.cluster.sizes.chunk_bytes = None),
+    ];
     for id in plan.faults.iter().map(|fault| fault.id) {
         edits.push(edit(move |plan| {
             plan.faults

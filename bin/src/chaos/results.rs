@@ -121,6 +121,7 @@ fn to_json(report: &Report, replay: &str, elapsed: Duration) -> Value {
         exemptions: Default::default(),
         unexercised_apis: Vec::new(),
         unexercised_errors: Vec::new(),
+        property_changes: Default::default(),
         lacking: report.lacking.clone(),
         violation: report.violation().map(|finding| ViolationRecord {
             invariant: finding.kind.to_owned(),

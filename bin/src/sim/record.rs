@@ -29,6 +29,8 @@ pub struct Record {
     pub unexercised_apis: Vec<String>,
     #[serde(default)]
     pub unexercised_errors: Vec<String>,
+    #[serde(default)]
+    pub property_changes: BTreeMap<String, u64>,
     pub lacking: Vec<String>,
     pub violation: Option<ViolationRecord>,
     /// The failure trace.
@@ -180,6 +182,7 @@ impl Record {
                 .collect(),
             unexercised_apis: owned(report.coverage.unexercised_apis()),
             unexercised_errors: owned(report.coverage.unexercised_errors()),
+            property_changes: report.property_changes.clone(),
             lacking: report.lacking(),
             exemptions: report
                 .exemptions

@@ -1,6 +1,6 @@
 //! Totals over many seeds: what the configuration risks, coverage, and failures grouped by invariant.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use comfy_table::{ContentArrangement, Table, presets};
 use trialog_core::mark;
@@ -33,6 +33,8 @@ pub struct Summary {
     exemptions: BTreeMap<String, (Tally, Tally)>,
     /// The APIs and the error codes that no seed has exercised.
     unexercised: [Vec<String>; 2],
+    /// The dynamic properties that got another value in some seed.
+    changed: BTreeSet<String>,
     risks: Risks,
     failures: BTreeMap<String, Vec<(u64, ViolationRecord)>>,
 }
@@ -210,6 +212,7 @@ impl Summary {
         for mark in record.marks.keys() {
             *self.marks.entry(mark.clone()).or_default() += 1;
         }
+        self.changed.extend(record.property_changes.keys().cloned());
         let [apis, errors] = &mut self.unexercised;
         for (never, unexercised) in [
             (apis, &record.unexercised_apis),
@@ -291,8 +294,11 @@ impl Summary {
     fn coverage(&self) -> String {
         let marks = mark::ALL.iter().map(|mark| format!("{mark:?}"));
         let [apis, errors] = self.unexercised.clone().map(list);
+        let mut unchanged = trialog_sim::changeable_properties();
+        unchanged.retain(|name| !self.changed.contains(name));
+        let unchanged = list(unchanged);
         format!(
-            "rare branches reached (seeds): {}\nrare branches never reached: {}\nAPIs never exercised: {apis}\nerror codes never returned: {errors}",
+            "rare branches reached (seeds): {}\nrare branches never reached: {}\nAPIs never exercised: {apis}\nerror codes never returned: {errors}\nproperties never changed: {unchanged}",
             list(
                 self.marks
                     .iter()

@@ -52,6 +52,7 @@ use bytes::Bytes;
 use trialog_sasl::{Mechanism, Outcome, Step};
 use trialog_wire::ids::{ConnId, DirId, FileId, ListenerId};
 
+use crate::chunk::ChunkLimits;
 use crate::config::Channel;
 use crate::config::memory::BudgetUsage;
 use crate::decision::Decisions;
@@ -791,6 +792,8 @@ pub struct Cx<'a> {
     pub rng: &'a Rng,
     /// The active mutant; none outside the simulator's mutant runs.
     pub mutants: &'a mut Mutants,
+    /// Lowers the sizes of chunks; only the simulator sets any.
+    pub chunks: ChunkLimits,
     /// The triggers that the scheduler has not taken yet.
     pub triggers: Triggers,
 }
@@ -804,6 +807,7 @@ impl<'a> Cx<'a> {
             out,
             rng,
             mutants,
+            chunks: ChunkLimits::NONE,
             triggers,
         }
     }

@@ -24,4 +24,5 @@ trialog_base::mutants! {
     FenceIntoUncleanElection = 607,
     AdmitCloneAfterEarlyFence = 608,
     DisqualifyDeadBroker = 609,
+    StepDownFromFirstChunk = 676,
 }

@@ -39,6 +39,7 @@ mod unregister_broker;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use trialog_base::chunk::ChunkLimits;
 use trialog_base::config::Config;
 use trialog_base::decision::Decisions;
 use trialog_base::metadata_log::DEFAULT_BATCH_RECORDS;
@@ -141,6 +142,7 @@ pub struct Controller {
     creation: Option<Creation>,
     /// The most records of a creation in one batch.
     batch_records: usize,
+    chunks: ChunkLimits,
     /// The number of topic ids generated so far. It keys the random draw of the next one.
     topic_ids: u64,
     /// Topics whose names have `.` or `_`, by their name with every `.` as `_`: two such names would share metrics.
@@ -172,6 +174,7 @@ impl Controller {
             lost: None,
             creation: None,
             batch_records: DEFAULT_BATCH_RECORDS,
+            chunks: ChunkLimits::NONE,
             topic_ids: 0,
             collisions: BTreeMap::new(),
             replicas: BTreeMap::new(),
@@ -183,6 +186,11 @@ impl Controller {
     /// Sets the most records of a creation in one batch. For the simulator.
     pub fn resize(&mut self, batch_records: usize) {
         self.batch_records = batch_records;
+    }
+
+    /// Lowers the sizes of the chunks of jobs. For the simulator.
+    pub fn limit_chunks(&mut self, chunks: ChunkLimits) {
+        self.chunks = chunks;
     }
 
     /// True while earlier decisions are still being written in chunks. No request may change the metadata meanwhile.
@@ -317,7 +325,7 @@ impl Controller {
         while let Some(topic) = self
             .removed
             .last_mut()
-            .filter(|_| forgotten < FORGOTTEN_PER_STEP)
+            .filter(|_| forgotten < self.chunks.items(FORGOTTEN_PER_STEP))
         {
             forgotten += 1;
             match topic.partitions.pop_first() {

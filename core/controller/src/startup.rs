@@ -221,6 +221,7 @@ impl Controller {
                                 PartitionChangeRecord { directories: None, ..change }));
                         change
                     });
+                    mutate!(mutants, Mutant::StepDownFromFirstChunk => let last = None);
                     (records, last.map(|last| Job::StepDown(leaving, Some(last))))
                 }
                 Job::RegisterBroker(broker) => {
@@ -462,7 +463,7 @@ impl Controller {
                 };
                 records.push(change.into());
             }
-            if scanned + 1 == STARTUP_RECORDS_MAX {
+            if scanned + 1 == self.chunks.items(STARTUP_RECORDS_MAX) {
                 return (records, Some((topic_id, index)));
             }
         }

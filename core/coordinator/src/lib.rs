@@ -319,6 +319,7 @@ impl<M: Machine> Coordinator<M> {
             cx.rng,
             &mut self.ids_generated,
         );
+        ctx.chunks = cx.chunks;
         shard.machine.on_position(shard.end);
         act(&mut shard.machine, &mut ctx);
         for (id, bytes) in &ctx.unstored_bytes {

@@ -108,7 +108,10 @@ impl<M: Machine> Coordinator<M> {
         let request = ReadRequest {
             component: self.component,
             from: shard.end,
-            max_bytes: CHUNK_BYTES.min(M::load_buffer_size(world.config)),
+            max_bytes: cx
+                .chunks
+                .bytes(CHUNK_BYTES)
+                .min(M::load_buffer_size(world.config)),
             at_least_one: true,
             current_epoch: Some(shard.epoch),
             last_epoch: None,
@@ -208,7 +211,7 @@ impl<M: Machine> Coordinator<M> {
             return;
         };
         let mut replayed = 0;
-        while replayed < RECORDS_PER_STEP
+        while replayed < cx.chunks.items(RECORDS_PER_STEP)
             && let Some(batch) = batches.pop_front()
         {
             replayed += batch.records.len();

@@ -1,5 +1,6 @@
 //! The parsed and resolved properties that the log uses.
 
+use trialog_base::chunk::ChunkLimits;
 use trialog_base::config::memory::Budget;
 use trialog_base::config::tiering::{METADATA_TOPIC, Tiering};
 use trialog_base::work::TimestampType;
@@ -152,6 +153,18 @@ pub struct Sizes {
     pub producer_epochs: usize,
     /// The size of each budget for responses, in place of the memory plan's.
     pub response_bytes: Option<u64>,
+    /// The limit of [`ChunkLimits::items`].
+    pub chunk_items: Option<usize>,
+    /// The limit of [`ChunkLimits::bytes`].
+    pub chunk_bytes: Option<u32>,
+}
+
+impl Sizes {
+    /// The limits on all chunks that have no field of their own.
+    #[must_use]
+    pub fn chunk_limits(&self) -> ChunkLimits {
+        ChunkLimits::new(self.chunk_items, self.chunk_bytes)
+    }
 }
 
 impl Default for Sizes {
@@ -169,6 +182,8 @@ impl Default for Sizes {
             appends: 500,
             producer_epochs: i16::MAX as usize,
             response_bytes: None,
+            chunk_items: None,
+            chunk_bytes: None,
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 
 use bytes::Bytes;
+use trialog_base::chunk::ChunkLimits;
 use trialog_base::config::Config;
 use trialog_base::io::Effects;
 use trialog_base::mark::MarkId;
@@ -54,6 +55,8 @@ pub struct CoordinatorContext<'a, R, A = Infallible> {
     pub config: &'a Config,
     /// The mutant that is active in this node, if any.
     pub mutants: &'a mut Mutants,
+    /// Lowers the sizes of chunks; only the simulator sets any.
+    pub chunks: ChunkLimits,
     /// For marks and notes only.
     pub out: &'a mut Effects,
     /// The records to append, in order.
@@ -88,6 +91,7 @@ impl<'a, R, A> CoordinatorContext<'a, R, A> {
             image,
             config,
             mutants,
+            chunks: ChunkLimits::NONE,
             out,
             records: Vec::new(),
             replies: Vec::new(),

@@ -46,14 +46,17 @@ impl IsrChanges {
     }
 
     /// Marks the partitions whose ISR is due for a check.
-    pub fn schedule_checks(&mut self, now: Instant, logs: &mut LocalLogs) {
+    pub fn schedule_checks(&mut self, cx: &Cx, logs: &mut LocalLogs) {
+        let now = cx.now.mono;
         if self.expand_check_at <= now && logs.partitions.has_under_replicated() {
             self.expand_check_at = now + EXPAND_CHECK_INTERVAL;
             logs.partitions.schedule_expand_checks();
         }
         if self.shrink_check_at <= now && logs.partitions.has_followers() {
             let from = self.shrink_cursor.unwrap_or(LogId(0));
-            self.shrink_cursor = logs.partitions.schedule_shrink_checks(from, CHUNK);
+            self.shrink_cursor = logs
+                .partitions
+                .schedule_shrink_checks(from, cx.chunks.items(CHUNK));
             if self.shrink_cursor.is_none() {
                 self.shrink_check_at = now + replica_lag_max(logs.config) / 2;
             }
@@ -180,7 +183,7 @@ fn propose(cx: &mut Cx, logs: &mut LocalLogs) -> Option<AlterPartitionRequest> {
     }
     let (now, lag) = (cx.now.mono, replica_lag_max(logs.config));
     let mut topics: BTreeMap<Uuid, Vec<PartitionData>> = BTreeMap::new();
-    for _ in 0..CHUNK {
+    for _ in 0..cx.chunks.items(CHUNK) {
         let Some(log) = logs.partitions.next_isr_check() else {
             break;
         };

@@ -162,7 +162,7 @@ impl Replicas {
             return released;
         }
         let mut properties = Properties::new(config, image);
-        for _ in 0..CHUNK {
+        for _ in 0..cx.chunks.items(CHUNK) {
             if let Some((id, index)) = self.next_removed(store) {
                 self.remove(cx, store, partitions, (id, index), &mut released);
             } else if let Some(log) = self.compare.next() {

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use trialog_base::chunk::ChunkLimits;
 use trialog_log::{Read, ReadId};
 use trialog_wire::ids::Offset;
 
@@ -62,12 +63,12 @@ impl Applier {
     }
 
     /// The read of the next batches below `end` that are not in memory.
-    pub fn next_read(&self, end: Offset) -> Option<Read> {
+    pub fn next_read(&self, end: Offset, chunks: ChunkLimits) -> Option<Read> {
         let below = self
             .in_flight
             .front()
             .map_or(end, |first| end.min(first.base));
-        (self.applied < below).then(|| chunk_read(self.applied, below, CHUNK_BYTES))
+        (self.applied < below).then(|| chunk_read(self.applied, below, chunks.bytes(CHUNK_BYTES)))
     }
 
     pub fn is_reading(&self) -> bool {

@@ -25,7 +25,7 @@ impl Quorum {
         while let Some(batch) = self.applier.next_local_batch(end) {
             self.apply_batch(cx, batch, true);
         }
-        let Some(read) = self.applier.next_read(end) else {
+        let Some(read) = self.applier.next_read(end, cx.chunks) else {
             return;
         };
         match store.read(cx, log, read) {

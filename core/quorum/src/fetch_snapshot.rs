@@ -70,7 +70,10 @@ impl Quorum {
         let request = FetchSnapshotRequest {
             cluster_id: store.cluster_id(),
             replica_id: self.config.node_id.0,
-            max_bytes: self.config.fetch_snapshot_bytes.unwrap_or(CHUNK_BYTES),
+            max_bytes: self
+                .config
+                .fetch_snapshot_bytes
+                .unwrap_or(cx.chunks.bytes(CHUNK_BYTES)),
             topics: vec![fetch_snapshot_request::TopicSnapshot {
                 name: Str::from_static(TOPIC),
                 partitions: vec![partition],

@@ -107,7 +107,7 @@ impl Quorum {
         if from >= end {
             return self.finish_scan(cx, store, end);
         }
-        let read = chunk_read(from, end, SCAN_BYTES);
+        let read = chunk_read(from, end, cx.chunks.bytes(SCAN_BYTES));
         match store.read(cx, log, read) {
             Ok(ReadOutcome::Ready(records)) => self.on_scanned(cx, store, from, Ok(records)),
             Ok(ReadOutcome::Later(id)) => self.phase = Phase::Scanning(from, Some(id)),
@@ -193,7 +193,7 @@ impl Quorum {
         if self.log.end() >= end {
             return self.lead_alone(cx, store);
         }
-        let read = chunk_read(self.log.end(), end, CHUNK_BYTES);
+        let read = chunk_read(self.log.end(), end, cx.chunks.bytes(CHUNK_BYTES));
         match store.read(cx, log, read) {
             Ok(ReadOutcome::Ready(records)) => self.on_chunk(cx, store, Ok(records)),
             Ok(ReadOutcome::Later(id)) => self.phase = Phase::Loading(Some(id)),

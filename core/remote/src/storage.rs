@@ -417,7 +417,7 @@ impl Work {
     /// Does a chunk of the periodic check, if it is due. Returns whether the chunk had a tiered log.
     fn resume_check(&mut self, ctx: &mut Context) -> bool {
         let mut has_tiered = false;
-        for _ in 0..CHUNK {
+        for _ in 0..ctx.cx.chunks.items(CHUNK) {
             self.check = match self.check {
                 Check::DueAt(at) if !ctx.has_reached(at) => return has_tiered,
                 Check::DueAt(_) => {

@@ -164,7 +164,7 @@ impl Broker {
 
     /// Sends the ISR changes and directory assignments that are due.
     pub fn report_replicas(&mut self, cx: &mut Cx, logs: &mut LocalLogs) {
-        self.isr_changes.schedule_checks(cx.now.mono, logs);
+        self.isr_changes.schedule_checks(cx, logs);
         if self.client.active().is_none() {
             return;
         }

@@ -77,6 +77,7 @@ impl Node {
         } = TASKS[index];
         let (rng, mut mutants, mut out) = (self.rng.clone(), self.mutants, Effects::default());
         let mut cx = Cx::new(now, &mut out, &rng, &mut mutants);
+        cx.chunks = self.chunks;
         on_timer(self, &mut cx);
         // A timeout handler may raise its trigger without checking that anything was due.
         cx.triggers = Triggers::default();

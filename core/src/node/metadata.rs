@@ -35,8 +35,8 @@ pub(super) struct Replay {
 }
 
 impl Replay {
-    fn is_paused(&self) -> bool {
-        self.outgoing.is_some() || self.records >= RECORDS_PER_STEP
+    fn is_paused(&self, cx: &Cx) -> bool {
+        self.outgoing.is_some() || self.records >= cx.chunks.items(RECORDS_PER_STEP)
     }
 }
 
@@ -44,7 +44,7 @@ impl Node {
     /// Routes the quorum's events until the replay budget of the step is spent. The events of the logs go first.
     pub(super) fn route_quorum_events(&mut self, cx: &mut Cx) {
         while self.phase != Phase::Halted
-            && !self.replay.is_paused()
+            && !self.replay.is_paused(cx)
             && let Some(event) = self.quorum.next_event()
         {
             cx.wake(Trigger::Quorum);
@@ -282,7 +282,7 @@ impl Node {
         let Some(listing) = &mut self.replay.outgoing else {
             return false;
         };
-        let records = image.list(listing, checkpoint::BATCH_RECORDS);
+        let records = image.list(listing, cx.chunks.items(checkpoint::BATCH_RECORDS));
         mutate!(cx.mutants, Mutant::LeaveProducerIdsOut => let records = {
             let mut kept = records.clone();
             kept.retain(|(record, _)| !matches!(record, MetadataRecord::ProducerIds(_)));

@@ -43,7 +43,7 @@ impl Node {
         while let Some(name) = share.leaders.next_missing_topic() {
             creation.request_topics(cx, vec![dead_letter_topic(name)], None);
         }
-        for _ in 0..REQUESTS_PER_RUN {
+        for _ in 0..cx.chunks.items(REQUESTS_PER_RUN) {
             let Some(id) = self.api.share.leaders.next_woken() else {
                 return;
             };

@@ -42,7 +42,7 @@ impl Node {
     /// Ends waits for followers that have lagged, been fenced or been removed. True if it checked any partition.
     pub(super) fn review_follower_waits(&mut self, cx: &mut Cx) -> bool {
         let mut reviewed = 0;
-        while reviewed < REVIEWS_AT_ONCE
+        while reviewed < cx.chunks.items(REVIEWS_AT_ONCE)
             && let Some(log) = self.partitions.next_wait_to_review()
         {
             reviewed += 1;

@@ -142,7 +142,7 @@ impl MarkerSender {
         ) -> Result<(LogId, Offset), ErrorCode>,
     ) -> bool {
         let progressed = !self.ready.is_empty();
-        for _ in 0..MARKERS_AT_ONCE {
+        for _ in 0..cx.chunks.items(MARKERS_AT_ONCE) {
             let Some((id, partition)) = self.ready.pop_front() else {
                 break;
             };
@@ -243,7 +243,7 @@ impl MarkerSender {
             let Some(channel) = channels.idle(*leader, Kind::Markers) else {
                 continue;
             };
-            let count = queue.len().min(MARKERS_AT_ONCE);
+            let count = queue.len().min(cx.chunks.items(MARKERS_AT_ONCE));
             let mut sent: Vec<_> = queue.drain(..count).collect();
             sent.retain(|(id, _)| self.jobs.contains_key(id));
             has_sent = true;

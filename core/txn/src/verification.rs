@@ -151,7 +151,7 @@ impl Verifier {
         channels: &mut Channels,
     ) -> bool {
         let progressed = !self.unrouted.is_empty();
-        for _ in 0..VERIFICATIONS_AT_ONCE {
+        for _ in 0..cx.chunks.items(VERIFICATIONS_AT_ONCE) {
             let Some(waiter) = self.unrouted.pop_front() else {
                 break;
             };
@@ -196,7 +196,7 @@ impl Verifier {
                     return false;
                 };
                 let with_it = entries + 1 + what.partitions.len();
-                let fits = sent.len() < VERIFICATIONS_AT_ONCE
+                let fits = sent.len() < cx.chunks.items(VERIFICATIONS_AT_ONCE)
                     && (sent.is_empty() || with_it <= BATCH_ENTRIES_MAX)
                     && ids.insert(&what.transactional_id);
                 if fits {

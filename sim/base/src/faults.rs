@@ -278,6 +278,12 @@ catalogue! {
     CrashCascade "crash-cascade": Process, on Any, nodes 2, seeds 15 every 25, involves [ProcessCrash];
     /// In a healthy cluster, a firewall rejects a broker: twice, while a clone waits; only inbound; since its start; or just after another broker has lost power.
     WrongSuspicion "wrong-suspicion": Targeted, on Any, nodes 3, seeds 40 every 8, involves [FirewallRejects, ClonedBroker, CleanRestart, PowerCut];
+    /// A node that the quorum can spare stays down while the others write snapshots, clean their logs and delete segments.
+    LongAbsence "long-absence": Process, on Node, nodes 2, seeds 10 every 15, lasts 12000 to 30000, involves [ProcessCrash, PowerCut, CleanRestart];
+    /// The leader of an internal topic is isolated, or loses all disk space, while a write is uncommitted.
+    InternalWriteFails "internal-write-fails": Targeted, on Any, nodes 1, seeds 25 every 12, lasts 500 to 6000, involves [DiskFull, Isolation];
+    /// A change to one kind of file, such as a checkpoint or a snapshot, finds the disk full or fails.
+    FileWriteFails "file-write-fails": Targeted, on Node, nodes 1, seeds 20 every 8, lasts 300 to 3000, involves [DiskFull, DiskError, ProcessCrash];
 }
 
 impl Fault {

@@ -88,6 +88,8 @@ pub enum Signal<'a> {
     PeerResponse(&'a mut Parts),
     /// It issues a disk operation.
     DiskRequest(&'a DiskOp),
+    /// The disk has that operation, and a fault can still make it fail.
+    DiskSubmitted(&'a OpSubject),
     /// The disk has accepted an operation, which takes `delay` nanoseconds. `key` is a hash of its kind and of the kind of file.
     DiskOperation {
         subject: &'a OpSubject,
@@ -130,7 +132,9 @@ impl Signal<'_> {
             | Signal::ForwardedRequest
             | Signal::PeerRequest(..)
             | Signal::PeerResponse(_) => Hook::Network,
-            Signal::DiskRequest(_) | Signal::DiskOperation { .. } => Hook::Disk,
+            Signal::DiskRequest(_) | Signal::DiskSubmitted(_) | Signal::DiskOperation { .. } => {
+                Hook::Disk
+            }
         }
     }
 }

@@ -296,6 +296,7 @@ impl<H: Host> Env<H> {
             delay = delay.saturating_mul(20) + 5 * MILLISECOND;
             self.count("slow-disk");
         }
+        self.signal(machine, Signal::DiskSubmitted(&info));
         let host = &mut self.machines[machine];
         let disk = &host.disk;
         let is_meant = |target: &Target| {

@@ -4,6 +4,7 @@
 //! seed draws numbered actions. Each has its own random stream, so a plan can leave any of them out.
 #![forbid(unsafe_code)]
 
+mod chunks;
 pub mod coordinator;
 mod plan;
 mod runtime;
@@ -14,6 +15,7 @@ use std::collections::BTreeMap;
 use trialog_core::mark::Mark;
 use trialog_sim_base::{Verdict, Violation};
 
+pub use chunks::{chunk_limits, drawn_sizes};
 pub use plan::{ActionSet, Plan, enabled_actions};
 pub use runtime::{Runtime, catch_panic};
 pub use shrink::shrink;

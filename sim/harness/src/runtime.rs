@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use trialog_core::chunk::ChunkLimits;
 use trialog_core::event::Event;
 use trialog_core::io::{Cx, Effect, Effects};
 use trialog_core::mark::Mark;
@@ -29,6 +30,7 @@ pub struct Runtime {
     action: u16,
     rng: Rng,
     mutants: Mutants,
+    chunks: ChunkLimits,
     hash: RollingHash,
     marks: BTreeMap<Mark, u64>,
     detail: Option<Detail>,
@@ -46,6 +48,7 @@ impl Runtime {
             now: Instant(0),
             action: 0,
             mutants: plan.mutant.map_or(Mutants::NONE, Mutants::only),
+            chunks: crate::chunk_limits(plan.seed),
             hash: RollingHash::new(),
             marks: BTreeMap::new(),
             detail,
@@ -84,6 +87,7 @@ impl Runtime {
             out.decisions.enable();
         }
         let mut cx = Cx::new(now, &mut out, &self.rng, &mut self.mutants);
+        cx.chunks = self.chunks;
         let result = catch_panic("the node", || call(&mut cx));
         for decision in out.decisions.take() {
             self.note(format_args!("    {}", decision_line(decision)));

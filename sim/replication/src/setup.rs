@@ -6,6 +6,7 @@ use trialog_core::log::Sizes;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::hardware::{Hardware, Pace};
 use trialog_sim_env::plan::{Cluster, MetadataVersion, Properties};
+use trialog_sim_harness::drawn_sizes;
 
 /// The broker properties, each with the values to draw from.
 const PROPERTIES: &[(&str, &[&str])] = &[
@@ -32,7 +33,7 @@ pub struct Setup {
 }
 
 impl Setup {
-    pub fn draw(draws: &mut Draws) -> Setup {
+    pub fn draw(seed: u64, draws: &mut Draws) -> Setup {
         let (nodes, brokers, controllers) =
             draws.pick(&[(4, 3, 1), (4, 3, 1), (5, 4, 1), (3, 3, 3)]);
         let mut hardware = || Hardware {
@@ -62,7 +63,7 @@ impl Setup {
             sizes: Sizes {
                 journal_file_bytes: 16 << 10,
                 journal_bypass_bytes: draws.pick(&[0, 1 << 18, 1 << 18]),
-                ..Sizes::default()
+                ..drawn_sizes(seed)
             },
         };
         let mut topic_configs = vec![("min.insync.replicas", draws.pick(&["1", "2", "2", "2"]))];

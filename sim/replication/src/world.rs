@@ -42,7 +42,7 @@ pub fn topic_partition(index: i32) -> TopicPartition {
 impl World {
     pub fn new(plan: &Plan) -> World {
         let mut draws = Draws::new(plan.seed, "setup", 0);
-        let setup = Setup::draw(&mut draws);
+        let setup = Setup::draw(plan.seed, &mut draws);
         let mut machines = setup
             .cluster
             .build(plan.seed, &setup.properties, plan.mutant);

@@ -4,6 +4,9 @@ bank! {
     /// Replay of the metadata log skips a record.
     DropMetadataRecordAtReplay: on 1 [Replay],
 
+    /// A broker that is fenced or restarts leaves only the first chunk of the partitions.
+    StepDownFromFirstChunk: on replication [Isr, Election, BrokerSession],
+
     /// The controller responds before the records that the response depends on are committed. A topic that was reported as created is missing,
     /// a deleted one returns, or a producer id is allocated twice.
     AnswerUncommittedMetadata: on 1 [Unsynced],

@@ -190,6 +190,10 @@ impl World {
             minimum: self.minimum,
             risk: env.host.checker.risk().clone(),
             exemptions: env.host.checker.exemptions(),
+            property_changes: env
+                .actor::<actors::property_changes::PropertyChanges>()
+                .counts()
+                .clone(),
             hash: env.hash(),
             events: env.queue.popped(),
             operations: env.host.checker.operations(),

@@ -162,6 +162,7 @@ impl Process {
             out.decisions.enable();
         }
         let mut cx = Cx::new(self.now, &mut out, &self.rng, &mut self.mutants);
+        cx.chunks = self.setup.chunks;
         let result = catch_panic("the store", || {
             let result = call(&mut self.store, &mut cx);
             self.store.submit(&mut cx);

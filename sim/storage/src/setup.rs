@@ -2,8 +2,10 @@
 
 use std::fmt;
 
+use trialog_core::chunk::ChunkLimits;
 use trialog_core::log::{CleanerConfig, LogConfig, StoreConfig};
 use trialog_sim_base::choice::Draws;
+use trialog_sim_harness::chunk_limits;
 
 /// `retention.ms` of the topics that have it.
 pub const RETENTION_MS: u64 = 1_000;
@@ -16,6 +18,7 @@ pub struct Setup {
     pub has_journal_volume: bool,
     pub has_transactions: bool,
     pub store: StoreConfig,
+    pub chunks: ChunkLimits,
     pub topics: Vec<(&'static str, LogConfig)>,
     /// One disk operation in so many is held back for several actions.
     pub hold_one_in: u64,
@@ -45,6 +48,7 @@ impl Setup {
             hold_one_in: draws.pick(&[15, 60, 300]),
             slow_kind: draws.pick(&["none", "sync", "sync-dir", "write", "read", "rename"]),
             store: store(draws, log),
+            chunks: chunk_limits(seed),
         }
     }
 }

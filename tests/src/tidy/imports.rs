@@ -32,6 +32,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             ],
             &["work", "acl", "instrumentation"],
             &[
+                "chunk",
                 "trigger",
                 "rng",
                 "mark",

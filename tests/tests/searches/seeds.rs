@@ -128,6 +128,25 @@ fn seeds_violate_no_invariant() {
         .flat_map(|faults| faults.keys().map(String::as_str))
         .collect();
     assert!(faults.len() >= FAULTS, "{faults:?}");
+    assert_properties_change(&objects);
+}
+
+/// Every property gets another value in a full sweep. A small one has only a few property admins.
+fn assert_properties_change(reports: &[Value]) {
+    let mut unchanged = trialog_sim::changeable_properties();
+    let unchanged_max = if reports.len() >= SEEDS_FOR_ALL_MARKS {
+        0
+    } else {
+        unchanged.len() / 3
+    };
+    for report in reports {
+        unchanged.retain(|name| report["property_changes"][name].is_null());
+    }
+    println!("no seed changed {unchanged:?}");
+    assert!(
+        unchanged.len() <= unchanged_max,
+        "no seed changed {unchanged:?}"
+    );
 }
 
 /// In a batch, alone in a process of its own, replayed, and in this test, whose profile differs from the binary's under `--all`.

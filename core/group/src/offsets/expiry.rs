@@ -180,7 +180,9 @@ impl Groups {
         let interval = Duration::from_millis(interval.unsigned_abs());
         let mut scan = self.offsets.cleanup.take_scan(now, interval);
         let has_work = scan.expire || !scan.deleted.is_empty();
-        if has_work && !self.scan(ctx, &mut scan) {
+        // Smaller chunks share a step, because the simulator's model expires all groups at once.
+        let chunks = CHUNK_SIZE / ctx.chunks.items(CHUNK_SIZE);
+        if has_work && !(0..chunks).any(|_| self.scan(ctx, &mut scan)) {
             self.offsets.cleanup.scan = Some(scan);
         }
         let due = self.offsets.cleanup.next_step(now);
@@ -190,7 +192,7 @@ impl Groups {
     /// Scans one chunk. Returns true if the scan is complete.
     fn scan(&mut self, ctx: &mut CoordinatorContext, scan: &mut Scan) -> bool {
         let retention = Retention::of(ctx);
-        let mut budget = CHUNK_SIZE;
+        let mut budget = ctx.chunks.items(CHUNK_SIZE);
         while budget > 0 {
             let (name, after) = match mem::take(&mut scan.cursor) {
                 Cursor::Within(group, after) => (group, Some(after)),

@@ -289,6 +289,7 @@ impl Checkpoints {
             }
             Activity::Idle | Activity::Writing => return,
         };
+        let entries_max = cx.chunks.items(Logs::CHUNK);
         if draft.next_log.is_none() {
             // Readers use the later of two entries, and the pinned one is already in the file.
             let is_replaced = |key: &Key| {
@@ -296,9 +297,9 @@ impl Checkpoints {
                 mutate!(cx.mutants, Mutant::KeepEntryOverMovedLog => let is_pinned = false);
                 is_pinned
             };
-            draft.add_orphans(checkpoint, keep_orphans, is_replaced);
+            draft.add_orphans(checkpoint, keep_orphans, entries_max, is_replaced);
         }
-        if !draft.add_logs(io, logs, dir, kind, cx.mutants) {
+        if !draft.add_logs(io, logs, dir, kind, entries_max, cx.mutants) {
             checkpoint.activity = Activity::Building(draft);
             return io.schedule.resume(Task::BuildCheckpoints(dir));
         }
@@ -357,6 +358,7 @@ impl Draft {
         &mut self,
         checkpoint: &mut Checkpoint,
         keep: bool,
+        entries_max: usize,
         mut is_replaced: impl FnMut(&Key) -> bool,
     ) {
         let from = self
@@ -367,7 +369,7 @@ impl Draft {
         for (key, (offset, version)) in checkpoint
             .orphans
             .range_mut((from, Bound::Unbounded))
-            .take(Logs::CHUNK)
+            .take(entries_max)
         {
             if keep {
                 *version = checkpoint.started_version;
@@ -378,7 +380,7 @@ impl Draft {
                 obsolete.push(key.clone());
             }
             visited += 1;
-            self.last_orphan = (visited == Logs::CHUNK).then(|| key.clone());
+            self.last_orphan = (visited == entries_max).then(|| key.clone());
         }
         for key in obsolete {
             checkpoint.orphans.remove(&key);
@@ -393,6 +395,7 @@ impl Draft {
         logs: &mut Logs,
         dir: usize,
         kind: CheckpointKind,
+        entries_max: usize,
         mutants: &mut Mutants,
     ) -> bool {
         let Some(from) = self.next_log else {
@@ -401,7 +404,7 @@ impl Draft {
         let chunk: Vec<LogId> = logs
             .in_directory(dir)
             .range(from..)
-            .take(Logs::CHUNK)
+            .take(entries_max)
             .copied()
             .collect();
         for &id in &chunk {
@@ -419,6 +422,6 @@ impl Draft {
                     .add(&log.identity().topic, log.identity().partition, offset);
             }
         }
-        chunk.len() < Logs::CHUNK
+        chunk.len() < entries_max
     }
 }

@@ -229,7 +229,7 @@ impl Journal {
         let enough = limit
             .saturating_sub(self.files.margin(io))
             .clamp(1, ROUND_BYTES);
-        while entries.len() < Logs::CHUNK
+        while entries.len() < cx.chunks.items(Logs::CHUNK)
             && (batches.len() as u64) < enough
             && let Some((id, _)) = io.volumes[self.dir].journal_queue.pop_front()
         {

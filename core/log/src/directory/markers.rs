@@ -93,7 +93,7 @@ impl Markers {
     /// Starts the queued changes. The directory must be locked, because Apache Kafka would leave a
     /// marker in place.
     pub(super) fn advance(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &Logs) {
-        while self.changes < CHANGES_MAX
+        while self.changes < cx.chunks.items(CHANGES_MAX)
             && let Some(id) = self.queue.pop_front()
         {
             let Some(log) = logs.get(id) else { continue };
@@ -161,7 +161,7 @@ impl Markers {
         let is_serving = |id: &LogId, _: &mut _| logs.get(*id).is_some_and(Log::is_serving);
         let mut inherited = std::mem::take(&mut self.inherited);
         let mut recovered = inherited.extract_if(.., is_serving);
-        while self.changes < CHANGES_MAX
+        while self.changes < cx.chunks.items(CHANGES_MAX)
             && let Some((id, journals)) = recovered.next()
         {
             let Some(log) = logs.get(id).filter(|_| !journals.is_empty()) else {

@@ -55,7 +55,8 @@ impl Rounds {
             "{}: starting a sync round before the previous one has ended",
             volume.path
         );
-        let queued = self.dequeue(&mut volume.lane(lane).queue);
+        let logs_max = cx.chunks.items(LOGS_PER_ROUND);
+        let queued = self.dequeue(&mut volume.lane(lane).queue, logs_max);
         let mut files = Vec::new();
         for log in queued.into_iter().filter_map(|id| logs.get(id)) {
             let Some((mark, segments)) = log.sync_target() else {
@@ -96,15 +97,15 @@ impl Rounds {
     }
 
     /// Takes the logs of the next round, round-robin.
-    fn dequeue(&mut self, queue: &mut BTreeSet<LogId>) -> Vec<LogId> {
+    fn dequeue(&mut self, queue: &mut BTreeSet<LogId>, logs_max: usize) -> Vec<LogId> {
         let first = LogId(std::mem::take(&mut self.cursor));
-        if queue.len() <= LOGS_PER_ROUND {
+        if queue.len() <= logs_max {
             return std::mem::take(queue).into_iter().collect();
         }
         let taken: Vec<LogId> = queue
             .range(first..)
             .chain(queue.range(..first))
-            .take(LOGS_PER_ROUND)
+            .take(logs_max)
             .copied()
             .collect();
         for id in &taken {

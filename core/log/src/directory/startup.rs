@@ -288,7 +288,7 @@ impl Startup {
         };
         let logs = Vec::from_iter(self.unopened.iter().filter(|log| *log != METADATA_LOG));
         let mut stages = Vec::new();
-        for chunk in logs.chunks(MARKERS_PER_STAGE) {
+        for chunk in logs.chunks(cx.chunks.items(MARKERS_PER_STAGE)) {
             let [mut open, mut create, mut sync, mut close] = [const { Stage::new() }; 4];
             for log in chunk {
                 let folder = io.new_folder(dir);
@@ -441,7 +441,8 @@ impl Startup {
         let Some((kind, reader)) = self.decoding.front_mut() else {
             return false;
         };
-        let has_more = match reader.as_mut().map(|reader| reader.next_chunk(Logs::CHUNK)) {
+        let entries_max = cx.chunks.items(Logs::CHUNK);
+        let has_more = match reader.as_mut().map(|reader| reader.next_chunk(entries_max)) {
             Some(Some((entries, has_more))) => {
                 checkpoints.load(*kind, entries);
                 has_more

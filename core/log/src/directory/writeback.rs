@@ -135,7 +135,7 @@ impl Writeback {
                 }
                 Phase::Filling { end, allowance } => {
                     let is_urgent = journal.files.is_writeback_urgent(io);
-                    let mut step_logs = 0..GROUP_LOGS;
+                    let mut step_logs = 0..cx.chunks.items(GROUP_LOGS);
                     while self.sweep.has_logs_until(*end) {
                         // Half of the limit, so that the cycle does not pause the rounds.
                         let is_busy =
@@ -250,7 +250,7 @@ fn sync_logs(
         if remaining.is_empty() {
             return true;
         }
-        for (id, end) in std::iter::from_fn(|| remaining.pop()).take(GROUP_LOGS) {
+        for (id, end) in std::iter::from_fn(|| remaining.pop()).take(cx.chunks.items(GROUP_LOGS)) {
             let log = logs.get_mut(id).filter(|log| log.dir() == dir);
             group.extend(log.map(|log| (id, log.write_back(cx, io, end))));
         }

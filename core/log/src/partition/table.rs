@@ -65,9 +65,12 @@ impl Logs {
     }
 
     /// The ids of a chunk of logs from `from` on, and the start of the next chunk.
-    pub fn chunk_from(&self, from: LogId) -> (Vec<LogId>, Option<LogId>) {
+    pub fn chunk_from(&self, cx: &Cx<'_>, from: LogId) -> (Vec<LogId>, Option<LogId>) {
         let mut ids = self.by_id.keys_from(from).copied();
-        (ids.by_ref().take(Logs::CHUNK).collect(), ids.next())
+        (
+            ids.by_ref().take(cx.chunks.items(Logs::CHUNK)).collect(),
+            ids.next(),
+        )
     }
 
     pub fn find(&self, key: LogKey) -> Option<LogId> {

@@ -68,7 +68,7 @@ impl Cleaner {
             self.cursor = Some(LogId(0));
         }
         if let Some(from) = self.cursor {
-            let (ids, next) = logs.chunk_from(from);
+            let (ids, next) = logs.chunk_from(cx, from);
             for id in ids {
                 // A pass needs space for a new segment.
                 let log = logs

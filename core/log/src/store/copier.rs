@@ -404,8 +404,8 @@ impl Copier {
             false => self.actions.push_front(Action::Read),
         }
         self.unsynced_bytes += bytes;
-        if self.unsynced_bytes >= UNSYNCED_BYTES_MAX
-            || (is_complete && self.unsynced.len() >= UNSYNCED_FILES_MAX)
+        if self.unsynced_bytes >= cx.chunks.bytes(UNSYNCED_BYTES_MAX)
+            || (is_complete && self.unsynced.len() >= cx.chunks.items(UNSYNCED_FILES_MAX))
         {
             self.actions.push_front(Action::SyncFiles);
         }

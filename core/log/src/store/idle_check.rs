@@ -22,7 +22,7 @@ pub fn schedule(cx: &Cx<'_>, io: &mut Io) {
 /// Checks the chunk of logs that begins at `from`.
 pub fn resume(cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs, from: LogId) {
     let mut snapshots = 0;
-    let (ids, next) = logs.chunk_from(from);
+    let (ids, next) = logs.chunk_from(cx, from);
     for id in ids.into_iter().chain(next) {
         if Some(id) == next || snapshots == SNAPSHOTS_MAX {
             io.schedule

@@ -24,7 +24,7 @@ pub fn resume(cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs, from: LogId) {
     if io.stopping {
         return;
     }
-    let (ids, next) = logs.chunk_from(from);
+    let (ids, next) = logs.chunk_from(cx, from);
     for id in ids {
         if let Some(log) = logs.get_mut(id) {
             log.expire_producers(cx, io);

@@ -47,7 +47,7 @@ impl RetentionCheck {
             return;
         };
         self.slow_reads.retain(|_, read| logs.has_read(*read));
-        let (ids, next) = logs.chunk_from(from);
+        let (ids, next) = logs.chunk_from(cx, from);
         for &id in &ids {
             mutate!(cx.mutants, Mutant::StopRetentionAtDeletedLog
                 if id > from && ids.binary_search(&LogId(id.0 - 1)).is_err() => return);

@@ -136,7 +136,7 @@ impl Shutdown {
         dirs: &mut [Directory],
     ) -> bool {
         let mut found_busy = 0;
-        for _ in 0..LOGS_PER_STEP {
+        for _ in 0..cx.chunks.items(LOGS_PER_STEP) {
             if self.closing >= io.config.concurrency.max(1) {
                 return false;
             }
@@ -178,7 +178,9 @@ impl Shutdown {
                 Closing::Unnecessary => {}
             }
         }
-        if logs.first_from(LogId(self.next)).is_some() || found_busy < LOGS_PER_STEP {
+        if logs.first_from(LogId(self.next)).is_some()
+            || found_busy < cx.chunks.items(LOGS_PER_STEP)
+        {
             io.schedule.resume(Task::CloseLogs);
         }
         false

@@ -53,7 +53,7 @@ impl Checks {
         self.counts.increment(check.log);
         self.next_bytes += check.block.len();
         self.next.push(check);
-        if self.next_bytes >= JOB_BYTES {
+        if self.next_bytes >= cx.chunks.bytes(JOB_BYTES) {
             self.submit(cx);
         }
     }

@@ -148,7 +148,7 @@ impl LocalLogs<'_> {
     ) -> bool {
         let role = |partition: &Partition| (partition.leads(), partition.follows());
         let mut has_changed = false;
-        for _ in 0..CHUNK {
+        for _ in 0..cx.chunks.items(CHUNK) {
             let Some(log) = self.partitions.examinations.next(cx.now.mono) else {
                 break;
             };

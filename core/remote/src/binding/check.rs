@@ -68,7 +68,7 @@ impl StoreCheck {
         while self.running.len() < IN_FLIGHT_MAX
             && let Some(cursor) = self.cursor
         {
-            if passed == CHUNK {
+            if passed == ctx.cx.chunks.items(CHUNK) {
                 ctx.wake_at(ctx.now());
                 break;
             }

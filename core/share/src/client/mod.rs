@@ -164,7 +164,7 @@ impl StateClient {
         coordinator: &mut Coordinator<ShareStates>,
     ) {
         self.take_responses(cx, logs.image);
-        for _ in 0..CALLS_AT_ONCE {
+        for _ in 0..cx.chunks.items(CALLS_AT_ONCE) {
             let Some(id) = self.unrouted.pop_front() else {
                 break;
             };
@@ -176,7 +176,7 @@ impl StateClient {
         for broker in Vec::from_iter(self.queues.keys().copied()) {
             for lane in (0..LANES).map(|index| Lane(broker, index)) {
                 if !self.in_flight.contains_key(&lane)
-                    && let Some(batch) = self.next_batch(broker)
+                    && let Some(batch) = self.next_batch(cx, broker)
                 {
                     self.send(cx, logs, lane, batch);
                 }
@@ -269,12 +269,12 @@ impl StateClient {
     }
 
     /// Takes the oldest call for `broker`, and those that can share its request.
-    fn next_batch(&mut self, broker: NodeId) -> Option<Vec<CallId>> {
+    fn next_batch(&mut self, cx: &Cx, broker: NodeId) -> Option<Vec<CallId>> {
         let queue = self.queues.get_mut(&broker)?;
         let first = &self.calls[queue.front()?];
         let mut keys = BTreeSet::new();
         let (mut batch, others): (Vec<_>, Vec<_>) = queue
-            .drain(..queue.len().min(CALLS_AT_ONCE))
+            .drain(..queue.len().min(cx.chunks.items(CALLS_AT_ONCE)))
             .partition(|id| {
                 let call = &self.calls[id];
                 call.key.group == first.key.group

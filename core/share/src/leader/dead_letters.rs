@@ -104,7 +104,7 @@ impl SharePartition {
         scope: Scope,
     ) {
         let count = if scope == Scope::All {
-            LETTERS_PER_BATCH
+            cx.chunks.items(LETTERS_PER_BATCH)
         } else {
             1
         };

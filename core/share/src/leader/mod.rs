@@ -150,7 +150,7 @@ impl Leaders {
             });
         }
         let loaded = self.partitions.len();
-        for _ in 0..PARTITIONS_AT_ONCE {
+        for _ in 0..cx.chunks.items(PARTITIONS_AT_ONCE) {
             let Some(id) = self.resources.next_to_advance() else {
                 return;
             };
@@ -243,7 +243,7 @@ impl Leaders {
 
     /// Expires locks, ends backoffs, and drops idle share partitions.
     pub fn on_wakeup(&mut self, cx: &mut Cx) {
-        for _ in 0..PARTITIONS_AT_ONCE {
+        for _ in 0..cx.chunks.items(PARTITIONS_AT_ONCE) {
             let Some(id) = self.timers.take_due(cx.now.mono) else {
                 return;
             };

@@ -72,7 +72,7 @@ impl Leaders {
             return;
         }
         if recovery.chunk.is_empty() {
-            recovery.select_chunk(logs);
+            recovery.select_chunk(cx, logs);
         }
         recovery.read_next_group(cx, logs.image, client);
         recovery.schedule(cx);
@@ -129,7 +129,7 @@ impl Recovery {
         cx.wake(Trigger::Share);
     }
 
-    fn select_chunk(&mut self, logs: &LocalLogs) {
+    fn select_chunk(&mut self, cx: &Cx, logs: &LocalLogs) {
         if self.cursor.is_none() {
             self.needs_scan = false;
         }
@@ -149,7 +149,7 @@ impl Recovery {
                     self.needs_scan = true;
                 }
             }
-            if visits == VISITS_PER_CHUNK || self.chunk.len() == READS_MAX {
+            if visits == cx.chunks.items(VISITS_PER_CHUNK) || self.chunk.len() == READS_MAX {
                 self.cursor = Some(id);
                 return;
             }

@@ -46,7 +46,7 @@ impl ShareStates {
     /// Does one chunk, and returns the scan to continue with.
     pub(super) fn resume_pruning(&mut self, ctx: &mut Context, mut scan: Scan) -> Scan {
         scan.needed = scan.needed.min(self.position);
-        for _ in 0..ENTRIES_PER_CHUNK {
+        for _ in 0..ctx.chunks.items(ENTRIES_PER_CHUNK) {
             let Some(key) = self
                 .state_after(scan.cursor.as_ref())
                 .map(|(key, _)| key.clone())

@@ -56,6 +56,17 @@ pub(super) fn fill(env: &mut Env<impl FaultHost>, mut fault: Active) {
     schedule_repair(env, &fault);
 }
 
+/// Fills the disk until the fault's end. Another process takes any space that the node frees.
+pub fn exhaust(env: &mut Env<impl FaultHost>, fault: &Active) {
+    env.emit_fault(fault.machine, || Injection::DiskFull {
+        duration_ns: fault.duration,
+    });
+    let machine = &mut env.machines[fault.machine];
+    machine.disk.set_contended();
+    machine.contended_until = machine.contended_until.max(env.now + fault.duration);
+    schedule_repair(env, fault);
+}
+
 /// Schedules the repair of the disk for the fault's end.
 pub fn schedule_repair(env: &mut Env<impl FaultHost>, fault: &Active) {
     let (machine, incarnation) = (fault.machine, env.machines[fault.machine].incarnation);

@@ -75,6 +75,10 @@ struct SizesFormat {
     producer_epochs: usize,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     response_bytes: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    chunk_items: Option<usize>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    chunk_bytes: Option<u32>,
 }
 
 fn deployed_bypass_bytes() -> u64 {

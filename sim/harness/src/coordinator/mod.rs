@@ -290,6 +290,7 @@ impl<M: Machine, C: Checker<M>> Coordinator<M, C> {
                 cx.rng,
                 &mut self.ids_generated,
             );
+            ctx.chunks = cx.chunks;
             call(&mut self.machine, &self.committed, &mut ctx);
             if !ctx.mutants.is_any_enabled() {
                 self.machine.check();

@@ -10,7 +10,7 @@ use trialog_sim_base::faults::{DISASTERS, Fault, Scope};
 use trialog_sim_base::text::Nanos;
 use trialog_sim_env::plan::MetadataVersion;
 
-use super::properties::producers_expire;
+use super::properties::{producers_expire, trims_metadata};
 use super::{Context, Ids};
 use crate::plan::{NodeTarget, Plan, PlanError, PlannedFault, Trigger, When, validate};
 
@@ -212,6 +212,8 @@ impl Schedule<'_> {
                 Fault::ClockJump if self.plan.nodes == 1 => 45,
                 // The lost voter must be replaced.
                 Fault::DisksReplaced if self.plan.cluster.dynamic_quorum.is_some() => 60,
+                // The node returns to a metadata log that starts after its own ends.
+                Fault::LongAbsence if trims_metadata(&self.plan.properties) => 75,
                 Fault::FilesDamaged if self.is_protected => 100,
                 // A corrupt replica on a second broker would rule that fault out.
                 Fault::Rot

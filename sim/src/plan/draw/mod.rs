@@ -66,6 +66,11 @@ impl Context<'_> {
             || self.has_clients()
     }
 
+    /// True in one of so many default seeds. A plan file gets a variation only if it states it.
+    fn has_variation(&self, label: &str, one_in: u64) -> bool {
+        !self.is_custom() && !self.root.is_written() && self.draws(label, 0).one_in(one_in)
+    }
+
     fn has_clients(&self) -> bool {
         self.root.get("clients").is_written()
     }
@@ -169,7 +174,7 @@ pub(super) fn cluster(cx: &Context<'_>) -> Result<Cluster, PlanError> {
     let machines = field.get("machines").items(nodes)?;
     let machines = (0..)
         .zip(machines)
-        .map(|(index, machine)| machine.over(Hardware::draw(cx.draws("machine", index)), &[]));
+        .map(|(index, machine)| machine.over(hardware(cx, index), &[]));
     let drawn = Cluster {
         brokers: (nodes - controllers + combined)
             .max(cx.brokers_min)
@@ -226,6 +231,20 @@ fn dynamic_quorum(cx: &Context<'_>, controllers: usize, mut draws: Draws) -> Dyn
     }
 }
 
+fn hardware(cx: &Context<'_>, index: u64) -> Hardware {
+    let mut hardware = Hardware::draw(cx.draws("machine", index));
+    // A small chunk takes little time, so the work as a whole still fits the deadlines.
+    if chunk_items(cx).is_some() {
+        hardware.pace.chunk = hardware.pace.chunk.min(MILLISECOND / 2);
+    }
+    hardware
+}
+
+fn chunk_items(cx: &Context<'_>) -> Option<usize> {
+    cx.has_variation("chunk items", 4)
+        .then(|| cx.draws("chunk items", 1).pick(&[2, 3, 5, 8]))
+}
+
 fn sizes(cx: &Context<'_>) -> Sizes {
     let mut draws = cx.draws("sizes", 0);
     let deployed = Sizes::default();
@@ -241,6 +260,10 @@ fn sizes(cx: &Context<'_>) -> Sizes {
         producer_epochs: draws.pick(&[deployed.producer_epochs, 2, 5, 20]),
         journal_bypass_bytes: draws.pick(&[deployed.journal_bypass_bytes, 2000, 400, 0]),
         response_bytes: memory::response_bytes(cx),
+        chunk_items: chunk_items(cx),
+        chunk_bytes: cx
+            .has_variation("chunk bytes", 4)
+            .then(|| draws.pick(&[4000, 16_000])),
     }
 }
 

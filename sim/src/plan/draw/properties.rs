@@ -32,6 +32,12 @@ pub(in crate::plan) fn producers_expire(properties: &Properties) -> bool {
     expiration.is_some_and(|ms| ms < 13 * 3_600_000)
 }
 
+/// Whether the segments of the metadata log may be deleted within a run.
+pub(super) fn trims_metadata(properties: &Properties) -> bool {
+    properties.contains_key("metadata.log.segment.ms")
+        && properties.contains_key("metadata.max.retention.bytes")
+}
+
 pub(in crate::plan) fn properties(cx: &Context<'_>, cluster: &Cluster) -> Properties {
     let mut drawn = Drawn {
         cx,
@@ -46,6 +52,9 @@ pub(in crate::plan) fn properties(cx: &Context<'_>, cluster: &Cluster) -> Proper
     }
     drawn.tiered_storage(cluster);
     if !cx.has_config {
+        if cx.nodes > 1 && cx.has_variation("short cycles", 6) {
+            drawn.short_cycles();
+        }
         drawn.limits(cluster);
         drawn.coordinator();
         drawn.cleaner();
@@ -195,6 +204,14 @@ impl Drawn<'_> {
         }
     }
 
+    /// Snapshots replace the metadata log, and retention is checked, within a node's absence.
+    fn short_cycles(&mut self) {
+        self.set("metadata.log.max.snapshot.interval.ms", &[2000]);
+        self.set("metadata.log.segment.ms", &[2000]);
+        self.set("metadata.max.retention.bytes", &[0, 1000]);
+        self.set("log.retention.check.interval.ms", &[500, 2000]);
+    }
+
     fn limits(&mut self, cluster: &Cluster) {
         if super::memory::response_bytes(self.cx).is_some() {
             self.set("trialog.slow.client.timeout.ms", &[300, 1000, 2500]);
@@ -246,6 +263,11 @@ impl Drawn<'_> {
     fn replication(&mut self, cluster: &Cluster) {
         if self.cx.is_protected(cluster) {
             self.set("min.insync.replicas", &[2]);
+        } else if self.cx.has_variation("strict internal topics", 5) {
+            // These coordinators then cannot append while any replica is out of sync.
+            let replicas = cluster.brokers.min(3);
+            self.set("transaction.state.log.min.isr", &[replicas]);
+            self.set("share.coordinator.state.topic.min.isr", &[replicas]);
         }
         // Few faults outlast the default session. With a short one, leaders change more often.
         if self.one_in(2, "short session") && !self.cx.fixes_any("broker.") {

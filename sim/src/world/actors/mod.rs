@@ -13,6 +13,7 @@ mod liveness;
 mod login_probes;
 pub mod operator;
 mod pacing;
+pub mod property_changes;
 mod storage;
 pub mod tiering;
 pub mod transactions;
@@ -48,6 +49,7 @@ pub fn all() -> Vec<Box<dyn Actor<Simulation>>> {
         actor::<tiering::StoreOperator>(),
         actor::<tiering::Toggles>(),
         actor::<inject::ProcessFaults>(),
+        actor::<property_changes::PropertyChanges>(),
     ]
 }
 

@@ -109,7 +109,10 @@ impl Lengths {
         };
         let checksums = self.missing_checksums.drain(..).filter(is_current);
         self.missing.extend(checksums.map(ChecksumMarker::name));
-        let from = self.missing.len().saturating_sub(MARKERS_PER_PLAN);
+        let from = self
+            .missing
+            .len()
+            .saturating_sub(cx.chunks.items(MARKERS_PER_PLAN));
         let markers = self.missing.drain(from..);
         let stage = Stage::from_iter(markers.map(|marker| data.create_marker(io, marker)));
         let is_started = !stage.is_empty();

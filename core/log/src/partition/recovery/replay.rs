@@ -90,7 +90,7 @@ impl Replay {
         for (entry, batches) in &self.entries {
             let is_adjacent = entry.segment == first.segment
                 && entry.position as usize == first.position as usize + block.len();
-            if !is_adjacent || block.len() >= BLOCK_BYTES {
+            if !is_adjacent || block.len() >= cx.chunks.bytes(BLOCK_BYTES) {
                 break;
             }
             block.push(batches.clone());

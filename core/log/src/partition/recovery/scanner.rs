@@ -324,7 +324,13 @@ impl Scanner {
                     .snapshot
                     .as_ref()
                     .map_or(0, |snapshot| snapshot.last_batch.len);
-                self.read_block(cx, io, data, evidence, BLOCK_BYTES.max(first_batch.into()))
+                self.read_block(
+                    cx,
+                    io,
+                    data,
+                    evidence,
+                    cx.chunks.bytes(BLOCK_BYTES).max(first_batch.into()),
+                )
             }
             DiskDone::Read(block) => {
                 self.scan().block = block.clone();
@@ -589,11 +595,19 @@ impl Scanner {
         scan.position += scan.valid as u64;
         match scan.rest {
             ScanRest::Nothing if was_empty => self.finish_segment(cx, io, data, evidence),
-            ScanRest::Nothing => self.read_block(cx, io, data, evidence, BLOCK_BYTES),
+            ScanRest::Nothing => {
+                self.read_block(cx, io, data, evidence, cx.chunks.bytes(BLOCK_BYTES))
+            }
             ScanRest::Short { need, .. }
                 if scan.position + need <= scan.len && need <= u64::from(BATCH_MAX) =>
             {
-                self.read_block(cx, io, data, evidence, need.max(BLOCK_BYTES))
+                self.read_block(
+                    cx,
+                    io,
+                    data,
+                    evidence,
+                    need.max(cx.chunks.bytes(BLOCK_BYTES)),
+                )
             }
             ScanRest::Short { .. } | ScanRest::Damage { .. } => self.stop_at_invalid_batch(),
         }

@@ -110,7 +110,7 @@ impl InterruptedSwap {
                 reader.close(cx, io);
                 self.finish(cx, io, data, reader.end);
             }
-            Some(reader) => _ = reader.read(cx, io, data, BLOCK_BYTES),
+            Some(reader) => _ = reader.read(cx, io, data, cx.chunks.bytes(BLOCK_BYTES)),
             None => {}
         }
     }

@@ -257,6 +257,7 @@ impl LogStore {
         let current = moves.all.get_mut(&number).expect("the move exists");
         let limit = rate.filter(|_| !current.is_caught_up);
         let chunk = limit.map_or(CHUNK_BYTES, |rate| (rate / 10).clamp(1, CHUNK_BYTES));
+        let chunk = cx.chunks.bytes(chunk);
         if let Some(bytes) = current.copier.next_read(chunk) {
             let reads_at = *current.reads_at.get_or_insert_with(|| {
                 moves.throttle.charge(now, bytes as usize, rate);

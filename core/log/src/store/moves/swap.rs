@@ -35,7 +35,9 @@ impl LogStore {
     pub(super) fn start_hold(&mut self, cx: &mut Cx<'_>, number: u64) -> bool {
         let current = self.moves.get(number);
         let log = self.logs.get_mut(current.log);
-        if self.io.held.len() >= HELD_LOGS_MAX || !log.is_some_and(|log| log.hold(&mut self.io)) {
+        if self.io.held.len() >= cx.chunks.items(HELD_LOGS_MAX)
+            || !log.is_some_and(|log| log.hold(&mut self.io))
+        {
             return false;
         }
         current.phase = Phase::Holding(cx.now.mono + HOLD_TIMEOUT, Hold::Draining);

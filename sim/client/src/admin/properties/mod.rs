@@ -3,11 +3,14 @@
 //! It writes to a topic of its own, so that each change meets a log with records, and deletes that
 //! topic after the faults. The checkers observe the nodes, so it reports no records.
 
+mod owner;
 mod values;
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use trialog_core::config::{Config, table};
+use trialog_core::config::Config;
 use trialog_core::metadata::Resource;
 use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
 use trialog_core::wire::{
@@ -21,7 +24,9 @@ use trialog_sim_base::{Invariant, message};
 use super::{Sender, Workload};
 use crate::session::Session;
 use crate::{Cx, Profile};
+pub use owner::Owner;
 use values::Choice;
+pub use values::changeable_properties;
 
 const PARTITIONS: i32 = 2;
 /// The most properties in one request.
@@ -67,8 +72,16 @@ pub struct Properties {
     of_topic: Vec<Choice>,
     of_group: Vec<Choice>,
     of_used_groups: Vec<Choice>,
+    of_one_broker: Vec<Choice>,
     of_brokers: Vec<Choice>,
+    /// The acknowledged values, from which the next ones differ. `None`: it was removed.
+    acknowledged: Values,
+    /// Those of the last alteration.
+    requested: Values,
 }
+
+/// By resource type, resource name and property.
+type Values = BTreeMap<(i8, Str, &'static str), Option<String>>;
 
 impl Properties {
     /// `config` is that of the brokers, and `used_groups` are those of the other clients.
@@ -85,10 +98,13 @@ impl Properties {
             replication_factor,
             has_topic: false,
             used_groups,
-            of_topic: values::unrestricted(&table::TOPIC),
-            of_group: values::unrestricted(&table::GROUP),
+            of_topic: values::unrestricted(Owner::Topic, config),
+            of_group: values::unrestricted(Owner::Group, config),
             of_used_groups: values::of_used_groups(config),
+            of_one_broker: values::of_one_broker(config),
             of_brokers: values::of_brokers(config),
+            acknowledged: Values::new(),
+            requested: Values::new(),
         }
     }
 
@@ -128,9 +144,17 @@ impl Properties {
     }
 
     /// Only `broker` itself accepts changes of its own properties.
-    fn alteration(&self, cx: &mut Cx<'_>, broker: Option<i32>) -> IncrementalAlterConfigsRequest {
+    fn alteration(
+        &mut self,
+        cx: &mut Cx<'_>,
+        broker: Option<i32>,
+    ) -> IncrementalAlterConfigsRequest {
         let (resource_type, resource_name, choices) = match (cx.below(8, 3), broker) {
-            (0, Some(id)) => (Resource::BROKER, id.to_string().into(), &self.of_brokers),
+            (0, Some(id)) => (
+                Resource::BROKER,
+                Str::from(id.to_string()),
+                &self.of_one_broker,
+            ),
             (0 | 1, _) => (Resource::BROKER, Str::EMPTY, &self.of_brokers),
             (2 | 3, _) if !self.used_groups.is_empty() => (
                 Resource::GROUP,
@@ -143,20 +167,25 @@ impl Properties {
         let mut chosen = Vec::from_iter((0..=cx.below(CHANGES_MAX, 4)).map(|_| pick(cx, choices)));
         chosen.sort_by_key(|choice| choice.name);
         chosen.dedup_by_key(|choice| choice.name);
-        let configs = chosen.into_iter().map(|Choice { name, values }| {
-            let value = (cx.below(3, 5) > 0).then(|| pick(cx, values));
+        self.requested.clear();
+        let configs = chosen.into_iter().map(|choice| {
+            let name = choice.name;
+            let key = (resource_type, resource_name.clone(), name);
+            let current = self.acknowledged.get(&key).and_then(Option::as_ref);
+            let value = *pick(cx, &choice.changes_from(current));
+            self.requested.insert(key, value.cloned());
             if let Some(value) = value.filter(|_| resource_type == Resource::TOPIC) {
                 cx.checker.topics.may_set(&self.name, name, value);
             }
             message!(incremental_alter_configs_request::AlterableConfig {
-                name: (*name).into(),
+                name: name.into(),
                 config_operation: i8::from(value.is_none()),
                 value: value.cloned().map(Into::into)
             })
         });
         let resource = message!(incremental_alter_configs_request::AlterConfigsResource {
             resource_type,
-            resource_name,
+            resource_name: resource_name.clone(),
             configs: configs.collect()
         });
         message!(IncrementalAlterConfigsRequest {
@@ -185,8 +214,9 @@ impl Properties {
                     .responses
                     .pop()?;
                 match result.error_code {
+                    ErrorCode::NONE => self.acknowledged.append(&mut self.requested),
                     // Each value is valid by itself, but may contradict another property.
-                    ErrorCode::NONE | ErrorCode::INVALID_CONFIG | ErrorCode::INVALID_REQUEST => {}
+                    ErrorCode::INVALID_CONFIG | ErrorCode::INVALID_REQUEST => {}
                     error if error.is_retriable() => {}
                     error => {
                         let message = format!("a change of properties returned {error}");

@@ -177,14 +177,17 @@ fn is_led(env: &Env, (topic, index): PartitionId, partition: &Partition) -> bool
 }
 
 fn min_isr(env: &Env, image: &Image, (topic, _): PartitionId) -> usize {
-    let of_topic = image.topics.by_id(topic).and_then(|topic| {
-        let configs = image.config(&Resource::topic(topic.name.clone()));
-        configs
-            .get(topic_key::MIN_INSYNC_REPLICAS.name)?
-            .parse()
-            .ok()
+    let dynamic = image.topics.by_id(topic).and_then(|topic| {
+        let resources = [Resource::topic(topic.name.clone()), Resource::all_brokers()];
+        resources.iter().find_map(|resource| {
+            let configs = image.config(resource);
+            configs
+                .get(topic_key::MIN_INSYNC_REPLICAS.name)?
+                .parse()
+                .ok()
+        })
     });
-    of_topic.unwrap_or_else(|| {
+    dynamic.unwrap_or_else(|| {
         usize::try_from(env.machines[0].property(broker_key::MIN_INSYNC_REPLICAS)).unwrap_or(1)
     })
 }

@@ -3,12 +3,15 @@
 pub mod blank_voter;
 pub mod diverged_uploads;
 pub mod duplicate_log;
+pub mod file_write;
+pub mod internal_write;
 pub mod late_copy_finish;
 pub mod late_expansion;
 pub mod late_request;
 pub mod late_verification;
 pub mod later_batch;
 pub mod leftover;
+pub mod long_absence;
 pub mod lost_isr_response;
 pub mod new_disks;
 pub mod rename;

@@ -26,6 +26,23 @@ pub struct FileChanges {
     seen: BTreeMap<u64, (&'static str, String)>,
 }
 
+impl FileChanges {
+    /// Draws a kind of operation that `is_eligible`, and a kind of file that has had one.
+    pub(super) fn draw(
+        &self,
+        draws: &mut Draws,
+        is_eligible: impl Fn(&'static str) -> bool,
+    ) -> Option<(&'static str, String)> {
+        // Rendezvous hashing: the choice rarely changes when a smaller plan sees fewer kinds.
+        let key = draws.word();
+        self.seen
+            .iter()
+            .filter(|(_, change)| is_eligible(change.0))
+            .max_by_key(|(id, _)| Draws::new(key, "change", **id).word())
+            .map(|(_, change)| change.clone())
+    }
+}
+
 impl Actor<Simulation> for FileChanges {
     fn hooks(&self) -> &'static [Hook] {
         &[Hook::Disk]
@@ -65,15 +82,9 @@ pub fn arm(env: &mut Env, mut fault: Active, trigger: Trigger) {
         Trigger::LogCreation => Condition::LogCreation,
         Trigger::DiskError => Condition::DiskError,
         Trigger::FileChange => {
-            // Rendezvous hashing: the choice rarely changes when a smaller plan sees fewer kinds.
-            let key = fault.draws.word();
-            let change = env
-                .actor::<FileChanges>()
-                .seen
-                .iter()
-                .max_by_key(|(id, _)| Draws::new(key, "change", **id).word());
-            change.map_or(Condition::Countdown(1), |(_, (kind, role))| {
-                Condition::FileChange(kind, role.clone())
+            let change = env.actor::<FileChanges>().draw(&mut fault.draws, |_| true);
+            change.map_or(Condition::Countdown(1), |(kind, role)| {
+                Condition::FileChange(kind, role)
             })
         }
         Trigger::DiskActivity => {
