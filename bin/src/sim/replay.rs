@@ -18,6 +18,9 @@ pub struct Args {
     /// A seed with the options of its run, a plan file, or a directory that `trialog start --record` or `trialog chaos` made.
     #[arg(value_name = "SEED|PLAN|DIR")]
     what: String,
+    /// Explain a simulation's violation without the limit of 60 lines.
+    #[arg(long)]
+    full_explanation: bool,
     #[command(flatten)]
     selection: Selection,
     #[command(flatten)]
@@ -28,6 +31,7 @@ pub struct Args {
 pub fn run(
     Args {
         what,
+        full_explanation,
         selection,
         source,
     }: &Args,
@@ -59,12 +63,19 @@ pub fn run(
         },
     );
     loaded.compare(&report);
-    let explanation = report::explanation(&loaded, &trace);
+    let lines = if *full_explanation {
+        trace.full_explanation()
+    } else if selection.is_given() {
+        Vec::new()
+    } else {
+        trace.explanation()
+    };
+    let explanation = report::explanation(&loaded, lines);
     if prints_events {
         printer.print(trace.events);
         printer.flush();
     }
-    for line in explanation.iter().filter(|_| !selection.is_given()) {
+    for line in &explanation {
         // A closed stderr does not change the verdict.
         let _ = writeln!(io::stderr(), "{}", escape::output(line));
     }

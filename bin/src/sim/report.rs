@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use trialog_sim::trace::{Rank, Trace};
+use trialog_sim::trace::Rank;
 use trialog_sim::{Report, html, trace_plan};
 
 use super::source::{Loaded, Source, is_simulation, unwritable};
@@ -55,14 +55,13 @@ pub fn write(loaded: &Loaded, path: &Path) -> Result<Report, Failure> {
 /// [`explanation`] for a run that was not traced.
 pub fn explain(loaded: &Loaded, report: &Report) -> Vec<String> {
     match report.violation {
-        Some(_) => explanation(loaded, &trace_plan(&loaded.plan, Rank::Idle).1),
+        Some(_) => explanation(loaded, trace_plan(&loaded.plan, Rank::Idle).1.explanation()),
         None => Vec::new(),
     }
 }
 
 /// The lines that explain a violation, and its replay command; nothing without a violation.
-pub fn explanation(loaded: &Loaded, trace: &Trace) -> Vec<String> {
-    let mut lines = trace.explanation();
+pub fn explanation(loaded: &Loaded, mut lines: Vec<String>) -> Vec<String> {
     if !lines.is_empty() {
         lines.push(again(&loaded.replay));
     }

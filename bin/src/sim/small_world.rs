@@ -57,9 +57,6 @@ pub struct Args {
     json: bool,
 }
 
-/// The length of a failure trace without `--trace`.
-const LINES_MAX: usize = 50;
-
 /// Runs the seeds. The exit code is 1 if an invariant was violated, and 2 if no seed ran.
 pub fn run(world: &SmallWorld, args: &Args) -> Result<(), Failure> {
     let random = u64::from(rand::random::<u32>());
@@ -194,10 +191,6 @@ fn print_seed(
         trace = (world.explain)(plan, report, Detail::Io);
     } else if violation.is_some() {
         trace = (world.explain)(plan, report, Detail::Decisions);
-    }
-    if !args.trace && trace.len() > LINES_MAX {
-        // The first line has the configuration.
-        trace.splice(1..=trace.len() - LINES_MAX, ["...".to_owned()]);
     }
     if args.json {
         let marks = report

@@ -1,4 +1,4 @@
-//! Why a node deletes, truncates, skips or elects: the records from which failures are explained.
+//! Why a node commits, deletes, truncates, skips or elects: the records that explain failures.
 //!
 //! Code that takes such a decision calls [`decision!`](crate::decision!) with the values that the
 //! rule depends on. Decisions are not events, so logs, metrics and recordings never see them. Only
@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use trialog_wire::Str;
-use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, ProducerId, Uuid};
+use trialog_wire::ids::{ConnId, LeaderEpoch, NodeId, Offset, ProducerId, Uuid};
 
 /// Adds a [`Decision`](crate::decision::Decision) to the field `decisions` of the first argument.
 ///
@@ -18,6 +18,10 @@ use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, ProducerId, Uuid};
 /// name of a variable. They are evaluated only under a tracer, and in a `Fn` closure: they can
 /// change no state, and cannot use `mutate!`. Report settings as they are configured, and no
 /// record keys or values.
+///
+/// An explanation prefers decisions whose offsets the violation names, or whose input `epoch` or
+/// `producer` it names, and actions that warn in capitals. It keeps decisions with different
+/// values of `follower` apart.
 #[macro_export]
 macro_rules! decision {
     (@value $name:ident) => { $name };
@@ -65,6 +69,8 @@ pub enum Subject {
     Transaction(Str),
     /// A broker, with all its replicas.
     Broker(NodeId),
+    /// A connection of the deciding node.
+    Connection(ConnId),
 }
 
 impl Subject {

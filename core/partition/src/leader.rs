@@ -580,6 +580,32 @@ impl Partition {
         self.leads() && (self.in_sync.has_joining() || self.watchers.has_deletions())
     }
 
+    /// Reports that a leader with followers has moved its high watermark from `previous`.
+    pub fn report_commit(&self, cx: &mut Cx, previous: Offset) {
+        if !self.has_followers() || previous >= self.high_watermark {
+            return;
+        }
+        let Assignment { isr, replicas, .. } = &self.assignment;
+        let end_of = |id: &NodeId| {
+            if *id == self.node {
+                Some(self.acknowledged)
+            } else {
+                self.fetch_offset(*id)
+            }
+        };
+        decision!(
+            cx.out,
+            Subject::records(&self.topic, self.index, previous..self.high_watermark),
+            "commits records",
+            "the ISR has them",
+            isr,
+            min_isr = self.effective_min_isr(),
+            replicas,
+            counted_ends = Vec::from_iter(replicas.iter().map(end_of)),
+            leader_epoch = self.assignment.leader_epoch
+        );
+    }
+
     /// Reports each follower that the proposed `isr` adds or removes.
     pub(crate) fn report_proposal(&self, cx: &mut Cx, isr: &[(NodeId, i64)], lag_max: Duration) {
         for follower in &self.assignment.replicas {

@@ -213,6 +213,17 @@ impl Quorum {
             "reporting offset {from} to the leader, but the metadata log is synced to {}",
             self.log.synced()
         );
+        if from > self.log.high_watermark() {
+            decision!(
+                cx.out,
+                Subject::records(TOPIC, 0, self.log.high_watermark()..from),
+                "confirms records to its leader",
+                "it has synced them",
+                leader,
+                synced = self.log.synced(),
+                truncating = self.log.is_truncating()
+            );
+        }
         let waiter = SentRequest::Fetch { epoch, from };
         self.send(cx, leader, request.into(), timeout, waiter);
     }
@@ -457,7 +468,17 @@ impl Quorum {
         let leader_high_watermark = Offset(partition.high_watermark);
         mutate!(cx.mutants, Mutant::ReplayUncommitted
             => let leader_high_watermark = self.log.end());
+        let previous = self.log.high_watermark();
         self.log.on_leader_high_watermark(leader_high_watermark);
+        if self.log.high_watermark() > previous {
+            decision!(
+                cx.out,
+                Subject::records(TOPIC, 0, previous..self.log.high_watermark()),
+                "takes records for committed",
+                "its leader does",
+                leader_high_watermark = partition.high_watermark
+            );
+        }
         if !self.config.is_controller {
             self.divergence.save_committed_end(cx, store, &self.log);
         }
@@ -539,7 +560,7 @@ impl Quorum {
         cx.out.mark(Mark::MetadataTruncated);
         decision!(
             cx.out,
-            Subject::Quorum,
+            Subject::records(TOPIC, 0, common_end..self.log.end()),
             "discards its tail",
             "the leader ends an epoch earlier",
             to = common_end,

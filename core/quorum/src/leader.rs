@@ -262,6 +262,7 @@ impl Quorum {
     pub(super) fn advance<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
         if let Role::Leader(leading) = &self.role {
             let common = leading.majority_end(cx, &self.membership, &self.log);
+            let previous = self.log.high_watermark();
             let committed = self
                 .applier
                 .in_flight()
@@ -294,6 +295,9 @@ impl Quorum {
             mutate!(cx.mutants, Mutant::CommitEarlierEpoch
                 if last_committed.is_none() && common > self.log.high_watermark()
                 => self.log.commit(common));
+            if self.log.high_watermark() > previous {
+                self.report_commit(cx, leading, previous);
+            }
         }
         if self.membership.is_removed(self.log.high_watermark())
             && let Role::Leader(leading) = &mut self.role
@@ -305,6 +309,26 @@ impl Quorum {
             store.note_high_watermark(log, self.log.high_watermark());
         }
         self.apply_committed(cx, store);
+    }
+
+    fn report_commit(&self, cx: &mut Cx, leading: &Leading, previous: Offset) {
+        let end_of = |voter: ReplicaKey| {
+            if voter.matches(self.membership.replica_key()) {
+                self.log.synced()
+            } else {
+                leading.replicas.get(voter).end
+            }
+        };
+        decision!(
+            cx.out,
+            Subject::records(TOPIC, 0, previous..self.log.high_watermark()),
+            "commits records",
+            "a majority has synced them",
+            voters = Vec::from_iter(self.voters().keys().map(|voter| voter.id)),
+            synced_ends = Vec::from_iter(self.voters().keys().map(end_of)),
+            leader_epoch = self.state.epoch(),
+            epoch_start = leading.first
+        );
     }
 
     /// Stops this node's part in the quorum. A leader resigns first, unless it is the only voter.

@@ -2,6 +2,8 @@
 //!
 //! Holds no request: `api` delays a fetch, and calls again when the state has changed.
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::io::{Component, Cx};
 use trialog_base::mutate;
 use trialog_base::time::Now;
@@ -18,6 +20,7 @@ use trialog_wire::{ErrorCode, FetchRequest, Parts};
 
 use super::progress::Progress;
 use super::voters::listeners_of;
+use super::voting::TOPIC;
 use super::{MetadataLog, Quorum, ReplicaKey, Role, SnapshotId};
 use crate::instrumentation::Mutant;
 
@@ -115,6 +118,7 @@ impl Quorum {
             store,
             ReplicaKey::new(replica, requested.replica_directory_id),
             from,
+            last,
         );
         // A new leader's high watermark may lag behind the committed records, so it reports none until its first record is committed.
         let is_reliable = self.role.has_committed_epoch(&self.log);
@@ -162,6 +166,7 @@ impl Quorum {
         store: &mut L,
         replica: ReplicaKey,
         end: Offset,
+        last_fetched_epoch: LeaderEpoch,
     ) {
         let key = self.membership.tracked_key(cx, replica);
         let Role::Leader(leading) = &mut self.role else {
@@ -173,6 +178,19 @@ impl Quorum {
         mutate!(cx.mutants, Mutant::ResignDespiteFetches if leading.replicas.get(key).end == end
             => return);
         let voters = self.membership.voters();
+        let previous = leading.replicas.get(key).end;
+        if previous != end {
+            decision!(
+                cx.out,
+                Subject::records(TOPIC, 0, previous..end),
+                "accepts a fetch",
+                "the follower's log matches",
+                follower = key.id,
+                offset = end,
+                last_fetched_epoch,
+                voter = voters.contains(key)
+            );
+        }
         leading
             .replicas
             .on_fetch(cx.now, voters, key, end, self.log.end());

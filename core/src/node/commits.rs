@@ -33,6 +33,11 @@ impl Node {
         let Some(partition) = self.partitions.of_mut(log) else {
             return;
         };
+        if cx.out.decisions.is_enabled()
+            && let Some(view) = self.store.view(log)
+        {
+            partition.report_commit(cx, view.high_watermark);
+        }
         self.store
             .note_high_watermark(log, partition.high_watermark());
         if let Some(remote) = &mut self.remote {

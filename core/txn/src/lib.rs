@@ -322,6 +322,18 @@ impl Transactions {
 
     /// Writes the next state of an id, and applies it by replaying the record.
     fn put(&mut self, ctx: &mut TxnContext, id: &Str, next: Metadata) {
+        if let Some(marker) = next.marker() {
+            decision!(
+                ctx.out,
+                Subject::Transaction(id.clone()),
+                "prepares the markers",
+                "the transaction ends",
+                commit = marker.commit,
+                producer = marker.producer.id,
+                epoch = marker.producer.epoch,
+                previous_epoch = self.ids.get(id).map(|current| current.producer.epoch)
+            );
+        }
         let record = next.record(id, transaction_version(ctx.image));
         let was_open = self.ids.get(id).map(|current| current.state) == Some(State::Ongoing);
         if let Err(error) = self.replay(&record, None) {

@@ -24,7 +24,7 @@ pub static WORLD: SmallWorld = SmallWorld {
 const ACTIONS: u16 = 400;
 
 fn run(plan: &Plan, detail: Option<Detail>) -> (Report, Vec<String>) {
-    let mut world = World::new(Runtime::new(plan, detail));
+    let mut world = World::new(Runtime::new(plan, detail).with_ids(member::GROUPS));
     let outcome = run_actions(&mut world, plan);
     world.coordinator.finish(outcome)
 }

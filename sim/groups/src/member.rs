@@ -9,6 +9,8 @@ use trialog_sim_base::choice::Draws;
 use trialog_sim_base::message;
 
 pub const TOPICS: [&str; 2] = ["t0", "t1"];
+/// Most members share the first group.
+pub const GROUPS: &[&str] = &["g0", "g0", "g0", "g1"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
@@ -48,7 +50,7 @@ impl Member {
         let protocol = draws.pick(protocols);
         let mut member = Member {
             protocol,
-            group: draws.pick(&["g0", "g0", "g0", "g1"]).into(),
+            group: draws.pick(GROUPS).into(),
             instance: draws
                 .pick(&[None, None, None, Some("i0"), Some("i1")])
                 .map(Str::from),

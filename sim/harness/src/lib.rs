@@ -35,9 +35,9 @@ pub struct SmallWorld {
 /// How much a trace shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Detail {
-    /// Actions and their results.
+    /// The actions and decisions that explain the violation, in fewer than 60 lines.
     Decisions,
-    /// Also messages and disk operations.
+    /// Everything, with messages and disk operations.
     Io,
 }
 

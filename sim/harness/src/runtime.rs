@@ -15,7 +15,7 @@ use trialog_sim_base::choice::Draws;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::hash::RollingHash;
 use trialog_sim_base::{Invariant, Subject, Violation};
-use trialog_sim_trace::decision_line;
+use trialog_sim_trace::{Note, Subjects};
 
 use crate::{Checked, Detail, Plan, Report};
 
@@ -34,7 +34,8 @@ pub struct Runtime {
     hash: RollingHash,
     marks: BTreeMap<Mark, u64>,
     detail: Option<Detail>,
-    lines: Vec<String>,
+    notes: Vec<Note>,
+    subjects: Subjects,
 }
 
 impl Runtime {
@@ -52,8 +53,16 @@ impl Runtime {
             hash: RollingHash::new(),
             marks: BTreeMap::new(),
             detail,
-            lines: Vec::new(),
+            notes: Vec::new(),
+            subjects: Subjects::Quorum,
         }
+    }
+
+    /// Names the groups or transactional ids of a coordinator, so that an explanation can follow one.
+    #[must_use]
+    pub fn with_ids(mut self, ids: &[&str]) -> Runtime {
+        self.subjects = Subjects::Ids(ids.iter().map(|id| (*id).to_owned()).collect());
+        self
     }
 
     /// Continues with one of [`Plan::streams`].
@@ -78,6 +87,18 @@ impl Runtime {
     /// # Errors
     /// The component has panicked.
     pub fn call<T>(&mut self, call: impl FnOnce(&mut Cx<'_>) -> T) -> Checked<(T, Vec<Effect>)> {
+        self.call_on(1, call)
+    }
+
+    /// [`Runtime::call`] in a world with several nodes.
+    ///
+    /// # Errors
+    /// The component has panicked.
+    pub fn call_on<T>(
+        &mut self,
+        node: i32,
+        call: impl FnOnce(&mut Cx<'_>) -> T,
+    ) -> Checked<(T, Vec<Effect>)> {
         let now = Now {
             mono: self.now,
             wall: WallMs(WALL_START_MS + (self.now.0 / MILLISECOND) as i64),
@@ -90,7 +111,7 @@ impl Runtime {
         cx.chunks = self.chunks;
         let result = catch_panic("the node", || call(&mut cx));
         for decision in out.decisions.take() {
-            self.note(format_args!("    {}", decision_line(decision)));
+            self.notes.push(Note::decision(self.time(), node, decision));
         }
         let result = result?;
         for event in out.events {
@@ -112,12 +133,22 @@ impl Runtime {
         self.hash.bytes(bytes);
     }
 
-    /// Adds an action or a decision to the trace.
+    /// Adds an action to the trace, or its result, which is indented by two spaces.
     pub fn note(&mut self, line: fmt::Arguments<'_>) {
+        self.note_result(None, line);
+    }
+
+    /// Adds a line that has the same subject as the note with the index `request`.
+    pub(crate) fn note_result(&mut self, request: Option<usize>, line: fmt::Arguments<'_>) {
         if self.detail.is_some() {
-            let (ms, action) = (self.now.0 / MILLISECOND, self.action);
-            self.lines.push(format!("{ms:>7} ms  #{action:<3} {line}"));
+            self.notes
+                .push(Note::text(self.time(), line.to_string(), request));
         }
+    }
+
+    /// The index of the latest note; `None` without a trace.
+    pub(crate) fn last_note(&self) -> Option<usize> {
+        self.notes.len().checked_sub(1)
     }
 
     /// Adds a message or a disk operation to the trace.
@@ -149,7 +180,14 @@ impl Runtime {
                 subject: Subject::Node,
             }),
         };
-        (report, self.lines)
+        let is_brief = self.detail == Some(Detail::Decisions);
+        let violation = report.violation.as_ref().filter(|_| is_brief);
+        let lines = self.subjects.explain(&self.notes, violation);
+        (report, lines)
+    }
+
+    fn time(&self) -> String {
+        format!("{:>7} ms  #{:<3} ", self.now.0 / MILLISECOND, self.action)
     }
 }
 

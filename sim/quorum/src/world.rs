@@ -155,7 +155,7 @@ impl World {
             )
         };
         let (old_role, old) = (role(&process.quorum), process.quorum.status());
-        let (responses, effects) = self.runtime.call(|cx| {
+        let (responses, effects) = self.runtime.call_on(id.0, |cx| {
             call(process, cx, log);
             process.finish_step(cx, log)
         })?;
@@ -173,12 +173,6 @@ impl World {
                 Vec::from_iter(process.quorum.voters().keys().map(|key| key.id.0)),
                 log.start(),
                 log.end()
-            ));
-        }
-        if new.high_watermark > old.high_watermark && process.quorum.is_leading() {
-            self.runtime.note(format_args!(
-                "  node {id} commits up to {}",
-                new.high_watermark
             ));
         }
         self.checker

@@ -21,6 +21,7 @@ use std::collections::BTreeMap;
 
 use trialog_sim_base::{Subject, Violation};
 use trialog_sim_harness::{Checked, Detail, Plan, Report, SmallWorld, require};
+use trialog_sim_trace::Subjects;
 
 use crashes::Forks;
 use world::World;
@@ -67,7 +68,12 @@ fn explain(plan: &Plan, report: &Report, detail: Detail) -> Vec<String> {
     world.process.trace.enable(detail == Detail::Io);
     // The report already has the outcome.
     let _ = world.run(plan, Forks::At(report.counts[CRASH_POINTS]));
-    world.process.trace.into_lines()
+    let logs = Subjects::Logs(world.partitions.iter().map(ToString::to_string).collect());
+    let violation = report
+        .violation
+        .as_ref()
+        .filter(|_| detail == Detail::Decisions);
+    logs.explain(&world.process.trace.into_notes(), violation)
 }
 
 impl World {

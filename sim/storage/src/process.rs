@@ -17,7 +17,6 @@ use trialog_sim_base::choice::{Choices, Draws};
 use trialog_sim_base::disk::{self, Disk, OpId, PowerLoss};
 use trialog_sim_base::hash::RollingHash;
 use trialog_sim_harness::catch_panic;
-use trialog_sim_trace::decision_line;
 
 use crate::Checked;
 use crate::setup::Setup;
@@ -169,7 +168,7 @@ impl Process {
             result
         });
         for decision in out.decisions.take() {
-            self.trace.note(|| format!("  {}", decision_line(decision)));
+            self.trace.on_decision(decision);
         }
         let result = result?;
         self.take_effects(out)?;

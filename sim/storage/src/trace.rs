@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use trialog_core::decision::Decision;
 use trialog_core::ids::{DirId, FileId};
 use trialog_core::io::{DiskError, DiskOp};
 use trialog_sim_base::disk::{self, OpId};
+use trialog_sim_trace::Note;
 
 /// Without all disk operations, a trace still shows this many changes before each crash.
 const CHANGES_BEFORE_CRASH: usize = 8;
@@ -14,7 +16,7 @@ pub struct Trace {
     is_enabled: bool,
     shows_disk: bool,
     /// Each line, and whether it is a disk operation that is not shown.
-    lines: Vec<(String, bool)>,
+    lines: Vec<(Note, bool)>,
     dirs: BTreeMap<DirId, String>,
     files: BTreeMap<FileId, String>,
     in_flight: BTreeMap<OpId, String>,
@@ -31,8 +33,13 @@ impl Trace {
 
     pub fn note(&mut self, line: impl FnOnce() -> String) {
         if self.is_enabled {
-            self.lines.push((line(), false));
+            self.push(line(), false);
         }
+    }
+
+    pub fn on_decision(&mut self, decision: Decision) {
+        let note = Note::decision(String::new(), 1, decision);
+        self.lines.push((note, false));
     }
 
     /// Describes the target of an operation, if the trace is enabled.
@@ -91,7 +98,7 @@ impl Trace {
         if let Some(op) = self.in_flight.remove(&id) {
             let result = error.map(|error| format!(": {error}")).unwrap_or_default();
             let is_hidden = !self.shows_disk && error != Some(&DiskError::Failed);
-            self.lines.push((format!("    {op}{result}"), is_hidden));
+            self.push(format!("    {op}{result}"), is_hidden);
         }
     }
 
@@ -105,8 +112,13 @@ impl Trace {
         }
     }
 
-    pub fn into_lines(self) -> Vec<String> {
+    pub fn into_notes(self) -> Vec<Note> {
         let shown = self.lines.into_iter().filter(|(_, is_hidden)| !is_hidden);
         shown.map(|(line, _)| line).collect()
+    }
+
+    fn push(&mut self, line: String, is_hidden: bool) {
+        let note = Note::text(String::new(), line, None);
+        self.lines.push((note, is_hidden));
     }
 }

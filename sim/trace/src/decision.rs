@@ -6,10 +6,11 @@ use serde::Serialize;
 use serde_json::Value;
 use trialog_core::decision::{self as reported, Subject};
 
+use crate::digest::{Entry, Relevance};
 use crate::event::{Event, Kind, METADATA_LOG, as_map};
 use crate::phrases::{field, offsets};
 
-/// A node deletes, truncates, skips or elects.
+/// A node commits, deletes, truncates, skips or elects.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Decision {
     pub action: &'static str,
@@ -48,6 +49,7 @@ impl Decision {
             Subject::Group(id) => group = Some(id.to_string()),
             Subject::Transaction(id) => transactional_id = Some(id.to_string()),
             Subject::Broker(id) => decision.broker = Some(id.0),
+            Subject::Connection(conn) => decision.inputs.insert(0, ("connection", conn.0.into())),
         }
         Event {
             partition,
@@ -55,6 +57,30 @@ impl Decision {
             transactional_id,
             ..Event::new(at, Some(node), Kind::Decision(Box::new(decision)))
         }
+    }
+
+    /// The input of this name, if it is a number.
+    pub fn number(&self, name: &str) -> Option<i64> {
+        let (_, value) = self.inputs.iter().find(|(input, _)| *input == name)?;
+        value.as_i64()
+    }
+
+    /// Decisions of different nodes, or about different logs or followers, are no repetitions.
+    pub fn entry(&self, event: &Event, relevance: Relevance, text: String) -> Entry {
+        let subject = [&event.partition, &event.group, &event.transactional_id];
+        let parties = (event.node, self.broker, self.number("follower"));
+        Entry {
+            relevance,
+            actor: format!("{parties:?} {subject:?}"),
+            kind: format!("{}, {}", self.action, self.reason),
+            text,
+        }
+    }
+
+    /// Whether its action has a word in capitals that is longer than an abbreviation such as ISR.
+    pub fn is_alarming(&self) -> bool {
+        let mut words = self.action.split(' ');
+        words.any(|word| word.len() > 3 && word.bytes().all(|byte| byte.is_ascii_uppercase()))
     }
 
     pub fn affects(&self, offset: i64) -> bool {
@@ -82,19 +108,6 @@ impl fmt::Display for Decision {
             )?;
         }
         Ok(())
-    }
-}
-
-/// A decision and its subject, for a trace that consists of plain lines.
-#[must_use]
-pub fn decision_line(reported: reported::Decision) -> String {
-    let event = Decision::event(0, 0, reported);
-    let Kind::Decision(decision) = &event.kind else {
-        unreachable!("the event is a decision")
-    };
-    match event.partition.or(event.group).or(event.transactional_id) {
-        Some(subject) => format!("{subject}: {decision}"),
-        None => decision.to_string(),
     }
 }
 

@@ -3,9 +3,12 @@
 //! Every leader, ISR and replica change of the affected log is kept. Around these go the history of the affected offsets, the faults near
 //! their acknowledgement, and the last events of each kind before the violation. A violation that names a transaction follows that
 //! instead, and leaves out what preceded it.
+//!
+//! The full text and the report show all of these. The default text is a digest of them.
 
 mod decisions;
 mod groups;
+mod relevance;
 mod share;
 mod storage;
 mod transactions;
@@ -17,15 +20,14 @@ use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::text::printable;
 use trialog_sim_base::{Invariant, Violation};
 
+use crate::clues::Clues;
+use crate::digest::{digest, heading, wrap};
 use crate::event::{Event, Kind, METADATA_LOG, Rank, Replica, Role, Status};
 use crate::focus::Focus;
 use crate::injection::Injection;
-use crate::text::seconds;
 
 /// A fault within this time of the broken acknowledgement is near it.
 const NEAR: u64 = 3 * SECOND;
-/// Longer lines are wrapped.
-const COLUMNS: usize = 140;
 
 /// The events of a simulated run.
 #[derive(Clone, Debug)]
@@ -40,6 +42,7 @@ pub struct Trace {
 #[derive(Clone, Debug)]
 pub(crate) struct Failure {
     pub focus: Focus,
+    clues: Clues,
     /// The index of the response that made the broken guarantee, if a client got one.
     pub acknowledgement: Option<usize>,
     /// The indexes of the explaining events. The last is the violation.
@@ -62,7 +65,8 @@ impl Trace {
                 from: 0,
                 selected: set_of([end]),
             };
-            let acknowledgement = selection.select(violation);
+            let clues = Clues::of(violation);
+            let acknowledgement = selection.select(violation, &clues);
             let selected = selection.selected;
             let kind = Kind::Violation {
                 invariant: violation.invariant.name(),
@@ -71,6 +75,7 @@ impl Trace {
             events.insert(end, Event::new(violation.at, None, kind));
             Failure {
                 focus,
+                clues,
                 acknowledgement,
                 selected,
             }
@@ -106,46 +111,40 @@ impl Trace {
         gaps.collect()
     }
 
-    /// The lines that explain the violation; none for a run without one.
+    /// Fewer than 60 lines that explain the violation; none for a run without one.
     #[must_use]
     pub fn explanation(&self) -> Vec<String> {
-        let Some(Failure {
-            focus, selected, ..
-        }) = &self.failure
-        else {
+        let Some(failure) = &self.failure else {
             return Vec::new();
         };
-        let subject = focus.subject();
         let omitted: usize = self.gaps().values().sum();
-        let mut lines = Vec::new();
-        if let Some(notice) = &self.mutant_notice {
-            wrap("MUTANT".to_owned(), notice, 6, &mut lines);
-        }
-        lines.push(printable(format!(
-            "What happened to {subject}; {omitted} other events omitted:"
-        )));
-        for event in selected.iter().map(|index| &self.events[*index]) {
-            let time = format!("{:>10} ", seconds(event.at_ns));
-            wrap(
-                time,
-                &printable(event.sentence(Some(subject))),
-                13,
-                &mut lines,
-            );
+        digest(
+            self.preface().as_deref(),
+            &printable(failure.focus.subject().to_owned()),
+            omitted + failure.selected.len(),
+            &failure.entries(&self.events),
+        )
+    }
+
+    /// [`Trace::explanation`] with every selected event.
+    #[must_use]
+    pub fn full_explanation(&self) -> Vec<String> {
+        let Some(failure) = &self.failure else {
+            return Vec::new();
+        };
+        let omitted: usize = self.gaps().values().sum();
+        let mut lines = self.preface().as_deref().map(wrap).unwrap_or_default();
+        lines.push(printable(heading(failure.focus.subject(), omitted)));
+        for index in &failure.selected {
+            lines.extend(wrap(&failure.line(&self.events[*index])));
         }
         lines
     }
-}
 
-/// Appends `text` to `line`, and continues it on indented lines.
-fn wrap(mut line: String, text: &str, indent: usize, lines: &mut Vec<String>) {
-    for word in text.split(' ') {
-        if line.chars().count() + word.chars().count() >= COLUMNS {
-            lines.push(std::mem::replace(&mut line, " ".repeat(indent)));
-        }
-        line = line + " " + word;
+    fn preface(&self) -> Option<String> {
+        let notice = self.mutant_notice.as_ref()?;
+        Some(format!("MUTANT {notice}"))
     }
-    lines.push(line);
 }
 
 /// Whether it is a fault that ends a process.
@@ -166,7 +165,7 @@ struct Selection<'a> {
 
 impl Selection<'_> {
     /// Selects the explanation, and returns the broken acknowledgement.
-    fn select(&mut self, violation: &Violation) -> Option<usize> {
+    fn select(&mut self, violation: &Violation, clues: &Clues) -> Option<usize> {
         let mut acknowledgement = None;
         if let Some(start) = self.named_transactions(violation) {
             self.from = start;
@@ -190,7 +189,7 @@ impl Selection<'_> {
             }
         }
         self.deliveries(violation);
-        self.decisions(violation);
+        self.decisions(violation, clues);
         self.group_of_client();
         self.storage(acknowledgement);
         self.faults(acknowledgement);
@@ -302,7 +301,7 @@ impl Selection<'_> {
     /// Selects the changes of leaders, ISRs, replicas and members.
     fn changes(&mut self) {
         let focus = self.focus;
-        let in_log = |event: &Event| event.concerns(&focus.partition);
+        let in_log = |event: &Event| focus.is_in_log(event);
         self.last(usize::MAX, &|event| match &event.kind {
             Kind::Partition(_) | Kind::PartitionDeleted => in_log(event) || focus.includes(event),
             Kind::Replica(change) if in_log(event) => {
@@ -366,7 +365,7 @@ impl Selection<'_> {
             is_in_focus(event) && event.rank() == Rank::Change
         });
         self.last(4, &|event| {
-            focus.group.is_none() && matches!(event.kind, Kind::Broker { .. })
+            focus.has_log && focus.group.is_none() && matches!(event.kind, Kind::Broker { .. })
         });
         // The reads and queries of clients say little about a failure between nodes.
         let is_internal = |event: &Event| event.client.is_none() || focus.group.is_some();
@@ -391,10 +390,13 @@ impl Selection<'_> {
         }
         if focus.partition == METADATA_LOG {
             self.last(4, &|event| {
-                event.at_ns == violation.at && event.rank() > Rank::Io
+                event.at_ns == violation.at
+                    && event.rank() > Rank::Io
+                    && (focus.has_log || event.message().is_some())
             });
             self.last(2, &|event| {
-                matches!(event.kind, Kind::Log { .. })
+                focus.has_log
+                    && matches!(event.kind, Kind::Log { .. })
                     && event.partition.is_none()
                     && event.group.is_none()
             });

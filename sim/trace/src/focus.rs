@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 use trialog_core::collect::set_of;
+use trialog_sim_base::ids::name_of;
 use trialog_sim_base::names::{group_name, topic_name};
 use trialog_sim_base::{Subject, Violation};
 
+use crate::clues::names_in;
 use crate::event::{Event, Kind, METADATA_LOG, topic_of};
 
 #[derive(Clone, Debug, Default, Serialize)]
@@ -22,6 +24,12 @@ pub struct Focus {
     pub client: Option<String>,
     /// The transactional id that the violation or its client names.
     pub transactional_id: Option<String>,
+    /// False if the subject has no log, such as a connection. `partition` is then only the default.
+    #[serde(skip)]
+    pub has_log: bool,
+    /// If the partition's topic has been recreated, the index of that event.
+    #[serde(skip)]
+    pub created: usize,
 }
 
 impl Focus {
@@ -74,7 +82,32 @@ impl Focus {
         if let Some(partition) = stored.and_then(|event| event.partition.clone()) {
             focus.partition = partition;
         }
+        if let Subject::Conn(conn) = violation.subject {
+            focus
+                .client
+                .get_or_insert_with(|| format!("connection {}", conn.0));
+        }
+        // The controller decides about topics, and about whatever has no subject of its own.
+        focus.has_log = focus.partition != METADATA_LOG
+            || focus.topic.is_some()
+            || focus.subject() == METADATA_LOG
+            || names_in(&violation.message)
+                .any(|word| [METADATA_LOG, "metadata", "controller", "quorum"].contains(&word));
+        if let Subject::Partition(tp, _) = violation.subject
+            && name_of(tp.topic) != tp.topic
+        {
+            let created = events.iter().rposition(|event| {
+                focus.is_in_log(event)
+                    && matches!(&event.kind, Kind::Partition(change) if change.before.is_none())
+            });
+            focus.created = created.unwrap_or(0);
+        }
         focus
+    }
+
+    /// Whether the event concerns the affected log.
+    pub fn is_in_log(&self, event: &Event) -> bool {
+        self.has_log && event.concerns(&self.partition)
     }
 
     pub fn subject(&self) -> &str {
@@ -116,6 +149,7 @@ impl Focus {
 /// The first word of `text` that is one of `names`.
 fn first_named<'a>(text: &str, names: impl Iterator<Item = &'a str>) -> Option<String> {
     let names: BTreeSet<&str> = set_of(names.filter(|name| !name.is_empty()));
-    let mut words = text.split(|c: char| !c.is_alphanumeric() && !"-_.".contains(c));
-    words.find(|word| names.contains(word)).map(str::to_owned)
+    names_in(text)
+        .find(|word| names.contains(word))
+        .map(str::to_owned)
 }

@@ -5,7 +5,9 @@
 #![forbid(unsafe_code)]
 
 mod cleaning;
+mod clues;
 mod decision;
+mod digest;
 mod disk;
 mod event;
 mod explain;
@@ -18,6 +20,7 @@ mod injection;
 mod io;
 mod messages;
 mod metadata;
+mod notes;
 mod phrases;
 mod prose;
 mod recovery;
@@ -31,12 +34,12 @@ mod wire;
 
 pub use trialog_sim_base::text::printable;
 
-pub use decision::decision_line;
 pub use event::{Event, Kind, Rank, Status};
 pub use explain::Trace;
 pub use filter::Filter;
 pub use html::{application_html, simulation_html};
 pub use injection::{Direction, Injection, Phase};
+pub use notes::{Note, Subjects};
 pub use prose::prose;
 pub use snapshot::Snapshot;
 pub use tracer::Tracer;

@@ -45,7 +45,7 @@ const PROPERTIES: [(&str, &[&str]); 5] = [
     ("trialog.max.transactional.ids", &["1", "2", "100", "100"]),
 ];
 
-const IDS: &[&str] = &["x", "y", "z"];
+pub const IDS: &[&str] = &["x", "y", "z"];
 
 /// The epochs at which a new transactional id starts. Most are soon exhausted.
 const FIRST_EPOCHS: [i16; 4] = [0, i16::MAX - 5, i16::MAX - 2, i16::MAX - 1];

@@ -32,9 +32,20 @@ pub fn failing(mutant: Mutant, nodes: usize, accepts: fn(Subject) -> bool) -> Pl
         .expect("a failing seed")
 }
 
-/// The explanation on one line. It must be free of debug notation.
+/// The default explanation on one line. Commands add up to four lines to it.
 fn explanation(trace: &Trace) -> String {
-    let text = trace.explanation().join(" ");
+    let lines = trace.explanation();
+    assert!(lines.len() + 4 <= 60, "{lines:#?}");
+    one_line(&lines)
+}
+
+fn full_explanation(trace: &Trace) -> String {
+    one_line(&trace.full_explanation())
+}
+
+/// The lines must be free of debug notation.
+fn one_line(lines: &[String]) -> String {
+    let text = lines.join(" ");
     let text = Vec::from_iter(text.split_whitespace()).join(" ");
     assert_no_debug_notation(&text);
     text
@@ -50,7 +61,7 @@ fn assert_no_debug_notation(text: &str) {
     assert!(!has_tuple && !has_none && !text.contains(" { "), "{text}");
 }
 
-/// The explanation of the first failure of `plan` with this mutant that contains `cause`.
+/// The full explanation of the first failure of `plan` with this mutant whose default one contains `cause`.
 fn explanation_with(plan: &Value, mutant: Mutant, cause: &str) -> String {
     let template = Template {
         document: plan.to_string().parse().expect("a plan"),
@@ -64,16 +75,16 @@ fn explanation_with(plan: &Value, mutant: Mutant, cause: &str) -> String {
         let (traced, trace) = trace_plan(&plan, Rank::Idle);
         assert_eq!(traced, report, "tracing changed the run");
         assert!(trace.events.is_sorted_by_key(|event| event.at_ns));
-        Some(explanation(&trace))
+        Some((explanation(&trace), full_explanation(&trace)))
     });
     // An ellipsis in `cause` stands for any text.
-    let has_cause = |text: &String| {
+    let has_cause = |(text, _): &(String, String)| {
         let mut parts = cause.split('…');
         parts
             .try_fold(text.as_str(), |rest, part| Some(rest.split_once(part)?.1))
             .is_some()
     };
-    texts.find(has_cause).expect(cause)
+    texts.find(has_cause).expect(cause).1
 }
 
 /// A single node whose transactional producers often stall.
@@ -149,7 +160,8 @@ fn an_explanation_keeps_every_metadata_change_and_the_cause() {
     );
     let (report, trace) = trace_plan(&plan, Rank::Io);
     assert_eq!(report, run_plan(&plan), "tracing changed the run");
-    let text = explanation(&trace);
+    assert_in_order(&explanation(&trace), &["TRUNCATES", "VIOLATED"]);
+    let text = full_explanation(&trace);
     let (notice, rest) = text.split_once("What happened to ").expect("a subject");
     assert!(
         notice.starts_with("MUTANT CutToHighWatermark is on"),
@@ -165,10 +177,6 @@ fn an_explanation_keeps_every_metadata_change_and_the_cause() {
         let (_, description) = change.split_once(": ").expect("an actor");
         assert!(text.contains(description), "{change} is not in {text}");
     }
-    assert!(
-        text.contains("TRUNCATES") && text.contains("VIOLATED"),
-        "{text}"
-    );
 }
 
 #[test]
@@ -176,7 +184,9 @@ fn an_explanation_shows_the_heartbeats_of_an_evicted_member() {
     let plan = failing(const { mutant::named("IgnoreHeartbeat") }, 1, |subject| {
         matches!(subject, Subject::Group(..))
     });
-    let text = explanation(&trace_plan(&plan, Rank::Idle).1);
+    let (_, trace) = trace_plan(&plan, Rank::Idle);
+    assert_in_order(&explanation(&trace), &["evicts a member", "VIOLATED"]);
+    let text = full_explanation(&trace);
     for expected in [
         "What happened to group-",
         "Heartbeat response",
@@ -288,6 +298,34 @@ fn a_violation_of_a_member_shows_its_group_without_debug_notation() {
     violation.message = format!("a member waits for {:?} ms", Some(15_000));
     let text = explanation(&Trace::new(trace.events, Some(&violation), member));
     assert_in_order(&text, &["the group is", "waits for 15000 ms"]);
+    assert!(!text.contains("[__cluster_metadata-0]: leads"), "{text}");
+}
+
+#[test]
+fn each_small_world_names_the_faulty_decision_within_60_lines() {
+    for (world, mutant, decision) in [
+        ("storage", "AckBeforeSync", "acknowledges unsynced records"),
+        ("quorum", "CountOwnUnsynced", "commits records"),
+        ("replication", "CommitWithoutFollowers", "commits records"),
+        ("groups", "IgnoreHeartbeat", "evicts a member"),
+        (
+            "transactions",
+            "AbortWithoutEpochBump",
+            "prepares the markers",
+        ),
+    ] {
+        let failure = (1..100_u64).find_map(|seed| {
+            let mut command = Command::new(binary());
+            command.args(["sim", world, "--mutant", mutant, "--seed"]);
+            command.arg(seed.to_string());
+            let (status, out, _) = finish(&mut command, Duration::from_secs(300));
+            (status.code() == Some(1)).then_some(out)
+        });
+        let text = failure.expect(mutant);
+        assert!(text.lines().count() <= 60, "{text}");
+        let is_faulty = |line: &str| line.contains("DECISION node ") && line.contains(decision);
+        assert!(text.lines().any(is_faulty), "{text}");
+    }
 }
 
 #[test]

@@ -6,7 +6,7 @@
 
 use trialog_base::indexed_map::IndexedMap;
 use trialog_base::io::Cx;
-use trialog_base::{invariant, mutate};
+use trialog_base::{decision, invariant, mutate};
 use trialog_wire::ids::{LogId, Lsn, Offset};
 
 use super::checkpoints::Checkpoints;
@@ -234,6 +234,17 @@ fn sync_logs(
                     return false;
                 }
                 let offsets = log.offsets();
+                decision!(
+                    cx.out,
+                    log.identity().records(offsets.start..end.end),
+                    "ends the writeback",
+                    "the log no longer needs the journal",
+                    synced = offsets.synced,
+                    filled = offsets.filled,
+                    journaled = offsets.journaled,
+                    truncated = offsets.truncations != end.truncations,
+                    deleted = log.is_deleted()
+                );
                 invariant!(
                     cx.mutants,
                     offsets.synced >= end.end

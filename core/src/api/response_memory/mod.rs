@@ -23,6 +23,8 @@ use std::time::Duration;
 
 use trialog_base::config::Config;
 use trialog_base::config::memory::{Budget, BudgetUsage};
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_base::time::Instant;
@@ -167,6 +169,16 @@ impl ResponseMemory {
         };
         account.claim = Claim::Waiting(budget, since);
         let queue = &mut self.pools[index(budget)].queue;
+        decision!(
+            cx.out,
+            Subject::Connection(ctx.conn),
+            "queues a request",
+            "its budget is spent or has a queue",
+            budget = budget.name(),
+            bytes,
+            waiting = queue.len(),
+            waited_ms = now.since(since)
+        );
         queue.insert((since, ctx.conn), (ctx.id, bytes));
         cx.wake(Trigger::Requests);
     }
@@ -177,6 +189,13 @@ impl ResponseMemory {
             && account.claim != Claim::None
         {
             if let Claim::Waiting(_, since) = account.claim {
+                decision!(
+                    cx.out,
+                    Subject::Connection(conn),
+                    "takes a request out of the queue",
+                    "it no longer waits for memory",
+                    waited_ms = cx.now.mono.since(since)
+                );
                 account.unserved = Some((since, cx.now.mono));
             }
             std::mem::take(&mut account.claim).end(&mut self.pools, conn);
@@ -191,7 +210,20 @@ impl ResponseMemory {
         let ticket = *pool.queue.keys().next()?;
         mutate!(cx.mutants, Mutant::ServeLastWaiterFirst
             => let ticket = pool.queue.keys().next_back().copied().unwrap_or(ticket));
-        let ((_, conn), (id, bytes)) = pool.queue.remove_entry(&ticket)?;
+        let ((since, conn), (id, bytes)) = pool.queue.remove_entry(&ticket)?;
+        decision!(
+            cx.out,
+            Subject::Connection(conn),
+            "grants memory to a request",
+            "it has waited longest",
+            budget = budget.name(),
+            waited_ms = cx.now.mono.since(since),
+            next_waited_ms = pool
+                .queue
+                .keys()
+                .next()
+                .map(|(at, _)| cx.now.mono.since(*at))
+        );
         pool.reserve(bytes);
         self.accounts.entry(conn).or_default().claim = Claim::Reserved(budget, bytes);
         Some((conn, id))
@@ -265,7 +297,17 @@ impl ResponseMemory {
             let oldest = pools.filter_map(|(pool, index)| Some((pool.holders.first()?, index)));
             oldest.min().map_or(index, |(_, index)| index)
         });
-        let (_, conn, _) = self.pools[index].holders.pop_first()?;
+        let (ready_at, conn, _) = self.pools[index].holders.pop_first()?;
+        decision!(
+            cx.out,
+            Subject::Connection(conn),
+            "closes a stalled connection",
+            "others need its memory",
+            budget = BUDGETS[index].name(),
+            waiting = self.pools[index].queue.len(),
+            unread_ms = cx.now.mono.since(ready_at),
+            timeout_ms = self.slow_client_timeout
+        );
         Some(conn)
     }
 

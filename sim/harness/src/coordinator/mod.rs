@@ -4,6 +4,7 @@
 mod brief;
 mod log;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use trialog_core::config::Config;
@@ -62,6 +63,8 @@ pub struct Coordinator<M: Machine, C> {
     actions: Vec<M::Action>,
     ids_generated: u64,
     requests: u64,
+    /// Under a trace, the index of each request's note, by the request's number.
+    request_notes: BTreeMap<u64, usize>,
     appends: u64,
 }
 
@@ -89,6 +92,7 @@ impl<M: Machine, C: Checker<M>> Coordinator<M, C> {
             actions: Vec::new(),
             ids_generated: 0,
             requests: 0,
+            request_notes: BTreeMap::new(),
             appends: 0,
         }
     }
@@ -107,10 +111,18 @@ impl<M: Machine, C: Checker<M>> Coordinator<M, C> {
     /// Most responses since the last call, each with the number of its client. The others are lost.
     pub fn take_responses(&mut self) -> Vec<(usize, M::Response)> {
         let mut delivered = Vec::new();
-        for (Waiter { part: client, .. }, response) in self.responses.drain(..) {
+        for (
+            Waiter {
+                request,
+                part: client,
+            },
+            response,
+        ) in self.responses.drain(..)
+        {
             if self.runtime.draws.one_in(12) {
+                let note = self.request_notes.get(&request.0).copied();
                 self.runtime
-                    .note(format_args!("  the response to c{client} is lost"));
+                    .note_result(note, format_args!("  the response to c{client} is lost"));
             } else {
                 delivered.push((client as usize, response));
             }
@@ -118,7 +130,7 @@ impl<M: Machine, C: Checker<M>> Coordinator<M, C> {
         delivered
     }
 
-    /// Handles a request of the client with this number.
+    /// Handles a request of the client with this number. The latest note must describe it.
     pub fn send(
         &mut self,
         client: usize,
@@ -126,6 +138,9 @@ impl<M: Machine, C: Checker<M>> Coordinator<M, C> {
         context: impl FnOnce(Waiter) -> M::RequestContext,
     ) -> Checked {
         self.requests += 1;
+        if let Some(note) = self.runtime.last_note() {
+            self.request_notes.insert(self.requests, note);
+        }
         let context = context(Waiter {
             request: RequestId(self.requests),
             part: client as u32,
@@ -280,6 +295,8 @@ impl<M: Machine, C: Checker<M>> Coordinator<M, C> {
         cause: Cause,
         call: impl FnOnce(&mut M, &M, &mut ContextOf<M>),
     ) -> Checked {
+        let is_noted = matches!(cause, Cause::Request | Cause::Action);
+        let origin = self.runtime.last_note().filter(|_| is_noted);
         let ((now, batch, responses, actions), _) = self.runtime.call(|cx| {
             let mut ctx = CoordinatorContext::new(
                 cx.now,
@@ -320,15 +337,19 @@ impl<M: Machine, C: Checker<M>> Coordinator<M, C> {
             }
             let end = self.log.append(batch, self.epoch);
             self.appends += 1;
-            self.runtime.note(format_args!("  the log grows to {end}"));
+            self.runtime
+                .note_result(origin, format_args!("  the log grows to {end}"));
             self.events.push(TraceEvent::Appended {
                 partition: PARTITION,
                 end,
             });
         }
         for (waiter, response) in responses {
-            self.runtime
-                .note(format_args!("  c{} gets {}", waiter.part, Brief(&response)));
+            let note = self.request_notes.get(&waiter.request.0).copied();
+            self.runtime.note_result(
+                note,
+                format_args!("  c{} gets {}", waiter.part, Brief(&response)),
+            );
             self.events
                 .push(TraceEvent::Response(waiter, response.clone()));
             self.responses.push((waiter, response));

@@ -5,37 +5,32 @@ use std::collections::BTreeSet;
 use trialog_sim_base::Violation;
 
 use super::Selection;
-use super::transactions::numbers_after;
+use crate::clues::{Clues, numbers_after};
 use crate::decision::Decision;
+use crate::digest::Relevance;
 use crate::event::{Event, Kind, METADATA_LOG, topic_of};
 
 impl Selection<'_> {
-    pub(super) fn decisions(&mut self, violation: &Violation) {
+    pub(super) fn decisions(&mut self, violation: &Violation, clues: &Clues) {
         let focus = self.focus;
-        let in_log = |event: &Event| event.concerns(&focus.partition);
-        self.last_decisions(12, &|event, _| {
+        let in_log = |event: &Event| focus.is_in_log(event);
+        self.last_decisions(20, &|event, _| {
             focus.includes(event)
                 || (focus.transactional_id.is_some()
                     && event.transactional_id == focus.transactional_id)
                 || (focus.topic.is_some()
                     && event.partition.as_deref().map(topic_of) == focus.topic.as_deref())
         });
+        self.last_decisions(4, &|_, decision| clues.names(decision, "connection"));
         if focus.group.is_some() {
-            self.last_decisions(3, &|event, _| in_log(event));
+            self.last_decisions(8, &|event, _| in_log(event));
             return;
         }
-        let mut offsets = numbers_after(&violation.message, "offset");
-        offsets.extend(focus.offsets.into_iter().flatten());
-        self.last_decisions(8, &|event, decision| {
-            in_log(event) && offsets.iter().any(|offset| decision.affects(*offset))
-        });
-        let producers = numbers_after(&violation.message, "producer");
-        self.last_decisions(3, &|event, decision| {
-            in_log(event)
-                && decision.inputs.iter().any(|(name, value)| {
-                    *name == "producer" && producers.iter().any(|id| value == id)
-                })
-        });
+        for relevance in [Relevance::Offset, Relevance::Named] {
+            self.last_decisions(16, &|event, decision| {
+                in_log(event) && clues.relevance(decision) == relevance
+            });
+        }
         let mut brokers = numbers_after(&violation.message, "broker");
         brokers.extend(numbers_after(&violation.message, "node"));
         if brokers.is_empty() && focus.partition != METADATA_LOG {
@@ -60,7 +55,12 @@ impl Selection<'_> {
         for (index, event) in self.events.iter().enumerate().skip(self.from).rev() {
             if let Kind::Decision(decision) = &event.kind
                 && matches(event, decision)
-                && of_nodes.insert((event.node, decision.action, decision.reason))
+                && of_nodes.insert((
+                    event.node,
+                    decision.number("follower"),
+                    decision.action,
+                    decision.reason,
+                ))
             {
                 if actions.insert(decision.action) {
                     first.push(index);

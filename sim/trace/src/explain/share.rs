@@ -3,7 +3,7 @@
 use trialog_sim_base::Violation;
 
 use super::Selection;
-use super::transactions::numbers_after;
+use crate::clues::numbers_after;
 
 impl Selection<'_> {
     pub(super) fn deliveries(&mut self, violation: &Violation) {

@@ -81,7 +81,7 @@ impl Selection<'_> {
     }
 
     fn is_in_log(&self, index: usize) -> bool {
-        self.events[index].partition.as_ref() == Some(&self.focus.partition)
+        self.focus.has_log && self.events[index].partition.as_ref() == Some(&self.focus.partition)
     }
 
     /// The last `count` matching events of the affected log, the latest first.

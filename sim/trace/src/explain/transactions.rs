@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use trialog_sim_base::{Invariant, Violation};
 
 use super::{Selection, is_stop};
+use crate::clues::numbers_after;
 use crate::event::{Event, Kind};
 use crate::transaction_event::{Batch, Step};
 
@@ -208,37 +209,5 @@ fn is_step<'a>(event: &'a Event, seen: &mut BTreeSet<(&'static str, &'a Option<S
         // Retries repeat the request.
         ("EndTxn", false) => seen.insert(("EndTxn", &event.client)),
         _ => false,
-    }
-}
-
-/// The numbers that follow `noun` or its plural in `text`, as in `transactions 3 and 4`.
-pub(super) fn numbers_after(text: &str, noun: &str) -> BTreeSet<i64> {
-    let mut numbers = BTreeSet::new();
-    let mut follows = false;
-    for word in text
-        .split(' ')
-        .map(|word| word.trim_end_matches([',', ':', ';']))
-    {
-        match word.parse() {
-            Ok(number) if follows => _ = numbers.insert(number),
-            _ => follows = word.trim_end_matches('s') == noun || (follows && word == "and"),
-        }
-    }
-    numbers
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_violation_names_its_transactions_and_offsets() {
-        let text = "the committed transactions 3 and 14 both copied t-0 offset 7; transaction: 2, of client 80";
-        assert_eq!(numbers_after(text, "transaction"), [2, 3, 14].into());
-        assert_eq!(numbers_after(text, "offset"), [7].into());
-        assert_eq!(
-            numbers_after("the transaction at offset 5", "transaction"),
-            [].into()
-        );
     }
 }

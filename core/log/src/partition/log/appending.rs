@@ -1,5 +1,6 @@
 //! Takes an append from accepted to written, durable and acknowledged.
 
+use trialog_base::decision;
 use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
@@ -128,6 +129,14 @@ impl Log {
             let may_acknowledge = self.data.config.has_relaxed_flush() && may_relax(cx, io);
             mutate!(cx.mutants, Mutant::AckBeforeSync => let may_acknowledge = true);
             if may_acknowledge {
+                decision!(
+                    cx.out,
+                    self.data.identity.records(previous..written),
+                    "acknowledges unsynced records",
+                    "flushing is relaxed",
+                    relaxed_flush = self.data.config.has_relaxed_flush(),
+                    synced = self.data.offsets.synced
+                );
                 self.data.offsets.acknowledged = written;
                 io.notify(LogEvent::Acknowledged(self.data.id(), written));
             }

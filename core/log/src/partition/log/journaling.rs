@@ -3,6 +3,7 @@
 //! A journal entry starts at the log's durable end, so it repeats any batch whose segment sync is still in flight. The two paths can
 //! therefore complete in any order without leaving a gap.
 
+use trialog_base::decision;
 use trialog_base::io::{Cx, DiskPriority};
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
@@ -75,6 +76,13 @@ impl Log {
         for batch in self.data.tail.iter_from(start) {
             batch.add_to(record);
         }
+        decision!(
+            cx.out,
+            self.data.identity.records(start..entry.log.end),
+            "journals records",
+            "they follow its durable ones",
+            durable = self.data.offsets.durable
+        );
         self.data.offsets.journaled = entry.log.end;
         Some(entry)
     }
@@ -123,6 +131,13 @@ impl Log {
     pub fn on_journaled(&mut self, cx: &mut Cx<'_>, io: &mut Io, entry: LogEnd) {
         let before = self.data.offsets;
         if self.is_serving() && entry.truncations == before.truncations && entry.end <= before.end {
+            decision!(
+                cx.out,
+                self.data.identity.records(before.durable..entry.end),
+                "counts records as durable",
+                "their journal round is synced",
+                synced = before.synced
+            );
             self.data.offsets.on_journal_synced(entry.end);
             self.report_durable(io, &before);
             // A larger write would be no cheaper.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_base::time::Instant;
@@ -135,6 +137,22 @@ impl PendingFetch {
             mutate!(cx.mutants, Mutant::DetectLateFetchByOffset
                 => let regresses = partition.fetch_offset(follower) > Some(position.end));
             self.has_regressed |= regresses;
+            decision!(
+                cx.out,
+                Subject::records(
+                    &partition.topic,
+                    partition.index,
+                    partition.fetch_offset(follower).unwrap_or_default()..position.end
+                ),
+                "accepts a fetch",
+                "the follower's log matches",
+                follower,
+                offset = position.end,
+                last_fetched_epoch = result.position.last_fetched_epoch,
+                diverges_at = result.diverging.map(|(_, end)| end),
+                fetch_epoch = result.position.current_leader_epoch,
+                leader_epoch = partition.assignment().leader_epoch
+            );
             partition.on_fetched(follower, position, cx.now.mono, cx.mutants);
             logs.partitions.note_progress(log);
             let has_moved = logs.review_followers(cx, log);
