@@ -29,6 +29,8 @@ pub struct Member {
     pub client: ClientId,
     /// Counts how often the client has joined as a new member.
     pub incarnation: u32,
+    /// This incarnation has sent no request before this time.
+    pub since: u64,
 }
 
 /// A commit of one offset, for `commit_ended`.
@@ -65,6 +67,8 @@ impl Commit {
 #[derive(Clone, Copy, Debug)]
 struct Owner {
     client: ClientId,
+    /// Its [`Member::since`].
+    member_since: u64,
     /// When the member received the assignment.
     since: u64,
     /// The coordinator keeps the member in the group at least until this time.
@@ -83,7 +87,7 @@ struct Progress {
 struct GroupModel {
     owners: BTreeMap<TopicPartition, Owner>,
     /// The owner of each partition in each generation.
-    assigned: BTreeMap<(i32, TopicPartition), ClientId>,
+    assigned: BTreeMap<(i32, TopicPartition), Member>,
     /// How often the group had expired when `assigned` last grew. Each expiry restarts the generations.
     expirations: u64,
     /// The period in which each member is known to have been in the group.
@@ -216,8 +220,11 @@ impl Groups {
         let mut wrong = None;
         for tp in partitions {
             state.unsure.remove(&(client, *tp));
-            let same = state.assigned.insert((epoch, *tp), client);
-            if let Some(other) = same.filter(|other| *other != client && is_monotonic) {
+            let same = state.assigned.insert((epoch, *tp), member);
+            if let Some(other) = same.filter(|other| other.client != client && is_monotonic)
+                && !exempt_rollback(member, other.since, model)
+            {
+                let other = other.client;
                 let message = format!(
                     "{name}: {tp} belongs to client-{other} and to client-{client} in generation {epoch}",
                     tp = model.label(*tp),
@@ -231,6 +238,7 @@ impl Groups {
                 *tp,
                 Owner {
                     client,
+                    member_since: member.since,
                     since,
                     until,
                 },
@@ -238,6 +246,9 @@ impl Groups {
             match before {
                 Some(before) if before.client == client => {}
                 Some(before) if before.until > now => {
+                    if exempt_rollback(member, before.member_since, model) {
+                        continue;
+                    }
                     let message = format!(
                         "{name}: client-{client} was assigned {tp} in generation {epoch} before client-{} revoked it",
                         before.client,
@@ -330,8 +341,8 @@ impl Groups {
         if let Some(owner) =
             owner.filter(|owner| is_sure && owner.client != client && owner.since < sent)
         {
-            if model.group_rolled_back_at(group).is_some() {
-                return model.exempt(Exemption::Rollback);
+            if exempt_rollback(member, owner.member_since, model) {
+                return;
             }
             let message = format!(
                 "{name}: client-{client} committed offset {offset} for {tp}, which client-{} owned by then",
@@ -461,6 +472,16 @@ impl Groups {
         let late_too = model.is_cluster();
         all.all(|tp| state.owners.contains_key(&tp) || (late_too && is_late(&tp)))
     }
+}
+
+/// Exempts a conflict between two members if either is older than a rollback of their group, and
+/// returns whether it did.
+fn exempt_rollback(member: Member, other_since: u64, model: &mut Model) -> bool {
+    let is_void = model.is_membership_void(member.group, member.since.min(other_since));
+    if is_void {
+        model.exempt(Exemption::Rollback);
+    }
+    is_void
 }
 
 #[cfg(test)]

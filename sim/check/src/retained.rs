@@ -39,8 +39,11 @@ struct Expired {
     cleaning: Backlog,
     /// It is below the start of a tiered log, and goes once that start is checkpointed.
     awaits_checkpoint: bool,
-    /// The node's metadata has been outdated, so it could not know or repair the segment's copies.
+    /// It goes once its copy is verified or repaired, but the node has lost contact with the metadata
+    /// quorum and lacks some of its commits.
     awaits_metadata: bool,
+    /// A full disk has caused that until this time. Kafka exits if it cannot write its metadata log.
+    metadata_blocked_until: u64,
 }
 
 impl Check for Retention {
@@ -89,10 +92,10 @@ impl Expired {
                 model.tiers.metadata_backlog_at,
                 "a falling backlog of remote metadata",
             );
-            // Kafka exits if it cannot write its metadata log.
-            if self.awaits_metadata {
-                deletion = deletion.needing_space_on(machine);
-            }
+            deletion = deletion.excused_until(
+                self.metadata_blocked_until,
+                "a full disk that stopped the node's metadata",
+            );
         }
         deletion
     }
@@ -133,7 +136,12 @@ impl Retention {
             if let Some(known) = before.get(dir).filter(|known| known.base == expired.base) {
                 expired.since = known.since;
                 expired.cleaning = known.cleaning;
-                expired.awaits_metadata |= known.awaits_metadata;
+                expired.metadata_blocked_until = if known.awaits_metadata || expired.awaits_metadata
+                {
+                    model.ledger.full_until(node_view.machine)
+                } else {
+                    known.metadata_blocked_until
+                };
             }
             due.insert(dir.clone(), expired);
             let deletion = expired.deletion(node_view.machine, dir, checks, model);
@@ -189,6 +197,7 @@ impl Retention {
             return None;
         }
         let mut awaits_checkpoint = false;
+        let mut awaits_metadata = false;
         if is_tiered {
             let view = node_view.node()?.store().view(replica?.log)?;
             awaits_checkpoint = *end <= view.log_start.0;
@@ -207,6 +216,9 @@ impl Retention {
                     .filter(|limit| *limit != -2)
             };
             if *end <= view.copied_end.0 {
+                let now = node_view.machines[node_view.machine].clock.now(model.now);
+                awaits_metadata = node_view.image.offset < node_view.newest.offset
+                    && !node_view.node()?.quorum().is_current(now.mono);
                 (age, size) = (
                     local("local.retention.ms").or(age),
                     local("local.retention.bytes").or(size),
@@ -227,13 +239,14 @@ impl Retention {
             since: model.now,
             cleaning: Backlog::new(CLEANER_OPENS_PER_SEGMENT * segments.len() as u64),
             awaits_checkpoint,
-            awaits_metadata: node_view.image.offset < node_view.newest.offset,
+            awaits_metadata,
+            metadata_blocked_until: 0,
         })
     }
 }
 
 /// The log in a directory. One that has moved was opened as `<log>.<id>-future`.
-fn log_of(dir: &str) -> &str {
+pub(crate) fn log_of(dir: &str) -> &str {
     let moved = dir
         .strip_suffix("-future")
         .and_then(|name| name.rsplit_once('.'));

@@ -47,5 +47,5 @@ bank! {
 
     /// A broker counts a log that it has deleted as lost, if the replica is assigned to it again.
     MissDeletedLogInJournal: on 3 [Isr]
-        missed "the exemption returned-replica permits it; the scenario cluster_returned_after_crash covers it",
+        missed "a crash must closely follow the deletion, and two reassignments the crash; the scenario cluster_returned_after_crash covers it",
 }

@@ -9,4 +9,5 @@ pub mod protection;
 pub mod quorum;
 pub mod registrations;
 pub mod replicas;
+mod returned_replicas;
 pub mod voter_changes;

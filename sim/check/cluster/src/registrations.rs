@@ -1,17 +1,20 @@
 //! Checks that an unclean start ends a broker's eligibility to lead (KIP-966), and that an intact
 //! broker keeps it. One that gives it up without a cause is no witness for a damaged broker's log.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use trialog_core::ids::{PartitionIndex, Uuid};
+use trialog_core::ids::Uuid;
+use trialog_core::io::Input;
 use trialog_core::metadata::{Image, features};
 use trialog_core::wire::{ApiKey, BrokerRegistrationRequest};
 use trialog_sim_base::Invariant;
-use trialog_sim_base::machine::{Machine, machine_of};
+use trialog_sim_base::machine::{Machine, machine_of, node_id};
 use trialog_sim_model::Model;
 use trialog_sim_model::exemptions::Exemption;
-use trialog_sim_model::observation::{Check, PeerRequest};
+use trialog_sim_model::observation::{Check, PeerRequest, Step};
 use trialog_sim_model::traffic::body;
+
+use crate::returned_replicas::ReturnedReplicas;
 
 /// The checker of broker registrations.
 #[derive(Clone, Debug, Default)]
@@ -25,67 +28,15 @@ pub struct Registrations {
     registered: BTreeSet<Uuid>,
     /// The brokers in the previous image.
     brokers: BTreeSet<i32>,
-    removals: Removals,
-}
-
-/// A broker id, a topic id and a partition index.
-type Replica = (i32, Uuid, i32);
-
-/// Finds the replicas whose logs a broker has had to delete.
-#[derive(Clone, Debug, Default)]
-struct Removals {
-    /// The replicas in the previous image, and whether each was being added.
-    assigned: BTreeMap<Replica, bool>,
-    removed: BTreeSet<Replica>,
-}
-
-impl Removals {
-    fn observe(&mut self, image: &Image) {
-        let assigned = image
-            .topics
-            .partitions_after(None)
-            .flat_map(|(topic, index, partition)| {
-                partition
-                    .replicas
-                    .iter()
-                    .map(move |id| ((*id, topic, index), partition.adding_replicas.contains(id)))
-            });
-        for (replica, was_adding) in std::mem::replace(&mut self.assigned, assigned.collect()) {
-            if self
-                .assigned
-                .get(&replica)
-                .is_none_or(|is_adding| *is_adding && !was_adding)
-            {
-                self.removed.insert(replica);
-            }
-        }
-    }
-
-    /// Whether broker `id` has no records of a removed replica that no longer looks new. Kafka
-    /// gives up its previous epoch after any crash (`LogManager.readBrokerEpochFromCleanShutdownFiles`).
-    fn lacks_returned_replica(&self, id: i32, machine: &Machine, image: &Image) -> bool {
-        let mut removed = self.removed.iter().filter(|replica| replica.0 == id);
-        removed.any(|&(_, topic, index)| {
-            // This registration has removed the broker from the ELR.
-            let is_established = image
-                .topics
-                .partition(topic, index)
-                .is_some_and(|partition| {
-                    let electable = [&partition.isr, &partition.last_known_elr];
-                    partition.replicas.contains(&id)
-                        && (!partition.adding_replicas.contains(&id)
-                            || electable.iter().any(|ids| ids.contains(&id)))
-                });
-            let log = machine.node().and_then(|node| {
-                node.store()
-                    .view(node.store().find(topic, PartitionIndex(index))?)
-            });
-            is_established && log.is_none_or(|log| log.end.0 == 0)
-        })
-    }
+    returned: ReturnedReplicas,
 }
 
 impl Check for Registrations {
+    fn on_input(&mut self, step: &Step<'_>, _: &Input, _: &mut Model) {
+        self.returned
+            .before_step(node_id(step.machine), &step.machines[step.machine]);
+    }
+
     fn on_peer_request(&mut self, request: &PeerRequest<'_>, _: &mut Model) {
         if request.header.api == ApiKey::BrokerRegistration
             && let Some(request) =
@@ -101,24 +52,27 @@ impl Check for Registrations {
     }
 
     fn on_metadata(&mut self, image: &Image, machines: &[Machine], model: &mut Model) {
-        self.removals.observe(image);
+        self.returned.on_metadata(image);
         let known = std::mem::replace(&mut self.brokers, image.brokers.keys().copied().collect());
         let has_elr = (image.features).contains_key(features::ELIGIBLE_LEADER_REPLICAS_VERSION);
         for (id, broker) in &image.brokers {
-            let is_new = self.registered.insert(broker.incarnation_id) && broker.fenced;
-            if !is_new || !self.unclean.contains(&broker.incarnation_id) {
+            if !self.registered.insert(broker.incarnation_id) {
                 continue;
             }
             let machine = machine_of(*id).and_then(|at| machines.get(at));
+            let may_seem_lost =
+                machine.is_some_and(|machine| self.returned.may_seem_lost(*id, machine, image));
+            self.returned.on_registered(*id);
+            if !broker.fenced || !self.unclean.contains(&broker.incarnation_id) {
+                continue;
+            }
             let is_intact = machine.is_some_and(|machine| !machine.disk.was_faulty());
             if is_intact && has_elr && known.contains(id) {
-                if machine.is_some_and(|machine| {
-                    self.removals.lacks_returned_replica(*id, machine, image)
-                }) {
+                if may_seem_lost {
                     model.exempt(Exemption::ReturnedReplica);
                 } else {
                     let message = format!(
-                        "broker {id} has all its synced data, but registered as one that may have lost records"
+                        "broker {id} has all its synced data, but registered as one that may have lost records; no deleted log that is assigned to it again has been electable since, or was still in its manifest"
                     );
                     model.violate(Invariant::Isr, message);
                 }

@@ -1,5 +1,7 @@
 //! Each rule about groups fires on a small bad history, and stays silent on the good one beside it.
 
+use trialog_sim_model::rollback::Cause;
+
 use super::*;
 use crate::Checker;
 
@@ -8,11 +10,13 @@ const A: Member = Member {
     group: 0,
     client: 1,
     incarnation: 0,
+    since: 0,
 };
 const B: Member = Member {
     group: 0,
     client: 2,
     incarnation: 0,
+    since: 0,
 };
 
 /// A checker at `now`, where A has read up to 10 and committed 5, which was acknowledged.
@@ -50,6 +54,19 @@ fn a_partition_has_one_owner() {
     same_generation.revoked(A, [T]);
     same_generation.assigned(B, 1, &all, 200);
     assert_eq!(violated(&same_generation), Some(Invariant::GroupOwner));
+}
+
+#[test]
+fn a_rollback_exempts_only_the_members_from_before_it() {
+    for (since, expected) in [(5, None), (6, Some(Invariant::GroupOwner))] {
+        let mut checker = Checker::new();
+        checker.at(5);
+        checker.roll_back("__consumer_offsets-0", Cause::Flush, 3..4);
+        checker.at(10);
+        checker.assigned(Member { since, ..A }, 1, &BTreeSet::from([T]), 100);
+        checker.assigned(Member { since: 7, ..B }, 1, &BTreeSet::from([T]), 100);
+        assert_eq!(violated(&checker), expected);
+    }
 }
 
 #[test]

@@ -252,7 +252,7 @@ impl GroupConsumer {
             }),
             false => body.member_id = self.member_id.clone(),
         }
-        self.forget_member();
+        self.forget_member(cx.now);
         self.request(cx, &body, RequestKind::Leave)
     }
 }

@@ -147,7 +147,7 @@ impl GroupConsumer {
             instance_id: self.instance(),
             ..Default::default()
         };
-        self.forget_member();
+        self.forget_member(cx.now);
         self.request(cx, &body, RequestKind::Leave)
     }
 }

@@ -22,6 +22,7 @@ use trialog_sim_base::ids::{Bounds, GroupNo, TopicNo, TopicPartition};
 use trialog_sim_base::names::group_name;
 use trialog_sim_base::net::ToClient;
 use trialog_sim_check::{Checker, CommitNo, Member};
+use trialog_sim_model::exemptions::Exemption;
 
 use crate::lookup::Leaders;
 use crate::session::{Profile, Session, SessionEvent};
@@ -114,6 +115,8 @@ pub struct GroupConsumer {
     incarnation: usize,
     /// How many times it has become a new member.
     membership: u32,
+    /// When its previous membership ended.
+    membership_since: u64,
     /// The connection to its coordinator.
     session: Session<SentRequest>,
     /// The connection for fetching, which rotates among the leaders of its partitions.
@@ -186,6 +189,7 @@ impl GroupConsumer {
             number,
             incarnation: 0,
             membership: 0,
+            membership_since: 0,
             session: Session::new(profile),
             reader: Session::on(Line::Second, profile),
             topics: BTreeMap::new(),
@@ -237,6 +241,7 @@ impl GroupConsumer {
             group: self.settings.group,
             client: cx.me,
             incarnation: self.membership,
+            since: self.membership_since,
         }
     }
 
@@ -319,11 +324,12 @@ impl GroupConsumer {
     }
 
     /// Ends the membership. In the consumer protocol the client generates its member id, and keeps it until its process ends.
-    fn forget_member(&mut self) {
+    fn forget_member(&mut self, now: u64) {
         if *self.protocol() != Protocol::Consumer {
             self.member_id = Str::EMPTY;
         }
         self.membership += 1;
+        self.membership_since = now;
         self.first_join_at = None;
         self.epoch = -1;
         self.phase = Phase::Outside;
@@ -452,6 +458,12 @@ impl GroupConsumer {
                         .checker
                         .coordinates(self.settings.group, self.session.node()) =>
             {
+                if cx
+                    .checker
+                    .is_membership_void(self.settings.group, self.membership_since)
+                {
+                    return cx.checker.exempt(Exemption::Rollback);
+                }
                 let message = format!(
                     "{} was fenced, although no other member has its id",
                     self.name()
@@ -465,7 +477,7 @@ impl GroupConsumer {
             | ErrorCode::FENCED_INSTANCE_ID
             | ErrorCode::GROUP_ID_NOT_FOUND => {
                 self.lose_all(cx);
-                self.forget_member();
+                self.forget_member(cx.now);
             }
             ErrorCode::ILLEGAL_GENERATION => {
                 self.lose_all(cx);
@@ -568,7 +580,7 @@ impl Client for GroupConsumer {
         self.disconnect(cx);
         self.abandon_join(cx.now);
         self.lose_all(cx);
-        self.forget_member();
+        self.forget_member(cx.now);
         self.member_id = Str::EMPTY;
         self.incarnation += 1;
         self.topics.clear();

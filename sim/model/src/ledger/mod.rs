@@ -82,6 +82,12 @@ impl Ledger {
         ends.max().unwrap_or(0)
     }
 
+    /// Until when not even the reserve of a machine's disk has had space.
+    #[must_use]
+    pub fn full_until(&self, machine: MachineId) -> u64 {
+        self.machines.get(machine).map_or(0, Delays::full_until)
+    }
+
     /// `None` if the debtor still has time at `now`.
     #[must_use]
     pub fn overdue(&self, obligation: Obligation, now: u64) -> Option<Overdue> {

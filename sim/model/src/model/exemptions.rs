@@ -70,7 +70,7 @@ exemptions! {
     ChangedRacks = "changed-racks",
     /// A leader is elected from outside the ISR.
     ElectionOutsideIsr = "election-outside-isr",
-    /// A broker restarts without the log of a replica that was removed and assigned again.
+    /// A restarted broker cannot tell the deleted log of a returned replica from a lost one.
     ReturnedReplica = "returned-replica",
     /// No response shows whether an admin's change has happened.
     UnknownOutcome = "unknown-outcome",

@@ -139,6 +139,14 @@ impl Model {
         }
     }
 
+    /// Whether the coordinator may have lost what it confirmed to a member that began to join at
+    /// `since`. It may then repeat that member's generations, and give its partitions to others.
+    #[must_use]
+    pub fn is_membership_void(&self, group: GroupNo, since: u64) -> bool {
+        self.group_rolled_back_at(group)
+            .is_some_and(|at| since <= at)
+    }
+
     pub(super) fn is_explained_by_rollback(&self, subject: Subject, invariant: Invariant) -> bool {
         use Invariant::*;
         match (subject, invariant) {
@@ -146,10 +154,6 @@ impl Model {
                 Subject::Partition(tp, Some([_, last])),
                 HighWatermarkRegressed | LeaderEpoch | Compaction,
             ) => self.partitions.is_void(tp, last),
-            // The group repeats its generations and member ids.
-            (Subject::Group(group, _), GroupOwner | GroupFenced) => {
-                self.group_rolled_back_at(group).is_some()
-            }
             _ => false,
         }
     }
