@@ -168,6 +168,8 @@ trialog_base::mutants! {
     KeepEntryOverMovedLog = 544,
     RejectRemoteMetadataOnFullDisk = 530,
     TrustFirstSegmentAsStart = 553,
+    HalveLocalRetention = 693,
+    RemoveMarkerWithoutHorizon = 694,
     StartWithoutJournalVolume = 670,
     ReplayStaleJournalFiles = 671,
     JournalWithoutLink = 672,

@@ -74,7 +74,7 @@ pub use disk::DiskWaits;
 pub use format::frontier::without_batch_checksums as frontier_without_batch_checksums;
 pub use instrumentation::{Mark, Mutant};
 pub use partition::{
-    ClosedSegment, Epochs, LogView, RestorePoint, SegmentSummary, decode_producer_snapshot,
+    ClosedSegment, Epochs, Extent, LogView, RestorePoint, SegmentSummary, decode_producer_snapshot,
 };
 pub use store::{IdleFuture, LogStore, MoveView, RemoteBlock, RemoteCache, RemoteRequest};
 pub use types::{

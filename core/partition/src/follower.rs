@@ -664,6 +664,8 @@ impl Followers {
             if keeps_all {
                 return self.back_off(cx, log, RETRY_BACKOFF);
             }
+            mutate!(cx.mutants, Mutant::TruncateSharedRecords
+                => let common_end = common_end.min(partition.high_watermark()));
             self.diverged.push((log, common_end));
             return self.set_phase(cx, log, Phase::Truncating);
         }
@@ -839,6 +841,8 @@ fn follow_start(cx: &mut Cx, store: &mut LogStore, partition: &Partition, start:
         && store.view(log).is_some_and(|view| view.log_start < start)
     {
         store.note_high_watermark(log, committed);
+        mutate!(cx.mutants, Mutant::DeleteBeyondLeaderStart
+            => let start = committed.min(Offset(start.0 + 1)));
         // If the store rejects this, the next fetch tries again.
         let _ = store.delete_records(cx, log, start);
     }

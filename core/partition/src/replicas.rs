@@ -306,6 +306,10 @@ impl Replicas {
             .take_outdated_log(store, self.node, (id, index), state)
             .filter(|_| removals::replaces_logs_of(properties.config, properties.image, topic));
         mutate!(cx.mutants, Mutant::ReuseLogOfRemovedReplica => let outdated = None);
+        mutate!(cx.mutants, Mutant::SetAsideLaggingLog
+            if partitions.find(id, PartitionIndex(index)).is_none()
+                && !placement::is_electable(state, self.node)
+            => let outdated = store.find(id, PartitionIndex(index)));
         if let Some(log) = outdated {
             store.set_aside_outdated(cx, log);
             self.remove(cx, store, partitions, (id, index), released);

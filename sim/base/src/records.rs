@@ -343,6 +343,39 @@ pub fn values(view: &batch::BatchView) -> Option<Vec<(i64, Bytes)>> {
     Some(values.collect())
 }
 
+/// A record or marker of any topic, as compaction sees it.
+#[derive(Clone, Debug)]
+pub struct Stored {
+    /// Its offset.
+    pub offset: i64,
+    /// Its key.
+    pub key: Option<Vec<u8>>,
+    /// Its value is null.
+    pub is_tombstone: bool,
+    /// The header of its batch.
+    pub batch: BatchHeader,
+}
+
+/// The records and markers in the intact batches of a segment.
+#[must_use]
+pub fn stored(segment: &[u8]) -> Vec<Stored> {
+    let mut all = Vec::new();
+    for view in batch::batches(&Bytes::copy_from_slice(segment)).map_while(Result::ok) {
+        if view.crc_holds()
+            && let Ok(block) = uncompressed(&view.header, &view.records())
+            && let Some(parsed) = records(&view.header, &block)
+        {
+            all.extend(parsed.iter().map(|record| Stored {
+                offset: record.offset,
+                key: record.key.map(<[u8]>::to_vec),
+                is_tombstone: record.value.is_none(),
+                batch: view.header,
+            }));
+        }
+    }
+    all
+}
+
 struct Record<'a> {
     offset: i64,
     timestamp: i64,
@@ -402,7 +435,7 @@ fn records<'a>(header: &BatchHeader, mut rest: &'a [u8]) -> Option<Vec<Record<'a
             header: first_header,
             timestamp: match header.is_log_append_time() {
                 true => header.max_timestamp,
-                false => header.base_timestamp + timestamp_delta,
+                false => header.base_timestamp.wrapping_add(timestamp_delta),
             },
         });
     }

@@ -65,6 +65,7 @@ checkers! {
     cluster: cluster::ClusterChecker,
     coordinators: Coordinators,
     retention: retained::Retention,
+    removals: crate::removals::Removals,
     segment_sizes: configured::SegmentSizes,
     log_properties: log_properties::LogProperties,
     flushes: flushed::Flushes,

@@ -13,6 +13,7 @@ mod groups;
 mod log_properties;
 mod order;
 mod reads;
+mod removals;
 mod responses;
 mod retained;
 mod risk;

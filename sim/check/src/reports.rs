@@ -382,6 +382,7 @@ impl Checker {
     /// The run is a scenario, which may request unclean elections. Its replicas are not compared.
     pub fn exempt_scenario(&mut self) {
         self.replicas.exempt_scenario();
+        self.removals.exempt_scenario();
     }
 
     /// The disks of `machine` are destroyed. `image` is the newest metadata. Returns the partitions that need an unclean election.

@@ -21,7 +21,7 @@ bank! {
     IgnoreMinCompactionLag: on 1 [Compaction],
 
     /// The records that did not fit into the key map count as clean, so their older values stay for ever.
-    CleanBeyondFullMap: on 1 [Compaction],
+    CleanBeyondFullMap: on 1 [Compaction, Undeleted],
 
     /// An older copy of a partition's directory counts as compacted, so deleted keys return.
     TrustCleanerCheckpoint: on 3 [Compaction, Undeleted]

@@ -246,10 +246,10 @@ bank! {
     LeaveSegmentsBehindCut: on storage [Derived],
 
     /// Retention by size deletes until the log is smaller than `retention.bytes`, instead of keeping at least that much.
-    DeleteOneSegmentTooMany: on 1 [Lost],
+    DeleteOneSegmentTooMany: on 1 [Lost, Tiered],
 
     /// Retention by time uses a segment's first timestamp instead of its maximum, and deletes records early.
-    ExpireByFirstTimestamp: on 1 [Lost],
+    ExpireByFirstTimestamp: on 1 [Lost, Tiered],
 
     /// The retention check stops at a deleted log. The logs after it keep expired records for as long as they get no writes.
     StopRetentionAtDeletedLog: on storage [Retained, Progress],

@@ -84,6 +84,7 @@ mod memory;
 mod moves;
 mod quorum;
 mod registration;
+mod removals;
 mod replication;
 mod requests;
 mod rules;
@@ -109,6 +110,7 @@ fn entries() -> impl Iterator<Item = &'static Entry> {
         moves::ENTRIES,
         quorum::ENTRIES,
         registration::ENTRIES,
+        removals::ENTRIES,
         replication::ENTRIES,
         requests::ENTRIES,
         rules::ENTRIES,

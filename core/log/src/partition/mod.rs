@@ -43,7 +43,7 @@ pub use recovery::RecoveryInput;
 pub use summary::SegmentSummary;
 pub use table::Logs;
 pub use tier::{ClosedSegment, RestorePoint};
-pub use view::LogView;
+pub use view::{Extent, LogView};
 
 #[cfg(test)]
 pub use contents::Contents;

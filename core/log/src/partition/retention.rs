@@ -70,11 +70,14 @@ pub fn decide(
     let tier = log.tier().filter(|_| config.tiering.is_some());
     let is_copied = tier.is_some_and(|tier| end <= tier.copied_end);
     mutate!(mutants, Mutant::KeepUploadedSegments => let is_copied = false);
+    let local = local_limits(config);
+    mutate!(mutants, Mutant::HalveLocalRetention if is_copied
+        => let local = local.map(|(name, limit)| (name, limit.div_euclid(2))));
     let mut decide = |limits, expired: &dyn Fn(DeletionReason) -> Decision| {
         expire(log, oldest, check, limits, expired, now_ms, mutants)
     };
     if tier.is_none_or(|tier| is_copied && tier.oldest_copy == OldestCopy::Found(end)) {
-        return decide(local_limits(config), &Decision::Delete);
+        return decide(local, &Decision::Delete);
     }
     let total = if config.delete && !log.starts_remotely() {
         decide(total_limits(config), &|reason| {
@@ -84,7 +87,7 @@ pub fn decide(
         Decision::Keep
     };
     match total {
-        Decision::Keep if is_copied => decide(local_limits(config), &|_| Decision::FindCopy(end)),
+        Decision::Keep if is_copied => decide(local, &|_| Decision::FindCopy(end)),
         total => total,
     }
 }

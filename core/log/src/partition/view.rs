@@ -5,6 +5,19 @@ use trialog_wire::ids::{LeaderEpoch, Offset, PartitionIndex, Uuid};
 use super::segment::Segment;
 use crate::config::LogConfig;
 
+/// The offsets that a log spans: the part of its [`LogView`] that is cheap to watch for changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Extent {
+    /// The log start offset.
+    pub log_start: Offset,
+    /// The first offset on the local disk.
+    pub start: Offset,
+    /// One past the last accepted record.
+    pub end: Offset,
+    /// The log is online, and no recovery or truncation is changing these offsets.
+    pub is_serving: bool,
+}
+
 /// The state of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogView<'a> {

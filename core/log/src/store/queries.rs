@@ -6,7 +6,7 @@ use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, ProducerId, 
 
 use super::state::LogStore;
 use crate::directory::{Directory, Missing};
-use crate::partition::{Log, LogView};
+use crate::partition::{Extent, Log, LogView};
 use crate::types::{DiskUsage, LogEvent, ProducerState};
 
 impl LogStore {
@@ -44,6 +44,20 @@ impl LogStore {
             .iter()
             .filter(|log| !log.is_deleted())
             .map(|log| log.identity().id)
+    }
+
+    /// The same logs, each with its offsets.
+    pub fn extents(&self) -> impl Iterator<Item = (LogId, Extent)> + '_ {
+        self.logs.iter().filter(|log| !log.is_deleted()).map(|log| {
+            let offsets = log.offsets();
+            let extent = Extent {
+                log_start: log.log_start(),
+                start: offsets.start,
+                end: offsets.end,
+                is_serving: log.is_serving(),
+            };
+            (log.identity().id, extent)
+        })
     }
 
     /// The id of the first log after `id`, or else [`LogStore::next_log`].

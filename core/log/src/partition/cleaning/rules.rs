@@ -36,6 +36,7 @@ pub(super) struct Rules {
 }
 
 /// The state of a batch's delete horizon.
+#[derive(PartialEq)]
 enum Horizon {
     /// The batch needs a horizon, at this time.
     Set(i64),
@@ -161,7 +162,11 @@ impl Rules {
             return rule(Retain::All, true, None);
         }
         data.aborted.remove(header.base_offset);
-        match self.horizon(cx, data, header) {
+        let horizon = self.horizon(cx, data, header);
+        mutate!(cx.mutants, Mutant::RemoveMarkerWithoutHorizon
+            if !keep_header && matches!(horizon, Horizon::Set(_))
+            => let horizon = Horizon::Expired);
+        match horizon {
             Horizon::Set(at_ms) => rule(Retain::All, true, Some(at_ms)),
             Horizon::Expired if !keep_header => {
                 self.removed_marker = true;

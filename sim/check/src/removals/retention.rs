@@ -1,0 +1,124 @@
+//! Decides from a replica's files and its node's clock whether segments have expired.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use trialog_core::ids::Offset;
+use trialog_core::log::LogConfig;
+
+use super::Replica;
+use crate::retained::newest;
+
+/// What the properties of a log permit it to remove.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Policy {
+    pub total: Limits,
+    /// For the local segments of a tiered log.
+    pub local: Limits,
+    pub is_compacted: bool,
+}
+
+/// A negative value is no limit.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limits {
+    ms: i64,
+    bytes: i64,
+}
+
+const UNLIMITED: Limits = Limits { ms: -1, bytes: -1 };
+
+impl Policy {
+    pub fn of(config: &LogConfig) -> Policy {
+        let total = Limits {
+            ms: config.retention_ms,
+            bytes: config.retention_bytes,
+        };
+        Policy {
+            total: if config.delete { total } else { UNLIMITED },
+            local: config.tiering.map_or(UNLIMITED, |tiering| Limits {
+                ms: tiering.local_retention_ms,
+                bytes: tiering.local_retention_bytes,
+            }),
+            is_compacted: config.compact,
+        }
+    }
+}
+
+/// Checks that the `removed` offsets exceed either of two limits. The error says why they do not.
+pub(super) fn check(
+    replica: &Replica<'_>,
+    removed: &Range<i64>,
+    [previous, current]: [Limits; 2],
+) -> Result<(), String> {
+    if removed.is_empty() {
+        return Ok(());
+    }
+    // A tiered log moves its start first, and then still has the segment.
+    let store = replica.node.store();
+    let last = store.closed_segment(replica.partition.log, Offset(removed.end - 1));
+    let kept_bytes = last.map_or_else(|| replica.view.size_bytes(), |last| last.bytes_after);
+    let step = replica.step;
+    let wall_ms = step.machines[step.machine].clock.now(step.now).wall.0;
+    let segments = replica.segments();
+    let check = |limits: Limits| limits.check(&segments, removed, kept_bytes, wall_ms);
+    check(previous).or_else(|_| check(current))
+}
+
+impl Limits {
+    fn check(
+        self,
+        segments: &BTreeMap<i64, &[u8]>,
+        removed: &Range<i64>,
+        kept_bytes: u64,
+        wall_ms: i64,
+    ) -> Result<(), String> {
+        let first = segments.range(..=removed.start).next_back();
+        let Some((&first, _)) = first.filter(|_| segments.contains_key(&removed.end)) else {
+            let bases = Vec::from_iter(segments.keys());
+            return Err(format!(
+                "retention removes only entire segments, which begin at {bases:?}"
+            ));
+        };
+        if (0..=kept_bytes.cast_signed()).contains(&self.bytes) {
+            return Ok(());
+        }
+        for (base, segment) in segments.range(first..removed.end) {
+            // A segment without timestamps is as old as its file, which the checker does not know.
+            let age_ms = wall_ms - newest(segment).unwrap_or(0).max(0);
+            if !(0..age_ms).contains(&self.ms) {
+                return Err(format!(
+                    "segment {base} is {age_ms} ms old and {kept_bytes} bytes remain, with a retention of {} ms and {} bytes",
+                    self.ms, self.bytes
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+
+    use super::*;
+
+    #[test]
+    fn only_entire_segments_beyond_a_limit_expire() {
+        let record = RecordToWrite {
+            timestamp: 100,
+            ..RecordToWrite::default()
+        };
+        let batch = encode_batch(BatchOptions::default(), &[record]);
+        let segments = BTreeMap::from([(0, &batch[..]), (5, &batch[..])]);
+        let expires = |ms, bytes, end| {
+            Limits { ms, bytes }
+                .check(&segments, &(2..end), 70, 150)
+                .is_ok()
+        };
+        assert!(expires(49, -1, 5));
+        assert!(!expires(50, -1, 5));
+        assert!(expires(-1, 70, 5));
+        assert!(!expires(-1, 71, 5));
+        assert!(!expires(0, 0, 4));
+    }
+}

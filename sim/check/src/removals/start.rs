@@ -1,0 +1,175 @@
+//! Explains the start of each replica. KIP-107, KIP-405.
+//!
+//! A replica may start wherever another one has had a cause to start. The first to go further needs
+//! a DeleteRecords request, expired segments, or share state that later snapshots have replaced.
+//! `tiered` decides about the records that are in the object store.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::Bytes;
+use trialog_core::ids::ConnId;
+use trialog_core::metadata::SHARE_STATE_TOPIC;
+use trialog_core::wire::{ApiKey, DeleteRecordsRequest};
+use trialog_sim_base::Invariant;
+use trialog_sim_base::net::{ConnRole, MachineId, conn_role};
+use trialog_sim_base::records;
+use trialog_sim_model::Model;
+use trialog_sim_model::exemptions::Exemption;
+use trialog_sim_model::observation::Step;
+use trialog_sim_model::traffic::Call;
+
+use super::retention::{self, Policy};
+use super::{Key, LogState, Replica, Unexplained};
+
+/// The offset with which DeleteRecords names the high watermark.
+const HIGH_WATERMARK: i64 = -1;
+/// The record type with which the key of a share snapshot begins.
+const SHARE_SNAPSHOT: [u8; 2] = [0, 0];
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Starts {
+    /// The greatest log start of each partition that has had a cause.
+    explained: BTreeMap<Key, i64>,
+    /// By the name of a log: the offsets of the DeleteRecords requests that a process has received.
+    /// Each explains one change.
+    requested: BTreeMap<(MachineId, String), Vec<i64>>,
+}
+
+impl Starts {
+    pub fn on_frame(&mut self, step: &Step<'_>, conn: ConnId, frame: &Bytes) {
+        if frame.starts_with(&(ApiKey::DeleteRecords as i16).to_be_bytes())
+            && conn_role(conn) != ConnRole::Outbound
+            && let Some(call) = Call::parse(conn, frame.clone(), step.now)
+            && let Some(request) = call.decode::<DeleteRecordsRequest>()
+        {
+            for topic in &request.topics {
+                for partition in &topic.partitions {
+                    let log = format!("{}-{}", topic.name, partition.partition_index);
+                    let offsets = self.requested.entry((step.machine, log)).or_default();
+                    offsets.push(partition.offset);
+                }
+            }
+        }
+    }
+
+    pub fn on_process_end(&mut self, machine: MachineId) {
+        self.requested.retain(|(at, _), _| *at != machine);
+    }
+
+    /// Checks a replica that serves. Without a state `before`, its process has just opened it.
+    pub fn check(
+        &mut self,
+        replica: &Replica<'_>,
+        before: Option<&LogState>,
+        model: &mut Model,
+    ) -> Result<(), Unexplained> {
+        let view = &replica.view;
+        let explained = self
+            .explained
+            .entry((view.topic_id, view.partition))
+            .or_default();
+        let removed = *explained..view.log_start.0;
+        *explained = removed.start.max(removed.end);
+        let retained_from = *explained;
+        // The step may have changed the properties before or after the removal.
+        let current = Policy::of(view.config);
+        let policies = [
+            before.and_then(|before| before.policy).unwrap_or(current),
+            current,
+        ];
+        if !removed.is_empty() {
+            self.check_log_start(replica, before, removed, policies, model)?;
+        }
+        // A replica that is restored from the object store does not serve meanwhile.
+        let Some(before) = before.filter(|before| before.extent.is_serving) else {
+            return Ok(());
+        };
+        let local = before.extent.start.0.max(retained_from)..view.start.0;
+        let limits = policies.map(|policy| policy.local);
+        retention::check(replica, &local, limits).map_err(|why| Unexplained {
+            invariant: Invariant::Tiered,
+            offset: local.start,
+            what: format!(
+                "deletes its local offsets {local:?} before their local retention: {why}"
+            ),
+        })
+    }
+
+    fn check_log_start(
+        &mut self,
+        replica: &Replica<'_>,
+        before: Option<&LogState>,
+        mut removed: Range<i64>,
+        policies: [Policy; 2],
+        model: &mut Model,
+    ) -> Result<(), Unexplained> {
+        let (view, name) = (&replica.view, replica.name());
+        if before.is_none() && replica.disk().was_faulty() {
+            model.exempt_in_log(Exemption::DamagedReplica, &name, removed);
+            return Ok(());
+        }
+        let is_leader = replica.is_leader() || before.is_some_and(|before| before.is_leader);
+        if is_leader && view.topic == SHARE_STATE_TOPIC {
+            return check_pruning(replica, &removed);
+        }
+        if (is_leader && view.config.tiering.is_some()) || model.tiers.disabled.contains(view.topic)
+        {
+            let local_start = before.map_or(view.start, |before| before.extent.start);
+            let remote_end = model.tiers.copied_end(&name).max(local_start.0);
+            removed.start = removed.start.max(remote_end);
+        }
+        let Err(why) = retention::check(replica, &removed, policies.map(|policy| policy.total))
+        else {
+            return Ok(());
+        };
+        let requested = self
+            .requested
+            .entry((replica.step.machine, name))
+            .or_default();
+        let position_of = |offset: i64| requested.iter().position(|other| *other == offset);
+        if let Some(index) = position_of(removed.end).or_else(|| position_of(HIGH_WATERMARK)) {
+            requested.remove(index);
+            return Ok(());
+        }
+        let action = if before.is_some() {
+            "deletes"
+        } else {
+            "opens its log without"
+        };
+        Err(Unexplained {
+            invariant: Invariant::Lost,
+            offset: removed.end - 1,
+            what: format!(
+                "{action} the offsets {removed:?}, but no other replica has, its unused DeleteRecords requests name {requested:?}, and {why}"
+            ),
+        })
+    }
+}
+
+/// The share coordinator needs the latest snapshot of each share partition, and what follows it.
+fn check_pruning(replica: &Replica<'_>, removed: &Range<i64>) -> Result<(), Unexplained> {
+    // With relaxed flushing, a committed snapshot need not be on the disk yet.
+    if replica.view.durable < replica.view.high_watermark {
+        return Ok(());
+    }
+    let mut latest = BTreeMap::new();
+    for record in replica.segments().into_values().flat_map(records::stored) {
+        if let Some(key) = record.key.filter(|key| key.starts_with(&SHARE_SNAPSHOT)) {
+            latest.insert(key, (record.offset, record.is_tombstone));
+        }
+    }
+    for (key, (offset, is_tombstone)) in latest {
+        if !is_tombstone && removed.contains(&offset) {
+            return Err(Unexplained {
+                invariant: Invariant::ShareState,
+                offset,
+                what: format!(
+                    "prunes the offsets {removed:?}, but {offset} has the latest snapshot of the key `{}`",
+                    key.escape_ascii()
+                ),
+            });
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,19 @@
+//! Known bugs that remove records without a cause, where clients rarely notice.
+
+bank! {
+    /// A follower moves its log start one record beyond that of its leader.
+    DeleteBeyondLeaderStart: on 3 [Lost],
+
+    /// A tiered log keeps its local segments for only half of its local retention.
+    HalveLocalRetention: on 1 [Tiered],
+
+    /// The first pass that finds a transaction marker without records removes it. A consumer that
+    /// has read those records never sees the end of their transaction.
+    RemoveMarkerWithoutHorizon: on 1 [Compaction],
+
+    /// A diverged follower also truncates the uncommitted records that it shares with its leader.
+    TruncateSharedRecords: on 3 [LeaderEpoch, Lost],
+
+    /// A broker that starts outside the ISR and ELR sets its intact log aside.
+    SetAsideLaggingLog: on 3 [Assignment],
+}
