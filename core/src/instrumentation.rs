@@ -1,6 +1,7 @@
 //! The mutants and coverage marks of this package. The numbers order reports, and are unique across packages.
 
 trialog_base::mutants! {
+    CloseOnProduceError = 687,
     KeepRelaxedReplicasElectable = 665,
     StopFailsWithoutRoom = 12,
     WaitForSpaceToProduce = 457,

@@ -152,6 +152,8 @@ impl Controller {
         if !is_valid_isr || !is_valid_state || recovers && (members.len() > 1 || !was_recovering) {
             return Err(ErrorCode::INVALID_REQUEST);
         }
+        mutate!(mutants, Mutant::RejectIsrOfLeaderAlone if members.len() == 1
+            => return Err(ErrorCode::INELIGIBLE_REPLICA));
         // The log directory of a follower can fail while the request to add it is under way.
         let is_online =
             |id: &i32| partition.isr.contains(id) || self.has_online_replica(*id, partition);

@@ -199,6 +199,7 @@ impl Controller {
         let is_same_node = shares_directory && new.has_addresses_of(known);
         mutate!(mutants, Mutant::AdmitClone => let is_same_node = shares_directory);
         mutate!(mutants, Mutant::AdmitCloneAtSameAddress if is_same_node => let is_clean = true);
+        mutate!(mutants, Mutant::RejectProvenRestart if is_same_node => let is_clean = false);
         is_same_node && is_clean
     }
 

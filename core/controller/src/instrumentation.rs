@@ -1,6 +1,8 @@
 //! The mutants of this package. The numbers order reports, and are unique across packages.
 
 trialog_base::mutants! {
+    RejectProvenRestart = 684,
+    RejectIsrOfLeaderAlone = 685,
     KeepEpochOfCrashedLeader = 629,
     EndOpenTransaction = 133,
     KeepUncommittedDecisions = 138,

@@ -1,6 +1,7 @@
 //! The mutants and marks of this package. The numbers order reports, and are unique across packages.
 
 trialog_base::mutants! {
+    DenyCoordinatorWhileWriting = 686,
     AnswerBeforeCommit = 82,
     ServeWhileLoading = 83,
     KeepRefusedState = 84,

@@ -218,6 +218,10 @@ impl<M: Machine> Coordinator<M> {
         };
         mutate!(cx.mutants, Mutant::ServeWhileLoading if self.shards.contains_key(&partition)
             => let error = None);
+        mutate!(cx.mutants, Mutant::DenyCoordinatorWhileWriting
+            if self.component == Component::Transaction
+                && self.shards.get(&partition).is_some_and(|shard| !shard.held.is_empty())
+            => let error = Some(ErrorCode::NOT_COORDINATOR));
         let rejection = match error {
             Some(error) => Some(M::reject(&request, error)),
             None => self.budget_rejection(cx, world, partition, &context, &request),

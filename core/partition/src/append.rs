@@ -53,6 +53,9 @@ pub fn append<E>(
         }
         return Err(AppendRejection::Unusable(error));
     }
+    mutate!(cx.mutants, Mutant::RejectAppendWhileUnderReplicated
+        if partition.assignment().isr.len() < partition.assignment().replicas.len()
+        => return Err(AppendRejection::Unusable(ErrorCode::NOT_LEADER_OR_FOLLOWER)));
     let lacks_replicas = acks == Acks::All && !partition.has_enough_replicas();
     mutate!(cx.mutants, Mutant::AppendBelowMinIsr => let lacks_replicas = false);
     if lacks_replicas {

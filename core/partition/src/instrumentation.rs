@@ -1,6 +1,9 @@
 //! The mutants and coverage marks of this package. The numbers order reports, and are unique across packages.
 
 trialog_base::mutants! {
+    RejectAppendWhileUnderReplicated = 680,
+    RejectFetchOfEmptyLog = 681,
+    ForgetFetchSession = 682,
     RemoteOffsetOutOfRange = 483,
     RetryMovedOffset = 484,
     TrustPartitionMetadata = 11,

@@ -132,6 +132,8 @@ pub fn read(
     mutate!(cx.mutants, Mutant::RejectFollowerAhead
         if request.isolation == Isolation::LogEnd && request.from > view.written
         => return Err(ErrorCode::OFFSET_OUT_OF_RANGE));
+    mutate!(cx.mutants, Mutant::RejectFetchOfEmptyLog if start == view.end
+        => return Err(ErrorCode::OFFSET_OUT_OF_RANGE));
     if request.max_bytes < 0 && (start..below).contains(&request.from) {
         return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
     }

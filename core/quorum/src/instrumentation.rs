@@ -1,6 +1,7 @@
 //! The mutants and coverage marks of this package. The numbers order reports, and are unique across packages.
 
 trialog_base::mutants! {
+    FenceVoteOfCurrentEpoch = 683,
     KeepOldestSnapshots = 161,
     DeleteBehindSnapshot = 162,
     SkipRecordBehindSnapshot = 163,

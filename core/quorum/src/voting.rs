@@ -553,6 +553,9 @@ impl Quorum {
             () if self.membership.is_misdirected(cx, voter) => ErrorCode::INVALID_VOTER_KEY,
             () => ErrorCode::NONE,
         };
+        mutate!(cx.mutants, Mutant::FenceVoteOfCurrentEpoch
+            if epoch == self.state.epoch() && !requested.pre_vote
+            => let error_code = ErrorCode::FENCED_LEADER_EPOCH);
         let mut vote_granted = false;
         if error_code == ErrorCode::NONE {
             if epoch > self.state.epoch() {

@@ -108,6 +108,11 @@ impl Node {
         &self.store
     }
 
+    /// The transaction coordinator.
+    pub fn transaction_states(&self) -> &Coordinator<trialog_txn::Transactions> {
+        &self.coordinators.transactions
+    }
+
     /// The share coordinator.
     #[must_use]
     pub fn share_states(&self) -> &Coordinator<trialog_share::state::ShareStates> {

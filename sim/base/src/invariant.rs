@@ -49,6 +49,7 @@ pub enum Invariant {
     Replay,
     Progress,
     Protocol,
+    Unexplained,
     Authentication,
     Authorization,
     NodeInvariant,
@@ -105,6 +106,7 @@ impl Invariant {
             Invariant::Replay => "replay",
             Invariant::Progress => "progress",
             Invariant::Protocol => "protocol",
+            Invariant::Unexplained => "unexplained",
             Invariant::Authentication => "authentication",
             Invariant::Authorization => "authorization",
             Invariant::NodeInvariant => "node-invariant",
@@ -221,6 +223,9 @@ impl Invariant {
                 "The cluster fails over and recovers in time, and clients and replication finish."
             }
             Invariant::Protocol => "Every response is one that the protocol allows.",
+            Invariant::Unexplained => {
+                "A node rejects a request or closes a connection only for a cause."
+            }
             Invariant::Authorization => {
                 "A node serves a request exactly if the ACLs that it has applied allow it. A starting node does not use outdated ones."
             }

@@ -376,6 +376,16 @@ pub fn stored(segment: &[u8]) -> Vec<Stored> {
     all
 }
 
+/// Whether a record of these batches has no key.
+#[must_use]
+pub fn has_null_key(block: &Bytes) -> bool {
+    batch::batches(block).map_while(Result::ok).any(|view| {
+        let block = uncompressed(&view.header, &view.records()).unwrap_or_default();
+        let parsed = records(&view.header, &block).unwrap_or_default();
+        parsed.iter().any(|record| record.key.is_none())
+    })
+}
+
 struct Record<'a> {
     offset: i64,
     timestamp: i64,

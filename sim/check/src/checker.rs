@@ -17,7 +17,7 @@ use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_check_cluster::{
-    cluster, commits, expansions, fencing, protection, quorum, registrations, replicas,
+    causes, cluster, commits, expansions, fencing, protection, quorum, registrations, replicas,
     voter_changes,
 };
 use trialog_sim_check_coordinator::{groups::Coordinators, transactions::TransactionModel};
@@ -79,6 +79,7 @@ checkers! {
     shares: share::Shares,
     risk: risk::Ledger,
     protection: protection::Protection,
+    causes: causes::Causes,
 }
 
 impl Deref for Checker {

@@ -7,6 +7,8 @@ use trialog_core::collect::set_of;
 use trialog_core::node::api_table;
 use trialog_core::wire::{self, ApiKey, ErrorCode, Request, decode_response};
 
+use crate::traffic::Call;
+
 /// The error codes that the node's source names, one a line. A test keeps the list current.
 const NODE_ERRORS: &str = include_str!("error_codes.txt");
 
@@ -81,6 +83,16 @@ macro_rules! error_fields {
                 _ => return None,
             }
             Some(codes)
+        }
+
+        /// The fields of a request; `None` if it is malformed, or its API is not served.
+        pub fn request_text(call: &Call) -> Option<String> {
+            let text = match call.api {
+                $(wire::$request::API => format!("{:?}", call.decode::<wire::$request>()?),)+
+                ApiKey::AddPartitionsToTxn => format!("{:?}", call.decode::<wire::AddPartitionsToTxnRequest>()?),
+                _ => return None,
+            };
+            Some(text)
         }
 
         #[cfg(test)]

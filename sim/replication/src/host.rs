@@ -11,7 +11,7 @@ use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::net::{ClientId, ConnRole, MachineId, ToClient, conn_role};
 use trialog_sim_check_cluster::{
-    cluster, expansions, fencing, protection, registrations, replicas,
+    causes, cluster, expansions, fencing, protection, registrations, replicas,
 };
 use trialog_sim_env::inject::FaultHost;
 use trialog_sim_env::{Host, Speed};
@@ -41,6 +41,7 @@ pub struct Observer {
     fencing: fencing::Fencing,
     expansions: expansions::Expansions,
     cluster: cluster::ClusterChecker,
+    causes: causes::Causes,
     replica_states: ReplicaStates,
     newest_metadata: Option<Offset>,
 }
@@ -55,6 +56,7 @@ macro_rules! notify {
         $host.cluster.$method($($argument,)* &mut $host.model);
         $host.protection.$method($($argument,)* &mut $host.model);
         $host.records.$method($($argument,)* &mut $host.model);
+        $host.causes.$method($($argument,)* &mut $host.model);
     };
 }
 

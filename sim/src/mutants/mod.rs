@@ -71,6 +71,7 @@ macro_rules! bank {
 
 mod authentication;
 mod authorization;
+mod causes;
 mod compaction;
 mod controller;
 mod damage;
@@ -97,6 +98,7 @@ fn entries() -> impl Iterator<Item = &'static Entry> {
     let families = [
         authentication::ENTRIES,
         authorization::ENTRIES,
+        causes::ENTRIES,
         compaction::ENTRIES,
         controller::ENTRIES,
         directories::ENTRIES,

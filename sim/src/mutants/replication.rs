@@ -15,7 +15,7 @@ bank! {
     KeepEpochOfCrashedLeader: on replication [Isr, InconsistentOffset, Lost, Progress],
 
     /// A leader rejects the fetch offset of a follower that has synced a batch before the leader has.
-    RejectFollowerAhead: on replication [Protocol],
+    RejectFollowerAhead: on replication [Protocol, Unexplained],
 
     /// A broker rejects a producer's first batch just before it leads, and accepts the second. The retry of the first is out of order.
     ForgetBatchBeforeLeading: on 3 [Protocol]

@@ -72,7 +72,7 @@ bank! {
     RetryProducerIdsForever: on 3 [Late, Progress],
 
     /// A broker forwards no request to the controller while any broker is fenced.
-    ForwardOnlyWithAllBrokers: on 3 [Progress],
+    ForwardOnlyWithAllBrokers: on 3 [Progress, Unexplained],
 
     /// DeleteRecords above the high watermark deletes all records, instead of failing.
     ClampDeletion: on 1 [Protocol],

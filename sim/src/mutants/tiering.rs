@@ -8,7 +8,7 @@ bank! {
     /// Uploaded segments stay on the local disk.
     KeepUploadedSegments: on 1 [Retained, Progress],
     /// A fetch of a remote offset gets OFFSET_OUT_OF_RANGE.
-    RemoteOffsetOutOfRange: on 1 [Lost],
+    RemoteOffsetOutOfRange: on 1 [Lost, Unexplained],
     /// A follower retries OFFSET_MOVED_TO_TIERED_STORAGE for ever.
     RetryMovedOffset: on 3 [Progress],
     /// A local segment is deleted although its copy is not finished.

@@ -13,6 +13,7 @@ mod partitions;
 use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_base::rng::{Purpose, Rng};
 use trialog_base::time::Instant;
 use trialog_metadata::Topics;
@@ -23,6 +24,7 @@ use capacity::{bytes_of, bytes_of_all};
 use partitions::SessionPartitions;
 
 use super::{DetachedKeys, FetchKey, FetchPosition, FetchResult, TopicRef};
+use crate::instrumentation::Mutant;
 
 /// The session id that means no session.
 pub const NO_SESSION: i32 = 0;
@@ -178,6 +180,8 @@ impl Sessions {
         }
         let session = self.sessions.get(&request.id);
         let session = session.ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
+        mutate!(mutants, Mutant::ForgetFetchSession if session.epoch == 8
+            => return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
         if session.epoch != request.epoch {
             return Err(ErrorCode::INVALID_FETCH_SESSION_EPOCH);
         }

@@ -1,6 +1,7 @@
 //! The checkers of the quorum, the controller and replication.
 #![forbid(unsafe_code)]
 
+pub mod causes;
 pub mod cluster;
 pub mod commits;
 pub mod expansions;

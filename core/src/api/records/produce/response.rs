@@ -2,6 +2,7 @@
 
 use trialog_base::event::{Event, Flow};
 use trialog_base::io::{CloseWhy, Cx};
+use trialog_base::mutate;
 use trialog_partition::{Acks, LocalLogs};
 use trialog_wire::ids::PartitionIndex;
 use trialog_wire::produce_response::{
@@ -14,6 +15,7 @@ use super::append::{Outcome, State};
 use super::request::{PendingProduce, TOPIC_IDS_SINCE};
 use crate::api::cluster::leader::Leader;
 use crate::api::connection::{Connections, Response};
+use crate::instrumentation::Mutant;
 
 /// The first version whose errors name the current leader. KIP-951.
 const LEADER_SINCE: i16 = 10;
@@ -43,6 +45,8 @@ pub(super) fn send(
         };
         return conns.complete(cx, &ctx, response);
     }
+    mutate!(cx.mutants, Mutant::CloseOnProduceError if failed
+        => return conns.complete(cx, &ctx, Response::Close(CloseWhy::AcksZeroFailed)));
     let mut response = ProduceResponse {
         responses: produce
             .topics
