@@ -341,6 +341,7 @@ impl Input {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectError {
     /// Every routable address of the host has refused: no process listens there, or a firewall says so.
+    /// The driver also reports this for a host that has closed all its connections and is then silent.
     ConnectionRefused,
     /// The peer did not respond in time.
     TimedOut,

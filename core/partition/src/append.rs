@@ -39,9 +39,8 @@ pub fn append<E>(
     batch: Result<ValidBatch, E>,
 ) -> Result<Appended, AppendRejection<E>> {
     let partition = partitions.of(log);
-    let partition = partition.ok_or(AppendRejection::Unusable(
-        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-    ))?;
+    let partition =
+        partition.ok_or_else(|| AppendRejection::Unusable(partitions.error_of_removed(log)))?;
     if let Err(error) = partition.usable(None) {
         // This broker may lead by the time that the producer's second batch arrives.
         if let Ok(batch) = &batch

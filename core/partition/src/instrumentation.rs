@@ -71,6 +71,7 @@ trialog_base::mutants! {
     TrustLastKnownLeader = 663,
     SpreadRemovedHead = 664,
     IgnoreLateWitness = 666,
+    ReportMovedReplicaAsUnknown = 688,
 }
 
 trialog_base::marks! {

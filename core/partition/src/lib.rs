@@ -25,6 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use trialog_base::indexed_map::IndexedMap;
 use trialog_base::io::Wake;
 use trialog_base::time::Instant;
+use trialog_wire::ErrorCode;
 use trialog_wire::ids::{LogId, PartitionIndex, Uuid};
 
 use verification::Examinations;
@@ -35,6 +36,9 @@ pub use leader::{Acks, Partition};
 pub use local_logs::LocalLogs;
 pub use replicas::Replicas;
 pub use watchers::{Waiter, Wakeups, Watch, Watchers};
+
+/// A forgotten log only changes one retriable error into another.
+const GIVEN_UP_MAX: usize = 65_536;
 
 /// Every partition that this node has a replica of.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -55,6 +59,8 @@ pub struct Partitions {
     examinations: Examinations,
     /// The replicas that get no log, each with the message for the operator.
     without_log: BTreeMap<(Uuid, PartitionIndex), String>,
+    /// Logs that this node has given up although their topics exist. A request may still hold one.
+    given_up: BTreeSet<LogId>,
 }
 
 impl Partitions {
@@ -75,6 +81,25 @@ impl Partitions {
         let partition = self.by_log.remove(&log);
         self.review(log);
         partition.map(|partition| *partition)
+    }
+
+    /// Records that a replica is about to be removed, although its topic remains.
+    fn note_given_up(&mut self, topic_id: Uuid, index: PartitionIndex) {
+        if self.given_up.len() >= GIVEN_UP_MAX {
+            self.given_up.pop_first();
+        }
+        self.given_up.extend(self.by_topic.get(&(topic_id, index)));
+    }
+
+    /// The error of a request whose log was removed while it ran. As in Kafka, only the partition
+    /// of a deleted topic is unknown.
+    #[must_use]
+    pub fn error_of_removed(&self, log: LogId) -> ErrorCode {
+        if self.given_up.contains(&log) {
+            ErrorCode::NOT_LEADER_OR_FOLLOWER
+        } else {
+            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+        }
     }
 
     /// Records that a partition's leader, epoch, ISR or log has changed, for the replica fetchers and the ISR checks.

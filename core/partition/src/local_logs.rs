@@ -79,7 +79,7 @@ impl LocalLogs<'_> {
         end: Offset,
     ) -> Option<ErrorCode> {
         let Some(partition) = self.partitions.of(log) else {
-            return Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+            return Some(self.partitions.error_of_removed(log));
         };
         if let Err(error) = partition.usable(None) {
             return Some(error);

@@ -76,7 +76,9 @@ pub fn read(
     request: ReadRequest,
 ) -> Result<ReadResult, ErrorCode> {
     let partition = partitions.of(log);
-    let partition = partition.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+    mutate!(cx.mutants, Mutant::ReportMovedReplicaAsUnknown if partition.is_none()
+        => return Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+    let partition = partition.ok_or_else(|| partitions.error_of_removed(log))?;
     let epoch = request.current_epoch;
     mutate!(cx.mutants, Mutant::ServeOlderEpoch if request.isolation == Isolation::LogEnd
         => let epoch = epoch.filter(|epoch| *epoch >= partition.assignment().leader_epoch));

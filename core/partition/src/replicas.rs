@@ -127,6 +127,7 @@ impl Replicas {
             .of(log)
             .map(|partition| (partition.topic_id, partition.index))?;
         self.changed.insert((id, index.0));
+        partitions.note_given_up(id, index);
         Some(partitions.remove(id, index)?.release_all())
     }
 
@@ -297,6 +298,7 @@ impl Replicas {
                     cx.out.event(DeletionEvent::Replica { log: name }.into());
                     self.opening.remove(&log);
                 }
+                partitions.note_given_up(id, PartitionIndex(index));
                 self.remove(cx, store, partitions, (id, index), released);
             }
             return;
@@ -312,6 +314,7 @@ impl Replicas {
             => let outdated = store.find(id, PartitionIndex(index)));
         if let Some(log) = outdated {
             store.set_aside_outdated(cx, log);
+            partitions.note_given_up(id, PartitionIndex(index));
             self.remove(cx, store, partitions, (id, index), released);
         }
         let index = PartitionIndex(index);

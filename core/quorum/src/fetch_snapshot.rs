@@ -222,8 +222,11 @@ impl Quorum {
         let requested = requested.ok_or(ErrorCode::INVALID_REQUEST)?;
         let log = self.log.id().filter(|_| self.is_leading());
         let log = log.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-        if LeaderEpoch(requested.current_leader_epoch) != self.state.epoch() {
+        let epoch = LeaderEpoch(requested.current_leader_epoch);
+        if epoch < self.state.epoch() {
             return Err(ErrorCode::FENCED_LEADER_EPOCH);
+        } else if epoch > self.state.epoch() {
+            return Err(ErrorCode::UNKNOWN_LEADER_EPOCH);
         }
         let id = SnapshotId {
             end: Offset(requested.snapshot_id.end_offset),

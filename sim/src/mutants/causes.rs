@@ -3,6 +3,8 @@
 bank! {
     /// A leader denies its leadership to writers while a replica is out of sync.
     RejectAppendWhileUnderReplicated: on replication [Unexplained],
+    /// A fetch whose replica is reassigned meanwhile reports that the partition does not exist.
+    ReportMovedReplicaAsUnknown: on replication [Unexplained],
     /// A broker reports the only valid offset of an empty log as out of range.
     RejectFetchOfEmptyLog: on 1 [Unexplained],
     /// A broker loses each fetch session after a few requests, although its cache has space.

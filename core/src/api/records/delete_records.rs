@@ -127,7 +127,7 @@ impl DelayedOperation for DeleteRecordsWait {
             && let Some((_, (topic, index))) = self.open.remove(&log)
         {
             let outcome = match env.logs.partitions.of_mut(log) {
-                None => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+                None => Err(env.logs.partitions.error_of_removed(log)),
                 Some(partition) => partition
                     .usable(None)
                     .map(|()| partition.report_low_watermark(env.logs.image, cx.mutants)),

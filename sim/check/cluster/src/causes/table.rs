@@ -128,7 +128,7 @@ const PARTITIONS: &[Cause] = rows! {
     REPLICA_APIS; NOT_LEADER_OR_FOLLOWER
         => "the log is being opened, truncated or verified", partitions::is_not_ready;
     &[DescribeProducers]; KAFKA_STORAGE_ERROR => "the log is not open", partitions::is_not_ready;
-    REPLICA_APIS; UNKNOWN_TOPIC_OR_PARTITION | KAFKA_STORAGE_ERROR
+    REPLICA_APIS; NOT_LEADER_OR_FOLLOWER | KAFKA_STORAGE_ERROR
         => "the replica was removed during the request", partitions::is_removed;
     // Old versions of Fetch have no storage error.
     REPLICA_APIS; KAFKA_STORAGE_ERROR | NOT_LEADER_OR_FOLLOWER
