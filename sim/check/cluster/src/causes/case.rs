@@ -1,10 +1,12 @@
 //! One rejection with the evidence that causes read, and that evidence as text.
 
+use std::collections::BTreeSet;
+
 use trialog_core::config::LogConfig;
 use trialog_core::ids::Uuid;
 use trialog_core::metadata::{Image, Partition, Resource};
 use trialog_core::node::Node;
-use trialog_core::wire::Request;
+use trialog_core::wire::{ApiKey, Request};
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::{MachineId, is_probe};
@@ -32,6 +34,8 @@ pub(super) struct Context<'a> {
     pub model: &'a Model,
     /// Whether any disk of the run has had a fault.
     pub has_disk_faults: bool,
+    /// The API and correlation id of each request of a probe that a broker may forward.
+    pub probe_requests: &'a BTreeSet<(ApiKey, i32)>,
 }
 
 /// A rejected request, or one of its partitions. Its iterators cover the time since its arrival.
@@ -238,7 +242,9 @@ pub(super) fn always(_: &Case<'_>) -> bool {
 }
 
 pub(super) fn is_from_probe(case: &Case<'_>) -> bool {
-    is_probe(case.call.conn)
+    let is_enveloped = case.pending.call.api != case.call.api;
+    let request = (case.call.api, case.call.correlation_id);
+    is_probe(case.call.conn) || is_enveloped && case.cx.probe_requests.contains(&request)
 }
 
 /// The node has handed over its roles, and closes its logs.
@@ -256,9 +262,8 @@ pub(super) fn is_disk_full(case: &Case<'_>) -> bool {
 
 /// Only guests lack rights, and `authorization` checks their responses, also the forwarded ones.
 pub(super) fn may_be_denied(case: &Case<'_>) -> bool {
-    let is_enveloped = case.pending.call.api != case.call.api;
     case.cx.machine.config().authorizer().is_some()
-        && (is_from_probe(case) || is_enveloped || case.was(Condition::NotReady))
+        && (is_from_probe(case) || case.was(Condition::NotReady))
 }
 
 pub(super) fn may_fail_login(case: &Case<'_>) -> bool {

@@ -20,7 +20,7 @@ mod quorum;
 mod table;
 mod targets;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::coordinator::TraceEvent;
 use trialog_core::group::Groups;
@@ -29,7 +29,7 @@ use trialog_core::io::{Effect, Input};
 use trialog_core::node::Node;
 use trialog_core::wire::{ApiKey, EnvelopeRequest, Parts};
 use trialog_sim_base::machine::{Machine, node_id};
-use trialog_sim_base::net::{ConnRole, MachineId, conn_role};
+use trialog_sim_base::net::{ConnRole, MachineId, conn_role, is_probe};
 use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_model::Model;
 use trialog_sim_model::observation::{Check, Step};
@@ -47,6 +47,8 @@ pub struct Causes {
     processes: BTreeMap<MachineId, Process>,
     /// Whether any disk has had a fault. A replica can stay offline long after it, also on another node.
     has_disk_faults: bool,
+    /// The API and correlation id of each request of a probe that a broker may forward.
+    probe_requests: BTreeSet<(ApiKey, i32)>,
 }
 
 /// What is known about one incarnation of a node.
@@ -80,6 +82,13 @@ impl Check for Causes {
         if let Some(node) = machine.node() {
             process.on_input(machine, node, input, step.now);
         }
+        if let Input::Frame { conn, frame } = input
+            && is_probe(*conn)
+            && let Some(call) = Call::parse(*conn, frame.clone(), step.now)
+            && call.api.on_controller()
+        {
+            self.probe_requests.insert((call.api, call.correlation_id));
+        }
         self.has_disk_faults |= machine.disk.was_faulty()
             || machine.has_disk_failure
             || machine.has_stalled
@@ -106,6 +115,7 @@ impl Check for Causes {
             node,
             model,
             has_disk_faults: self.has_disk_faults,
+            probe_requests: &self.probe_requests,
         };
         for unexplained in process.on_step(cx, effects) {
             report(unexplained, model);
