@@ -781,7 +781,7 @@ impl Directory {
             io.report(
                 cx,
                 Level::Warn,
-                format!("{cause} could not be closed cleanly, and is recovered at the next start"),
+                format!("{cause}: the log directory could not be closed cleanly, and is recovered at the next start"),
             );
         }
     }
