@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use trialog_core::event::Event;
 use trialog_core::ids::Uuid;
-use trialog_core::io::{Boot, Cx, DiskError, Effect, Effects, LogDirBoot, Name, Token};
+use trialog_core::io::{Boot, Cx, DiskError, DiskOp, Effect, Effects, LogDirBoot, Name, Token};
 use trialog_core::log::LogStore;
 use trialog_core::mark::Mark;
 use trialog_core::mutant::Mutants;
@@ -185,7 +185,10 @@ impl Process {
         }
         for effect in out.effects {
             let (token, operation, kind) = match effect {
-                Effect::Disk { token, op, .. } => {
+                Effect::Disk { token, mut op, .. } => {
+                    if let DiskOp::List { limit, .. } = &mut op {
+                        *limit = self.setup.page_entries.min(*limit);
+                    }
                     let target = self.trace.target(&op);
                     let id =
                         (self.disk.submit(op)).map_err(|breach| (Invariant::Boundary, breach))?;

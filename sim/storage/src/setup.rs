@@ -19,6 +19,8 @@ pub struct Setup {
     pub has_transactions: bool,
     pub store: StoreConfig,
     pub chunks: ChunkLimits,
+    /// The disk lists at most so many entries of a directory at once.
+    pub page_entries: u32,
     pub topics: Vec<(&'static str, LogConfig)>,
     /// One disk operation in so many is held back for several actions.
     pub hold_one_in: u64,
@@ -39,6 +41,8 @@ impl Setup {
             ..LogConfig::default()
         };
         let names = &["a", "b", "c"][..draws.pick(&[1, 1, 2, 2, 3])];
+        let limits = &mut Draws::new(seed, "storage limits", 0);
+        let cleaner_bytes_per_second = limits.one_in(6).then_some(5_000);
         Setup {
             seed,
             dirs: draws.pick(&[1, 2]),
@@ -47,13 +51,18 @@ impl Setup {
             topics: Vec::from_iter(names.iter().map(|name| (*name, topic(draws, log.clone())))),
             hold_one_in: draws.pick(&[15, 60, 300]),
             slow_kind: draws.pick(&["none", "sync", "sync-dir", "write", "read", "rename"]),
-            store: store(draws, log),
+            store: store(draws, log, cleaner_bytes_per_second),
+            page_entries: if limits.one_in(6) {
+                limits.pick(&[3, 7])
+            } else {
+                u32::MAX
+            },
             chunks: chunk_limits(seed),
         }
     }
 }
 
-fn store(draws: &mut Draws, log: LogConfig) -> StoreConfig {
+fn store(draws: &mut Draws, log: LogConfig, cleaner_bytes_per_second: Option<u64>) -> StoreConfig {
     StoreConfig {
         metadata_config: log.clone(),
         default_config: log,
@@ -73,6 +82,7 @@ fn store(draws: &mut Draws, log: LogConfig) -> StoreConfig {
         cleaner: CleanerConfig {
             backoff_ms: 100,
             map_bytes: 4_096,
+            bytes_per_second: cleaner_bytes_per_second,
             block_bytes: draws.pick(&[512, 8_192]),
             ..CleanerConfig::default()
         },
