@@ -72,6 +72,10 @@ const WHILE_RUNNING: [Ending; 8] = [
     World::stop_and_damage,
 ];
 
+/// While the store runs, one point in [`RARE_ONE_IN`] also gets one of these.
+const RARE: &[Ending] = &[World::send_invalid_requests];
+const RARE_ONE_IN: u64 = 10;
+
 impl World {
     pub fn fork_after(&mut self, step: Step, has_reported: bool) -> Checked {
         if self.crashes.forks == Forks::Never
@@ -96,7 +100,12 @@ impl World {
         let is_running = self.phase == Phase::Running && self.partitions[0].id.is_some();
         let others = WHILE_RUNNING.into_iter().filter(|_| is_running);
         let ending = draws.pick(&Vec::from_iter(AFTER_CRASH.into_iter().chain(others)));
-        self.fork(draws, ending)
+        self.fork(draws, ending)?;
+        if is_running && draws.one_in(RARE_ONE_IN) {
+            let ending = draws.pick(RARE);
+            self.fork(draws, ending)?;
+        }
+        Ok(())
     }
 
     /// Counts a point, and returns whether to fork at it.

@@ -7,6 +7,7 @@
 mod actions;
 mod crashes;
 mod damage;
+mod invalid_requests;
 mod journal_volume;
 mod model;
 mod process;

@@ -1,0 +1,225 @@
+//! Requests that must leave a log unchanged: invalid or repeated batches, offsets out of range, and
+//! writes to a log that is out of service.
+
+use bytes::Bytes;
+use trialog_core::ids::{LogId, Offset, ProducerId};
+use trialog_core::io::Component;
+use trialog_core::log::{Append, AppendError, Origin, Read, ReadError};
+use trialog_core::wire::batch::{
+    ATTRIBUTE_CONTROL, ATTRIBUTE_TRANSACTIONAL, BatchOptions, RecordToWrite, encode_batch,
+};
+use trialog_core::work::ValidBatch;
+
+use crate::actions::PRODUCERS;
+use crate::model::Partition;
+use crate::world::World;
+use crate::{Checked, require};
+
+/// Below the epoch of every coordinator, and below the -1 of a producer without a marker.
+const STALE_COORDINATOR_EPOCH: i32 = -2;
+
+/// The correct response to a batch that must not be appended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Expected {
+    DuplicateOf(Offset),
+    TooLarge,
+    OutOfOrder,
+    ProducerFenced,
+    CoordinatorFenced,
+    InvalidTxnState,
+    Unavailable,
+}
+
+impl World {
+    /// Sends them to every log. The model ignores them, so the recovery shows any effect.
+    pub fn send_invalid_requests(&mut self) -> Checked {
+        for index in 0..self.partitions.len() {
+            if let Some((id, view)) = self.serving(index) {
+                let unreadable = [Offset(view.start.0 - 1), view.end.next()];
+                let undeletable = [Offset(-1), view.high_watermark.next()];
+                for (append, expected) in invalid_batches(&self.partitions[index]) {
+                    self.require_no_append(index, id, append, expected)?;
+                }
+                for from in unreadable {
+                    self.require_no_read(index, id, from)?;
+                }
+                for to in undeletable {
+                    self.require_no_deletion(index, id, to)?;
+                }
+            } else if let Some(id) = self.partitions[index].id {
+                let append = records(&self.partitions[index], BatchOptions::default(), 1, 1);
+                self.require_no_append(index, id, append, Expected::Unavailable)?;
+            }
+        }
+        self.take_events()?;
+        self.steps(20)?;
+        self.crash_somehow();
+        self.recover()
+    }
+
+    fn require_no_append(
+        &mut self,
+        index: usize,
+        id: LogId,
+        append: Append,
+        expected: Expected,
+    ) -> Checked {
+        let producer = append.batch.header.producer_id;
+        let result = self
+            .process
+            .call(|store, cx| store.append(cx, id, append))?;
+        let is_correct = match &result {
+            Ok(appended) => appended.duplicate && expected == Expected::DuplicateOf(appended.base),
+            Err(AppendError::Full(_)) => self.process.was_full,
+            Err(AppendError::TooLarge { .. }) => expected == Expected::TooLarge,
+            Err(AppendError::OutOfOrderSequence { .. }) => expected == Expected::OutOfOrder,
+            Err(AppendError::InvalidProducerEpoch { .. }) => expected == Expected::ProducerFenced,
+            Err(AppendError::CoordinatorFenced { .. }) => expected == Expected::CoordinatorFenced,
+            Err(AppendError::InvalidTxnState(_)) => expected == Expected::InvalidTxnState,
+            Err(AppendError::Offline(_) | AppendError::Truncating | AppendError::Stopping) => {
+                expected == Expected::Unavailable
+            }
+        };
+        require!(
+            is_correct,
+            Order,
+            "{} returns {result:?} for a batch of producer {producer}, instead of {expected:?}",
+            self.partitions[index]
+        );
+        Ok(())
+    }
+
+    fn require_no_read(&mut self, index: usize, id: LogId, from: Offset) -> Checked {
+        let read = Read {
+            from,
+            max_bytes: 1 << 20,
+            below: from.next(),
+            at_least_one: true,
+            skips_empty: false,
+            component: Component::Api,
+            block_bytes_max: u32::MAX,
+        };
+        let result = self.process.call(|store, cx| store.read(cx, id, read))?;
+        require!(
+            matches!(result, Err(ReadError::OutOfRange { .. })),
+            Protocol,
+            "a read of {} at offset {from} is out of range, but returns {result:?}",
+            self.partitions[index]
+        );
+        Ok(())
+    }
+
+    fn require_no_deletion(&mut self, index: usize, id: LogId, to: Offset) -> Checked {
+        let result = self
+            .process
+            .call(|store, cx| store.delete_records(cx, id, to))?;
+        require!(
+            matches!(result, Err(ReadError::OutOfRange { .. })),
+            Protocol,
+            "a deletion in {} below offset {to} is out of range, but returns {result:?}",
+            self.partitions[index]
+        );
+        Ok(())
+    }
+}
+
+/// Each batch breaks one rule of a log that is in service.
+fn invalid_batches(partition: &Partition) -> Vec<(Append, Expected)> {
+    let segment_bytes = partition.config.segment_bytes as usize;
+    let oversized = records(partition, BatchOptions::default(), 1, segment_bytes);
+    let mut batches = vec![(oversized, Expected::TooLarge)];
+    for producer in PRODUCERS {
+        let mut headers = partition.batches_of(producer).map(|batch| batch.header);
+        let Some(last) = headers.rfind(|header| !header.is_control()) else {
+            continue;
+        };
+        let next = BatchOptions {
+            attributes: last.attributes,
+            producer_id: producer,
+            producer_epoch: last.producer_epoch,
+            base_sequence: last.last_sequence() + 1,
+        };
+        for (epoch_delta, base_sequence, expected) in [
+            (
+                0,
+                last.base_sequence,
+                Expected::DuplicateOf(last.base_offset),
+            ),
+            (0, next.base_sequence + 1, Expected::OutOfOrder),
+            (1, next.base_sequence, Expected::OutOfOrder),
+            (-1, next.base_sequence, Expected::ProducerFenced),
+        ] {
+            let options = BatchOptions {
+                producer_epoch: next.producer_epoch + epoch_delta,
+                base_sequence,
+                ..next
+            };
+            batches.push((
+                records(partition, options, last.count as usize, 1),
+                expected,
+            ));
+        }
+        if partition.open_transaction(producer).is_some() {
+            let plain = BatchOptions {
+                attributes: 0,
+                ..next
+            };
+            let stale = abort_marker(partition, producer, 1, STALE_COORDINATOR_EPOCH);
+            // KIP-1228: in transaction version 2, a marker must raise the producer epoch.
+            let late = abort_marker(partition, producer, 2, 0);
+            batches.extend([
+                (records(partition, plain, 1, 1), Expected::InvalidTxnState),
+                (stale, Expected::CoordinatorFenced),
+                (late, Expected::ProducerFenced),
+            ]);
+        }
+    }
+    batches
+}
+
+fn records(
+    partition: &Partition,
+    options: BatchOptions,
+    count: usize,
+    value_bytes: usize,
+) -> Append {
+    let record = RecordToWrite {
+        value: Some(Bytes::from(vec![0; value_bytes])),
+        ..RecordToWrite::default()
+    };
+    Append {
+        batch: encode(options, &vec![record; count]),
+        epoch: partition.epoch,
+        origin: Origin::Client,
+    }
+}
+
+fn abort_marker(
+    partition: &Partition,
+    producer_id: ProducerId,
+    version: i8,
+    coordinator_epoch: i32,
+) -> Append {
+    let options = BatchOptions {
+        attributes: ATTRIBUTE_TRANSACTIONAL | ATTRIBUTE_CONTROL,
+        producer_id,
+        producer_epoch: 0,
+        base_sequence: -1,
+    };
+    let mut value = vec![0_u8; 2];
+    value.extend(coordinator_epoch.to_be_bytes());
+    let record = RecordToWrite {
+        key: Some(Bytes::from_static(&[0; 4])),
+        value: Some(Bytes::from(value)),
+        ..RecordToWrite::default()
+    };
+    Append {
+        batch: encode(options, &[record]),
+        epoch: partition.epoch,
+        origin: Origin::Marker { version },
+    }
+}
+
+fn encode(options: BatchOptions, records: &[RecordToWrite]) -> ValidBatch {
+    ValidBatch::trusted(&encode_batch(options, records)).expect("one complete batch")
+}
