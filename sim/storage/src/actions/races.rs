@@ -51,6 +51,26 @@ impl World {
         }
     }
 
+    /// A broker that loses all its leaderships requests more truncations than may run at once.
+    pub fn truncate_all_then_crash(&mut self) -> Checked {
+        self.free_disk();
+        self.process.next_failure = None;
+        for index in 0..self.partitions.len() {
+            self.append(index)?;
+            if let Some((id, _)) = self.serving(index) {
+                self.truncate(index, id)?;
+            }
+        }
+        self.wait_for("the truncations", |world| {
+            world.partitions.iter().all(|partition| {
+                let view = partition.id.and_then(|id| world.process.store.view(id));
+                partition.truncation.is_none() || view.is_none_or(|view| view.offline.is_some())
+            })
+        })?;
+        self.crash_somehow();
+        self.recover()
+    }
+
     /// With relaxed flushing, a deletion waits for a sync, which a truncation may overtake.
     fn truncate_during_deletion(&mut self, index: usize, id: LogId) -> Checked {
         self.append_some(index, id)?;
