@@ -73,7 +73,12 @@ const WHILE_RUNNING: [Ending; 8] = [
 ];
 
 /// While the store runs, one point in [`RARE_ONE_IN`] also gets one of these.
-const RARE: &[Ending] = &[World::send_invalid_requests, World::truncate_all_then_crash];
+const RARE: &[Ending] = &[
+    World::send_invalid_requests,
+    World::truncate_all_then_crash,
+    World::fail_access_in_recovery,
+    World::fail_access_in_service,
+];
 const RARE_ONE_IN: u64 = 10;
 
 impl World {

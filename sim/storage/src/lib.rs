@@ -4,6 +4,7 @@
 //! store with a plain model through the store's public interface, and decodes Trialog's own files only to classify damage.
 #![forbid(unsafe_code)]
 
+mod access_errors;
 mod actions;
 mod crashes;
 mod damage;

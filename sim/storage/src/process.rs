@@ -19,6 +19,7 @@ use trialog_sim_base::hash::RollingHash;
 use trialog_sim_harness::catch_panic;
 
 use crate::Checked;
+use crate::access_errors::AccessError;
 use crate::setup::Setup;
 use crate::trace::Trace;
 
@@ -68,9 +69,10 @@ pub struct Process {
     pub starts: u64,
     /// The next change in this log directory whose kind contains this text fails.
     pub next_failure: Option<(usize, &'static str)>,
+    pub access_error: Option<AccessError>,
     /// An operation of this incarnation has failed with an I/O error.
     pub has_failed: bool,
-    /// An operation of this incarnation has found the disk full.
+    /// An operation of this incarnation has found the disk full, or no free file descriptor.
     pub was_full: bool,
     /// New operations may be held back.
     pub may_hold: bool,
@@ -106,6 +108,7 @@ impl Process {
             marks: BTreeMap::new(),
             starts: 0,
             next_failure: None,
+            access_error: None,
             has_failed: false,
             was_full: false,
             may_hold: true,
@@ -141,6 +144,7 @@ impl Process {
     pub fn crash(&mut self, crash: Crash) {
         let choices = &mut Choices::new(self.draws.word());
         self.in_flight.clear();
+        self.access_error = None;
         match crash {
             Crash::Kill => {
                 self.disk.crash(choices);
@@ -293,12 +297,16 @@ impl Process {
         let is_change = disk::is_change(kind);
         let failure = (self.next_failure)
             .take_if(|(dir, text)| is_change && kind.contains(*text) && self.disk.is_in(id, *dir));
+        let access = self.access_error.take_if(|access| access.count(kind));
+        let failure = failure
+            .map(|_| DiskError::Failed)
+            .or(access.map(|access| access.error));
         let result = match failure {
-            Some(_) => self.disk.fail(id, DiskError::Failed, self.draws.below(200)),
+            Some(error) => self.disk.fail(id, error, self.draws.below(200)),
             None => self.disk.complete(id),
         };
         self.has_failed |= failure.is_some();
-        self.was_full |= result == Err(DiskError::Full);
+        self.was_full |= matches!(result, Err(DiskError::Full | DiskError::TooManyOpen));
         self.trace.on_completed(id, result.as_ref().err());
         let step = match kind.contains("sync") {
             true => Step::Sync,
