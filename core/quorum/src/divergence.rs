@@ -270,6 +270,16 @@ impl Quorum {
         let Some(partition) = self.accept_response(cx, store, response) else {
             return;
         };
+        // A corrupt batch neither confirms nor contradicts this log.
+        if starts_with_corrupt_batch(&partition) {
+            let retry_at = cx.now.mono + Duration::from_secs(1);
+            self.role.set_fetching(Fetching::Due(retry_at));
+            let message = format!(
+                "the metadata batch at offset {} from the active controller is damaged; fetching it again",
+                requested.base
+            );
+            return super::note(cx, message);
+        }
         // The leader's log may start between the witness and this log's end, so that the next fetch would append to this log unchecked.
         let is_trimmed = partition.snapshot_id.end_offset >= 0;
         let next_witness = self
@@ -336,4 +346,10 @@ fn lacks_broker(snapshot: Bytes, broker: NodeId, topics: &BTreeSet<Uuid>) -> boo
             MetadataRecord::Topic(record) => topics.contains(&record.topic_id),
             _ => false,
         })
+}
+
+fn starts_with_corrupt_batch(partition: &PartitionData) -> bool {
+    let records = partition.records.clone().unwrap_or_default().to_bytes();
+    let first = batch::batches(&records).next();
+    first.is_some_and(|view| !view.is_ok_and(|view| view.crc_holds()))
 }

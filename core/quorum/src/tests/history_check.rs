@@ -47,14 +47,31 @@ quorum.log.on_synced(Offset(4));quorum.log.commit(Offset(4));
     world.quorum.phase == Phase::Failed
 }
 
+/// The first batch with another maximum timestamp, but its old checksum.
+fn with_flipped_timestamp() -> Vec<u8> {
+    let first = batches(&bytes(LOG)).flatten().next();
+    let mut batch = first.expect("a batch").bytes.to_vec();
+    batch[42] ^= 1;
+    batch
+}
+
+#[test]
+fn a_corrupt_batch_is_no_evidence_of_another_history() {
+    let corrupt = Bytes::from(with_flipped_timestamp());
+    assert!(!rejects_leader(&corrupt, Mutants::NONE));
+}
+
 #[test]
 fn the_response_is_compared_with_the_batch_that_was_requested() {
     let same = bytes(LOG);
     assert!(!rejects_leader(&same, Mutants::NONE));
     let mutant = Mutants::only(crate::instrumentation::Mutant::CompareLatestWitness);
     assert!(rejects_leader(&same, mutant));
+    let mut other = with_flipped_timestamp();
+    let crc = trialog_wire::batch::checksum(&other);
+    other[17..21].copy_from_slice(&crc.to_be_bytes());
     assert!(
-        rejects_leader(&Bytes::from(timeless(&same)), Mutants::NONE),
+        rejects_leader(&Bytes::from(other), Mutants::NONE),
         "another history has other timestamps"
     );
 }
