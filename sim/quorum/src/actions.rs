@@ -5,8 +5,10 @@ use std::time::Duration;
 use trialog_core::ids::{Offset, Uuid};
 use trialog_core::quorum::{Quorum, ReplicaKey, state_file};
 use trialog_core::time::Instant;
+use trialog_sim_base::choice::Draws;
 use trialog_sim_harness::Checked;
 
+use crate::corruption::Corruption;
 use crate::log::MemoryLog;
 use crate::process::record;
 use crate::setup::{FETCH_TIMEOUT, node_id, voter};
@@ -40,6 +42,7 @@ pub const TABLE: &[(Action, usize, u64)] = &[
     (World::return_to_deposed_leader, 1, 4),
     (World::kill, 2, 2),
     (World::reject_connections, 2, 3),
+    (World::corrupt_responses, 3, 6),
 ];
 
 impl World {
@@ -267,6 +270,16 @@ impl World {
         ));
         self.disconnect_clients(node);
         Ok(())
+    }
+
+    fn corrupt_responses(&mut self, node: usize) -> Checked {
+        let node = self.any_leader().unwrap_or(node);
+        let until = self.begin_fault(node, "sends corrupt records");
+        let draws = Draws::new(self.runtime.draws.word(), "corruption", 0);
+        if let Some(process) = &mut self.nodes[node].process {
+            process.server.corruption = Some(Corruption { until, draws });
+        }
+        self.append()
     }
 
     fn pause(&mut self, node: usize) -> Checked {

@@ -7,6 +7,7 @@
 
 mod actions;
 mod checker;
+mod corruption;
 mod liveness;
 mod log;
 mod network;

@@ -11,10 +11,12 @@ use trialog_core::quorum::{FetchOutcome, Quorum, ReplicaKey};
 use trialog_core::time::Instant;
 use trialog_core::wire::{
     ApiKey, ApiVersionsResponse, ErrorCode, FetchRequest, FetchResponse, FetchSnapshotRequest,
-    Message, Parts, Reader, RequestHeader, UpdateRaftVoterRequest, VoteRequest, response_frame,
+    FetchSnapshotResponse, Message, Parts, Reader, RequestHeader, UpdateRaftVoterRequest,
+    VoteRequest, response_frame,
 };
 use trialog_sim_base::message;
 
+use crate::corruption::Corruption;
 use crate::log::MemoryLog;
 use crate::setup::{LISTENER, voter};
 
@@ -49,10 +51,14 @@ enum Stage {
     Delayed(FetchRequest, Instant, (LeaderEpoch, bool, Offset, Offset)),
     Reading(ReadId, FetchResponse),
     ReadingSnapshot(ReadId, FetchSnapshotRequest),
+    /// Ready, except that its records may still be corrupted.
+    Fetched(FetchResponse),
+    FetchedSnapshot(FetchSnapshotResponse),
 }
 
 #[derive(Debug, Default)]
 pub struct Server {
+    pub corruption: Option<Corruption>,
     connections: BTreeMap<ConnId, VecDeque<(RequestHeader, Stage)>>,
 }
 
@@ -84,19 +90,19 @@ impl Server {
     }
 
     pub fn on_log_event(&mut self, quorum: &Quorum, event: &LogEvent) {
-        for (header, stage) in self.connections.values_mut().flatten() {
+        for (_, stage) in self.connections.values_mut().flatten() {
             match (&mut *stage, event) {
                 (Stage::Reading(read, response), LogEvent::ReadDone(id, Ok(records)))
                     if read == id =>
                 {
                     response.responses[0].partitions[0].records = Some(records.parts.clone());
-                    *stage = Stage::Ready(encode(header, response));
+                    *stage = Stage::Fetched(std::mem::take(response));
                 }
                 (Stage::ReadingSnapshot(read, request), LogEvent::FileRead(id, Ok(file)))
                     if read == id =>
                 {
                     let file = file.clone().ok_or(ErrorCode::SNAPSHOT_NOT_FOUND);
-                    *stage = Stage::Ready(encode(header, &quorum.snapshot_response(request, file)));
+                    *stage = Stage::FetchedSnapshot(quorum.snapshot_response(request, file));
                 }
                 _ => {}
             }
@@ -113,7 +119,10 @@ impl Server {
         let mut responses = Vec::new();
         loop {
             let is_due = |(_, stage): &mut (RequestHeader, Stage)| match stage {
-                Stage::Queued(_) | Stage::Ready(_) => true,
+                Stage::Queued(_)
+                | Stage::Ready(_)
+                | Stage::Fetched(_)
+                | Stage::FetchedSnapshot(_) => true,
                 Stage::Unsaved(_) => !quorum.is_saving(),
                 Stage::Delayed(_, deadline, seen) => {
                     *deadline <= cx.now.mono || *seen != quorum.fetch_state()
@@ -130,6 +139,21 @@ impl Server {
                 Stage::Ready(response) | Stage::Unsaved(response) => {
                     responses.push((conn, response));
                     continue;
+                }
+                Stage::Fetched(mut response) => {
+                    if let Some(corruption) = &mut self.corruption
+                        && let Some(records) = &mut response.responses[0].partitions[0].records
+                    {
+                        corruption.apply(cx.now.mono, records);
+                    }
+                    Stage::Ready(encode(&header, &response))
+                }
+                Stage::FetchedSnapshot(mut response) => {
+                    if let Some(corruption) = &mut self.corruption {
+                        let chunk = &mut response.topics[0].partitions[0].unaligned_records;
+                        corruption.apply(cx.now.mono, chunk);
+                    }
+                    Stage::Ready(encode(&header, &response))
                 }
                 Stage::Queued(body) => handle(cx, quorum, log, &header, body),
                 Stage::Delayed(request, deadline, _) => {
@@ -241,7 +265,7 @@ fn fetch(
     });
     match read {
         Some(read) => Stage::Reading(read, response),
-        None => Stage::Ready(encode(header, &response)),
+        None => Stage::Fetched(response),
     }
 }
 
