@@ -43,6 +43,7 @@ pub const TABLE: &[(Action, usize, u64)] = &[
     (World::kill, 2, 2),
     (World::reject_connections, 2, 3),
     (World::corrupt_responses, 3, 6),
+    (World::fail_snapshot_writes, 3, 6),
 ];
 
 impl World {
@@ -293,6 +294,12 @@ impl World {
     fn stall_disk(&mut self, node: usize) -> Checked {
         self.nodes[node].disk_stalled_until = self.begin_fault(node, "has a stalled disk");
         Ok(())
+    }
+
+    fn fail_snapshot_writes(&mut self, node: usize) -> Checked {
+        self.nodes[node].snapshots_fail_until =
+            self.begin_fault(node, "has no space for snapshots");
+        self.append()
     }
 
     /// A start script deletes `quorum-state`.

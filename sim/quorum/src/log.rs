@@ -10,7 +10,7 @@ use trialog_core::log::{
     Append, AppendError, Appended, Epochs, LogEvent, Read, ReadError, ReadId, ReadOutcome, Records,
 };
 use trialog_core::quorum::{
-    Content, Control, DirectoryOrigin, MetadataLog, ReplicaKey, VoterSet, records,
+    Content, Control, DirectoryOrigin, MetadataLog, ReplicaKey, SnapshotId, VoterSet, records,
 };
 use trialog_core::wire::{Str, batch};
 use trialog_sim_base::choice::Draws;
@@ -169,6 +169,16 @@ impl MemoryLog {
                 None
             }
         }
+    }
+
+    /// Ends the operation with an error and no effect, if it writes a snapshot.
+    pub fn fail_snapshot_write(&mut self, operation: u64) -> Option<LogEvent> {
+        let id = match self.in_flight.get(&operation)? {
+            Operation::Replace(id, name, _) if SnapshotId::from_file_name(name).is_some() => *id,
+            _ => return None,
+        };
+        self.in_flight.remove(&operation);
+        Some(LogEvent::FileReplaced(id, Err("no space".to_owned())))
     }
 
     /// Leaves what a recovery after a power loss may find.

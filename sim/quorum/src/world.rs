@@ -36,6 +36,7 @@ pub struct Node {
     pub process: Option<Process>,
     pub paused_until: Instant,
     pub disk_stalled_until: Instant,
+    pub snapshots_fail_until: Instant,
     incarnation: u64,
     wakeup: Option<Instant>,
 }
@@ -286,6 +287,15 @@ impl World {
 
     fn complete_disk_operation(&mut self, node: usize, operation: u64) -> Checked {
         let id = node_id(node);
+        if self.runtime.now() < self.nodes[node].snapshots_fail_until
+            && let Some(event) = self.disks[node].fail_snapshot_write(operation)
+        {
+            self.runtime
+                .note(format_args!("  node {id} fails to write a snapshot"));
+            return self.call(node, |process, cx, log| {
+                process.quorum.on_log_event(cx, log, &event);
+            });
+        }
         if let Some((name, _)) = self.disks[node].written_by(operation) {
             self.runtime
                 .note_io(format_args!("node {id} has synced {name}"));
