@@ -44,6 +44,7 @@ pub const TABLE: &[(Action, usize, u64)] = &[
     (World::reject_connections, 2, 3),
     (World::corrupt_responses, 3, 6),
     (World::fail_snapshot_writes, 3, 6),
+    (World::send_invalid_request, 4, 8),
 ];
 
 impl World {
@@ -241,7 +242,7 @@ impl World {
         }
     }
 
-    fn other_than(&mut self, node: usize) -> usize {
+    pub fn other_than(&mut self, node: usize) -> usize {
         (node + 1 + self.runtime.draws.index(self.nodes.len() - 1)) % self.nodes.len()
     }
 

@@ -8,6 +8,7 @@
 mod actions;
 mod checker;
 mod corruption;
+mod invalid;
 mod liveness;
 mod log;
 mod network;
