@@ -189,6 +189,8 @@ impl ConsumerContext<'_, '_> {
         let instance = request.group_instance_id.as_ref();
         let group = &*self.group;
         let member = group.classic_member(id, instance, request.generation_id)?;
+        // Without a member of the consumer protocol, only a JoinGroup computes the next assignment.
+        let needs_join = self.is_assignment_due() && group.members.values().all(Member::is_classic);
         let has_next_step = group.assignment_epoch > member.current.epoch
             || match member.current.state {
                 MemberState::Unrevoked => true,
@@ -196,7 +198,7 @@ impl ConsumerContext<'_, '_> {
                 MemberState::Stable | MemberState::Unknown => false,
             };
         self.await_heartbeat(id);
-        if has_next_step {
+        if has_next_step || needs_join {
             self.await_join(id);
             return Err(ErrorCode::REBALANCE_IN_PROGRESS);
         }

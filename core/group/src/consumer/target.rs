@@ -24,9 +24,7 @@ impl ConsumerContext<'_, '_> {
     pub(super) fn assign_if_due(&mut self) {
         let group = &*self.group;
         let now = self.ctx.now.wall.0;
-        let interval = settings::ASSIGNMENT_INTERVAL.of(self.ctx, self.name);
-        if group.assignment_epoch >= group.epoch || is_recent(self.ctx, group.assigned_at, interval)
-        {
+        if !self.is_assignment_due() {
             return;
         }
         let epoch = group.epoch;
@@ -42,6 +40,13 @@ impl ConsumerContext<'_, '_> {
             self.put_target(&member, &target);
         }
         self.put_target_metadata(epoch, now);
+    }
+
+    /// Whether the target assignment is outdated, and its interval has passed.
+    pub(super) fn is_assignment_due(&self) -> bool {
+        let interval = || settings::ASSIGNMENT_INTERVAL.of(self.ctx, self.name);
+        self.group.assignment_epoch < self.group.epoch
+            && !is_recent(self.ctx, self.group.assigned_at, interval())
     }
 }
 

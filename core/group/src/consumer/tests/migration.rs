@@ -179,6 +179,21 @@ fn without_downgrades_a_group_stays_a_consumer_group() {
 }
 
 #[test]
+fn classic_members_of_a_stable_consumer_group_take_over_from_members_that_leave() {
+    let mut fleet = fleet("upgrade");
+    fleet.join("x", &["t"]);
+    fleet.start_classic("a", None, true, &["t"]);
+    fleet.start_classic("b", None, true, &["t"]);
+    fleet.settle();
+    fleet.leave("x", -1);
+    fleet.settle();
+    assert_eq!(fleet.everything_owned(), 6);
+    fleet.leave_classic("b");
+    fleet.settle();
+    assert_eq!(fleet.owned_by_classic("a"), ALL);
+}
+
+#[test]
 fn with_migration_disabled_a_consumer_group_rejects_classic_members() {
     let mut fleet = fleet("disabled");
     fleet.join("x", &["t"]);

@@ -454,11 +454,7 @@ impl Consumer {
 
     /// If a target assignment is due, validates the coordinator's and adopts it.
     pub(super) fn assign(&mut self, cx: &mut Context) {
-        let is_recent = |at_ms| {
-            (0..cx.setting(broker_key::GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS))
-                .contains(&(cx.now.wall.0 - at_ms))
-        };
-        if self.assignment_epoch == self.epoch || self.assigned_at_ms.is_some_and(is_recent) {
+        if !self.is_assignment_due(cx) {
             return;
         }
         let subscribers = self.members.iter().map(|(id, member)| Subscriber {
@@ -491,6 +487,14 @@ impl Consumer {
         }
         self.assignment_epoch = self.epoch;
         self.assigned_at_ms = Some(cx.now.wall.0);
+    }
+
+    pub(super) fn is_assignment_due(&self, cx: &Context) -> bool {
+        let is_recent = |at_ms| {
+            (0..cx.setting(broker_key::GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS))
+                .contains(&(cx.now.wall.0 - at_ms))
+        };
+        self.assignment_epoch != self.epoch && !self.assigned_at_ms.is_some_and(is_recent)
     }
 
     /// The partitions that members other than `id` have not released.

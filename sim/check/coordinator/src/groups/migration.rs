@@ -213,6 +213,7 @@ impl Consumer {
         request: &HeartbeatRequest,
     ) -> Result<(), ErrorCode> {
         let is_behind = request.generation_id < self.assignment_epoch;
+        let needs_join = self.is_assignment_due(cx) && self.offers().len() == self.members.len();
         let taken = self.owned_by_others(&request.member_id);
         let member = self.classic_member(
             &request.member_id,
@@ -225,7 +226,7 @@ impl Consumer {
             MemberState::Unrevoked => true,
             MemberState::Unreleased => member.target.is_disjoint(&taken),
         };
-        if is_behind || can_advance {
+        if is_behind || can_advance || needs_join {
             return Err(demand_join(cx, member));
         }
         Ok(())
