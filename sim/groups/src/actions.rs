@@ -7,6 +7,7 @@ use trialog_sim_base::message;
 use trialog_sim_harness::coordinator::{Brief, Coordinator};
 use trialog_sim_harness::{Checked, Runtime};
 
+use crate::application::Application;
 use crate::checker::GroupChecker;
 use crate::member::{Member, Protocol, TOPICS};
 
@@ -56,23 +57,25 @@ pub struct World {
     pub coordinator: Coordinator<Groups, GroupChecker>,
     members: Vec<Member>,
     protocols: &'static [Protocol],
+    application: Option<Application>,
     /// The requests so far, each with its client and version.
     sent: Vec<(usize, i16, Request)>,
 }
 
 impl World {
-    pub fn new(mut runtime: Runtime) -> World {
+    pub fn new(mut runtime: Runtime, application: Option<Application>) -> World {
         const BOTH: &[Protocol] = &[Protocol::Classic, Protocol::Consumer];
         let draws = &mut runtime.draws;
         let properties = PROPERTIES.map(|(name, values)| (name, draws.pick(values)));
         let protocols = draws.pick(&[BOTH, BOTH, &BOTH[..1], &BOTH[1..]]);
         let members = (0..draws.between(2, 5))
-            .map(|_| Member::draw(draws, protocols))
+            .map(|_| Member::draw(draws, protocols, application))
             .collect();
         World {
             coordinator: Coordinator::new(runtime, &properties),
             members,
             protocols,
+            application,
             sent: Vec::new(),
         }
     }
@@ -136,7 +139,11 @@ impl World {
     }
 
     fn restart(&mut self, client: usize) -> Checked {
-        self.members[client] = Member::draw(&mut self.coordinator.runtime.draws, self.protocols);
+        self.members[client] = Member::draw(
+            &mut self.coordinator.runtime.draws,
+            self.protocols,
+            self.application,
+        );
         self.poll(client)
     }
 

@@ -6,12 +6,14 @@
 #![forbid(unsafe_code)]
 
 mod actions;
+mod application;
 mod checker;
 mod member;
 
 use trialog_sim_harness::{Checked, Detail, Plan, Report, Runtime, SmallWorld, enabled_actions};
 
 use actions::World;
+use application::Application;
 
 /// The entry points of this world.
 pub static WORLD: SmallWorld = SmallWorld {
@@ -24,7 +26,8 @@ pub static WORLD: SmallWorld = SmallWorld {
 const ACTIONS: u16 = 400;
 
 fn run(plan: &Plan, detail: Option<Detail>) -> (Report, Vec<String>) {
-    let mut world = World::new(Runtime::new(plan, detail).with_ids(member::GROUPS));
+    let runtime = Runtime::new(plan, detail).with_ids(member::GROUPS);
+    let mut world = World::new(runtime, Application::of_seed(plan.seed));
     let outcome = run_actions(&mut world, plan);
     world.coordinator.finish(outcome)
 }

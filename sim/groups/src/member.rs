@@ -4,9 +4,11 @@ use bytes::Bytes;
 use trialog_core::group::{Request, Response};
 use trialog_core::metadata::Image;
 use trialog_core::wire::consumer_group_heartbeat_request::TopicPartitions;
-use trialog_core::wire::{ErrorCode, Message, OffsetCommitRequest, Str, Writer};
+use trialog_core::wire::{ErrorCode, OffsetCommitRequest, Str};
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::message;
+
+use crate::application::Application;
 
 pub const TOPICS: [&str; 2] = ["t0", "t1"];
 /// Most members share the first group.
@@ -30,6 +32,7 @@ enum Next {
 #[derive(Clone, Debug)]
 pub struct Member {
     protocol: Protocol,
+    application: Application,
     group: Str,
     instance: Option<Str>,
     rack: Option<Str>,
@@ -42,14 +45,25 @@ pub struct Member {
     assignors: &'static [&'static str],
     rebalance_timeout_ms: i32,
     next: Next,
+    /// The protocol name in its last JoinGroup response.
+    selected_assignor: Str,
+    /// The assignment in its last successful SyncGroup response.
+    assignment: Bytes,
     owned: Vec<TopicPartitions>,
 }
 
 impl Member {
-    pub fn draw(draws: &mut Draws, protocols: &[Protocol]) -> Member {
+    pub fn draw(
+        draws: &mut Draws,
+        protocols: &[Protocol],
+        application: Option<Application>,
+    ) -> Member {
         let protocol = draws.pick(protocols);
         let mut member = Member {
             protocol,
+            application: application
+                .filter(|_| !draws.one_in(3))
+                .unwrap_or(Application::Eager),
             group: draws.pick(GROUPS).into(),
             instance: draws
                 .pick(&[None, None, None, Some("i0"), Some("i1")])
@@ -65,6 +79,8 @@ impl Member {
             assignors: draws.pick(&[&["range"][..], &["range", "sticky"], &["sticky", "range"]]),
             rebalance_timeout_ms: draws.pick(&[3_000, 20_000]),
             next: Next::Join,
+            selected_assignor: Str::EMPTY,
+            assignment: Bytes::new(),
             owned: Vec::new(),
         };
         member.subscribe(draws);
@@ -91,7 +107,7 @@ impl Member {
             (Protocol::Classic, Next::Sync(members)) => {
                 // A leader may leave out a member.
                 let omitted = usize::from(members.len() > 1 && draws.one_in(4));
-                self.sync(&members[omitted..], image)
+                self.sync(&members[omitted..], draws, image)
             }
             (Protocol::Classic, Next::Heartbeat) => {
                 let request = message!(HeartbeatRequest {
@@ -160,6 +176,7 @@ impl Member {
                 if [ErrorCode::NONE, ErrorCode::MEMBER_ID_REQUIRED].contains(&response.error_code) {
                     self.id = response.member_id;
                     self.epoch = response.generation_id;
+                    self.selected_assignor = response.protocol_name.unwrap_or_default();
                     self.next = Next::Sync(
                         response
                             .members
@@ -172,6 +189,9 @@ impl Member {
             }
             (Protocol::Classic, Response::SyncGroup(response)) => {
                 self.next = Next::Heartbeat;
+                if response.error_code == ErrorCode::NONE {
+                    self.assignment = response.assignment;
+                }
                 response.error_code
             }
             (Protocol::Classic, Response::Heartbeat(response)) => response.error_code,
@@ -205,10 +225,13 @@ impl Member {
     }
 
     fn join(&self, draws: &mut Draws) -> (i16, Request) {
-        let metadata = embedded(&message!(ConsumerProtocolSubscription {
+        let subscription = message!(ConsumerProtocolSubscription {
             topics: self.topics.clone(),
             rack_id: self.rack.clone(),
-        }));
+        });
+        let metadata = self
+            .application
+            .subscription(subscription, &self.assignment);
         let protocols = self.assignors.iter().map(|name| {
             message!(join_group_request::JoinGroupRequestProtocol {
                 name: (*name).into(),
@@ -221,7 +244,7 @@ impl Member {
             rebalance_timeout_ms: self.rebalance_timeout_ms,
             member_id: self.id.clone(),
             group_instance_id: self.instance.clone(),
-            protocol_type: "consumer".into(),
+            protocol_type: self.application.protocol_type(),
             protocols: protocols.collect(),
         });
         let old_version = if self.instance.is_some() { 5 } else { 3 };
@@ -229,7 +252,7 @@ impl Member {
     }
 
     /// The leader deals the partitions of its topics to `members`.
-    fn sync(&self, members: &[Str], image: &Image) -> (i16, Request) {
+    fn sync(&self, members: &[Str], draws: &mut Draws, image: &Image) -> (i16, Request) {
         let assignments = members.iter().zip(0..).map(|(member, first)| {
             let topics = self
                 .topics
@@ -243,21 +266,35 @@ impl Member {
                         .collect(),
                 })
             });
+            let assignment = message!(ConsumerProtocolAssignment {
+                assigned_partitions: topics.collect()
+            });
             message!(sync_group_request::SyncGroupRequestAssignment {
                 member_id: member.clone(),
-                assignment: embedded(&message!(ConsumerProtocolAssignment {
-                    assigned_partitions: topics.collect()
-                })),
+                assignment: self.application.assignment(assignment),
             })
         });
-        let request = message!(SyncGroupRequest {
+        let mut request = message!(SyncGroupRequest {
             group_id: self.group(),
             generation_id: self.epoch,
             member_id: self.id.clone(),
             group_instance_id: self.instance.clone(),
             assignments: assignments.collect(),
         });
-        (4, Request::SyncGroup(request))
+        if self.application == Application::Eager {
+            return (4, Request::SyncGroup(request));
+        }
+        // KIP-559: the request repeats the protocol type and name. Some are wrong.
+        let mut repeat = |name: Str| {
+            if draws.one_in(16) {
+                Str::from("other")
+            } else {
+                name
+            }
+        };
+        request.protocol_type = Some(repeat(self.application.protocol_type()));
+        request.protocol_name = Some(repeat(self.selected_assignor.clone()));
+        (5, Request::SyncGroup(request))
     }
 
     fn consumer_heartbeat(&self, epoch: i32, draws: &mut Draws) -> (i16, Request) {
@@ -277,14 +314,4 @@ impl Member {
         }
         (1, Request::ConsumerGroupHeartbeat(request))
     }
-}
-
-/// A message of the consumer protocol, after its version.
-fn embedded<M: Message>(message: &M) -> Bytes {
-    let mut writer = Writer::new();
-    writer.int16(M::MAX_VERSION);
-    message
-        .encode(&mut writer, M::MAX_VERSION)
-        .expect("the latest version has all fields");
-    writer.into_bytes()
 }
