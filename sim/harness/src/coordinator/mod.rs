@@ -151,13 +151,26 @@ impl<M: Machine, C: Checker<M>> Coordinator<M, C> {
             context: context.clone(),
             request: request.clone(),
         });
+        let bytes = |machine: &M| machine.id_bytes() + machine.pending_bytes();
+        let bytes_before = bytes(&self.machine);
+        let mut estimate = 0;
         self.decide(Cause::Request, |machine, committed, ctx| {
             if M::is_read(&request) {
                 committed.read(machine, ctx, context, request);
             } else {
+                if let Some((_, growth)) = machine.growth(ctx.image, &context, &request) {
+                    estimate = growth.state_bytes + growth.id_bytes;
+                }
                 machine.handle(ctx, context, request);
             }
-        })
+        })?;
+        // A coordinator at its memory limit admits every request whose estimate is zero.
+        require!(
+            estimate > 0 || bytes(&self.machine) <= bytes_before,
+            Memory,
+            "the request has added an id or an offset, but its estimated growth is zero"
+        );
+        Ok(())
     }
 
     /// Ends a random action, if there is one. `report` passes its result to the machine.
