@@ -270,8 +270,7 @@ impl Quorum {
         let Some(partition) = self.accept_response(cx, store, response) else {
             return;
         };
-        // A corrupt batch neither confirms nor contradicts this log.
-        if starts_with_corrupt_batch(&partition) {
+        if differs_by_corruption(&partition, requested) {
             let retry_at = cx.now.mono + Duration::from_secs(1);
             self.role.set_fetching(Fetching::Due(retry_at));
             let message = format!(
@@ -348,8 +347,12 @@ fn lacks_broker(snapshot: Bytes, broker: NodeId, topics: &BTreeSet<Uuid>) -> boo
         })
 }
 
-fn starts_with_corrupt_batch(partition: &PartitionData) -> bool {
+/// Whether the first batch is corrupt and unlike the witness, so that it neither confirms nor
+/// contradicts this log. A matching header is enough, because this node has the records.
+fn differs_by_corruption(partition: &PartitionData, witness: Witness) -> bool {
     let records = partition.records.clone().unwrap_or_default().to_bytes();
     let first = batch::batches(&records).next();
-    first.is_some_and(|view| !view.is_ok_and(|view| view.crc_holds()))
+    first.is_some_and(|view| {
+        !view.is_ok_and(|view| Witness::of(&view) == witness || view.crc_holds())
+    })
 }

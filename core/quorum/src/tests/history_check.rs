@@ -16,8 +16,12 @@ fn response_with(partition: PartitionData) -> FetchResponse {
     }
 }
 
-/// An observer requests the leader's first batch, and applies its own second batch before the response arrives. True if it then stops.
 fn rejects_leader(leader_batch: &Bytes, mutants: Mutants) -> bool {
+    after_comparison(leader_batch, mutants).quorum.phase == Phase::Failed
+}
+
+/// An observer requests the leader's first batch, and applies its own second batch before the response arrives.
+fn after_comparison(leader_batch: &Bytes, mutants: Mutants) -> World {
     let mut world = World::new(&[2]);
     world.mutants = mutants;
     let log = bytes(LOG);
@@ -34,9 +38,10 @@ fn rejects_leader(leader_batch: &Bytes, mutants: Mutants) -> bool {
     });
     world.with(|quorum, cx, store| {
         quorum.log.open(LOG_ID);
-quorum.phase = Phase::Voting;
+        quorum.phase = Phase::Voting;
         quorum.log.on_replayed(Offset(4));
-quorum.log.on_synced(Offset(4));quorum.log.commit(Offset(4));
+        quorum.log.on_synced(Offset(4));
+        quorum.log.commit(Offset(4));
         quorum.on_committed_chunk(cx, Ok(chunk(0)));
         quorum.follow(cx, store, LeaderEpoch(1), NodeId(2));
         assert!(matches!(&quorum.role, Role::Follower(following)
@@ -44,7 +49,7 @@ quorum.log.on_synced(Offset(4));quorum.log.commit(Offset(4));
         quorum.on_committed_chunk(cx, Ok(chunk(1)));
         quorum.on_witness(cx, store, LeaderEpoch(1), Some(response));
     });
-    world.quorum.phase == Phase::Failed
+    world
 }
 
 /// The first batch with another maximum timestamp, but its old checksum.
@@ -59,6 +64,20 @@ fn with_flipped_timestamp() -> Vec<u8> {
 fn a_corrupt_batch_is_no_evidence_of_another_history() {
     let corrupt = Bytes::from(with_flipped_timestamp());
     assert!(!rejects_leader(&corrupt, Mutants::NONE));
+}
+
+#[test]
+fn a_corrupt_body_does_not_delay_the_observer() {
+    let intact = batches(&bytes(LOG))
+        .flatten()
+        .next()
+        .expect("a batch")
+        .bytes;
+    let mut corrupt = intact.to_vec();
+    *corrupt.last_mut().expect("a body") ^= 1;
+    let role = |batch: Bytes| after_comparison(&batch, Mutants::NONE).quorum.role;
+    assert_eq!(role(corrupt.into()), role(intact.clone()));
+    assert_ne!(role(with_flipped_timestamp().into()), role(intact));
 }
 
 #[test]
