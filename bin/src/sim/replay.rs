@@ -37,10 +37,13 @@ pub fn run(
     }: &Args,
 ) -> Result<(), Failure> {
     if !is_simulation(what) {
-        if !source.flags().is_empty() {
+        let mut flags = source.flags();
+        if *full_explanation {
+            flags.push_str(" --full-explanation");
+        }
+        if !flags.is_empty() {
             exit::say(format_args!(
-                "these options do not apply to a recording:{}",
-                source.flags()
+                "these options do not apply to a recording:{flags}"
             ));
         }
         let path = Path::new(what);

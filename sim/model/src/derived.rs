@@ -27,19 +27,18 @@ pub fn agrees(
     expired: i64,
     compacted: bool,
 ) -> Result<(), (Option<i64>, String)> {
+    let trusted = match stopped {
+        true => i64::MAX,
+        false => {
+            medium::checkpoint(disk, (root, dir), "recovery-point-offset-checkpoint").unwrap_or(0)
+        }
+    };
+    let files = disk.durable_files(root, dir);
+    let trusted = trusted.min(truncation_offset(&files));
     let is_clean = stopped
         && disk
             .durable_root_file(root, ".kafka_cleanshutdown")
             .is_some();
-    // A stop on a full disk leaves no marker. The next start then recovers from the recovery
-    // point, as Kafka's `LogLoader` does without `hadCleanShutdown`.
-    let trusted = if is_clean {
-        i64::MAX
-    } else {
-        medium::checkpoint(disk, (root, dir), "recovery-point-offset-checkpoint").unwrap_or(0)
-    };
-    let files = disk.durable_files(root, dir);
-    let trusted = trusted.min(truncation_offset(&files));
     let is_temporary = |name: &&&str| name.ends_with(".swap") || name.ends_with(".cleaned");
     match files.keys().find(is_temporary) {
         Some(name) if is_clean => {

@@ -150,10 +150,16 @@ fn audit_derived(env: &mut Env, machine: MachineId, stopped: bool) {
             && !env.host.checker.corruption.has_corrupt_time_index(*tp)
     });
     let mut differences = healthy.filter_map(|(root, dir, tp)| {
+        // A stop on a full disk can leave no marker. The next start then recovers from the
+        // recovery point, as Kafka's `LogLoader` does without `hadCleanShutdown`.
+        let needs_recovery = env.machines[machine].has_disk_failure
+            && disk
+                .durable_root_file(root, ".kafka_cleanshutdown")
+                .is_none();
         let difference = derived::agrees(
             disk,
             (root, &dir),
-            stopped,
+            stopped && !needs_recovery,
             expired,
             env.host.checker.topics.rules(tp.topic).compact,
         )

@@ -108,10 +108,13 @@ pub(super) fn of_brokers(config: &Config) -> Vec<Choice> {
         rows(Owner::Broker),
         |row, inherited| {
             let small = limits.iter().filter(|limit| limit.name == row.name);
+            // A run with relaxed flushing keeps it.
+            let is_fixed =
+                row.name == "log.flush.interval.messages" && config.set().contains_key(row.name);
             small
                 .flat_map(|limit| &limit.values)
                 .map(|value| (*value).to_owned())
-                .chain(harmless(row, inherited, is_tiered))
+                .chain(harmless(row, inherited, is_tiered).filter(|_| !is_fixed))
                 .chain([inherited.to_string()])
                 .collect()
         },
