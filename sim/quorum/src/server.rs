@@ -156,9 +156,7 @@ impl Server {
                     Stage::Ready(encode(&header, &response))
                 }
                 Stage::Queued(body) => handle(cx, quorum, log, &header, body),
-                Stage::Delayed(request, deadline, _) => {
-                    fetch(cx, quorum, log, &header, request, deadline)
-                }
+                Stage::Delayed(request, deadline, _) => fetch(cx, quorum, log, request, deadline),
                 Stage::Reading(..) | Stage::ReadingSnapshot(..) => stage,
             };
             requests.push_front((header, stage));
@@ -209,7 +207,7 @@ fn handle(
         ApiKey::Fetch => {
             let request: FetchRequest = decode(header, body);
             let deadline = cx.now.mono + Duration::from_millis(request.max_wait_ms as u64);
-            fetch(cx, quorum, log, header, request, deadline)
+            fetch(cx, quorum, log, request, deadline)
         }
         ApiKey::FetchSnapshot => {
             let request = decode(header, body);
@@ -245,7 +243,6 @@ fn fetch(
     cx: &mut Cx,
     quorum: &mut Quorum,
     log: &mut MemoryLog,
-    header: &RequestHeader,
     request: FetchRequest,
     deadline: Instant,
 ) -> Stage {
