@@ -85,6 +85,18 @@ pub fn part_of(block: &Bytes, part: Range<usize>, factor_max: usize) -> Bytes {
     }
 }
 
+/// A part of a cached block for a response, and the block's memory if the part keeps it alive.
+pub(crate) fn records_of(
+    block: &Bytes,
+    part: Range<usize>,
+    source: Source,
+) -> (Parts, Option<Buffer>) {
+    let is_slice = part.len() >= block.len() / READ_AHEAD_FACTOR;
+    let bytes = block.len() as u64;
+    let parts = Parts::from(part_of(block, part, READ_AHEAD_FACTOR));
+    (parts, is_slice.then_some(Buffer { source, bytes }))
+}
+
 impl BlockCache {
     pub fn bytes(&self) -> u64 {
         self.bytes
@@ -107,13 +119,8 @@ impl BlockCache {
         if len > 0 {
             let begin = first.at as usize;
             records.first = first.base;
-            records.parts =
-                Parts::from(part_of(&block.data, begin..begin + len, READ_AHEAD_FACTOR));
-            let is_slice = len >= block.data.len() / READ_AHEAD_FACTOR;
-            records.buffer = is_slice.then_some(Buffer {
-                source: Source::Block(block.id),
-                bytes: block.data.len() as u64,
-            });
+            (records.parts, records.buffer) =
+                records_of(&block.data, begin..begin + len, Source::Block(block.id));
         }
         Some(records)
     }

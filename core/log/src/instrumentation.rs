@@ -176,6 +176,7 @@ trialog_base::mutants! {
     ForgetJournalFolderSync = 673,
     MoveJournalAfterCrash = 674,
     CountStallsAcrossVolumes = 675,
+    ChargeEntireRemoteBlock = 697,
 }
 
 trialog_base::marks! {

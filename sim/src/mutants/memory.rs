@@ -4,6 +4,9 @@ bank! {
     /// A fetch reads its records although its budget is spent.
     ReadWithoutGrant: on 1 [Memory],
 
+    /// A short read of remote records spends its grant on their entire block.
+    ChargeEntireRemoteBlock: on 3 [Late],
+
     /// A request keeps its reservation, or its position in the queue, after its response.
     KeepMemoryOfCompletedRequest: on 1 [Memory, NodeInvariant],
 

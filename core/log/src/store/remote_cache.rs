@@ -8,11 +8,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset, ProducerId};
 
+use crate::cache::records_of;
 use crate::format::transaction_index::Aborted;
+use crate::instrumentation::Mutant;
 use crate::types::{Buffer, Read, ReadId, Records, Source, TimestampQuery};
 
 /// An unused block is dropped after this time.
@@ -212,13 +215,11 @@ impl RemoteCache {
         });
         if let Some((offsets, bytes)) = admitted.last() {
             (records.first, records.next) = (first.start, offsets.end);
-            records
-                .parts
-                .push(cached.block.bytes.slice(*start..bytes.end));
-            records.buffer = Some(Buffer {
-                source: Source::Remote(log, cached.block.offsets.end),
-                bytes: cached.block.bytes.len() as u64,
-            });
+            let block = &cached.block;
+            let source = Source::Remote(log, block.offsets.end);
+            (records.parts, records.buffer) = records_of(&block.bytes, *start..bytes.end, source);
+            mutate!(cx.mutants, Mutant::ChargeEntireRemoteBlock if records.buffer.is_none()
+                => records.buffer = Some(Buffer { source, bytes: block.bytes.len() as u64 }));
         }
         cached.used = cx.now.mono;
         cached.is_unread = records.next < cached.block.offsets.end;
