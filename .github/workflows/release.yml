@@ -76,6 +76,13 @@ jobs:
           python3 -m venv "$RUNNER_TEMP/venv"
           "$RUNNER_TEMP/venv/bin/pip" install target/dist/*.whl
           "$RUNNER_TEMP/venv/bin/python" -c 'import trialog; trialog.Cluster(3).create_topic("smoke")'
+      - uses: actions/setup-go@v5
+        with:
+          go-version: "1.26"
+          cache: false
+      - name: Run the images under the runner's Docker
+        timeout-minutes: 20
+        run: tests/chore deployments testcontainers compose dev memory
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.arch }}

@@ -132,17 +132,21 @@ install_seaweedfs() {
 
 # What tests/packages/run needs.
 install_packaging() {
-  local venv=.cache/packages requirements=tests/packages/requirements.txt tool
-  debian packaging bash-static busybox-static
+  local tool
+  debian packaging bash-static busybox-static shellcheck
   [ "$(id -u)" = 0 ] && unshare --net --uts --mount --pid --fork true ||
     missing[packaging]="the image cannot run in namespaces: run as root"
-  for tool in buildah ip kcat python; do
+  for tool in buildah ip kcat python pytest; do
     "install_$tool"
     [ -z "${missing[$tool]:-}" ] || missing[packaging]=${missing[$tool]}
   done
-  cmp $requirements $venv/requirements.txt && return
+}
+
+install_pytest() {
+  local venv=.cache/packages requirements=tests/packages/requirements.txt
+  cmp -s $requirements $venv/requirements.txt && return
   python3 -m venv --clear $venv && $venv/bin/pip install -q --disable-pip-version-check --no-compile -r $requirements && cp $requirements $venv ||
-    missing[packaging]="the Python packages of $requirements did not install"
+    missing[pytest]="the Python packages of $requirements did not install"
 }
 
 install_namespaces() {
