@@ -2,6 +2,7 @@
 
 trialog_base::mutants! {
     CloseOnProduceError = 687,
+    AcceptRejectedFetchOnReread = 698,
     KeepRelaxedReplicasElectable = 665,
     StopFailsWithoutRoom = 12,
     WaitForSpaceToProduce = 457,

@@ -7,6 +7,9 @@ bank! {
     /// A short read of remote records spends its grant on their entire block.
     ChargeEntireRemoteBlock: on 3 [Late],
 
+    /// A follower's rejected partition succeeds in the fetch's second read, with no position recorded.
+    AcceptRejectedFetchOnReread: on 3 [Progress],
+
     /// A request keeps its reservation, or its position in the queue, after its response.
     KeepMemoryOfCompletedRequest: on 1 [Memory, NodeInvariant],
 

@@ -6,8 +6,8 @@ use trialog_base::trigger::Trigger;
 use trialog_partition::fetch::session::PARTITIONS_PER_FETCH;
 use trialog_partition::fetch::{FetchKey, TopicRef};
 use trialog_partition::{LocalLogs, Watch};
-use trialog_wire::Str;
 use trialog_wire::ids::{LogId, PartitionIndex, RequestId, Uuid};
+use trialog_wire::{ErrorCode, Str};
 
 use super::Fetches;
 use super::permission::ReadPermission;
@@ -323,6 +323,16 @@ impl Fetches {
             }
         }
         permission.report(cx);
+        // The leader has not recorded a follower's position in a partition that it rejected. If the
+        // second read succeeded, the session would omit that partition until its next write. The
+        // follower would stay outside the ISR, whose minimum may forbid that write.
+        for slot in &mut fetch.slots {
+            if fetch.reader.is_follower() && slot.result.error != ErrorCode::NONE {
+                mutate!(cx.mutants, Mutant::AcceptRejectedFetchOnReread if slot.log.is_some()
+                    => continue);
+                slot.log = None;
+            }
+        }
         self.read_all(cx, conns, logs, &mut fetch, true);
         self.respond_after_reads(cx, conns, logs, delayed, fetch);
     }
