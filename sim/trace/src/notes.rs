@@ -169,7 +169,7 @@ mod tests {
                 notes.push(Note::decision(String::new(), 2, decision));
             }
         }
-        notes.push(note("    sync-dir /d0/b-0.1f5d-stray", None));
+        notes.push(note("    sync-dir /data/0/b-0.1f5d-stray", None));
         let logs = Subjects::Logs(vec!["a-0".to_owned(), "b-0".to_owned()]);
         let text = explain(&logs, &notes, "a-0 lacks offset 7");
         assert!(text.contains("node 2 [a-0]: commits (offset 7)"), "{text}");

@@ -185,12 +185,10 @@ impl<'a> Case<'a> {
             facts.push(self.controller_facts());
         }
         facts.extend(fetches::facts(self).or_else(|| {
-            Some(
-                request_text(call)?
-                    .chars()
-                    .take(REQUEST_CHARS_MAX)
-                    .collect(),
-            )
+            // The text ends before the first payload, whose bytes explain nothing.
+            let text = request_text(call)?;
+            let head = text.split("b\"\\").next()?;
+            Some(head.chars().take(REQUEST_CHARS_MAX).collect())
         }));
         facts.join(". ")
     }
