@@ -5,6 +5,7 @@ import os
 import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 import guest
@@ -52,12 +53,13 @@ def upgrade(options: str) -> None:
     before = started_pods()
     shell(f"helm upgrade trialog {PATH} -n logs --reuse-values {options}")
 
-    def is_complete() -> bool:
+    def has_replaced(count: int) -> bool:
         started = started_pods()
         assert len(started) >= len(before) - 1, "two pods are down"
-        return len(started - before) == len(before)
+        return len(started - before) >= count
 
-    eventually(is_complete)
+    for count in range(1, len(before) + 1):
+        eventually(partial(has_replaced, count))
     await_healthy(len(before))
 
 

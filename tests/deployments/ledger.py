@@ -1,5 +1,6 @@
 """Writes numbered records with librdkafka, and compares a topic with the acknowledgements."""
 
+import os
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -71,7 +72,10 @@ class Ledger:
         return sum(map(len, self._acknowledged))
 
     def _produce(self, stop: threading.Event) -> None:
-        producer = Producer({**self.properties, "enable.idempotence": True})
+        # librdkafka's threads spin while a broker is slow, which would starve an emulated one.
+        os.nice(10)
+        options = {"enable.idempotence": True, "message.timeout.ms": TIMEOUT * 1000}
+        producer = Producer({**self.properties, **options})
         while not stop.wait(2):
             self._send(producer)
         self._send(producer)

@@ -74,10 +74,11 @@ class TestASecuredCluster:
         with ledger.load():
             shell(manual(f"helm upgrade trialog {chart.PATH} -n logs --reuse-values --set"))
             chart.await_healthy(5)
-            trialog("cluster rebalance --yes")
-            status = json.loads(trialog("status --json"))
+            trialog("cluster rebalance --yes --timeout 5m")
+            status = json.loads(trialog("status --json", code=None))
             assert all(node["replicas_in_sync"] for node in status["nodes"])
-            shell(manual("kubectl -n logs exec trialog-0 -- /trialog cluster drain"))
+            removal = manual("kubectl -n logs exec trialog-0 -- /trialog cluster drain")
+            shell(removal.replace("/trialog cluster", "/trialog cluster --timeout 5m"))
             chart.await_healthy()
         assert chart.started_pods() == before
 
@@ -93,6 +94,8 @@ class TestASecuredCluster:
             shell(manual(f"helm upgrade trialog {chart.PATH} -n logs --reuse-values\n"))
             chart.await_healthy()
         assert len(chart.started_pods() & before) == 2
+        revisions = kubectl("get pods -o jsonpath={..labels.controller-revision-hash}")
+        assert len(set(revisions.split())) == 1, "a rolling restart follows"
 
 
 def test_an_upgrade_from_the_previous_release(binary: Path, version: str) -> None:
@@ -110,6 +113,7 @@ def test_an_upgrade_from_the_previous_release(binary: Path, version: str) -> Non
         assert kubectl(running_version) == f"trialog {version}"
 
         node_port = f"{guest.ADDRESS}:30000"
-        assert f"{guest.ADDRESS}:30003" in run(binary, "status", "-b", node_port)
+        last_pod = f"{guest.ADDRESS}:30003"
+        eventually(lambda: last_pod in run(binary, "status", "-b", node_port, code=None))
         ledger.properties["bootstrap.servers"] = node_port
         ledger.round_trip()

@@ -32,7 +32,9 @@ def test_clients_with_more_in_flight_than_the_limit(
         "--env=KAFKA_SOCKET_RECEIVE_BUFFER_BYTES=262144",
     ]
     with healthy_container(*options, image, "dev") as container:
-        assert "Memory: 512 MiB" in shell(f"docker logs {container} 2>&1")
+        log = shell(f"docker logs {container} 2>&1")
+        assert "Memory: 512 MiB" in log
+        assert "io_uring is unavailable" in log
         run(binary, "topic", "create", "load", "--partitions=128", "-b", server)
         perf = f"perf -b {server} --existing-topic load --duration 10m --timeout 10m --json"
         # 128 producers with five requests of 900 kB each. A consumer checks every batch.
@@ -40,7 +42,8 @@ def test_clients_with_more_in_flight_than_the_limit(
         produced = json.loads(run(binary, *perf.split(), *write.split()))["produced"]
         assert produced["bytes"] > LIMIT
         backlog = json.loads(run(binary, *perf.split(), "--read-only", "--fetchers=32"))["consumed"]
-        assert backlog["records"] >= produced["records"]
+        # Before it measures, `perf` writes one batch to each partition.
+        assert backlog["records"] >= produced["records"] + 128 * 900
         assert state(container, "Running") == "true"
         # A node that the kernel has killed has the exit code 137.
         stop_cleanly(container)
