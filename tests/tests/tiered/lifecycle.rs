@@ -194,8 +194,9 @@ fn a_topic_is_tiered_and_becomes_local_again() {
     topic.check();
 }
 
+/// No other replica can repair the hole, so the broker reports the loss and then resumes uploads.
 #[test]
-fn a_segment_that_has_lost_records_is_not_uploaded() {
+fn a_segment_that_has_lost_records_is_not_uploaded_silently() {
     let (home, store) = (tempfile::tempdir().expect("a home"), Store::directory());
     let setup = single_node(home.path(), &store);
     let mut broker = setup.start();
@@ -215,11 +216,13 @@ fn a_segment_that_has_lost_records_is_not_uploaded() {
     }
     let broker = setup.start();
     cli.text("topic alter t -X remote.storage.enable=true");
-    until("the gap is reported", || {
-        broker.log_tail().contains("lacks the offsets 1 to 1")
-    });
-    assert!(!status(&broker.bootstrap()).0);
-    assert_eq!(store.objects(), 0);
+    until("the segment is uploaded", || store.objects() > 0);
+    for report in [
+        "lacks the offsets 1 to 1 on this broker, and is not uploaded",
+        "No in-sync replica has them",
+    ] {
+        until(report, || broker.log_tail().contains(report));
+    }
 }
 
 #[test]
