@@ -155,7 +155,7 @@ pub struct Machine {
     pub failing: Option<Failing>,
     /// The next of these operations takes a second. Only scenarios set it. It may be [`CHUNK`], which is not a disk operation.
     pub held: Option<Target>,
-    /// The disk failed or was full in this incarnation: the node may have fenced it.
+    /// The disk failed in this incarnation: the node may have fenced it.
     pub has_disk_failure: bool,
     /// A shutdown was requested.
     pub stopping: bool,

@@ -191,6 +191,12 @@ impl Disk {
         }
     }
 
+    /// Whether a fault limits the free space.
+    #[must_use]
+    pub fn is_short_of_space(&self) -> bool {
+        self.free_bytes.is_some()
+    }
+
     /// While the disk is full, files can be created or grow only in space that was freed since.
     pub fn set_full(&mut self, full: bool) {
         self.free_bytes = full.then_some(0);

@@ -152,7 +152,7 @@ fn audit_derived(env: &mut Env, machine: MachineId, stopped: bool) {
     let mut differences = healthy.filter_map(|(root, dir, tp)| {
         // A stop on a full disk can leave no marker. The next start then recovers from the
         // recovery point, as Kafka's `LogLoader` does without `hadCleanShutdown`.
-        let needs_recovery = env.machines[machine].has_disk_failure
+        let needs_recovery = disk.is_short_of_space()
             && disk
                 .durable_root_file(root, ".kafka_cleanshutdown")
                 .is_none();
