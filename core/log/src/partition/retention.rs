@@ -152,7 +152,7 @@ pub fn decide_active(
     }
     match local_limits(config).map(|(_, value)| value) {
         [0, _] => Decision::Roll,
-        [_, ..0] => Decision::Keep,
+        [_, (..0)] => Decision::Keep,
         [_, retention_ms] => match newest_ms(active, mutants) {
             None => Decision::LoadTimestamp,
             Some(newest) if now_ms.saturating_sub(newest) > retention_ms => Decision::Roll,
