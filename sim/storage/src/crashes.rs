@@ -162,7 +162,8 @@ impl World {
     pub fn recover(&mut self) -> Checked {
         self.open()?;
         self.match_logs()?;
-        self.check_logs()
+        self.check_logs()?;
+        self.check_small_files()
     }
 
     /// What a restart finds in the page cache and then serves must be durable.

@@ -1,7 +1,8 @@
 //! The storage world: the log store alone on a simulated disk, crashed after every disk operation of a short trace.
 //!
 //! A cluster run crashes a few times, so it rarely hits a window that is one operation wide. This world hits each of them. It compares the
-//! store with a plain model through the store's public interface, and decodes Trialog's own files only to classify damage.
+//! store with a plain model through the store's public interface, and decodes Trialog's own files only to classify damage
+//! and to check that a start has understood them.
 #![forbid(unsafe_code)]
 
 mod access_errors;
@@ -14,6 +15,7 @@ mod model;
 mod process;
 mod reads;
 mod setup;
+mod small_files;
 mod startup;
 mod trace;
 mod transactions;
