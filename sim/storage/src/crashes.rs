@@ -74,6 +74,7 @@ const WHILE_RUNNING: [Ending; 8] = [
 
 /// While the store runs, one point in [`RARE_ONE_IN`] also gets one of these.
 const RARE: &[Ending] = &[
+    World::reconfigure_then_crash,
     World::send_invalid_requests,
     World::truncate_all_then_crash,
     World::fail_access_in_recovery,

@@ -5,12 +5,33 @@
 
 use bytes::Bytes;
 use trialog_core::log::format::checkpoint::{CheckpointKind, OffsetsReader};
-use trialog_core::log::format::incarnations;
+use trialog_core::log::format::{incarnations, index_intervals};
 
 use crate::world::{Phase, World};
 use crate::{Checked, require};
 
 impl World {
+    /// Gives each topic its own `index.interval.bytes`, which recovery takes from a file.
+    pub fn reconfigure_then_crash(&mut self) -> Checked {
+        for index in 1..self.partitions.len() {
+            let Some((id, _)) = self.serving(index).filter(|_| self.phase == Phase::Running) else {
+                continue;
+            };
+            let partition = &mut self.partitions[index];
+            let interval = self.process.draws.pick(&[0, 150, 5_000]);
+            partition.config.index_interval_bytes = interval;
+            self.process
+                .trace
+                .note(|| format!("{partition}: set index.interval.bytes={interval}"));
+            let config = partition.config.clone();
+            self.call(|store, _| store.configure(id, config))?;
+        }
+        let steps = self.process.draws.pick(&[10, 200]);
+        self.steps(steps)?;
+        self.crash_somehow();
+        self.recover()
+    }
+
     /// Call after the recovery of an undamaged disk, before the logs are configured.
     pub fn check_small_files(&self) -> Checked {
         if self.phase != Phase::Running {
@@ -57,6 +78,19 @@ impl World {
             "{partition} starts at {}, but its leader epochs list that record as deleted",
             view.start
         );
+        let file = self
+            .process
+            .disk
+            .content(view.dir, &[], index_intervals::FILE);
+        let text = String::from_utf8_lossy(file.unwrap_or_default());
+        let interval = view.config.index_interval_bytes;
+        for (topic, stored) in text.lines().filter_map(|line| line.split_once(' ')) {
+            require!(
+                topic != view.topic || stored.parse::<u32>() == Ok(interval),
+                Derived,
+                "{partition} is recovered with index.interval.bytes={interval} instead of {stored}"
+            );
+        }
         Ok(())
     }
 }
