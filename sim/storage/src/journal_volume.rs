@@ -1,6 +1,7 @@
 //! The faults and checks of a journal on its own volume. Other seeds draw nothing here.
 
 use trialog_core::log::format::checkpoint::CLEAN_SHUTDOWN;
+use trialog_core::log::format::journal::{self, Defect};
 use trialog_core::log::format::journal_link;
 use trialog_sim_base::disk::WrongMount;
 
@@ -14,9 +15,13 @@ impl World {
     pub fn check_links(&self) -> Checked {
         let disk = &self.process.disk;
         for root in (0..self.setup.dirs).filter(|_| self.process.uses_journal_volume) {
-            let has = |name| disk.content(root, &[], name).is_some();
+            // That release reads the link as a journal file, and stops only at a later version.
+            let link = disk.content(root, &[], journal_link::FILE);
+            let defect = link.and_then(|link| journal::decode_prefix(link).1);
+            let is_rejected = matches!(defect, Some(Defect::Version(_)));
+            let is_clean = disk.content(root, &[], CLEAN_SHUTDOWN).is_some();
             require!(
-                has(journal_link::FILE) || has(CLEAN_SHUTDOWN) || !is_locked(disk, root),
+                is_rejected || is_clean || !is_locked(disk, root),
                 Lost,
                 "an earlier release would open /d{root} without its journal"
             );
