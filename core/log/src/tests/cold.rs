@@ -5,6 +5,8 @@ use trialog_wire::ids::{LeaderEpoch, LogId, Offset};
 
 use super::world::{World, batch};
 use super::{small, values, world_with};
+use crate::cache::BlockCache;
+use crate::format::index::SegmentIndex;
 use crate::{Append, LogConfig, LogEvent, Origin, Read, ReadOutcome, Records, StoreConfig};
 
 /// A fetch visits every partition even when its response is full. That must cause no disk read.
@@ -92,6 +94,23 @@ fn readers_that_overflow_the_cache_read_no_block_twice() {
         assert_eq!(ahead.count(), usize::from(offset < 3));
     }
     assert_eq!(world.disk.bytes_read / BATCH_BYTES, 16);
+}
+
+#[test]
+fn the_cache_keeps_the_newest_indexes_that_fit_and_at_least_one() {
+    let entry: Vec<u8> = vec![0, 0, 0, 1, 0, 0, 0, 100];
+    let index = SegmentIndex::decode(entry.into(), bytes::Bytes::new(), 200, 2).expect("valid");
+    for capacity in 0..4 {
+        let mut cache = BlockCache::default();
+        let budget = capacity * index.memory();
+        for base in 0..5 {
+            cache.insert_index(LogId(0), Offset(base), index.clone(), budget);
+        }
+        let is_cached = |base: &i64| cache.index(LogId(0), Offset(*base)).is_some();
+        let kept = (0..5).rev().take_while(is_cached).count() as u64;
+        assert_eq!(kept, capacity.max(1));
+        assert_eq!(cache.bytes(), kept * index.memory());
+    }
 }
 
 /// Apache Kafka compacts logs, and a block may end right before a gap that it left.
