@@ -13,6 +13,7 @@ mod liveness;
 mod log;
 mod network;
 mod process;
+mod requests;
 mod server;
 mod setup;
 mod world;

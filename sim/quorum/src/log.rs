@@ -15,6 +15,7 @@ use trialog_core::quorum::{
 use trialog_core::wire::{Str, batch};
 use trialog_sim_base::choice::Draws;
 
+pub const CLUSTER_ID: &str = "quorum-world";
 pub const LOG: LogId = LogId(0);
 /// A read of so many latest batches needs no disk.
 const CACHED_BATCHES: usize = 3;
@@ -290,7 +291,7 @@ impl MetadataLog for MemoryLog {
     }
 
     fn cluster_id(&self) -> Option<Str> {
-        None
+        Some(Str::from_static(CLUSTER_ID))
     }
 
     fn read(&mut self, _: &mut Cx, _: LogId, read: Read) -> Result<ReadOutcome, ReadError> {

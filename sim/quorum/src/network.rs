@@ -44,6 +44,11 @@ impl Network {
         ConnId(self.connections.len() as u64 - 1)
     }
 
+    /// The node that has accepted a connection.
+    pub fn server_of(&self, conn: ConnId) -> usize {
+        self.connections[conn.0 as usize].ends[Side::Server as usize].node
+    }
+
     pub fn block(&mut self, from: usize, to: usize, until: Instant) {
         self.blocked_until.insert((from, to), until);
     }

@@ -291,7 +291,7 @@ fn api_versions() -> ApiVersionsResponse {
     })
 }
 
-fn decode<M: Message>(header: &RequestHeader, mut body: Reader) -> M {
+pub fn decode<M: Message>(header: &RequestHeader, mut body: Reader) -> M {
     M::decode(&mut body, header.version).expect("a valid request")
 }
 

@@ -332,6 +332,7 @@ impl World {
                     api_name(&frame),
                     conn.0
                 ));
+                self.check_request(node, self.network.server_of(conn), frame.clone())?;
                 self.send(conn, Side::Server, Input::Request(conn, frame));
             }
             Effect::Close { conn, .. } => self.send(conn, Side::Server, Input::Disconnected(conn)),
