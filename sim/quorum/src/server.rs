@@ -38,6 +38,8 @@ pub struct Response {
     pub frame: Parts,
     /// The vote that it grants: the epoch and the candidate.
     pub vote: Option<(LeaderEpoch, NodeId)>,
+    /// For a Vote: the later of the epochs in the request and in the response.
+    pub election_epoch: Option<LeaderEpoch>,
 }
 
 /// A request, by what it waits for.
@@ -178,12 +180,15 @@ fn handle(
             let mut response = quorum.on_vote(cx, log, &request);
             response.node_endpoints = leader_endpoints!(vote_response, quorum);
             let candidate = &request.topics[0].partitions[0];
-            let is_vote = response.topics[0].partitions[0].vote_granted && !candidate.pre_vote;
+            let partition = &response.topics[0].partitions[0];
+            let epoch = LeaderEpoch(candidate.replica_epoch.max(partition.leader_epoch));
+            let is_vote = partition.vote_granted && !candidate.pre_vote;
             Stage::Unsaved(Response {
                 vote: is_vote.then_some((
                     LeaderEpoch(candidate.replica_epoch),
                     NodeId(candidate.replica_id),
                 )),
+                election_epoch: Some(epoch),
                 ..encode(header, &response)
             })
         }
@@ -300,5 +305,6 @@ fn encode<M: Message>(header: &RequestHeader, body: &M) -> Response {
     Response {
         frame: frame.expect("a response that fits its version"),
         vote: None,
+        election_epoch: None,
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use trialog_core::ids::ConnId;
+use trialog_core::ids::{ConnId, LeaderEpoch};
 use trialog_core::io::{ConnectError, Cx, Effect, Token};
 use trialog_core::log::LogEvent;
 use trialog_core::peer::PeerInput;
@@ -26,6 +26,8 @@ const STEPS_AT_ONCE_MAX: u32 = 1_000;
 enum Input {
     Start,
     Peer(PeerInput),
+    /// Has the election's epoch if it responds to a Vote.
+    Response(ConnId, Bytes, Option<LeaderEpoch>),
     Request(ConnId, Bytes),
     Disconnected(ConnId),
     Disk(u64),
@@ -183,8 +185,9 @@ impl World {
             if let Some((epoch, candidate)) = response.vote {
                 self.checker.on_vote(&self.disks[node], epoch, candidate)?;
             }
-            let frame = PeerInput::Frame(conn, without_length(&response.frame));
-            self.send(conn, Side::Client, Input::Peer(frame));
+            let frame = without_length(&response.frame);
+            let input = Input::Response(conn, frame, response.election_epoch);
+            self.send(conn, Side::Client, input);
         }
         self.start_disk_operations(node)?;
         effects
@@ -237,19 +240,12 @@ impl World {
                 self.nodes[node].process = Some(Process::new(self.setup.config(node)));
                 self.call(node, |process, cx, log| process.quorum.start(cx, log, LOG))
             }
-            Input::Peer(input) => {
-                if let PeerInput::Frame(ConnId(conn), frame) = &input {
-                    let bytes = frame.len();
-                    self.runtime.note_io(format_args!(
-                        "node {id} receives a response of {bytes} bytes on connection {conn}"
-                    ));
-                }
-                self.call(node, |process, cx, log| {
-                    process
-                        .quorum
-                        .on_peers(cx, log, |peers, cx| peers.on_input(cx, input));
-                })
-            }
+            Input::Peer(input) => self.call(node, |process, cx, log| {
+                process
+                    .quorum
+                    .on_peers(cx, log, |peers, cx| peers.on_input(cx, input));
+            }),
+            Input::Response(conn, frame, epoch) => self.deliver_response(node, conn, frame, epoch),
             Input::Request(conn, frame) => {
                 self.runtime.note_io(format_args!(
                     "node {id} receives {} on connection {}",
@@ -263,6 +259,40 @@ impl World {
             }
             Input::Disk(operation) => self.complete_disk_operation(node, operation),
         }
+    }
+
+    /// A Vote response of an earlier epoch must neither win nor lose the receiver's campaign.
+    fn deliver_response(
+        &mut self,
+        node: usize,
+        conn: ConnId,
+        frame: Bytes,
+        election_epoch: Option<LeaderEpoch>,
+    ) -> Checked {
+        let (id, bytes) = (node_id(node), frame.len());
+        self.runtime.note_io(format_args!(
+            "node {id} receives a response of {bytes} bytes on connection {}",
+            conn.0
+        ));
+        let mut is_ended_by_outdated = false;
+        self.call(node, |process, cx, log| {
+            let quorum = &mut process.quorum;
+            let before = quorum.status();
+            // The step also handles any queued failures of other requests.
+            let must_keep_role = election_epoch.is_some_and(|epoch| epoch < before.epoch)
+                && matches!(before.state, "prospective" | "candidate")
+                && !quorum.peers().has_replies();
+            quorum.on_peers(cx, log, |peers, cx| {
+                peers.on_input(cx, PeerInput::Frame(conn, frame))
+            });
+            is_ended_by_outdated = must_keep_role && quorum.status().state != before.state;
+        })?;
+        require!(
+            !is_ended_by_outdated,
+            Fencing,
+            "node {id} ends its campaign because of a Vote response of an earlier epoch"
+        );
+        Ok(())
     }
 
     fn start_disk_operations(&mut self, node: usize) -> Checked {

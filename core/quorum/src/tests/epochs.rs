@@ -159,3 +159,23 @@ fn an_early_candidate_that_grants_a_pre_vote_does_not_win_its_own() {
         });
     }
 }
+
+#[test]
+fn a_campaign_counts_only_its_own_responses_from_voters() {
+    for (from, epoch, pre, state) in [
+        (3, 1, false, "candidate"),
+        (3, 2, true, "candidate"),
+        (4, 2, false, "candidate"),
+        (3, 2, false, "leader"),
+    ] {
+        voter().with(|quorum, cx, store| {
+            quorum.start_election(cx, store, false);
+            quorum.start_election(cx, store, false);
+            assert_eq!(quorum.epoch(), LeaderEpoch(2));
+            // A candidate with an empty log needs every vote.
+            quorum.count_vote(cx, store, NodeId(2), (LeaderEpoch(2), false), true);
+            quorum.count_vote(cx, store, NodeId(from), (LeaderEpoch(epoch), pre), true);
+            assert_eq!(quorum.status().state, state);
+        });
+    }
+}
