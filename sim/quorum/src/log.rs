@@ -19,6 +19,8 @@ pub const CLUSTER_ID: &str = "quorum-world";
 pub const LOG: LogId = LogId(0);
 /// A read of so many latest batches needs no disk.
 const CACHED_BATCHES: usize = 3;
+/// Every disk has a partition of this topic, by which an observer recognizes its cluster's snapshots.
+pub const TOPIC_ID: Uuid = Uuid([0x55; 16]);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
@@ -357,7 +359,7 @@ impl MetadataLog for MemoryLog {
     }
 
     fn topic_ids(&self) -> BTreeSet<Uuid> {
-        BTreeSet::new()
+        BTreeSet::from([TOPIC_ID])
     }
 
     fn note_high_watermark(&mut self, _: LogId, offset: Offset) {

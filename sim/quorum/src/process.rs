@@ -1,7 +1,7 @@
 //! A running node: its quorum, its requests, and a metadata image that is one number.
 //!
-//! Each record holds a random number, and the image is their sum. So a snapshot is one record, and
-//! the image reveals any record that was skipped, repeated or replaced.
+//! Each record holds a random number, and the image is their sum. So a snapshot needs one of them,
+//! and the image reveals any record that was skipped, repeated or replaced.
 
 use trialog_core::ids::{ConnId, LeaderEpoch, Offset};
 use trialog_core::io::Cx;
@@ -10,7 +10,7 @@ use trialog_core::time::Instant;
 use trialog_core::wire::MetadataRecord;
 use trialog_sim_base::message;
 
-use crate::log::MemoryLog;
+use crate::log::{MemoryLog, TOPIC_ID};
 use crate::server::{Response, Server};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,7 +84,9 @@ impl Process {
         if self.quorum.is_snapshot_due(cx.now.mono)
             && self.quorum.begin_snapshot(cx, SnapshotId { end, epoch })
         {
-            self.quorum.add_to_snapshot(&[record(sum)]);
+            let topic = message!(TopicRecord { topic_id: TOPIC_ID });
+            self.quorum
+                .add_to_snapshot(&[(topic.into(), 0), record(sum)]);
             self.quorum.finish_snapshot(cx, log);
         }
         if !cx.mutants.is_any_enabled() {
