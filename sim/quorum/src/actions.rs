@@ -17,6 +17,9 @@ use crate::world::World;
 /// No fault lasts longer.
 pub const FAULT_MAX: Duration = Duration::from_secs(8);
 
+/// The length of a diverged tail that may reach beyond the next leader's snapshot.
+const TAIL_BATCHES: usize = 16;
+
 /// It gets the node to act on.
 type Action = fn(&mut World, usize) -> Checked;
 
@@ -45,6 +48,7 @@ pub const TABLE: &[(Action, usize, u64)] = &[
     (World::corrupt_responses, 3, 6),
     (World::fail_snapshot_writes, 3, 6),
     (World::send_invalid_request, 4, 8),
+    (World::interrupt_truncation, 2, 4),
 ];
 
 impl World {
@@ -240,6 +244,49 @@ impl World {
                 self.forget_vote(node)
             }
         }
+    }
+
+    /// An isolated leader writes a long tail, while its successor may trim the common records. It
+    /// loses power while it truncates that tail, or replaces its log by a snapshot.
+    fn interrupt_truncation(&mut self, _: usize) -> Checked {
+        let Some(old) = self.any_leader() else {
+            return Ok(());
+        };
+        self.runtime.note(format_args!(
+            "node {} is isolated for three fetch timeouts",
+            node_id(old)
+        ));
+        let until = self.runtime.now() + 3 * FETCH_TIMEOUT;
+        self.block(old, 0..self.nodes.len(), until);
+        let common_end = self.disks[old].end();
+        for _ in 0..TAIL_BATCHES {
+            self.append()?;
+        }
+        let has_successor = |world: &World| {
+            world
+                .leaders()
+                .any(|(new, process)| new != old && process.is_active())
+        };
+        if !self.run_until(2 * FETCH_TIMEOUT, has_successor)? {
+            return Ok(());
+        }
+        let is_trimmed = |world: &World| {
+            world
+                .leaders()
+                .any(|(new, _)| world.disks[new].start() > common_end)
+        };
+        for _ in 0..TAIL_BATCHES {
+            self.append()?;
+            if self.run_until(FETCH_TIMEOUT / 20, is_trimmed)? {
+                break;
+            }
+        }
+        if self.run_until(FAULT_MAX, |world| {
+            world.disks[old].pending_truncations() > 0
+        })? {
+            self.lose_power(old)?;
+        }
+        Ok(())
     }
 
     pub fn other_than(&mut self, node: usize) -> usize {
