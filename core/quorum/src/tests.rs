@@ -1,5 +1,6 @@
 //! Tests of the metadata log: decoding bytes that Apache Kafka 4.3.1 wrote, and a voter that starts, commits and crashes on an in-memory log.
 
+mod diagnostics;
 mod epochs;
 mod history_check;
 mod interop;
