@@ -217,13 +217,13 @@ impl Watchers {
         }
     }
 
-    /// The indexes in `writers` of the watches from `first` to `last`.
+    /// The indexes in `writers` of the watches from `first` to `last`, where `first <= last`.
     #[inline]
     fn range(&self, first: Watch, last: Watch) -> Range<usize> {
         let Some((front, back)) = self.writers.front().zip(self.writers.back()) else {
             return 0..0;
         };
-        if back.0 < first || last < front.0 || last < first {
+        if back.0 < first || last < front.0 {
             return 0..0;
         }
         if first <= front.0 && back.0 <= last {
