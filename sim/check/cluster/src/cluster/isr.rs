@@ -12,6 +12,7 @@ use trialog_core::wire::{ErrorCode, FetchRequest, Parts, ProduceRequest, Str, ba
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_model::traffic::{Call, Reply};
 
+use super::joining::NewPosition;
 use super::metadata::{min_isr, minus};
 use super::{Checked, Context, PartitionId, ensure, ensure_in_time};
 
@@ -30,6 +31,8 @@ pub(super) struct IsrModel {
     verifying: Vec<PartitionId>,
     /// The last fetch of each follower.
     fetches: BTreeMap<i32, Fetch>,
+    /// It is empty between steps.
+    new_positions: Vec<NewPosition>,
     /// The highest offset that a follower has requested, by partition, leader epoch and follower.
     requested: BTreeMap<(PartitionId, i32, i32), i64>,
     /// The offset of the image that `leaders` follows; `None` while the broker is applying one.
@@ -145,6 +148,9 @@ impl IsrModel {
                 );
                 let highest = self.requested.entry((id, epoch, sender)).or_default();
                 *highest = offset.max(*highest);
+                let broker_epoch = request.replica_state.replica_epoch;
+                let new = NewPosition::of(cx, id, NodeId(sender), broker_epoch, Offset(offset));
+                self.new_positions.extend(new);
                 let log = replica(cx, id).and_then(|replica| cx.node.store().view(replica.log));
                 let (Some(leader), Some(log)) = (self.leaders.get_mut(&id), log) else {
                     continue;
@@ -223,6 +229,9 @@ impl IsrModel {
     }
 
     pub fn stepped(&mut self, cx: Context<'_>, proposals: &mut Proposals) -> Checked {
+        for position in self.new_positions.drain(..) {
+            position.check(cx)?;
+        }
         let is_sample_due = cx.now >= self.sampled_at + SAMPLE_INTERVAL;
         let has_verified = self.verifying.iter().any(|(topic, index)| {
             let replica = cx.node.partitions().find(*topic, PartitionIndex(*index));

@@ -9,6 +9,7 @@ mod cordons;
 mod elections;
 mod heartbeats;
 mod isr;
+mod joining;
 mod leftovers;
 mod metadata;
 mod partitions;
