@@ -1,5 +1,6 @@
 //! Checks Fetch responses: their size, the partitions that they omit, and when they are sent.
 
+mod incremental;
 mod memory;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +14,7 @@ use trialog_sim_model::{Model, NodeView};
 
 use super::followers::Fetched;
 use super::{InFlight, Log, Responses, TopicRef};
+use incremental::Reported;
 use memory::Exchange;
 pub(super) use memory::FetchHistory;
 
@@ -26,6 +28,8 @@ pub(super) struct PartitionParams {
     max_bytes: i32,
     /// The last request named it; otherwise only its session has it.
     is_named: bool,
+    /// Its last entry in a response, unless that failed or a request has named it since.
+    reported: Option<Reported>,
 }
 
 /// The fields of a Fetch request that the checks use.
@@ -69,6 +73,7 @@ impl FetchParams {
                     offset: fetch.fetch_offset,
                     max_bytes: fetch.partition_max_bytes,
                     is_named: true,
+                    reported: None,
                 };
                 (named.clone(), fetch.partition, partition)
             })
@@ -163,7 +168,7 @@ impl Responses {
         }
         let mut sessions = self.sessions.remove(&node_view.machine).unwrap_or_default();
         let log = |named: &TopicRef, index| self.log(request.arrived, named, index, node_view);
-        let all = params.all(&mut sessions, log);
+        let mut all = params.all(&mut sessions, log);
         let mut served_logs = BTreeSet::new();
         let mut rejected = BTreeSet::new();
         let mut totals = Totals::default();
@@ -178,6 +183,16 @@ impl Responses {
                 let has_failed = data.error_code != ErrorCode::NONE
                     || data.diverging_epoch.epoch >= 0
                     || preferred.0 >= 0;
+                if let Some(log) = log
+                    && let Some(partition) = all.get_mut(&log)
+                {
+                    if !has_failed && partition.is_repeated_by(params.epoch, data) {
+                        let name = node_view.name(log);
+                        let message = format!("a fetch session repeats the unchanged {name}");
+                        model.violate(Invariant::Protocol, message);
+                    }
+                    partition.reported = (!has_failed).then(|| Reported::of(params.epoch, data));
+                }
                 match log {
                     Some(log) if has_failed => {
                         rejected.insert(log);
