@@ -16,6 +16,8 @@ mod outages;
 pub mod read;
 pub mod replicas;
 pub mod selector;
+#[cfg(test)]
+mod testing;
 pub mod throttle;
 mod verification;
 mod watchers;

@@ -295,6 +295,7 @@ pub(super) fn report_set_aside(cx: &mut Cx, partition: &Partition, tail: Tail) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::{in_step, replica};
 
     /// The other witnesses that node 1 knows after these states of leader, ISR and ELR.
     fn witnesses(states: &[(i32, &[i32], &[i32])]) -> Option<Vec<i32>> {
@@ -330,6 +331,29 @@ mod tests {
             (2, &[2, 3], &[]),
         ];
         assert_eq!(witnesses(&lagging_joins), Some(vec![]));
+    }
+
+    #[test]
+    fn a_tail_that_is_set_aside_is_an_error_only_below_the_high_watermark() {
+        let follower = replica(3, NodeId(2), NodeId(3));
+        for (from, expected, status) in [
+            (5, Level::Error, "Some of them were committed"),
+            (6, Level::Info, "They were not committed"),
+            (7, Level::Info, "They were not committed"),
+        ] {
+            let tail = Tail {
+                log: follower.log,
+                epoch: follower.assignment().leader_epoch,
+                from: Offset(from),
+                end: Offset(10),
+            };
+            let ((), out) = in_step(|cx| report_set_aside(cx, &follower, tail));
+            let [Event::Note { level, message }] = out.events.as_slice() else {
+                panic!("{:?}", out.events);
+            };
+            assert_eq!(*level, expected, "{message}");
+            assert!(message.contains(status), "{message}");
+        }
     }
 
     #[test]

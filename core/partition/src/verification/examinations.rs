@@ -307,3 +307,6 @@ fn followers_min(partition: &Partition) -> usize {
 fn note(cx: &mut Cx, level: Level, message: String) {
     cx.out.event(Event::Note { level, message });
 }
+
+#[cfg(test)]
+mod tests;
