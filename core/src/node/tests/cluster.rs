@@ -192,6 +192,16 @@ impl Cluster {
             .insert((self.now.mono + MESSAGE, self.nth), (to, message));
     }
 
+    /// The frames that are on their way to a member.
+    pub(super) fn frames_to(&mut self, at: usize) -> impl Iterator<Item = &mut Bytes> {
+        self.queue.values_mut().filter_map(move |(to, message)| {
+            let Message::Frame(_, frame) = message else {
+                return None;
+            };
+            (*to == at).then_some(frame)
+        })
+    }
+
     pub(super) fn step(&mut self, at: usize, input: Input) {
         let mut inputs = VecDeque::from([input]);
         while let Some(input) = inputs.pop_front() {

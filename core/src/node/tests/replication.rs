@@ -1,5 +1,7 @@
 //! Replicated partitions: acknowledged records survive the leader, and a replica that was down catches up.
 
+mod invalid_batches;
+
 use std::time::Duration;
 
 use trialog_base::io::Input;
