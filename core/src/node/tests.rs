@@ -19,6 +19,7 @@ mod offline;
 mod offsets;
 mod quotas;
 mod replication;
+mod rereads;
 mod response_memory;
 mod strays;
 mod wide_produce;
