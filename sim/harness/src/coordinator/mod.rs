@@ -213,6 +213,12 @@ impl<M: Machine, C: Checker<M>> Coordinator<M, C> {
                 Cause::Timer,
                 |machine, _, ctx| while machine.on_timer(ctx) {},
             )?;
+            let now = self.runtime.now();
+            require!(
+                self.machine.next_timer().is_none_or(|due| due > now),
+                Late,
+                "the coordinator has an expired timer that it does not fire, so its node would spin"
+            );
         }
     }
 
