@@ -6,7 +6,7 @@
 
 use trialog_core::wire::{
     AlterShareGroupOffsetsRequest, DeleteGroupsRequest, DeleteShareGroupOffsetsRequest,
-    DescribeShareGroupOffsetsRequest, ShareFetchRequest, ShareGroupDescribeRequest, Str,
+    DescribeShareGroupOffsetsRequest, ErrorCode, ShareFetchRequest, ShareGroupDescribeRequest, Str,
 };
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::{Invariant, message};
@@ -141,20 +141,16 @@ impl Resetter {
         };
         Some(match self.step {
             Step::Reset => {
-                ok(reply
-                    .decode::<AlterShareGroupOffsetsRequest>(cx)?
-                    .responses
-                    .pop()?
-                    .partitions
-                    .pop()?
-                    .error_code)?;
+                let mut response = reply.decode::<AlterShareGroupOffsetsRequest>(cx)?;
+                check_error(cx, &group, response.error_code)?;
+                ok(response.responses.pop()?.partitions.pop()?.error_code)?;
                 self.deleted_start
                     .take()
                     .map_or(Step::DescribeOffsets, Step::AcceptLate)
             }
             Step::DeleteGroup => {
                 let result = reply.decode::<DeleteGroupsRequest>(cx)?.results.pop()?;
-                ok(result.error_code)?;
+                check_error(cx, &group, result.error_code)?;
                 self.deleted_start = Some(start);
                 Step::Reset
             }
@@ -207,17 +203,13 @@ impl Resetter {
                 }
             }
             Step::DescribeGroup => {
-                ok(reply
-                    .decode::<ShareGroupDescribeRequest>(cx)?
-                    .groups
-                    .pop()?
-                    .error_code)?;
+                let mut response = reply.decode::<ShareGroupDescribeRequest>(cx)?;
+                check_error(cx, &group, response.groups.pop()?.error_code)?;
                 Step::Delete
             }
             Step::Delete => {
-                ok(reply
-                    .decode::<DeleteShareGroupOffsetsRequest>(cx)?
-                    .error_code)?;
+                let response = reply.decode::<DeleteShareGroupOffsetsRequest>(cx)?;
+                check_error(cx, &group, response.error_code)?;
                 Step::Reset
             }
         })
@@ -240,4 +232,18 @@ pub(super) fn reset(
         }
     )];
     message!(AlterShareGroupOffsetsRequest { group_id, topics })
+}
+
+/// As [`ok`], but reports the errors that no fault explains: the group has a valid id, and no client
+/// ever joins it.
+fn check_error(cx: &mut Cx<'_>, group: &Str, error: ErrorCode) -> Option<()> {
+    if matches!(
+        error,
+        ErrorCode::NON_EMPTY_GROUP | ErrorCode::INVALID_GROUP_ID
+    ) {
+        let message =
+            format!("a valid request for {group}, which never had a member, got {error:?}");
+        cx.checker.violate(Invariant::ShareDelivery, message);
+    }
+    ok(error)
 }
