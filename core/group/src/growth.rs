@@ -191,3 +191,63 @@ fn name_bytes(name: &Str) -> usize {
 fn text_bytes<const N: usize>(texts: [&Option<Str>; N]) -> usize {
     texts.into_iter().flatten().map(|text| 2 * text.len()).sum()
 }
+
+#[cfg(test)]
+mod tests {
+    use trialog_machine::{Record, Waiter};
+    use trialog_wire::ids::RequestId;
+
+    use super::*;
+    use crate::footprint;
+    use crate::testing::{Bench, listed};
+
+    /// The estimate for a join with ids of these lengths, and the memory of the member's records.
+    fn estimated_and_stored([group, member, client, instance, rack]: [usize; 5]) -> (usize, usize) {
+        let mut bench = Bench::new(&[], &[("t", 1)]);
+        bench.image.features.insert("group.version".into(), 1);
+        let id = Str::from("g".repeat(group));
+        let join = Request::ConsumerGroupHeartbeat(ConsumerGroupHeartbeatRequest {
+            group_id: id.clone(),
+            member_id: "m".repeat(member).into(),
+            instance_id: Some("i".repeat(instance).into()),
+            rack_id: Some("r".repeat(rack).into()),
+            rebalance_timeout_ms: 1_000,
+            subscribed_topic_names: Some(vec!["t".into()]),
+            topic_partitions: Some(Vec::new()),
+            ..Default::default()
+        });
+        let context = RequestContext {
+            waiter: Waiter {
+                request: RequestId(1),
+                part: 0,
+            },
+            version: 1,
+            client_id: "c".repeat(client).into(),
+            client_host: "/127.0.0.1".into(),
+            user: "ANONYMOUS".into(),
+        };
+        let growth = bench.groups.growth_of(&bench.image, &context, &id, &join);
+        bench.step(|groups, ctx| groups.handle(ctx, context, join));
+        let stored = listed(&bench.groups)
+            .into_iter()
+            .filter(|(key, _)| key.windows(4).any(|bytes| bytes == b"mmmm"))
+            .map(|(key, value)| footprint::of_record(&Record { key, value }));
+        (growth.state_bytes, stored.sum())
+    }
+
+    #[test]
+    fn a_longer_id_adds_as_much_to_the_estimate_as_to_the_members_records() {
+        let (estimated_before, stored_before) = estimated_and_stored([10; 5]);
+        for index in 0..5 {
+            let mut lengths = [10; 5];
+            lengths[index] = 30;
+            let (estimated, stored) = estimated_and_stored(lengths);
+            assert!(stored > stored_before, "{lengths:?}");
+            assert_eq!(
+                estimated - estimated_before,
+                stored - stored_before,
+                "{lengths:?}"
+            );
+        }
+    }
+}
