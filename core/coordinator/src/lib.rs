@@ -846,15 +846,4 @@ fn log_error(cx: &mut Cx, message: String) {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn keys_map_to_the_same_partitions_as_in_kafka() {
-        // Java: "group".hashCode() = 98629247.
-        assert_eq!(partition_for("group", 50), PartitionIndex(47));
-        assert_eq!(partition_for("", 50), PartitionIndex(0));
-        // Java: "polygenelubricants".hashCode() is Integer.MIN_VALUE, which has no absolute value.
-        assert_eq!(partition_for("polygenelubricants", 50), PartitionIndex(0));
-    }
-}
+mod tests;
