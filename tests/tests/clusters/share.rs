@@ -297,6 +297,24 @@ fn a_recreated_group_gets_no_acknowledgement_of_its_predecessor() {
 }
 
 #[test]
+fn one_fetch_acquires_a_backlog_of_several_large_batches() {
+    let (_home, broker) = Setup::serve_with(Kind::Trialog, &[ONE_PARTITION]);
+    let cli = Cli(broker.bootstrap());
+    // Together they exceed the smallest read of a share partition.
+    for _ in 0..4 {
+        cli.pipe("produce jobs", format!("{}\n", "x".repeat(50_000)));
+    }
+    let topic = start_at(&mut broker.client(), "g", "jobs", 0);
+    let mut session = Session::new(broker.client(), "g", 0, topic);
+    let mut acquired = 0;
+    until("records are acquired", || {
+        acquired = session.fetch(500, false).unwrap().1.len();
+        acquired > 0
+    });
+    assert_eq!(acquired, 4);
+}
+
+#[test]
 fn kills_and_a_power_cut_lose_no_record_and_no_acceptance() {
     const RECORDS: i64 = 1000;
     let properties = [
