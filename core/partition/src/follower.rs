@@ -28,7 +28,7 @@ use trialog_base::mutate;
 use trialog_base::peer::{Peers, Reply, SetupTimeout};
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
-use trialog_base::work::{JobResult, Scanned};
+use trialog_base::work::{JobResult, ScanRest, Scanned};
 use trialog_log::{LogStore, LogView, RestorePoint};
 use trialog_metadata::Image;
 use trialog_wire::fetch_request::ReplicaState;
@@ -765,6 +765,9 @@ impl Followers {
                 rejection = Some(why);
                 break;
             }
+        }
+        if matches!(scanned.rest, ScanRest::Damage { .. }) && replica.epoch == check.epoch {
+            rejection.get_or_insert_with(|| "a batch has a malformed header".to_owned());
         }
         let topic = partitions
             .of(log)

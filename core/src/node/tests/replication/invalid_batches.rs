@@ -7,6 +7,7 @@ use super::*;
 /// Positions in a batch. The checksum covers neither the base offset nor the leader epoch.
 const BASE_OFFSET_LOW_BYTE: usize = 7;
 const LEADER_EPOCH_HIGH_BYTE: usize = 12;
+const MAGIC: usize = 16;
 const FIRST_RECORD: usize = 61;
 
 const VALUES: &[&str] = &["second", "third"];
@@ -14,6 +15,11 @@ const VALUES: &[&str] = &["second", "third"];
 #[test]
 fn a_corrupt_batch_is_fetched_again() {
     assert_recovers(batch(VALUES).len() - 2, "the batch at offset 1 is damaged");
+}
+
+#[test]
+fn a_batch_with_a_malformed_header_is_fetched_again() {
+    assert_recovers(MAGIC, "a batch has a malformed header");
 }
 
 #[test]
