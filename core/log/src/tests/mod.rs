@@ -5,6 +5,7 @@ mod checkpoints;
 mod cold;
 mod compaction;
 mod damage;
+mod decoders;
 mod deletion;
 mod directories;
 mod full;
