@@ -139,11 +139,22 @@ impl World {
         match self.process.call(|store, cx| store.read(cx, id, read))? {
             Ok(ReadOutcome::Ready(records)) => self.check_records(index, read, &records),
             Ok(ReadOutcome::Later(request)) => {
-                self.requests.insert(request, (index, Request::Read(read)));
-                Ok(())
+                self.add_request(request, index, Request::Read(read))
             }
             Err(error) => self.check_error(index, read.from, &error),
         }
+    }
+
+    /// An id gets one result, so one of two requests that shared it would never complete.
+    fn add_request(&mut self, id: ReadId, index: usize, request: Request) -> Checked {
+        let pending = self.requests.insert(id, (index, request));
+        require!(
+            pending.is_none(),
+            Progress,
+            "{request:?} in {} gets the id of a request in flight: {pending:?}",
+            self.partitions[index]
+        );
+        Ok(())
     }
 
     pub fn on_read_done(&mut self, id: ReadId, result: Result<Records, ReadError>) -> Checked {
@@ -273,8 +284,7 @@ impl World {
         {
             Ok(LookupOutcome::Ready(found)) => self.check_lookup(index, query, Ok(found)),
             Ok(LookupOutcome::Later(request)) => {
-                self.requests
-                    .insert(request, (index, Request::Lookup(query)));
+                self.add_request(request, index, Request::Lookup(query))?;
                 self.take_events().map(drop)
             }
             Err(error) => self.check_lookup(index, query, Err(error)),
