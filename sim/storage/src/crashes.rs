@@ -80,6 +80,7 @@ const RARE: &[Ending] = &[
     World::fail_access_in_recovery,
     World::fail_access_in_service,
     World::restart_and_scrub,
+    World::read_shifted_batches,
 ];
 const RARE_ONE_IN: u64 = 10;
 

@@ -15,6 +15,7 @@ mod model;
 mod process;
 mod reads;
 mod setup;
+mod shifted_batches;
 mod small_files;
 mod startup;
 mod trace;

@@ -132,7 +132,7 @@ impl World {
         self.start_read(index, read)
     }
 
-    fn start_read(&mut self, index: usize, read: Read) -> Checked {
+    pub fn start_read(&mut self, index: usize, read: Read) -> Checked {
         let Some((id, _)) = self.serving(index).filter(|_| read.from < read.below) else {
             return Ok(());
         };
