@@ -43,8 +43,7 @@ bank! {
         missed "one seed in hundreds flips such a bit; a unit test does it",
 
     /// A read that starts at an index entry skips a batch whose base offset is too low.
-    SkipShiftedBatch: on storage [Lost, Altered]
-        missed "the read must start in the damaged batch; a unit test does it",
+    SkipShiftedBatch: on storage [Lost, Altered],
 
     /// A log that has lost its only segment before any checkpoint named it starts again at offset 0.
     RecreateLostOnlySegment: on storage [Undeleted]
