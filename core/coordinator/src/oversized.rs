@@ -133,3 +133,99 @@ impl<M: Machine> Shard<M> {
         self.ledger.stored_bytes() + self.machine.id_bytes() + self.machine.pending_bytes()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use trialog_base::io::Component;
+
+    use super::*;
+    use crate::tests::{TestMachine, loaded_shard};
+    use crate::{Committed, Record};
+
+    /// The limit of a node with 1 GiB, and the largest partition that always loads there.
+    const LIMIT: usize = 640 << 20;
+    const SMALL: usize = 640 << 10;
+    const FIRST: PartitionIndex = PartitionIndex(0);
+
+    fn config() -> Config {
+        Config::single(1, &["/a"], &[("trialog.memory.bytes", "1073741824")]).expect("valid")
+    }
+
+    /// A coordinator with partitions of these sizes. The loading ones come first.
+    fn with_sizes(loading: &[usize], loaded: &[usize]) -> Coordinator<TestMachine> {
+        let mut coordinator = Coordinator::new("state", Component::Group);
+        for (index, &bytes) in loading.iter().chain(loaded).enumerate() {
+            let mut shard = loaded_shard();
+            shard.load = (index < loading.len()).then_some(Load::Next);
+            shard.machine.id_bytes = bytes;
+            coordinator
+                .shards
+                .insert(PartitionIndex(index as i32), shard);
+        }
+        coordinator
+    }
+
+    /// The partitions that are postponed after each loading one has replayed a chunk.
+    fn postponed(loading: &[usize], loaded: &[usize], sibling_bytes: usize) -> Vec<i32> {
+        let mut coordinator = with_sizes(loading, loaded);
+        coordinator.sibling_bytes = sibling_bytes;
+        for index in 0..loading.len() as i32 {
+            coordinator.limit_loads(&config(), PartitionIndex(index));
+        }
+        let shards = coordinator.shards.iter();
+        shards
+            .filter_map(|(index, shard)| shard.oversized.map(|_| index.0))
+            .collect()
+    }
+
+    fn charge(shard: &mut Shard<TestMachine>, key: u8, bytes: Option<usize>) {
+        let record = Record {
+            key: vec![key].into(),
+            value: bytes.map(|bytes| vec![0_u8; bytes].into()),
+        };
+        shard.ledger.charge::<TestMachine>(&record, None);
+    }
+
+    #[test]
+    fn the_largest_loads_are_postponed_until_the_state_of_the_node_fits() {
+        let eighth = LIMIT / 8;
+        let loading = [eighth, 3 * eighth, 2 * eighth];
+        assert!(postponed(&loading, &[eighth], eighth).is_empty());
+        assert_eq!(postponed(&loading, &[eighth + 1], eighth), [1]);
+        assert_eq!(postponed(&loading, &[eighth], eighth + 1), [1]);
+        assert_eq!(postponed(&loading, &[5 * eighth], 0), [1]);
+        assert_eq!(postponed(&loading, &[5 * eighth + 1], 0), [1, 2]);
+    }
+
+    #[test]
+    fn a_small_partition_loads_on_a_full_node() {
+        assert!(postponed(&[SMALL - 1, SMALL], &[LIMIT], 0).is_empty());
+        assert_eq!(postponed(&[SMALL + 1, SMALL], &[LIMIT], 0), [0]);
+    }
+
+    #[test]
+    fn a_postponed_load_frees_its_state_and_measures_its_peak() {
+        let mut coordinator = with_sizes(&[LIMIT], &[]);
+        let shard = coordinator.shards.get_mut(&FIRST).expect("it loads");
+        shard.machine.pending_bytes = 10;
+        shard.committed = Some(Committed::new(shard.machine.clone()));
+        // A record's key and size, and then the peak without the ids.
+        for (key, bytes, peak_bytes) in [
+            (1, Some(1000), 1010),
+            (2, Some(1), 1000 + RECORD_BYTES_MIN),
+            (1, None, 1000 + RECORD_BYTES_MIN),
+        ] {
+            let shard = coordinator.shards.get_mut(&FIRST).expect("it loads");
+            charge(shard, key, bytes);
+            coordinator.limit_loads(&config(), FIRST);
+            let shard = &coordinator.shards[&FIRST];
+            assert_eq!(
+                shard.oversized.expect("too large").peak_bytes,
+                LIMIT + peak_bytes
+            );
+            assert_eq!(shard.machine, TestMachine::default());
+            assert!(shard.committed.is_none());
+            assert_eq!(coordinator.loaded_bytes(), 0);
+        }
+    }
+}

@@ -1,4 +1,4 @@
-//! Tests of the runtime, with a machine that only has timers.
+//! Tests of the runtime, with a machine that only has timers and a size.
 
 use trialog_base::config::Config;
 use trialog_base::config::memory::Budget;
@@ -18,11 +18,13 @@ const LATER: Instant = Instant(2);
 
 /// It has `expired` timers that are due now, and one that is due later.
 #[derive(Clone, Debug, Default, PartialEq)]
-struct TimerMachine {
+pub(super) struct TestMachine {
     expired: usize,
+    pub id_bytes: usize,
+    pub pending_bytes: usize,
 }
 
-impl Machine for TimerMachine {
+impl Machine for TestMachine {
     type Request = ();
     type RequestContext = ();
     type Response = ();
@@ -48,8 +50,14 @@ impl Machine for TimerMachine {
     fn growth<'a>(&self, _: &Image, _: &(), _: &'a Self::Request) -> Option<(&'a Str, Growth)> {
         None
     }
-    fn state_bytes(_: &Record) -> usize {
-        0
+    fn id_bytes(&self) -> usize {
+        self.id_bytes
+    }
+    fn pending_bytes(&self) -> usize {
+        self.pending_bytes
+    }
+    fn state_bytes(record: &Record) -> usize {
+        record.value.as_ref().map_or(0, |value| value.len())
     }
     fn response_bytes(_: &()) -> usize {
         0
@@ -70,24 +78,29 @@ impl Machine for TimerMachine {
     fn on_topics(&mut self, _: &mut ContextOf<Self>, _: &[Str], _: &[Str]) {}
 }
 
+pub(super) fn loaded_shard() -> Shard<TestMachine> {
+    Shard {
+        log: LogId(0),
+        epoch: LeaderEpoch(0),
+        load: None,
+        machine: TestMachine::default(),
+        committed: None,
+        end: Offset(0),
+        held: VecDeque::new(),
+        held_actions: VecDeque::new(),
+        removed: Vec::new(),
+        ledger: Ledger::default(),
+        oversized: None,
+        timers_paused_until: Instant(0),
+    }
+}
+
 /// A coordinator whose loaded partitions have these numbers of expired timers.
-fn with_expired_timers(counts: &[usize]) -> Coordinator<TimerMachine> {
+fn with_expired_timers(counts: &[usize]) -> Coordinator<TestMachine> {
     let mut coordinator = Coordinator::new("state", Component::Group);
     for (index, &expired) in (0..).map(PartitionIndex).zip(counts) {
-        let shard = Shard {
-            log: LogId(0),
-            epoch: LeaderEpoch(0),
-            load: None,
-            machine: TimerMachine { expired },
-            committed: None,
-            end: Offset(0),
-            held: VecDeque::new(),
-            held_actions: VecDeque::new(),
-            removed: Vec::new(),
-            ledger: Ledger::default(),
-            oversized: None,
-            timers_paused_until: Instant(0),
-        };
+        let mut shard = loaded_shard();
+        shard.machine.expired = expired;
         coordinator.shards.insert(index, shard);
         coordinator.timers.set(index, NOW);
     }
@@ -95,7 +108,7 @@ fn with_expired_timers(counts: &[usize]) -> Coordinator<TimerMachine> {
 }
 
 /// Runs one step, and returns how many expired timers each partition still has.
-fn wake_up(coordinator: &mut Coordinator<TimerMachine>) -> Vec<usize> {
+fn wake_up(coordinator: &mut Coordinator<TestMachine>) -> Vec<usize> {
     let config = Config::single(1, &["/a"], &[]).expect("valid");
     let boot = Boot {
         boot_id: [1; 16],
