@@ -198,3 +198,6 @@ impl Sessions {
             || (size > RESERVED_PARTITIONS && self.partitions > PARTITIONS_MAX)
     }
 }
+
+#[cfg(test)]
+mod tests;
