@@ -420,3 +420,6 @@ impl Machine for ShareStates {
         true
     }
 }
+
+#[cfg(test)]
+mod tests;
