@@ -217,8 +217,12 @@ impl Drawn<'_> {
             self.set("trialog.slow.client.timeout.ms", &[300, 1000, 2500]);
         }
         for limit in limits::of_node() {
-            // The lag time must not be below the followers' fetch wait.
-            let conflicts = limit.name.starts_with("replica.") && self.cx.fixes_any("replica.");
+            // The lag time and the idle timeout must outlast the followers' fetch wait. Kafka's
+            // `Selector.maybeCloseOldestConnection` also closes a connection whose fetch waits.
+            let conflicts = match limit.name {
+                "connections.max.idle.ms" => self.cx.fixes_any("replica.fetch.wait.max.ms"),
+                name => name.starts_with("replica.") && self.cx.fixes_any("replica."),
+            };
             if self.one_in(4, limit.name) && !conflicts {
                 self.set(limit.name, &limit.values);
             }
