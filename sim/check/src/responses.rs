@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use trialog_core::collect::set_of;
+use trialog_core::config::memory::Budget;
 use trialog_core::coordinator::TraceEvent;
 use trialog_core::group::Groups;
 use trialog_core::ids::{ConnId, Offset, Uuid};
@@ -473,19 +474,20 @@ impl Responses {
 
     /// Checks the memory of the most frequent responses beside Fetch that can wait for it.
     fn check_other_memory(&mut self, request: &InFlight, parts: &Parts, model: &mut Model) {
-        let bytes = match request.api {
-            ApiKey::Metadata => parts.len(),
+        let (budget, bytes) = match request.api {
+            ApiKey::Metadata => (Budget::Responses, parts.len()),
             ApiKey::ShareFetch => {
                 let response = response_body::<ShareFetchRequest>(parts, request.version);
                 let topics = response.iter().flat_map(|response| &response.responses);
                 let partitions = topics.flat_map(|topic| &topic.partitions);
-                partitions.map(|partition| partition.records.len()).sum()
+                let bytes = partitions.map(|partition| partition.records.len()).sum();
+                (Budget::ShareFetches, bytes)
             }
             _ => return,
         };
         if let Some(memory) = self.memory.get_mut(&request.machine) {
             let contents = vec![(Content::Private, bytes as u64)];
-            memory.check_admission(request.conn, request.correlation, contents, model);
+            memory.check_admission(request.conn, request.correlation, budget, contents, model);
         }
     }
 

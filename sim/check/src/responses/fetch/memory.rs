@@ -125,7 +125,17 @@ impl Responses {
             .batches
             .iter()
             .map(|batch| (Content::Batch(batch.log, batch.last_offset), batch.bytes));
-        memory.check_admission(request.conn, request.correlation, contents.collect(), model);
+        let largest_budget = match fetch.params.follower {
+            Some(_) => Budget::ReplicaFetches,
+            None => Budget::BacklogFetches,
+        };
+        memory.check_admission(
+            request.conn,
+            request.correlation,
+            largest_budget,
+            contents.collect(),
+            model,
+        );
         fetch.check_size(limit, model);
         self.check_budget(fetch, limit, model);
         if fetch.params.follower.is_none() {

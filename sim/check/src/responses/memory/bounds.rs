@@ -53,15 +53,17 @@ impl Limit {
 }
 
 impl NodeMemory {
-    /// Checks that a new response is charged, and that its budget had space for it.
+    /// Checks that a new response is charged, and that its budget had space for it. A response
+    /// may go uncharged only if it is small for `largest_budget`, the largest that it can use.
     pub fn check_admission(
         &mut self,
         conn: ConnId,
         correlation: i32,
+        largest_budget: Budget,
         contents: Vec<(Content, u64)>,
         model: &mut Model,
     ) {
-        let small_bytes = self.limit(Budget::Responses).small_bytes();
+        let small_bytes = self.limit(largest_budget).small_bytes();
         let bytes: u64 = contents.iter().map(|(_, bytes)| bytes).sum();
         let connection = self
             .connections
