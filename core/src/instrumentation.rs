@@ -4,6 +4,7 @@ trialog_base::mutants! {
     CloseOnProduceError = 687,
     AcceptRejectedFetchOnReread = 698,
     KeepRelaxedReplicasElectable = 665,
+    WithdrawReplicaWithoutLog = 699,
     StopFailsWithoutRoom = 12,
     WaitForSpaceToProduce = 457,
     WaitForSpaceToListOffsets = 552,

@@ -134,7 +134,7 @@ impl Incarnation {
             return Withdrawal::Impossible;
         }
         mutate!(cx.mutants, Mutant::KeepRelaxedReplicasElectable => return Withdrawal::Complete);
-        self.relaxed_replicas.withdraw(cx.now.mono, logs)
+        self.relaxed_replicas.withdraw(cx, logs)
     }
 
     /// Whether this process has the addresses of the registered one, and no copy of its files.

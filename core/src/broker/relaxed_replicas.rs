@@ -10,16 +10,23 @@
 //!
 //! The log directories list the relaxed topics until step 3, so a crash repeats the steps. If the
 //! controller keeps a lost replica electable, as Apache Kafka's does, the broker registers as unclean.
+//!
+//! A replica without a log stays electable. The broker has all its synced data, and a log's directory
+//! is synced before its first write, so that replica never had a record. Reported as lost, it would
+//! look like one whose disk is missing, and the broker would not create its log.
 
 use std::time::Duration;
 
+use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_metadata::{Partition, features};
 use trialog_partition::LocalLogs;
 use trialog_wire::AssignReplicasToDirsRequest;
-use trialog_wire::ids::{NodeId, Uuid};
+use trialog_wire::ids::{NodeId, PartitionIndex, Uuid};
 
 use super::directories;
+use crate::instrumentation::Mutant;
 
 /// The pause between two requests.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -43,7 +50,8 @@ pub(super) struct RelaxedReplicas {
 }
 
 impl RelaxedReplicas {
-    pub fn withdraw(&mut self, now: Instant, logs: &LocalLogs) -> Withdrawal {
+    pub fn withdraw(&mut self, cx: &mut Cx, logs: &LocalLogs) -> Withdrawal {
+        let now = cx.now.mono;
         let (image, node) = (logs.image, NodeId(logs.config.node_id()));
         let topics = logs.store.topics_with_unsynced_loss();
         let topics = topics.iter().filter_map(|id| image.topics.by_id(*id));
@@ -55,6 +63,11 @@ impl RelaxedReplicas {
                     .map(|(index, state)| (topic.id, *index, state))
             })
             .filter(|(.., state)| state.replicas.len() > 1 && state.replicas.contains(&node.0))
+            .filter(|(topic, index, _)| {
+                let has_log = logs.store.find(*topic, PartitionIndex(*index)).is_some();
+                mutate!(cx.mutants, Mutant::WithdrawReplicaWithoutLog => let has_log = true);
+                has_log
+            })
             .peekable();
         let (Some(previous), Some(_)) = (image.brokers.get(&node.0), shared.peek()) else {
             return Withdrawal::Complete;

@@ -84,7 +84,11 @@ bank! {
     KeepRelaxedReplicasElectable: on replication [Lost, Isr]
         missed "few seeds lose acknowledged records of a replica that is in the ELR; a scenario covers it",
 
-    /// Such a replica leads after the timeout although it knows a longer log, because it could not write the difference.
+    /// After a power loss, a broker reports a relaxed replica as lost although it never had its log, and then does not create it.
+    WithdrawReplicaWithoutLog: on 3 [Progress]
+        missed "a relaxed topic must get a partition just as its last leader loses power; a scenario covers it",
+
+    /// A restarted replica leads after the timeout although it knows a longer log, because it could not write the difference.
     LeadWhileBlocked: on 3 [Lost]
         missed "the disk that has lost a tail must also be full for the whole timeout; a scenario does it",
 
