@@ -4,6 +4,7 @@
 mod controllers;
 mod limits;
 mod operators;
+mod relaxed_replicas;
 mod voters;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -33,6 +34,8 @@ use super::world::batch;
 use crate::node::Node;
 
 const ROOT: DirId = DirId(1);
+/// The handles of a node's log directories. Most tests configure only the first.
+const ROOTS: [DirId; 2] = [ROOT, DirId(2)];
 const MESSAGE: Duration = Duration::from_millis(1);
 const VOTERS: &str = "1@node-1:9093,2@node-2:9093,3@node-3:9093";
 
@@ -142,15 +145,17 @@ impl Cluster {
             host: format!("node-{}", at + 1),
             port,
         };
+        let paths = member.config.log_dirs().iter();
+        let log_dirs = paths.zip(ROOTS).map(|(path, dir)| LogDirBoot {
+            dir,
+            path: path.clone(),
+            fingerprint: 0,
+            copied: false,
+        });
         let boot = Boot {
             boot_id: [member.incarnation; 16],
             journal_dir: None,
-            log_dirs: vec![LogDirBoot {
-                dir: ROOT,
-                path: "/data".to_owned(),
-                fingerprint: 0,
-                copied: false,
-            }],
+            log_dirs: log_dirs.collect(),
             listeners: vec![listener("PLAINTEXT", 9092), listener("CONTROLLER", 9093)],
         };
         let seed = [member.incarnation * 3 + at as u8; 32];
