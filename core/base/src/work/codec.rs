@@ -197,7 +197,7 @@ pub fn compress(
                 .block_mode(lz4_flex::frame::BlockMode::Independent);
             let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(info, sink);
             io::copy(source, &mut encoder)?;
-            encoder.finish().map_err(io::Error::other)?
+            encoder.finish()?
         }
         Compression::Zstd => {
             let mut encoder = zstd::stream::write::Encoder::new(sink, level)?;

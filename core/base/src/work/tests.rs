@@ -349,6 +349,21 @@ fn a_topics_codec_replaces_the_producers() {
     assert_eq!(fault(&batch, tight).0, 10, "too large once decompressed");
 }
 
+/// Java's producer splits a batch after this error, and fails its records after any other.
+#[test]
+fn a_batch_that_the_topics_codec_makes_too_large_gets_message_too_large() {
+    use Compression::{Gzip, Lz4, Snappy, Zstd};
+    let batch = encode_batch(BatchOptions::default(), &[record(NOW, None, "short")]);
+    for codec in [Gzip, Snappy, Lz4, Zstd] {
+        let tight = ValidateRules {
+            compression: Some(codec),
+            max_message_bytes: batch.len() as i32,
+            ..rules()
+        };
+        assert_eq!(fault(&batch, tight).0, 10, "{codec:?}");
+    }
+}
+
 #[test]
 fn each_record_of_a_compressed_batch_is_limited() {
     let limit = |max_decompressed_message_bytes| ValidateRules {
