@@ -65,8 +65,8 @@ struct Pending {
     held_until: Option<u64>,
     /// A deciding node's metadata has failed the condition, or the node was starting.
     may_be_denied: bool,
-    /// The latest result for each deciding node, with the offset of its metadata.
-    results: BTreeMap<MachineId, (Offset, bool)>,
+    /// The latest result for each deciding node, with its metadata offset and number of ACLs.
+    results: BTreeMap<MachineId, ((Offset, usize), bool)>,
 }
 
 impl Actor<Simulation> for Guests {
@@ -241,17 +241,19 @@ impl Guests {
                     continue;
                 };
                 let image = node.image();
+                // All chunks of the snapshot that a starting node loads have the same offset.
+                let version = (image.offset, image.acls.len());
                 let known = pending
                     .results
                     .get(&machine)
-                    .filter(|(offset, _)| *offset == image.offset);
+                    .filter(|(known, _)| *known == version);
                 // Guests begin after the permanent ACLs are committed, so `allow.everyone.if.no.acl.found` cannot justify a decision without them.
                 let allow_everyone = self.allow_everyone && !image.acls.is_empty();
                 let holds = known.map_or_else(
                     || pending.call.condition.holds(&image.acls, allow_everyone),
                     |(_, holds)| *holds,
                 );
-                pending.results.insert(machine, (image.offset, holds));
+                pending.results.insert(machine, (version, holds));
                 pending.held_until = pending.held_until.max(holds.then_some(self.serial));
                 pending.may_be_denied |=
                     !holds || (!node.is_ready() && !node.controller().is_active());
