@@ -9,7 +9,8 @@
 //! 3. Once the metadata shows that, it registers as intact, and reports their directories again.
 //!
 //! The log directories list the relaxed topics until step 3, so a crash repeats the steps. If the
-//! controller keeps a lost replica electable, as Apache Kafka's does, the broker registers as unclean.
+//! controller keeps a lost replica electable, as Apache Kafka's does, or if such a replica has an
+//! unfinished repair, the broker registers as unclean.
 //!
 //! A replica without a log stays electable. The broker has all its synced data, and a log's directory
 //! is synced before its first write, so that replica never had a record. Reported as lost, it would
@@ -82,17 +83,27 @@ impl RelaxedReplicas {
         if !previous.fenced {
             return Withdrawal::InProgress;
         }
-        let mut electable = shared
-            .filter(|(.., state)| is_electable(state, node))
-            .peekable();
-        let Some((.., first)) = electable.peek() else {
+        let electable = Vec::from_iter(shared.filter(|(.., state)| is_electable(state, node)));
+        let Some((.., first)) = electable.first() else {
             return Withdrawal::Complete;
         };
         if first.directory(node) == Some(Uuid::LOST) || self.requests > REQUESTS_MAX {
             return Withdrawal::Impossible;
         }
+        // The power loss may have undone the end of a repair. Once lost, that replica would wait
+        // for a leader to catch up with, although it may be the only one that can lead.
+        let has_repair = electable.iter().any(|(topic, index, _)| {
+            logs.store
+                .repair_directory(*topic, PartitionIndex(*index))
+                .is_some()
+        });
+        if has_repair {
+            return Withdrawal::Impossible;
+        }
         if !self.is_in_flight && self.next_at <= now {
-            let lost = electable.map(|(topic, index, _)| (Uuid::LOST, topic, index));
+            let lost = electable
+                .into_iter()
+                .map(|(topic, index, _)| (Uuid::LOST, topic, index));
             self.unsent = directories::request(image, node, lost);
             self.is_in_flight = true;
             self.requests += 1;

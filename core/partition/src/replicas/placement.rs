@@ -62,7 +62,7 @@ pub(super) fn reconcile(
         return;
     };
     if let Some(other) = store.find(topic_id, index).filter(|other| *other != log) {
-        let assigned = state.directory(node).and_then(|id| store.directory_of(id));
+        let assigned = directory_among(store, node, state, [log.min(other), log.max(other)]);
         let is_assigned = |log| {
             store
                 .view(log)
@@ -199,6 +199,31 @@ pub(super) fn warn_if_records_lost(
         let level = Level::Warn;
         cx.out.event(Event::Note { level, message });
     }
+}
+
+/// The log directory whose duplicate of a replica is valid.
+///
+/// The report that a replica is lost erases its directory from the metadata. A broker sends one for
+/// a relaxed replica after a power loss, which may have interrupted a move. Outside the ISR and the
+/// ELR the replica need not be complete, so the longer log is the best that it has.
+fn directory_among(
+    store: &LogStore,
+    node: NodeId,
+    state: &Partition,
+    logs: [LogId; 2],
+) -> Option<usize> {
+    let assigned = state.directory(node)?;
+    if assigned != Uuid::LOST || state.isr.contains(&node.0) || state.elr.contains(&node.0) {
+        return store.directory_of(assigned);
+    }
+    let [first, second] = logs.map(|log| store.view(log).filter(|view| view.online));
+    let (first, second) = first.zip(second)?;
+    let longer = if is_behind(first, second) {
+        second
+    } else {
+        first
+    };
+    Some(longer.dir)
 }
 
 /// Does `log` end before `other`? A log whose records are all deleted has no leader epoch, so then only the offsets count.
