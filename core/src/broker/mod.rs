@@ -268,10 +268,10 @@ impl Broker {
     /// When [`Broker::report_status`] is due. `now` is the time of the last step.
     pub fn next_status(&self, now: Instant, image: &Image, alone: bool) -> Option<(Instant, Wake)> {
         self.client.active()?;
-        Some((
-            self.lifecycle.next_deadline(now, image, alone)?,
-            Wake::Broker,
-        ))
+        let lifecycle = self.lifecycle.next_deadline(now, image, alone);
+        let withdrawal = self.incarnation.relaxed_replicas.next_deadline(now);
+        let deadlines = lifecycle.into_iter().chain(withdrawal);
+        Some((deadlines.min()?, Wake::Broker))
     }
 
     /// When [`Broker::report_replicas`] is due.

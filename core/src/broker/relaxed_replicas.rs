@@ -115,6 +115,11 @@ impl RelaxedReplicas {
         self.unsent.take()
     }
 
+    /// The end of the pause after a response.
+    pub fn next_deadline(&self, now: Instant) -> Option<Instant> {
+        (self.next_at > now).then_some(self.next_at)
+    }
+
     /// Only the metadata shows the result.
     pub fn on_response(&mut self, now: Instant) {
         self.is_in_flight = false;
