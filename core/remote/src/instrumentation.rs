@@ -18,6 +18,7 @@ trialog_base::mutants! {
     IgnoreObjectSizes = 522,
     RepairOnLeaderOnly = 523,
     BindFirstStoreAlone = 524,
+    RestoreMarkerAlone = 700,
     FinishUploadsInAnyOrder = 525,
     RestoreWithoutFindingCopies = 529,
     TrustNewLeadersHighWatermark = 554,

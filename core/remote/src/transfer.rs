@@ -4,9 +4,8 @@
 //! copy is still started. That bounds how long after DELETE_SEGMENT_STARTED a write can land.
 //!
 //! A mount can vanish and return during a transfer, which leaves objects in the directory below it.
-//! Such a copy must not finish: the next time that the mount is missing, a lone broker would find a
-//! known copy there, and take that directory for the cluster's store. So a transfer ends once the
-//! marker is missing, and looks for its records again after it has read the marker.
+//! Such a copy must not finish. So a transfer ends once the marker is missing, and looks for its
+//! records again after it has read the marker.
 
 use trialog_base::decision;
 use trialog_base::decision::Subject;

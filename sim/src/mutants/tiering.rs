@@ -49,6 +49,9 @@ bank! {
     RestoreWithoutFindingCopies: on 3 [Tiered],
     /// A broker binds the cluster to a first store that no other broker has seen.
     BindFirstStoreAlone: on 3 [Tiered],
+    /// A lone broker writes the marker to the directory below a missing mount, because it finds a known copy there.
+    RestoreMarkerAlone: on 1 [Tiered]
+        missed "a mount must vanish twice, first during a write that fails; a unit test covers the rule",
     /// The remote metadata counts as current at a new leader's high watermark, which can be too low.
     TrustNewLeadersHighWatermark: on 3 [Tiered],
     /// A tiered log whose checkpointed start is lost checkpoints a start of 0.

@@ -150,7 +150,11 @@ impl Identity {
         let random = Uuid::random_from(ctx.cx.rng.bits(Purpose::StoreId, 0, 0));
         let store = self.bound.or(proposal.map(|proposal| proposal.store));
         let first = Stamp::new(ctx, store.unwrap_or(random), 1);
-        match evidence.obstacle() {
+        let obstacle = evidence.obstacle();
+        mutate!(ctx.cx.mutants, Mutant::RestoreMarkerAlone
+            if is_lone && obstacle == Some(Obstacle::LostMarker) && evidence.sample.found > 0
+            => let obstacle = None);
+        match obstacle {
             None => {
                 decision!(
                     ctx.cx.out,
@@ -204,10 +208,10 @@ impl Evidence {
             (Some(bound), Some(owner)) if bound != owner => Some(Obstacle::WrongStore),
             _ if self.sample.lacks_all() => Some(Obstacle::WrongStore),
             (Some(_), None) if sampled == 0 => Some(Obstacle::WrongStore),
-            // The owner object alone proves nothing, even to a lone broker: if a mount vanishes
-            // during a check, the broker writes one to the directory below it.
-            (Some(_), Some(_)) if sampled == 0 => (!self.is_shared).then_some(Obstacle::LostMarker),
-            (Some(_), _) => needs_second_broker.then_some(Obstacle::LostMarker),
+            // Objects prove nothing to a lone broker. While a mount is missing, its writes land in
+            // the directory below it. If a write times out there and its retry reaches the store,
+            // that directory has a known copy.
+            (Some(_), _) => (!self.is_shared).then_some(Obstacle::LostMarker),
             // The first broker of a rolling upgrade has no second one.
             (None, None) if found > 0 && found == sampled => None,
             // Release 0.4.0 may have uploaded some copies to a wrong store.
@@ -254,5 +258,21 @@ mod tests {
             });
             assert_eq!(evidence.map(Evidence::obstacle), expected, "{case}");
         }
+    }
+
+    #[test]
+    fn a_lone_broker_writes_only_the_first_marker() {
+        let lone = |bound, found| Evidence {
+            bound,
+            owner: None,
+            sample: Sample {
+                sampled: found,
+                found,
+            },
+            is_shared: false,
+            is_lone: true,
+        };
+        assert_eq!(lone(None, 0).obstacle(), None);
+        assert_eq!(lone(Some(Uuid([1; 16])), 1).obstacle(), Some(LostMarker));
     }
 }

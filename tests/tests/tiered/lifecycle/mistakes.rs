@@ -215,7 +215,14 @@ fn status_names_expired_offsets_and_the_command_that_skips_them() {
     }
     let name = objects[3].file_name().expect("a name").to_string_lossy();
     let end: usize = name[..20].parse().expect("an offset");
-    let output = await_problem(&topic.cli, &format!("offsets 0 to {} of t-0", end - 1));
+    // A lone broker cannot distinguish this store from the directory below a missing mount.
+    let output = await_problem(&topic.cli, "but not its marker");
+    let rebind = "cluster rebind-store --broker 1";
+    assert!(output.contains(rebind), "{output}");
+    topic.cli.text(&format!("{rebind} --yes --allow-missing"));
+
+    let lost = format!("offsets 0 to {} of t-0 cannot be read", end - 1);
+    let output = await_problem(&topic.cli, &lost);
     let command = format!("topic delete-records t --partition 0 --before {end}");
     assert!(output.contains(&command), "{output}");
     topic.cli.text(&command);

@@ -70,8 +70,9 @@ impl StoreOperator {
         if self.rebind.is_none() {
             let mut draws = Draws::new(env.seed, "rebind", env.now);
             let tiering = env.actor::<Tiering>();
-            // After a rebind, the owner object may still name the former store.
-            if tiering.model.is_recognizable() && !self.has_rebound {
+            // Only two brokers write a lost marker again. After a rebind, the owner object may
+            // still name the former store.
+            if env.brokers > 1 && tiering.model.is_recognizable() && !self.has_rebound {
                 return None;
             }
             let brokers = (0..env.brokers)
