@@ -58,6 +58,9 @@ struct Process {
     history: history::History,
     /// The inbound connections.
     connections: BTreeMap<ConnId, Connection>,
+    /// The one whose end is the input of this step. The node first runs the Produce requests that
+    /// its batch has deferred, so it can still respond to that connection or close it.
+    ending: Option<ConnId>,
     sessions: fetches::Sessions,
     contacts: controller::Contacts,
 }
@@ -139,7 +142,7 @@ impl Process {
             self.connections
                 .insert(*conn, Connection::new(machine, *listener, now));
         } else if let Input::Closed { conn, .. } = input {
-            self.connections.remove(conn);
+            self.ending = Some(*conn);
         } else if let Input::Sent { conn, .. } = input
             && let Some(connection) = self.connections.get_mut(conn)
         {
@@ -185,6 +188,9 @@ impl Process {
             } else if let Effect::Close { conn, why } = effect {
                 unexplained.extend(closes::check(cx, self, *conn, why));
             }
+        }
+        if let Some(conn) = self.ending.take() {
+            self.connections.remove(&conn);
         }
         self.contacts.on_step(cx);
         if self.history.step.is_multiple_of(PRUNE_INTERVAL) {
