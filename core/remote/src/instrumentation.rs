@@ -19,6 +19,7 @@ trialog_base::mutants! {
     RepairOnLeaderOnly = 523,
     BindFirstStoreAlone = 524,
     RestoreMarkerAlone = 700,
+    KeepGapBetweenCopies = 701,
     FinishUploadsInAnyOrder = 525,
     RestoreWithoutFindingCopies = 529,
     TrustNewLeadersHighWatermark = 554,

@@ -89,6 +89,36 @@ fn awaited(
     ))
 }
 
+/// Lets a follower upload its records between two finished copies.
+///
+/// Uploads finish in order, so the leader lacks those records. For example, a replica that starts
+/// at 70 loses its checkpointed start, while one that still starts at 20 leads and uploads up to 50.
+/// The first one then leads, and uploads from 70. Readers would stop at 50, and the other replica
+/// could delete no further segment.
+pub fn fill_gap(
+    ctx: &mut Context,
+    catalog: &Catalog,
+    uploads: &mut Uploads,
+    log: LogId,
+) -> Option<()> {
+    (ctx.may_write() && ctx.leader_epoch(log).is_none()).then_some(())?;
+    let store = &*ctx.logs.store;
+    let view = store
+        .view(log)
+        .filter(|view| view.copied_end > view.log_start)?;
+    let (remote, epochs, gap) = (catalog.of(&view)?, store.epochs(log)?, view.copied_end);
+    // A copy that ends beyond this replica's log does not count in `copied_end`.
+    remote.find(epochs, gap).is_none().then_some(())?;
+    let end = store.closed_segment(log, gap)?.offsets.end;
+    // A copy of the segment's last record, or of a later one, shows that all its records are stable.
+    let later = Offset(end.0 - 1)..view.end;
+    remote
+        .copies(epochs, later, view.end, ctx.cx.mutants)
+        .next()?;
+    mutate!(ctx.cx.mutants, Mutant::KeepGapBetweenCopies => return None);
+    on_missing(ctx, catalog, uploads, log, gap)
+}
+
 /// Reports the loss, and uploads the segment of `offset` if that is due.
 pub fn on_missing(
     ctx: &mut Context,
@@ -113,7 +143,7 @@ pub fn on_missing(
     let is_due = lost.iter().all(|age| *age >= delay);
     let is_under_way = started.iter().any(|age| *age < 2 * ctx.timeout());
     let problem = format_args!(
-        "the object store has lost or damaged the copy of offset {offset} of {name}, which this broker uploads again"
+        "the object store has no intact copy of offset {offset} of {name}, so this broker uploads it"
     );
     if lost.len() > 2 {
         ctx.report_damage(problem);

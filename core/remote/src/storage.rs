@@ -26,7 +26,7 @@ use crate::deletions::Deletions;
 use crate::health::StoreGauges;
 use crate::indexes::IndexCache;
 use crate::lookup::TimeLookup;
-use crate::probes::Probes;
+use crate::probes::{self, Probes};
 use crate::reads::Reads;
 use crate::report::StoreReport;
 use crate::restores::Restores;
@@ -410,6 +410,7 @@ impl Work {
             ctx.logs.store.note_copied(log, end);
             self.uploads.consider(log);
             self.probes.consider(log);
+            probes::fill_gap(ctx, &self.consumer.catalog, &mut self.uploads, log);
         }
         Some(())
     }

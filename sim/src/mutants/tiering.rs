@@ -49,6 +49,9 @@ bank! {
     RestoreWithoutFindingCopies: on 3 [Tiered],
     /// A broker binds the cluster to a first store that no other broker has seen.
     BindFirstStoreAlone: on 3 [Tiered],
+    /// A follower does not upload the records that its leader has skipped between two copies.
+    KeepGapBetweenCopies: on 3 [Progress]
+        missed "a replica must lose its checkpointed start, and lead after one with an older start",
     /// A lone broker writes the marker to the directory below a missing mount, because it finds a known copy there.
     RestoreMarkerAlone: on 1 [Tiered]
         missed "a mount must vanish twice, first during a write that fails; a unit test covers the rule",
