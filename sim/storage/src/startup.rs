@@ -97,6 +97,18 @@ impl World {
             if partition.is_metadata() && partition.may_be_rejected() && view.end == Offset(0) {
                 continue;
             }
+            // The store opens a metadata log whose oldest segment was removed. The quorum, which this
+            // world lacks, exits unless a snapshot covers it. Kafka too checks that only after it
+            // has loaded the log, in `KafkaMetadataLog.recoverSnapshots`.
+            let is_own_file_damaged =
+                partition.damage == Outcome::Reported && self.damaged_dir.is_none();
+            if partition.is_metadata()
+                && is_own_file_damaged
+                && view.online
+                && view.start > partition.start
+            {
+                continue;
+            }
             if let Some(cause) = view.offline.filter(|_| partition.may_be_rejected()) {
                 self.process
                     .trace
