@@ -106,6 +106,9 @@ pub fn fill_gap(
     let view = store
         .view(log)
         .filter(|view| view.copied_end > view.log_start)?;
+    view.config
+        .tiering
+        .filter(|tiering| !tiering.is_copy_disabled)?;
     let (remote, epochs, gap) = (catalog.of(&view)?, store.epochs(log)?, view.copied_end);
     // A copy that ends beyond this replica's log does not count in `copied_end`.
     remote.find(epochs, gap).is_none().then_some(())?;

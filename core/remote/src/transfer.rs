@@ -44,7 +44,7 @@ const CONFIRMATION: &str = "confirm-upload";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
     FirstCopy,
-    /// The catalog has a finished copy, but the store has lost it.
+    /// The store has lost a finished copy, or the leader has left a gap between two.
     Repair,
 }
 

@@ -1,8 +1,8 @@
 //! Chooses the segments to upload: on a leader the oldest ones without a copy, and on any replica
-//! one whose copy is lost.
+//! one whose copy is lost, or which the leader has skipped.
 //!
 //! The uploads of a partition overlap, but finish in the order of their offsets. So a gap before a
-//! finished copy never stands for records that are still to come.
+//! finished copy never stands for records that the leader has yet to upload.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
@@ -76,7 +76,7 @@ impl Uploads {
         self.candidates.push(log);
     }
 
-    /// The catalog must list copies up to the end of the segment of `offset`.
+    /// The catalog must list a copy that reaches the end of the segment of `offset`, or a later one.
     pub fn repair(&mut self, ctx: &mut Context, log: LogId, offset: Offset) {
         let segment = ctx.logs.store.closed_segment(log, offset);
         if let Some(source) = segment.and_then(|segment| source(ctx, log, segment.offsets.end)) {
@@ -197,7 +197,7 @@ impl Uploads {
         (is_due && is_stable).then(|| self.start(ctx, log, segment, Reason::FirstCopy))?
     }
 
-    /// The lost copies were of stable records, even if this replica has not learned that.
+    /// Records up to the end of a finished copy are stable, even if this replica has not learned that.
     fn start_repair(
         &mut self,
         ctx: &mut Context,
