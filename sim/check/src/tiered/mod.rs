@@ -208,9 +208,8 @@ impl TieredModel {
                 ],
                 is_copy_disabled: tiering.is_copy_disabled,
             }));
-            if view.topic != METADATA_TOPIC {
-                continue;
-            }
+        }
+        for (replica, view) in metadata_replicas(machine) {
             for record in self.read_committed(machine, &view, replica.high_watermark().0) {
                 self.note_finish(view.partition.0, &record);
                 self.apply(record, machines, model)?;
@@ -665,6 +664,19 @@ fn replicas(machine: &Machine) -> impl Iterator<Item = (&Node, &Partition, LogVi
                 node.store().view(replica.log).filter(|view| view.online)?,
             ))
         })
+    })
+}
+
+/// Includes a log that is closing: the step that begins to close it may also commit a record.
+fn metadata_replicas(machine: &Machine) -> impl Iterator<Item = (&Partition, LogView<'_>)> {
+    machine.node().into_iter().flat_map(|node| {
+        let open = node.partitions().iter().filter(|replica| {
+            replica.topic.as_str() == METADATA_TOPIC
+                && replica.is_open()
+                && !replica.is_truncating()
+        });
+        open.filter_map(move |replica| Some((replica, node.store().view(replica.log)?)))
+            .filter(|(_, view)| view.online || (machine.stopping && view.offline.is_none()))
     })
 }
 
