@@ -29,6 +29,7 @@ trialog_base::mutants! {
     ForgetProducersOfLostSnapshot = 23,
     TrustMarkerOfShorterLog = 24,
     DeleteStray = 25,
+    DeleteBeforeEpochSync = 677,
     TellStartBeforeCheckpoint = 26,
     ForgetStartWhileRemoving = 27,
     MakeBeforeNamesakeIsForgotten = 28,

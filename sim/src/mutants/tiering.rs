@@ -52,6 +52,9 @@ bank! {
     /// A follower does not upload the records that its leader has skipped between two copies.
     KeepGapBetweenCopies: on 3 [Progress]
         missed "a replica must lose its checkpointed start, and lead after one with an older start",
+    /// Local retention deletes an uploaded segment before the epoch file has its leader epoch.
+    DeleteBeforeEpochSync: on 3 [Tiered]
+        missed "one write must hang from an election until a power loss; a unit test covers the rule",
     /// A lone broker writes the marker to the directory below a missing mount, because it finds a known copy there.
     RestoreMarkerAlone: on 1 [Tiered]
         missed "a mount must vanish twice, first during a write that fails; a unit test covers the rule",

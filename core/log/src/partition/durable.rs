@@ -87,6 +87,11 @@ impl<'a> DurableLog<'a> {
         self.committed_end().min(self.0.offsets.synced)
     }
 
+    /// Whether the epoch file has the leader epochs of all records below `end`.
+    pub fn has_epochs_below(self, end: Offset) -> bool {
+        self.0.epochs.unsynced_from().is_none_or(|from| from >= end)
+    }
+
     /// Every transaction with a record below this offset has a committed and durable marker.
     pub fn stable_end(self, mutants: &mut Mutants) -> Offset {
         let (data, committed) = (self.0, self.committed_end());

@@ -70,6 +70,13 @@ pub fn decide(
     let tier = log.tier().filter(|_| config.tiering.is_some());
     let is_copied = tier.is_some_and(|tier| end <= tier.copied_end);
     mutate!(mutants, Mutant::KeepUploadedSegments => let is_copied = false);
+    // A replica finds the copies of its own history by their leader epochs. Recovery can derive
+    // those from local batches only.
+    let awaits_epochs = is_copied && !log.has_epochs_below(end);
+    mutate!(mutants, Mutant::DeleteBeforeEpochSync => let awaits_epochs = false);
+    if awaits_epochs {
+        return Decision::Wait;
+    }
     let local = local_limits(config);
     mutate!(mutants, Mutant::HalveLocalRetention if is_copied
         => let local = local.map(|(name, limit)| (name, limit.div_euclid(2))));

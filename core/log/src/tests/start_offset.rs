@@ -2,13 +2,14 @@
 
 use trialog_base::config::tiering::Tiering;
 use trialog_base::mutant::Mutants;
-use trialog_wire::ids::{LogId, Offset};
+use trialog_base::work::ValidBatch;
+use trialog_wire::ids::{LeaderEpoch, LogId, Offset};
 
 use super::world::{World, batch};
 use super::{fails_with, small, small_log, values};
 use crate::format::checkpoint::CheckpointKind;
 use crate::instrumentation::Mutant;
-use crate::{LogConfig, LogEvent};
+use crate::{Append, LogConfig, LogEvent, Origin};
 
 /// A world whose log `t` has 40 records in several segments, all of them durable.
 fn world_of_segments(seed: u64, mutants: Mutants) -> (World, LogId) {
@@ -375,6 +376,52 @@ fn toggle_tiering(world: &mut World, id: LogId) {
     assert!(world.store.is_remote(id, Offset(0)));
     world.store.configure(id, local_log());
     world.store.configure(id, tiered_log());
+}
+
+#[test]
+fn an_uploaded_segment_stays_until_its_leader_epoch_is_synced() {
+    upload_with_late_epochs(Mutants::NONE);
+    assert!(fails_with(
+        Mutant::DeleteBeforeEpochSync,
+        upload_with_late_epochs
+    ));
+}
+
+fn upload_with_late_epochs(mutants: Mutants) {
+    let (mut world, id) = world_of_segments(1, mutants);
+    world.store.configure(id, tiered_log());
+    let epoch = LeaderEpoch(1);
+    world.call(|store, cx| store.begin_epoch(cx, id, epoch));
+    let append = |world: &mut World, n| {
+        let batch = ValidBatch::trusted(&batch(&values(n, 2), 1_000_000, None)).expect("valid");
+        let append = Append {
+            batch,
+            epoch,
+            origin: Origin::Client,
+        };
+        world
+            .call(|store, cx| store.append(cx, id, append))
+            .expect("appended");
+    };
+    world.disk.delay_all();
+    for n in (40..120).step_by(2) {
+        append(&mut world, n);
+        world.settle();
+    }
+    world.store.note_high_watermark(id, Offset(120));
+    world.store.note_copied(id, Offset(120));
+    check_retention(&mut world, id);
+    let local_start = |world: &mut World| {
+        world.settle();
+        while let Some(offsets) = world.store.awaiting_copy(id) {
+            world.call(|store, cx| store.note_found(cx, id, offsets.end));
+            world.settle();
+        }
+        world.store.view(id).expect("there").start
+    };
+    assert!(local_start(&mut world) <= Offset(40));
+    world.disk.release_late();
+    assert!(local_start(&mut world) > Offset(40));
 }
 
 fn check_retention(world: &mut World, id: LogId) {

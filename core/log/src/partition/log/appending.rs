@@ -12,6 +12,7 @@ use crate::disk::{Io, Signal};
 use crate::format::checkpoint::CheckpointKind;
 use crate::format::frontier;
 use crate::instrumentation::Mutant;
+use crate::partition::durable::DurableLog;
 use crate::partition::offsets::Offsets;
 use crate::partition::rolling;
 use crate::partition::writer::WriteState;
@@ -293,10 +294,17 @@ impl Log {
     }
 
     pub fn on_epochs_synced(&mut self, cx: &mut Cx<'_>, io: &mut Io, version: u64) {
+        let log = DurableLog::of(&self.data);
+        let delays_retention = log
+            .tier()
+            .is_some_and(|tier| !log.has_epochs_below(tier.copied_end));
         self.data.epochs.end_write(Some(version));
         self.write_epochs(cx, io);
         self.poll_recovery(cx, io);
         self.resume_appends(cx, io);
+        if delays_retention {
+            self.apply_retention(cx, io);
+        }
     }
 
     pub fn on_epochs_not_written(&mut self) {
