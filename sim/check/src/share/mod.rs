@@ -346,9 +346,13 @@ fn leader<'a>(
     let node = machine.node()?;
     let replica = node.partitions().find(topic, PartitionIndex(index))?;
     let view = node.store().view(replica.log)?;
+    let epoch = replica.assignment().leader_epoch;
+    let nodes = step.machines.iter().filter_map(|other| other.node());
+    let mut views = nodes.filter_map(|other| other.image().topics.partition(topic, index));
     let leader = Leader {
         machine: step.machine,
-        epoch: replica.assignment().leader_epoch.0,
+        epoch: epoch.0,
+        is_superseded: views.any(|known| known.leader_epoch > epoch),
         now: machine.clock.now(step.now).mono,
         config: node.config(),
         overrides: overrides(node, group),

@@ -19,6 +19,8 @@ const RENEW: i8 = 4;
 pub struct Leader<'a> {
     pub machine: MachineId,
     pub epoch: i32,
+    /// The committed metadata of another node has a later leader epoch.
+    pub is_superseded: bool,
     pub now: Instant,
     pub config: &'a Config,
     /// The group's properties in the node's metadata.
@@ -263,6 +265,12 @@ impl SharePartition {
             }
             ErrorCode::INVALID_RECORD_STATE | ErrorCode::INVALID_REQUEST => {
                 self.count(leader, attempt, -1);
+                // The share coordinator fences a former leader, which then drops its locks. So does
+                // Kafka's `SharePartitionManager.fencedSharePartitionHandler`, and the next
+                // `SharePartition` rejects the acknowledgement of a batch that it lacks.
+                if leader.is_superseded && error == ErrorCode::INVALID_RECORD_STATE {
+                    return Ok(());
+                }
                 let is_held = |&(offset, _, count): &_| {
                     self.lock_of(leader, offset, count)
                         .is_some_and(|lock| lock.is_held(leader.now))
