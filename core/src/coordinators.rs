@@ -42,6 +42,7 @@ macro_rules! one {
             | Component::Api
             | Component::Remote
             | Component::Monitor
+            | Component::Controller
             | Component::Broker
             | Component::Forward
             | Component::Producer

@@ -18,8 +18,8 @@ pub mod node;
 
 pub use catalog::{mark, mutant};
 pub use trialog_base::{
-    acl, chunk, collect, config, decision, escape, event, io, keyring, murmur, object, peer,
-    pending, rng, time, work,
+    acl, balance, chunk, collect, config, decision, escape, event, io, keyring, murmur, object,
+    peer, pending, rng, time, work,
 };
 pub use trialog_controller as controller;
 pub use trialog_coordinator as coordinator;

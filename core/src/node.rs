@@ -101,7 +101,7 @@ use trialog_base::rng::Rng;
 use trialog_base::time::{Instant, Now};
 use trialog_base::trigger::Trigger;
 use trialog_base::work::Received;
-use trialog_controller::Controller;
+use trialog_controller::{Controller, Healer};
 use trialog_log::{DiskUsage, LogStore, Sizes};
 use trialog_metadata::{ChangeReporter, Image};
 use trialog_partition::follower::Followers;
@@ -148,6 +148,7 @@ pub struct Node {
     quorum: Quorum,
     outage: Outage,
     controller: Controller,
+    healer: Healer,
     monitor: BrokerMonitor,
     standby: StandbyRegistration,
     /// The committed metadata.
@@ -200,6 +201,7 @@ impl Clone for Node {
             quorum: self.quorum.clone(),
             outage: self.outage.clone(),
             controller: self.controller.clone(),
+            healer: self.healer.clone(),
             monitor: self.monitor.clone(),
             standby: self.standby.clone(),
             image: self.image.clone(),
@@ -266,6 +268,7 @@ impl Node {
             quorum: Quorum::new(QuorumConfig::of(&config, &boot.listeners)),
             standby: StandbyRegistration::default(),
             controller: Controller::new(&config),
+            healer: Healer::default(),
             monitor: BrokerMonitor::new(&config),
             image: Image::default(),
             partitions: Partitions::default(),
@@ -396,6 +399,7 @@ impl Node {
                 Component::Quorum
                 | Component::Remote
                 | Component::Monitor
+                | Component::Controller
                 | Component::Api
                 | Component::Group
                 | Component::Broker
@@ -409,6 +413,7 @@ impl Node {
             Input::Worked { token, result } => match token.component {
                 Component::Log => self.store.on_worked(cx, token, result),
                 Component::Remote => self.with_remote(|remote| remote.on_worked(cx, token, result)),
+                Component::Controller => self.healer.on_worked(cx, token, result),
                 Component::Api => self.api.produce.on_validated(
                     cx,
                     &mut self.conns,
@@ -503,7 +508,11 @@ impl Node {
             Component::Transaction => self.outbound.channels.peers.on_input(cx, input),
             Component::Producer => self.producer.peers.on_input(cx, input),
             Component::Share => self.api.share.client.peers.on_input(cx, input),
-            Component::Log | Component::Api | Component::Group | Component::ShareState => {}
+            Component::Log
+            | Component::Api
+            | Component::Group
+            | Component::ShareState
+            | Component::Controller => {}
         }
     }
 

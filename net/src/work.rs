@@ -2,8 +2,8 @@
 //!
 //! A hand-off to another core costs more than a small job, so each submission runs inline up to a budget and the rest goes to worker threads.
 //! Submissions grow with the load, so a busy node hands off most of its jobs. Clients' batches have their own threads: a few kilobytes of
-//! them can take a second to decompress, which must not delay replication or recovery. Compaction has its own threads too,
-//! with a low priority, and never runs inline.
+//! them can take a second to decompress, which must not delay replication or recovery. Compaction and the planning of moves share
+//! threads with a low priority, and never run inline.
 //!
 //! A job, or the window of its codec, may hold all that it has decompressed. So the queue counts
 //! those bytes, and jobs that exceed their allowance run one at a time on a thread of their own.
@@ -144,7 +144,7 @@ impl Work {
                 | Job::ListBatches(_)
                 | Job::DeadLetters(_) => 0,
                 Job::Validate { .. } => 1,
-                Job::MapKeys(_) | Job::Clean(_) => 2,
+                Job::MapKeys(_) | Job::Clean(_) | Job::PlanMoves(_) => 2,
             };
             let (chunk, chunk_cost) = &mut chunks[kind];
             chunk.push((token, job));
@@ -232,7 +232,7 @@ fn cost(job: &Job) -> usize {
         // Only headers, and a bounded number of them.
         Job::ListBatches(parts) => parts.len() / 64,
         Job::DeadLetters(job) => job.originals.len() * 8 + job.letters.len() * 1024,
-        Job::MapKeys(_) | Job::Clean(_) => INLINE_COST_MAX + 1,
+        Job::MapKeys(_) | Job::Clean(_) | Job::PlanMoves(_) => INLINE_COST_MAX + 1,
     }
 }
 

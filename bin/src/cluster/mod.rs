@@ -2,7 +2,6 @@
 //!
 //! `rebalance`, `drain` and `reassign` read a `snapshot`, let the `planner` place the replicas, show the `plan`, and `execute` it under a `throttle`.
 
-mod balance;
 mod check;
 mod check_store;
 mod config;
@@ -15,7 +14,6 @@ mod moves;
 mod nodes;
 mod obstacles;
 mod plan;
-mod planner;
 mod progress;
 mod rebind_store;
 mod snapshot;

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use trialog_core::wire::Str;
+use trialog_core::work::placement::planner::{self, Goal, State, TooFewBrokers};
 
 use super::plan::{Plan, named};
-use super::planner::{self, Goal, State, TooFewBrokers};
 use super::snapshot::Snapshot;
 use super::throttle::Throttle;
 use super::{execute, nodes};

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use indicatif::DecimalBytes;
 use serde_json::{Value, json};
+use trialog_core::work::placement::planner::{Goal, State};
 
-use super::planner::{Goal, State};
 use super::snapshot::Snapshot;
 use super::throttle::{Side, Throttle};
 use crate::client::TopicPartition;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use trialog_core::wire::ErrorCode;
+use trialog_core::work::placement::planner::{Broker, Goal, Partition, State};
 
-use super::planner::{Broker, Goal, Partition, State};
 use crate::client::reassignments::{self, Reassignment};
 use crate::client::{Client, Error, TopicPartition, address, log_dirs, membership};
 

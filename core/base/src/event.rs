@@ -1,5 +1,6 @@
 //! The node's events, as a closed enum. They feed logs, traces, coverage marks, reports and metrics, and affect no decision.
 
+mod balance;
 mod cleaner;
 mod cluster;
 mod deletion;
@@ -17,6 +18,7 @@ use trialog_wire::ids::{ConnId, Offset};
 
 use crate::config::quotas::QuotaKind;
 use crate::mark::MarkId;
+pub use balance::{BalanceEvent, MoveStage};
 pub use cleaner::CleanerEvent;
 pub use cluster::{BrokerState, ClusterEvent, FailoverReason, FailoverRole, PeerFailure};
 pub use deletion::{DeletionEvent, DeletionReason, Requester};
@@ -175,6 +177,8 @@ pub enum Event {
     },
     /// The node is stopping.
     Stopping,
+    /// A decision of self-healing.
+    Balance(Box<BalanceEvent>),
 }
 
 impl From<DeletionEvent> for Event {

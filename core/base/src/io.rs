@@ -103,6 +103,8 @@ pub enum Component {
     Remote,
     /// A controller's probes of brokers. Their connections carry no bytes, not even a TLS handshake.
     Monitor,
+    /// The self-healing of the active controller.
+    Controller,
 }
 
 impl Component {
@@ -117,7 +119,11 @@ impl Component {
             | Component::Remote => Channel::InterBroker,
             Component::Quorum | Component::Broker | Component::Forward => Channel::Controller,
             Component::Monitor => unreachable!("a probe has no security settings"),
-            Component::Log | Component::Api | Component::Group | Component::ShareState => {
+            Component::Log
+            | Component::Api
+            | Component::Group
+            | Component::ShareState
+            | Component::Controller => {
                 unreachable!("{self:?} opens no connections")
             }
         }
@@ -129,6 +135,7 @@ impl Component {
         match self {
             Component::Log => Trigger::Storage,
             Component::Remote => Trigger::Remote,
+            Component::Controller => Trigger::Controller,
             Component::Monitor => Trigger::Monitor,
             Component::Quorum => Trigger::Quorum,
             Component::Api => Trigger::Requests,

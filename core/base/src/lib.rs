@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 pub mod acl;
+pub mod balance;
 pub mod chunk;
 pub mod collect;
 pub mod config;

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use trialog_base::config::Value;
 use trialog_base::config::table::Kind;
+use trialog_base::config::{Value, broker_key};
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
 use trialog_metadata::{Resource, features};
@@ -215,6 +215,8 @@ impl Controller {
         let mut changed = alteration.changed(before)?;
         if resource.kind != Resource::BROKER {
             changed.retain(|name, value| before.get(name) != value.as_ref());
+        } else if *resource == Resource::all_brokers() {
+            keep_balance_state(alteration, before, &mut changed)?;
         }
         let mut after = before.clone();
         for (name, value) in &changed {
@@ -299,6 +301,23 @@ impl Controller {
             ));
         }
         Ok(())
+    }
+}
+
+/// Without its state, self-healing would leave its throttles behind. AlterConfigs replaces all
+/// properties, so its clients omit the state or send back an older value. It keeps its value then.
+fn keep_balance_state(
+    alteration: &Alteration,
+    before: &BTreeMap<String, String>,
+    changed: &mut Changed,
+) -> Result<(), ApiError> {
+    let name = broker_key::TRIALOG_BALANCE_STATE.name;
+    match changed.remove(name) {
+        Some(value) if !alteration.replaces && value.as_ref() != before.get(name) => {
+            let why = format!("Only the active controller writes {name}.");
+            Err(ApiError::new(ErrorCode::INVALID_CONFIG, why))
+        }
+        Some(_) | None => Ok(()),
     }
 }
 

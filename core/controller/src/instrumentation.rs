@@ -27,4 +27,12 @@ trialog_base::mutants! {
     AdmitCloneAfterEarlyFence = 608,
     DisqualifyDeadBroker = 609,
     StepDownFromFirstChunk = 676,
+    HealWhilePaused = 702,
+    HealDuringOutage = 703,
+    ReplaceRestartingBroker = 704,
+    HealWithoutRacks = 705,
+    AwaitDeadTarget = 706,
+    StartOutdatedMove = 707,
+    LeaveBalanceThrottle = 708,
+    ReplaceOperatorRate = 709,
 }

@@ -145,6 +145,15 @@ impl Controller {
         }
     }
 
+    /// Whether self-healing may place replicas on a broker: it is registered, and neither cordoned nor excluded.
+    pub(super) fn accepts_replicas(&self, broker: i32) -> bool {
+        self.image
+            .brokers
+            .get(&broker)
+            .is_some_and(has_open_directory)
+            && !self.config.balance_excludes(broker)
+    }
+
     /// The initial ISR: the `replicas` whose brokers are active.
     pub(super) fn first_isr(&self, replicas: &[i32]) -> Vec<i32> {
         replicas

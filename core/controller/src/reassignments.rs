@@ -89,7 +89,10 @@ impl Controller {
         let partition = partition
             .ok_or_else(|| unknown(format!("Unable to find partition {name}:{index}.")))?;
         let next = match &requested.replicas {
-            Some(replicas) => self.with_target(partition, replicas, may_resize, placed)?,
+            Some(replicas) => {
+                self.check_target(partition, replicas, may_resize)?;
+                self.with_target(partition, replicas, placed)
+            }
             None => self.reverted(topic, index, partition, mutants)?,
         };
         let change = self.reassigned(topic.id, partition, next);
@@ -100,14 +103,12 @@ impl Controller {
         }))
     }
 
-    /// The partition's state during a reassignment to `target`: it has both the old and the new replicas.
-    fn with_target(
+    fn check_target(
         &self,
         partition: &Partition,
         target: &[i32],
         may_resize: bool,
-        placed: &mut BTreeMap<Uuid, u64>,
-    ) -> Result<Partition, ApiError> {
+    ) -> Result<(), ApiError> {
         self.check_replicas(target, None)?;
         let before = partition.replicas.len() - partition.removing_replicas.len();
         if !may_resize && before != target.len() {
@@ -117,6 +118,16 @@ impl Controller {
             );
             return Err(ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, why));
         }
+        Ok(())
+    }
+
+    /// The partition's state during a reassignment to `target`: it has both the old and the new replicas.
+    pub(super) fn with_target(
+        &self,
+        partition: &Partition,
+        target: &[i32],
+        placed: &mut BTreeMap<Uuid, u64>,
+    ) -> Partition {
         let beyond = |some: &[i32], others: &[i32]| {
             let mut beyond: Vec<i32> = some.to_vec();
             beyond.retain(|id| !others.contains(id));
@@ -138,7 +149,7 @@ impl Controller {
             let known = partition.directory(NodeId(*id));
             known.unwrap_or_else(|| self.in_directories(vec![*id], placed).directories[0])
         });
-        Ok(Partition {
+        Partition {
             directories: directories.collect(),
             isr: left(&partition.isr),
             elr: left(&partition.elr),
@@ -146,7 +157,7 @@ impl Controller {
             removing_replicas: removing,
             replicas,
             ..partition.clone()
-        })
+        }
     }
 
     /// The partition's state after its reassignment is cancelled.
@@ -243,7 +254,7 @@ pub fn list_partition_reassignments(
     }
 }
 
-fn is_reassigned(partition: &Partition) -> bool {
+pub(super) fn is_reassigned(partition: &Partition) -> bool {
     !(partition.adding_replicas.is_empty() && partition.removing_replicas.is_empty())
 }
 

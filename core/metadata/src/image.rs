@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use trialog_base::acl::Acls;
+use trialog_base::balance;
 use trialog_base::config::Dynamic;
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
@@ -165,6 +166,14 @@ impl Image {
     pub fn config(&self, resource: &Resource) -> &BTreeMap<String, String> {
         static NONE: BTreeMap<String, String> = BTreeMap::new();
         self.configs.get(resource).unwrap_or(&NONE)
+    }
+
+    /// The state of self-healing.
+    #[must_use]
+    pub fn balance_state(&self) -> balance::State {
+        let name = trialog_base::config::broker_key::TRIALOG_BALANCE_STATE.name;
+        let text = self.config(&Resource::all_brokers()).get(name);
+        balance::State::parse(text.map_or("", String::as_str))
     }
 
     /// The dynamic properties that apply to broker `id`.

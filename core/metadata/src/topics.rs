@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use trialog_base::balance::Move;
 use trialog_wire::ids::{LeaderEpoch, NodeId, Uuid};
 use trialog_wire::{PartitionChangeRecord, PartitionRecord, Str, TopicRecord};
 
@@ -216,6 +217,22 @@ impl Partition {
             .iter()
             .position(|replica| *replica == node.0)?;
         self.directories.get(at).copied()
+    }
+
+    /// Whether its reassignment in progress is exactly this move of self-healing.
+    #[must_use]
+    pub fn is_in_move(&self, step: &Move) -> bool {
+        let (Some(added), Some(removed)) = (step.added(), step.removed()) else {
+            return false;
+        };
+        self.adding_replicas == [added]
+            && self.removing_replicas == [removed]
+            && self.replicas.split_last() == Some((&removed, &step.to[..]))
+            && step.from.len() == step.to.len()
+            && step
+                .to
+                .iter()
+                .all(|id| *id == added || step.from.contains(id))
     }
 
     pub(super) fn apply(&mut self, change: &PartitionChangeRecord) {

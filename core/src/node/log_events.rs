@@ -104,6 +104,7 @@ impl Node {
                 Component::Quorum
                 | Component::Remote
                 | Component::Monitor
+                | Component::Controller
                 | Component::Log
                 | Component::Broker
                 | Component::Forward

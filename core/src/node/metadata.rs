@@ -82,6 +82,7 @@ impl Node {
             }
             QuorumEvent::Resigned => {
                 self.controller.deactivate(&self.image, cx.mutants);
+                self.healer.deactivate();
                 self.monitor.failovers.abort();
                 self.on_resigned(cx);
             }
@@ -182,6 +183,7 @@ impl Node {
     fn on_changed(&mut self, cx: &mut Cx, delta: Delta) {
         cx.wake(Trigger::Metadata);
         self.monitor.failovers.on_committed(cx, &self.image);
+        self.healer.on_committed(cx.now.mono, &self.image, &delta);
         if delta.configures_brokers() {
             self.config = self.file.overlaid(self.image.dynamic(self.file.node_id()));
             self.store
@@ -341,6 +343,7 @@ impl Node {
             .resume(self.quorum.next_offset(), cx.mutants)
         {
             Ok(Some(records)) => {
+                self.healer.note_unfenced(&self.controller);
                 writer!(self).append(cx, &records);
             }
             Ok(None) => {
@@ -375,6 +378,18 @@ impl Node {
             return false;
         }
         cx.wake(Trigger::Controller);
+        true
+    }
+
+    /// Runs the chunk of self-healing that is due. True if there was one.
+    pub(super) fn heal(&mut self, cx: &mut Cx) -> bool {
+        let Some(records) = self.healer.resume(cx, &mut self.controller) else {
+            return false;
+        };
+        if !records.is_empty() {
+            writer!(self).append(cx, &records);
+            cx.wake(Trigger::Controller);
+        }
         true
     }
 

@@ -76,7 +76,7 @@ const FINAL: Task = Task {
     ..SHORT
 };
 
-pub(super) const TASKS: [Task; 30] = [
+pub(super) const TASKS: [Task; 31] = [
     Task {
         name: "full and stalled disks",
         triggers: &[Storage, Quorum, Metadata],
@@ -147,6 +147,13 @@ pub(super) const TASKS: [Task; 30] = [
         name: "large metadata changes",
         triggers: &[Controller, Quorum],
         run: Run::Repeat(Node::resume_large_changes),
+        ..CHUNKED
+    },
+    Task {
+        name: "self-healing",
+        triggers: &[Controller, Quorum],
+        run: Run::Repeat(Node::heal),
+        timer: |node| node.healer.next_wakeup(&node.controller),
         ..CHUNKED
     },
     Task {

@@ -6,8 +6,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use trialog_core::balance::{Move, Obstacle, Reason, Waiting};
 use trialog_core::config::memory::{Budget, BudgetUsage};
-use trialog_core::ids::{ConnId, DirId, LeaderEpoch, ListenerId, Offset, ProducerId};
+use trialog_core::ids::{ConnId, DirId, LeaderEpoch, ListenerId, Offset, ProducerId, Uuid};
 use trialog_core::io::{
     Boot, CloseReason, Component, ConnectError, DiskDone, DiskError, Entry, Input, JournalDirBoot,
     ListenerBoot, LogDirBoot, Name, Token,
@@ -17,6 +18,7 @@ use trialog_core::sasl::{Outcome, Secret};
 use trialog_core::time::{Instant, WallMs};
 use trialog_core::wire::batch::BatchHeader;
 use trialog_core::work::clean::{Cleaned, InvalidBatch, KeyMap, Mapped};
+use trialog_core::work::placement::healing::Plan;
 use trialog_core::work::{
     BatchSpan, EndMarker, JobResult, PreparedProduce, RecordsFault, RecordsFaultKind,
     RecordsSummary, ScanRest, Scanned, ScannedBatch, UnpackedBatch, UnpackedRecord, ValidBatch,
@@ -389,7 +391,7 @@ macro_rules! newtypes {
         }
     })* };
 }
-newtypes!(ConnId DirId Instant LeaderEpoch ListenerId Offset ProducerId Secret WallMs);
+newtypes!(ConnId DirId Instant LeaderEpoch ListenerId Offset ProducerId Secret Uuid WallMs);
 
 /// It ends the first chunk, so `journal_dir` can be absent, as it is before release 0.6.0.
 impl Item for Boot {
@@ -474,6 +476,9 @@ structures! {
     UnpackedBatch { last, producer, marker, records }
     UnpackedRecord { key, value }
     BatchSpan { first, last, len, producer, has_records }
+    Plan { moves, waiting }
+    Move { reason, topic_id, index, from, to }
+    Waiting { reason, obstacle, partitions, example }
     Mapped { keys, full_at }
     Cleaned { data, headers, is_changed }
     InvalidBatch { offset, reason }
@@ -498,6 +503,23 @@ enums! {
         10 => ShareState {}
         12 => Remote {}
         13 => Monitor {}
+        14 => Controller {}
+    }
+    Reason {
+        0 => DeadBroker {}
+        1 => NewBroker {}
+    }
+    Obstacle {
+        0 => Queued {}
+        1 => Paused {}
+        2 => Outage {}
+        3 => NotDeadYet {}
+        4 => BrokerDown {}
+        5 => Operator {}
+        6 => NoLeader {}
+        7 => OutOfSync {}
+        8 => NoTarget {}
+        9 => Racks {}
     }
     Input {
         0 => Start {}
@@ -578,6 +600,7 @@ enums! {
         6 => Listed { 0: spans }
         7 => DeadLetters { 0: result }
         8 => ScannedEach { 0: scans }
+        9 => Planned { 0: plan }
     }
     RecordsFaultKind {
         0 => Corrupt {}

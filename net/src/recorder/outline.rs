@@ -89,6 +89,7 @@ outlines! {
     31 => ListBatches { token, len }
     32 => DeadLetters { token, len, letters_digest }
     33 => ScanEach { token, blocks, len }
+    34 => PlanMoves { token, partitions, conditions_digest }
     40 => Sasl { conn, role_digest, len }
     41 => Object { token, key_digest, operation_digest, len }
 }
@@ -178,6 +179,11 @@ fn of_job(token: u64, job: &Job) -> Kind {
             token,
             len: job.originals.len() as u64,
             letters_digest: debug_digest(&job.letters),
+        },
+        Job::PlanMoves(cluster) => Kind::PlanMoves {
+            token,
+            partitions: cluster.partitions.len() as u64,
+            conditions_digest: debug_digest(&cluster.conditions),
         },
         Job::MapKeys(job) => Kind::MapKeys {
             token,

@@ -135,6 +135,10 @@ fn check(level: Level, name: &str, text: &str) -> Result<(), Unfit> {
     if OF_LISTENERS.contains(&name) {
         return Err(Unfit::NeedsListener);
     }
+    if level == Level::OneBroker && super::balance::OF_CLUSTER.contains(&name) {
+        let why = "It applies to the cluster, and cannot be set for one broker";
+        return Err(Unfit::Value(ConfigError::invalid(name, text, why)));
+    }
     let base = of_listener(name);
     if let Some(row) = row(base.unwrap_or(name)).filter(|row| is_dynamic(row)) {
         row.parse(text).map_err(Unfit::Value)?;

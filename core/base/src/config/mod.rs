@@ -3,6 +3,7 @@
 //! Holds and validates the values of one node. Never reads a file.
 
 pub mod authorizer;
+mod balance;
 pub mod cache;
 pub mod connections;
 mod detected_memory;
@@ -96,7 +97,7 @@ impl Config {
                 set.insert(to.to_owned(), value);
             }
         }
-        let mut errors = Vec::new();
+        let mut errors = Vec::from_iter(balance::check_file(&set).err());
         let mut values = Vec::with_capacity(table::BROKER.len());
         for row in table::BROKER.iter() {
             values.push(match (set.get(row.name), row.default()) {
@@ -460,6 +461,7 @@ impl Config {
         self.require_quorum(&mut require);
         self.require_available(&mut require);
         self.require_replication(&mut require);
+        self.require_balance(&mut require);
         self.require_security(&mut require);
         self.notes.extend(self.security_notes());
         if self.broker_heartbeat_interval_ms() * 2 > self.broker_session_timeout_ms() {

@@ -1,4 +1,4 @@
-//! Pure jobs over payload bytes. They are too heavy for a step, and are the core's only way to look inside a payload.
+//! Pure jobs that are too heavy for a step. They are the core's only way to look inside a payload.
 //!
 //! A job owns its input and has no other state, so it returns the same result on any thread and machine, at any time.
 
@@ -8,6 +8,7 @@ pub mod dead_letters;
 pub mod decoded;
 mod find;
 mod messages;
+pub mod placement;
 mod prepare;
 mod records;
 mod scan;
@@ -67,6 +68,8 @@ pub enum Job {
     ListBatches(Parts),
     /// Build a batch for the dead-letter topic of a share group.
     DeadLetters(Box<dead_letters::DeadLetters>),
+    /// Plan the moves of self-healing.
+    PlanMoves(Box<placement::healing::Cluster>),
 }
 
 /// The result of a job.
@@ -90,6 +93,8 @@ pub enum JobResult {
     Listed(Vec<BatchSpan>),
     /// Of [`Job::DeadLetters`]: the batch, and the offset after the last record that it covers.
     DeadLetters(Result<(Bytes, Offset), RecordsFault>),
+    /// Of [`Job::PlanMoves`].
+    Planned(placement::healing::Plan),
 }
 
 /// One batch of an internal topic.
@@ -337,6 +342,7 @@ fn execute(job: &mut Job, budget: &mut u64) -> JobResult {
         Job::Unpack { block } => JobResult::Unpacked(unpack::unpack(block, budget)),
         Job::ListBatches(parts) => JobResult::Listed(spans::list(parts)),
         Job::DeadLetters(job) => JobResult::DeadLetters(dead_letters::build(job, budget)),
+        Job::PlanMoves(cluster) => JobResult::Planned(placement::healing::plan(cluster)),
         // These have a limit of their own, and always run to their end.
         Job::MapKeys(job) => JobResult::Mapped(clean::map_keys(job)),
         Job::Clean(job) => JobResult::Cleaned(clean::clean(job)),

@@ -238,6 +238,7 @@ impl Redactor {
             }
             JobResult::Mapped(Err(_))
             | JobResult::Cleaned(Err(_))
+            | JobResult::Planned(_)
             | JobResult::DeadLetters(_)
             | JobResult::Listed(_) => {}
             // Only the topics of coordinators are unpacked, and a replay needs their records.

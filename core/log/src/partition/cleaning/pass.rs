@@ -318,6 +318,7 @@ impl Pass {
             | JobResult::Unpacked(_)
             | JobResult::Listed(_)
             | JobResult::ScannedEach(_)
+            | JobResult::Planned(_)
             | JobResult::DeadLetters(_) => {}
         }
         Ok(())

@@ -475,6 +475,7 @@ impl Cursor {
                 | JobResult::Validated(_)
                 | JobResult::Unpacked(_)
                 | JobResult::Listed(_)
+                | JobResult::Planned(_)
                 | JobResult::DeadLetters(_)
                 | JobResult::Mapped(_)
                 | JobResult::Cleaned(_),

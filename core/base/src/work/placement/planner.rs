@@ -4,15 +4,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::TopicPartition;
 use super::balance::{self, Item};
-use crate::client::TopicPartition;
 
 /// Only an active broker gets new replicas or leaders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum State {
+    /// It runs, and has an open log directory.
     Active,
     /// All its log directories are cordoned or offline.
     Cordoned,
+    /// It is registered, but down.
     Fenced,
     /// A replica names it, but the cluster does not know it.
     Unregistered,
@@ -23,6 +25,7 @@ pub enum State {
 pub struct Broker {
     /// Brokers without a rack share one, as in the controller's own placement.
     pub rack: Option<String>,
+    /// Whether it can take replicas.
     pub state: State,
     /// The usable space of its log directories, if it is known.
     pub free_bytes: Option<u64>,
@@ -31,9 +34,11 @@ pub struct Broker {
 /// A partition as it is, or as it will be after its reassignment in progress.
 #[derive(Debug)]
 pub struct Partition {
+    /// Its name.
     pub name: TopicPartition,
     /// Never empty. The first is the preferred leader.
     pub replicas: Vec<i32>,
+    /// Without one, the partition cannot move.
     pub leader: Option<i32>,
     /// The size of its largest replica.
     pub bytes: u64,
@@ -43,15 +48,22 @@ pub struct Partition {
 #[derive(Debug)]
 pub enum Goal {
     /// Replicas on fenced brokers stay there, unless a lower replication factor drops them.
-    Rebalance { replication_factor: Option<usize> },
-    /// Only the replicas of `brokers` move. With `may_lower`, those that no broker can take are dropped.
+    Rebalance {
+        /// `None` keeps that of each partition.
+        replication_factor: Option<usize>,
+    },
+    /// Only the replicas of `brokers` move.
     Drain {
+        /// The brokers to empty.
         brokers: BTreeSet<i32>,
+        /// Drop the replicas that no broker can take.
         may_lower: bool,
     },
     /// The operator has chosen the replicas of one partition.
     Reassign {
+        /// The partition.
         partition: TopicPartition,
+        /// Its new replicas.
         replicas: Vec<i32>,
     },
 }
@@ -59,8 +71,11 @@ pub enum Goal {
 /// A partition needs more brokers than it can have.
 #[derive(Debug)]
 pub struct TooFewBrokers {
+    /// The first such partition.
     pub partition: TopicPartition,
+    /// Its replication factor.
     pub needed: usize,
+    /// The brokers that can hold it.
     pub available: usize,
 }
 
@@ -95,7 +110,7 @@ impl Partition {
     }
 }
 
-/// Returns the new replicas of each partition. `brokers` must include all that have replicas, and `partitions` must be sorted.
+/// Returns the new replicas of each partition. `brokers` must include all that have replicas, and the partitions of a topic must be adjacent.
 pub fn assign(
     brokers: &BTreeMap<i32, Broker>,
     partitions: &[Partition],
