@@ -93,6 +93,7 @@ trialog_base::mutants! {
     StayOfflineWithSpace = 292,
     ControlOnFullDisk = 293,
     HeartbeatOnFullDisk = 294,
+    HealOntoFullDisk = 712,
     GiveUpShutdownEarly = 295,
     StopWithoutHandover = 296,
     StopBeforeSuccessor = 297,

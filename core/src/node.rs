@@ -449,13 +449,14 @@ impl Node {
                 dir,
                 total_bytes,
                 usable_bytes,
-            } => self.store.note_usage(
-                dir as usize,
-                DiskUsage {
+            } => {
+                let usage = DiskUsage {
                     total_bytes,
                     usable_bytes,
-                },
-            ),
+                };
+                self.store.note_usage(dir as usize, usage);
+                self.review_healing_targets(cx);
+            }
             Input::DriverMemory { budgets } => self.driver_memory = budgets,
             Input::Wakeup => {
                 self.store.on_wakeup(cx);

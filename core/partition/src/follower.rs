@@ -7,6 +7,7 @@
 mod append;
 mod bounds;
 mod catch_up;
+mod declining;
 mod fetcher;
 mod fetcher_id;
 mod requests;
@@ -96,6 +97,8 @@ pub struct Followers {
     /// must fetch from the log start offset, because the leader serves nothing below it.
     mid_batch_starts: BTreeMap<LogId, Offset>,
     throttling: FollowerThrottle,
+    /// The new replicas for which the broker has no space.
+    declined: BTreeSet<LogId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,6 +129,8 @@ enum Phase {
     Backoff(Instant),
     /// The replica waits for a grant of the throttle.
     Held,
+    /// The replica waits for disk space, or for the cancellation of its move.
+    Declined,
 }
 
 /// A broker's epoch, and whether it is fenced.
@@ -172,6 +177,7 @@ impl Followers {
             backoffs: BTreeSet::new(),
             mid_batch_starts: BTreeMap::new(),
             throttling: FollowerThrottle::new(config),
+            declined: BTreeSet::new(),
         }
     }
 
@@ -362,6 +368,7 @@ impl Followers {
                 }
             }
             if self.fetchers[&id].has_partitions() {
+                self.stop_declined(cx, store, partitions, image, id);
                 self.hold_throttled(cx, store, partitions, id);
                 self.grant_held(cx);
             }

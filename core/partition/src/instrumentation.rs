@@ -72,6 +72,8 @@ trialog_base::mutants! {
     SpreadRemovedHead = 664,
     IgnoreLateWitness = 666,
     ReportMovedReplicaAsUnknown = 688,
+    FetchDeclinedReplica = 713,
+    StopAwaitedTarget = 714,
 }
 
 trialog_base::marks! {

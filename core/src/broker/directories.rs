@@ -18,6 +18,7 @@ use trialog_wire::ids::{LogId, NodeId, Offset, Uuid};
 use trialog_wire::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, ErrorCode};
 
 use super::disk_space::{DiskSpace, is_unwritable, min_isr};
+use super::healing_targets::HealingTargets;
 use super::repair;
 use crate::instrumentation::Mutant;
 
@@ -42,6 +43,7 @@ pub struct DirectoryReports {
     repaired: BTreeSet<LogId>,
     next_at: Instant,
     disk_space: DiskSpace,
+    pub healing_targets: HealingTargets,
 }
 
 impl DirectoryReports {
@@ -54,6 +56,7 @@ impl DirectoryReports {
             repaired: BTreeSet::new(),
             next_at: Instant(0),
             disk_space: DiskSpace::new(log_dirs),
+            healing_targets: HealingTargets::default(),
         }
     }
 
@@ -206,7 +209,7 @@ impl DirectoryReports {
             && store.is_repairing(log)
             && !self.repaired.contains(&log);
         mutate!(cx.mutants, Mutant::ReportRepairEarly => let awaits_repair = false);
-        if awaits_repair {
+        if awaits_repair || self.healing_targets.is_declined(log) {
             return Some(Uuid::LOST);
         }
         let partition = logs.partitions.of(log)?;

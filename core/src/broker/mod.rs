@@ -7,6 +7,7 @@ mod conflict;
 mod cordons;
 mod directories;
 mod disk_space;
+mod healing_targets;
 mod incarnation;
 mod lifecycle;
 mod previous_epoch;

@@ -79,6 +79,7 @@ impl Node {
 
     /// Lets the broker react to full and stalled disks.
     pub(super) fn watch_disks(&mut self, cx: &mut Cx) {
+        self.review_healing_targets(cx);
         let was_withdrawn = self.broker.is_withdrawn();
         self.broker
             .watch_disk_space(cx, &logs!(self), &mut self.quorum);

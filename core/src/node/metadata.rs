@@ -220,6 +220,10 @@ impl Node {
         if delta.acls {
             self.api.fetch.on_acls_changed();
         }
+        if delta.configures_brokers() {
+            let targets = &mut self.broker.directories.healing_targets;
+            targets.reload(&self.image, self.id);
+        }
         if delta.configures_brokers() || delta.features || delta.cluster {
             self.broker.review_cordons(cx.now.mono, &logs!(self));
         }

@@ -10,6 +10,7 @@ use crate::instrumentation::Mutant;
 impl Node {
     /// Runs the replica fetchers.
     pub(super) fn replicate(&mut self, cx: &mut Cx) {
+        self.review_healing_targets(cx);
         for log in self.partitions.take_reassigned() {
             self.broker.directories.review(log);
             cx.wake(Trigger::Broker);
@@ -38,6 +39,19 @@ impl Node {
         self.complete_commits(cx);
         for log in self.followers.catch_up.take_reached() {
             self.broker.directories.on_caught_up(log);
+            cx.wake(Trigger::Broker);
+        }
+    }
+
+    /// Declines the replicas of self-healing that lack space, and resumes the others. It must run
+    /// after each change of the disks, the metadata or the local replicas, before the next fetch.
+    pub(super) fn review_healing_targets(&mut self, cx: &mut Cx) {
+        let directories = &mut self.broker.directories;
+        let changed = directories.healing_targets.review(cx, &logs!(self));
+        for log in changed {
+            let is_declined = directories.healing_targets.is_declined(log);
+            self.followers.set_declined(cx, log, is_declined);
+            directories.review(log);
             cx.wake(Trigger::Broker);
         }
     }

@@ -63,6 +63,8 @@ enum Command {
     /// Lists the directories of the partition with this name.
     Directories(String),
     Full(bool),
+    /// Reports this percentage of each log directory as free.
+    FreeSpace(u64),
     Contended,
     /// `None` ends the stall.
     Stall(Option<Stall>),
@@ -182,6 +184,7 @@ impl Statement {
             }
             Command::Directories(dir) => runner.directories(machine, &dir),
             Command::Full(full) => runner.full(machine, full),
+            Command::FreeSpace(percent) => runner.report_free_space(machine, percent),
             Command::Stall(stall) => runner.stall(machine, stall),
             Command::Contended => runner.contended(machine),
             Command::LogDirs(log_dirs) => {
@@ -240,6 +243,7 @@ impl Command {
             | Command::Corrupt(..)
             | Command::Directories(_)
             | Command::Full(_)
+            | Command::FreeSpace(_)
             | Command::Stall(_)
             | Command::Contended => true,
             Command::Call(_)
@@ -367,6 +371,10 @@ fn parse(words: &[&str], nodes: usize) -> Option<Command> {
             blocks_syncs: *how == "hangs",
             root: target(how, location)?.root,
         }))),
+        ["disk", "reports", percent, "free"] => {
+            let percent: u64 = percent.strip_suffix('%')?.parse().ok()?;
+            (percent <= 100).then_some(Command::FreeSpace(percent))
+        }
         ["disk", "resumes"] => Some(Command::Stall(None)),
         ["log", "directories", count @ ("1" | "2" | "3")] => {
             Some(Command::LogDirs(count.parse().ok()?))

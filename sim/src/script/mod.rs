@@ -60,6 +60,7 @@ begin with # before a block are comments. Without `nodes`, it runs on one node.
   sleep 500ms|20s
   crash | power cut [keeps all] | stop | start
   fail KIND [in DIR] | hold KIND [in DIR] | no room for FILE | disk full [to stay] | disk has room
+  disk reports N% free                the free space that the node measures until it restarts; writes still succeed
   disk freezes [in DIR] | disk hangs [in DIR] | disk resumes     writes block; syncs block; both complete again
   rot TOPIC-N byte=AT | slow work | memory BYTES | metadata batches of RECORDS | wait for transaction
   damage NODE KIND [TOPIC-N] HOW [COUNT]

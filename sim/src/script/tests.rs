@@ -34,6 +34,7 @@ fn lines_are_parsed_or_rejected() {
         "produce t a",
         "produce t-0 at=9223372036854775807 a",
         "produce t-0 step=-9223372036854775808 a",
+        "disk reports 101% free",
         "sleep 5",
         "sleep 601s",
         "sleep 18446744073709551615s",

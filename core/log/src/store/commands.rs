@@ -502,7 +502,9 @@ impl LogStore {
             .ok_or("the log is offline")
     }
 
-    pub(super) fn path_of(&self, id: LogId) -> String {
+    /// The path of a log, for messages; empty if the log is gone.
+    #[must_use]
+    pub fn path_of(&self, id: LogId) -> String {
         self.logs
             .get(id)
             .map(|log| log.identity().path(&self.io))

@@ -137,7 +137,7 @@ impl Followers {
     }
 
     /// True if the leader's high watermark may wait for the replica: it is in the ISR, has all committed records, or recently had them.
-    fn is_in_sync(&self, cx: &mut Cx, store: &LogStore, partition: &Partition) -> bool {
+    pub(super) fn is_in_sync(&self, cx: &mut Cx, store: &LogStore, partition: &Partition) -> bool {
         let (replica, view) = (self.replicas.get(&partition.log), store.view(partition.log));
         partition.assignment().isr.contains(&self.node)
             || replica.zip(view).is_some_and(|(replica, view)| {

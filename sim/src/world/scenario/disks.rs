@@ -1,5 +1,6 @@
 //! The scenario commands that list, back up, damage and destroy the disks of a machine.
 
+use trialog_core::io::Input;
 use trialog_sim_base::damage::{Cell, Extent, How};
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::machine::path;
@@ -37,6 +38,23 @@ impl Runner {
             true => "none".to_owned(),
             false => paths.join("\n"),
         }
+    }
+
+    /// Reports the free space of all log directories to a node, which forgets it at a restart. The
+    /// volumes are too large to limit the journal, and writes still succeed.
+    pub(crate) fn report_free_space(&mut self, machine: MachineId, percent: u64) -> String {
+        if !self.env.machines[machine].runs() {
+            return format!("node {} is down", machine + 1);
+        }
+        for root in 0..self.env.machines[machine].disk.roots() {
+            let usage = Input::DiskUsage {
+                dir: u32::try_from(root).expect("a machine has few log directories"),
+                total_bytes: 100 << 40,
+                usable_bytes: percent << 40,
+            };
+            self.env.step_node(machine, usage);
+        }
+        "reported".to_owned()
     }
 
     /// Deletes a file in `__cluster_metadata-0` of machines that are down.

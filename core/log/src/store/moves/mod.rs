@@ -99,6 +99,12 @@ impl LogStore {
         })
     }
 
+    /// Whether a log has changed its directory, and [`LogEvent::StorageChanged`] is yet to follow.
+    #[must_use]
+    pub fn is_switching_directory(&self, id: LogId) -> bool {
+        self.moves.current.contains_key(&id) && self.move_of(id).is_none()
+    }
+
     /// Estimates how many offsets a move has yet to copy.
     #[must_use]
     pub fn move_lag(&self, id: LogId) -> Option<i64> {
