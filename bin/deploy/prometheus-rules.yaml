@@ -69,6 +69,21 @@ groups:
           summary: "{{ $value }} partitions are under-replicated."
           description: "`trialog status` names the missing replicas."
 
+      - alert: TrialogSelfHealingBlocked
+        expr: sum by (job, state) (trialog_balance_moves{state=~"outage|no-target|racks"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Self-healing cannot move {{ $value }} partitions: {{ $labels.state }}."
+          description: "Start the brokers that are down, or add one. `trialog cluster balance` has the remedy for this obstacle."
+
+      - alert: TrialogSelfHealingSlow
+        expr: max by (job) (trialog_balance_oldest_move_seconds) > 21600
+        labels: {severity: warning}
+        annotations:
+          summary: "A move of self-healing has run for {{ $value | humanizeDuration }}."
+          description: "`trialog cluster balance` names the partition. Its in-sync traffic counts against trialog.balance.rate, so raise that."
+
       - alert: TrialogUncleanLeaderElection
         expr: increase(kafka_controller_controllerstats_uncleanleaderelections_total[15m]) > 0
         labels: {severity: critical}

@@ -44,7 +44,7 @@ impl Clock {
 }
 
 /// Milliseconds since 1970; negative before.
-fn wall() -> WallMs {
+pub(crate) fn wall() -> WallMs {
     let ms = |since: Duration| i64::try_from(since.as_millis()).unwrap_or(i64::MAX);
     WallMs(match SystemTime::now().duration_since(UNIX_EPOCH) {
         Ok(since) => ms(since),

@@ -18,6 +18,9 @@ const RECOVERING: i8 = 1;
 #[derive(Clone, Debug, Default)]
 pub struct ChangeReporter {
     brokers: BTreeMap<i32, BrokerState>,
+    /// The properties that have had a warning while self-healing moves partitions. It changes its
+    /// state and throttles several times a second, which must not repeat those warnings.
+    warned: BTreeSet<(Resource, String)>,
 }
 
 impl ChangeReporter {
@@ -36,13 +39,19 @@ impl ChangeReporter {
             .map(|(id, broker)| (*id, state(broker, None)));
         ChangeReporter {
             brokers: brokers.collect(),
+            warned: BTreeSet::new(),
         }
     }
 
     /// Emits events for the changes in `delta`, which `image` already contains.
     pub fn report(&mut self, cx: &mut Cx, image: &Image, delta: &Delta) {
         for resource in &delta.configs {
-            report_properties(cx, image, resource, |_| true);
+            report_properties(cx, image, resource, |name| {
+                self.warned.insert((resource.clone(), name.to_owned()))
+            });
+        }
+        if !self.warned.is_empty() && image.balance_state().running.is_empty() {
+            self.warned.clear();
         }
         for topic in &delta.topics_removed {
             cx.out.event(Event::from(DeletionEvent::Topic {

@@ -5,6 +5,7 @@
 mod budgets;
 mod share;
 
+use trialog_base::balance;
 use trialog_base::config::limits::Limit;
 use trialog_coordinator::Usage;
 use trialog_group::Groups;
@@ -33,6 +34,8 @@ pub struct Gauges {
     pub is_serving: bool,
     /// Whether this node is the active controller.
     pub is_active_controller: bool,
+    /// The state of self-healing; empty unless this node is the active controller.
+    pub balance: balance::State,
     /// The metadata quorum.
     pub quorum: QuorumStatus,
     /// Unfenced brokers in the metadata.
@@ -215,6 +218,11 @@ impl Scan {
         let gauges = Gauges {
             is_serving: node.is_serving(),
             is_active_controller: node.controller().is_active(),
+            balance: if node.controller().is_active() {
+                node.image().balance_state()
+            } else {
+                balance::State::default()
+            },
             quorum: node.quorum().status(),
             active_brokers: brokers.len() - fenced_brokers,
             fenced_brokers,

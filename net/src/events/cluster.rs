@@ -197,6 +197,6 @@ impl ClusterLog {
     }
 }
 
-fn list(nodes: &[NodeId]) -> String {
-    Vec::from_iter(nodes.iter().map(NodeId::to_string)).join(",")
+pub(super) fn list(nodes: &[impl ToString]) -> String {
+    Vec::from_iter(nodes.iter().map(ToString::to_string)).join(",")
 }

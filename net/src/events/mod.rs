@@ -19,6 +19,7 @@ macro_rules! log {
     };
 }
 
+mod balance;
 mod cluster;
 mod deletion;
 mod limiter;
@@ -186,6 +187,7 @@ impl EventLog {
                     address = denial.address.as_str(), api = denial.api.name(), operation, resource_type = denial.resource_type.name(),
                     resource = shorten(&denial.resource), "Denied a request: the ACLs do not allow the operation.");
             }
+            Event::Balance(event) => balance::log(&mut self.limiter, event),
             Event::Deletion(event) => deletion::log(&mut self.limiter, event),
             Event::Cluster(event) => self.cluster.log(&mut self.limiter, event),
             Event::Group(group, event) => self.log_group(shorten(group), event),

@@ -2,6 +2,7 @@
 //!
 //! `kafka_*` names are those that Strimzi's JMX rules and Kafka Exporter produce. Metrics without such a name are `trialog_*`.
 
+mod balance;
 mod memory;
 mod share;
 
@@ -45,6 +46,7 @@ impl Collector for Snapshot {
         self.memory(out)?;
         if self.config.roles().controller {
             self.controller(out)?;
+            self.balance(out)?;
         }
         // Dashboards count brokers by the presence of these series.
         if self.config.roles().broker {

@@ -88,6 +88,7 @@ fn every_served_api_has_a_redaction_rule() {
 fn passwords_and_unknown_properties_are_secret() {
     assert!(is_secret("ssl.keystore.key"));
     assert!(is_secret("listener.name.a.plain.sasl.jaas.config"));
+    assert!(!is_secret("trialog.balance.state"), "a replay needs it");
     assert!(is_secret("my.plugin.token"));
     assert!(!is_secret("listener.name.a.max.connections"));
     assert!(!is_secret("retention.ms"));
