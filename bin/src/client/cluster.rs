@@ -103,6 +103,11 @@ impl Client {
         self.timeout
     }
 
+    /// The servers and the connector with which it was created.
+    pub fn bootstrap(&self) -> (&[String], &Arc<Connector>) {
+        (&self.bootstrap, &self.connector)
+    }
+
     /// Starts the timeout of an operation.
     pub fn backoff(&self) -> Backoff {
         Backoff::new(self.timeout)

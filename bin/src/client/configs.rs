@@ -93,6 +93,18 @@ pub fn alter_topics(client: &mut Client, changes: &BTreeMap<Str, Changes>) -> Re
 
 /// Changes the properties of one broker, or the defaults of all, and waits until that is visible. Returns false if that broker is not live.
 pub fn alter_broker(client: &mut Client, broker: Option<i32>, changes: &Changes) -> Result<bool> {
+    alter_broker_until(client, broker, changes, |configs| {
+        has_changes(configs, changes)
+    })
+}
+
+/// As [`alter_broker`], for properties that the controller may change again at once.
+pub fn alter_broker_until(
+    client: &mut Client,
+    broker: Option<i32>,
+    changes: &Changes,
+    is_visible: impl Fn(&Configs) -> bool,
+) -> Result<bool> {
     let name = resource_name(broker);
     let request = alter_request(vec![resource(RESOURCE_BROKER, name, changes)]);
     let address = client.retry(|client| {
@@ -113,7 +125,7 @@ pub fn alter_broker(client: &mut Client, broker: Option<i32>, changes: &Changes)
             return Ok(true);
         }
         let configs = describe_broker(client, other, broker)?;
-        Ok(has_changes(&configs, changes))
+        Ok(is_visible(&configs))
     });
     Ok(true)
 }
@@ -184,7 +196,7 @@ fn address_of(client: &mut Client, broker: Option<i32>) -> Result<Option<String>
     }
 }
 
-fn resource_name(broker: Option<i32>) -> Str {
+pub(super) fn resource_name(broker: Option<i32>) -> Str {
     broker.map(|id| id.to_string()).unwrap_or_default().into()
 }
 
@@ -218,7 +230,7 @@ fn values(result: &DescribeConfigsResult, source: i8, kind: &str) -> Result<Conf
     Ok(configs)
 }
 
-fn describe_request(resources: Vec<DescribeConfigsResource>) -> DescribeConfigsRequest {
+pub(super) fn describe_request(resources: Vec<DescribeConfigsResource>) -> DescribeConfigsRequest {
     DescribeConfigsRequest {
         resources,
         include_synonyms: true,

@@ -5,6 +5,7 @@
 pub mod acls;
 pub mod admin;
 pub mod assignor;
+pub mod balance;
 mod bootstrap;
 mod cluster;
 pub mod configs;

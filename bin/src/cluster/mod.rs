@@ -2,6 +2,7 @@
 //!
 //! `rebalance`, `drain` and `reassign` read a `snapshot`, let the `planner` place the replicas, show the `plan`, and `execute` it under a `throttle`.
 
+mod balance;
 mod check;
 mod check_store;
 mod config;
@@ -41,6 +42,8 @@ enum Command {
     Drain(moves::Drain),
     /// Move one partition to the given brokers.
     Reassign(moves::Reassign),
+    /// Show the moves of self-healing, or pause it. Trialog only.
+    Balance(balance::Args),
     /// Move replicas to another log directory of their broker.
     ///
     /// The broker property replica.alter.log.dirs.io.max.bytes.per.second limits the rate. An interrupted command leaves the moves running.
@@ -77,6 +80,7 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
         Command::Rebalance(args) => moves::rebalance(args, options),
         Command::Drain(args) => moves::drain(args, options),
         Command::Reassign(args) => moves::reassign(args, options),
+        Command::Balance(args) => balance::run(args, options),
         Command::MoveReplica(args) => move_replica::run(args, options),
         Command::Elect(args) => elect::run(args, options),
         Command::LogDirs(args) => log_dirs::run(args, options),

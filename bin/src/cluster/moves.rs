@@ -9,7 +9,7 @@ use trialog_core::work::placement::planner::{self, Goal, State, TooFewBrokers};
 use super::plan::{Plan, named};
 use super::snapshot::Snapshot;
 use super::throttle::Throttle;
-use super::{execute, nodes};
+use super::{balance, execute, nodes};
 use crate::client::{Client, TopicPartition};
 use crate::exit::{self, Failure};
 use crate::output::{counted, plain};
@@ -145,6 +145,9 @@ fn run(goal: &Goal, selected: &[Str], flags: &Flags, options: &Options) -> Resul
     }
     if !flags.yes && !plan.is_empty() {
         confirm("run the plan")?;
+    }
+    if let Goal::Drain { brokers, .. } = goal {
+        balance::exclude(client, brokers)?;
     }
     let started = Instant::now();
     execute::run(

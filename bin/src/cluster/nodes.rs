@@ -5,6 +5,7 @@ use trialog_core::wire::ApiKey;
 use trialog_core::wire::add_raft_voter_request::Listener;
 use trialog_core::wire::describe_quorum_response::ReplicaState;
 
+use super::balance;
 use super::plan::named;
 use crate::client::membership::{self, Quorum};
 use crate::client::{Client, Error, TopicPartition, address, reassignments};
@@ -76,6 +77,7 @@ pub fn unregister(&Node { id }: &Node, options: &Options) -> Result<(), Failure>
     client.retry(|client| require_stopped(client, id))?;
     let is_voter = client.retry(membership::quorum)?.voter(id).is_some();
     let broker = membership::unregister_broker(client, id)?;
+    balance::end_exclusion(client, id);
     let controller = !is_voter && membership::unregister_controller(client, id)?;
     let hint = match is_voter {
         true => format!(" It is still a voter: see `trialog cluster remove-controller {id}`."),

@@ -2,13 +2,17 @@
 //!
 //! A run may be interrupted and continued from another machine, so the cluster itself records which throttles are ours: we write their
 //! numbers with a leading zero, which brokers ignore. `03:1` throttles partition 3 on broker 1, and `05000` is a rate of 5,000 bytes a second.
+//! The throttles of self-healing have two zeros. Our rate may replace its rate, which the controller sets again once ours is gone.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use trialog_core::balance::is_controller_throttle;
 use trialog_core::wire::Str;
 
 use super::plan::Move;
 use crate::client::admin::Configs;
+use crate::client::balance::RATES;
 use crate::client::configs::{self, Changes, Operation};
 use crate::client::{Client, Error, TopicPartition, reassignments};
 use crate::exit;
@@ -21,14 +25,34 @@ pub enum Side {
 }
 
 const SIDES: [Side; 2] = [Side::Leader, Side::Follower];
-const RATES: [&str; 2] = [
-    "leader.replication.throttled.rate",
-    "follower.replication.throttled.rate",
-];
 const LISTS: [&str; 2] = [
     "leader.replication.throttled.replicas",
     "follower.replication.throttled.replicas",
 ];
+/// Within this time after a move, self-healing starts the next one or removes its throttles.
+const REVIEW_TIME: Duration = Duration::from_millis(500);
+
+/// The throttles that a cleanup removes.
+#[derive(Clone, Copy)]
+enum Scope {
+    Ours,
+    /// Also those of self-healing, which an older controller leaves behind.
+    WithLeftovers,
+}
+
+impl Scope {
+    /// The value of a number whose mark is in this scope.
+    fn marked_number(self, text: &str) -> Option<u64> {
+        match self {
+            Scope::Ours if is_controller_throttle(text) => None,
+            Scope::Ours | Scope::WithLeftovers => text.strip_prefix('0')?.parse().ok(),
+        }
+    }
+
+    fn has_rate(self, configs: &Configs, name: &str) -> bool {
+        matches!(configs.get(name), Some(Some(rate)) if self.marked_number(rate).is_some())
+    }
+}
 
 /// The throttles of a cluster.
 pub struct Throttle {
@@ -38,6 +62,8 @@ pub struct Throttle {
     foreign: BTreeMap<(i32, Side), Option<u64>>,
     /// The rates that this run or an earlier one set.
     ours: BTreeSet<(i32, Side)>,
+    /// The rates that self-healing had set at the start.
+    of_controller: BTreeSet<(i32, Side)>,
     /// The lists that each topic had at the start.
     lists: BTreeMap<Str, Configs>,
 }
@@ -49,14 +75,17 @@ impl Throttle {
             rate,
             foreign: BTreeMap::new(),
             ours: BTreeSet::new(),
+            of_controller: BTreeSet::new(),
             lists: configs::of_topics(client, topics, &LISTS)?,
         };
         let defaults = configs::of_broker(client, None)?.unwrap_or_default();
         for id in client.retry(Client::brokers)?.into_keys() {
             let configs = configs::of_broker(client, Some(id))?.unwrap_or_default();
             for (side, name) in SIDES.into_iter().zip(RATES) {
-                if has_our_rate(&configs, name) {
+                if Scope::Ours.has_rate(&configs, name) {
                     throttle.ours.insert((id, side));
+                } else if Scope::WithLeftovers.has_rate(&configs, name) {
+                    throttle.of_controller.insert((id, side));
                 } else if let Some(value) = configs.get(name).or(defaults.get(name)) {
                     let rate = value.as_ref().and_then(|text| text.trim().parse().ok());
                     throttle.foreign.insert((id, side), rate);
@@ -80,7 +109,7 @@ impl Throttle {
     /// Sets our rate on the brokers of `moves`. Without a rate, it lifts the throttles of an earlier run.
     pub fn begin(&mut self, client: &mut Client, moves: &[&Move]) -> Result<(), Error> {
         let Some(rate) = self.rate else {
-            return self.remove(client, &BTreeSet::new());
+            return self.remove(client, &BTreeSet::new(), Scope::Ours);
         };
         let mut brokers: BTreeMap<i32, BTreeSet<Side>> = BTreeMap::new();
         for side in SIDES {
@@ -130,9 +159,28 @@ impl Throttle {
     }
 
     /// Removes our throttles, except those of another run that is still moving partitions.
+    /// If nothing moves, it also removes those of self-healing.
     pub fn end(&mut self, client: &mut Client) -> Result<(), Error> {
-        let moving = client.retry(reassignments::list)?;
-        self.remove(client, &moving.into_keys().collect())
+        let mut moving = client.retry(reassignments::list)?;
+        let mut scope = Scope::Ours;
+        if moving.is_empty() && self.had_controller_throttles() {
+            std::thread::sleep(REVIEW_TIME);
+            moving = client.retry(reassignments::list)?;
+            if moving.is_empty() {
+                scope = Scope::WithLeftovers;
+                self.ours.append(&mut self.of_controller);
+            }
+        }
+        self.remove(client, &moving.into_keys().collect(), scope)
+    }
+
+    fn had_controller_throttles(&self) -> bool {
+        let mut lists = self
+            .lists
+            .values()
+            .flat_map(|lists| lists.values().flatten());
+        !self.of_controller.is_empty()
+            || lists.any(|list| list.split(',').any(is_controller_throttle))
     }
 
     /// Removes our list entries except those of `spared`. Then removes our rates, unless an entry is left.
@@ -140,12 +188,13 @@ impl Throttle {
         &mut self,
         client: &mut Client,
         spared: &BTreeSet<TopicPartition>,
+        scope: Scope,
     ) -> Result<(), Error> {
         let topics = Vec::from_iter(self.lists.keys().cloned());
         let (mut changes, mut is_in_use) = (BTreeMap::<Str, Changes>::new(), false);
         for (topic, lists) in configs::of_topics(client, &topics, &LISTS)? {
             for (name, list) in lists {
-                let operation = list_cleanup(&list.unwrap_or_default(), |index| {
+                let operation = list_cleanup(&list.unwrap_or_default(), scope, |index| {
                     let is_spared = spared.contains(&TopicPartition::new(&topic, index));
                     is_in_use |= is_spared;
                     is_spared
@@ -159,11 +208,11 @@ impl Throttle {
         configs::alter_topics(client, &changes)?;
         match is_in_use {
             true => Ok(()),
-            false => self.remove_rates(client),
+            false => self.remove_rates(client, scope),
         }
     }
 
-    fn remove_rates(&mut self, client: &mut Client) -> Result<(), Error> {
+    fn remove_rates(&mut self, client: &mut Client, scope: Scope) -> Result<(), Error> {
         let ours = std::mem::take(&mut self.ours);
         for id in BTreeSet::from_iter(ours.iter().map(|(id, _)| *id)) {
             let Some(configs) = configs::of_broker(client, Some(id))? else {
@@ -176,12 +225,16 @@ impl Throttle {
             let is_ours = |side: &Side| {
                 let name = RATES[*side as usize];
                 let is_hidden = configs.get(name) == Some(&None);
-                has_our_rate(&configs, name) || (is_hidden && ours.contains(&(id, *side)))
+                scope.has_rate(&configs, name) || (is_hidden && ours.contains(&(id, *side)))
             };
             let sides = BTreeSet::from_iter(SIDES.into_iter().filter(is_ours));
             if !sides.is_empty() {
                 let changes = rate_changes(&sides, &Operation::Delete);
-                configs::alter_broker(client, Some(id), &changes)?;
+                configs::alter_broker_until(client, Some(id), &changes, |current| {
+                    changes
+                        .keys()
+                        .all(|name| current.get(name) != configs.get(name))
+                })?;
             }
         }
         Ok(())
@@ -202,21 +255,19 @@ fn rate_changes(sides: &BTreeSet<Side>, operation: &Operation) -> Changes {
     sides.iter().map(change).collect()
 }
 
-fn has_our_rate(configs: &Configs, name: &str) -> bool {
-    matches!(configs.get(name), Some(Some(rate)) if marked_number(rate).is_some())
-}
-
-/// The value of a number that has our mark.
-fn marked_number(text: &str) -> Option<u64> {
-    text.strip_prefix('0')?.parse().ok()
-}
-
 /// The operation that removes our entries from a list. It deletes a list that has no others.
-fn list_cleanup(list: &str, mut is_spared: impl FnMut(i32) -> bool) -> Option<Operation> {
+fn list_cleanup(
+    list: &str,
+    scope: Scope,
+    mut is_spared: impl FnMut(i32) -> bool,
+) -> Option<Operation> {
     let entries = list.split(',').map(str::trim);
     let entries = entries.filter(|entry| !entry.is_empty());
     let (removed, kept): (Vec<&str>, Vec<&str>) = entries.partition(|entry| {
-        let index = entry.split(':').next().and_then(marked_number);
+        let index = entry
+            .split(':')
+            .next()
+            .and_then(|text| scope.marked_number(text));
         let index = index.and_then(|index| i32::try_from(index).ok());
         index.is_some_and(|index| !is_spared(index))
     });
@@ -233,7 +284,7 @@ mod tests {
 
     #[test]
     fn only_our_entries_are_removed_from_a_list() {
-        let cleanup = |list| match list_cleanup(list, |index| index == 7) {
+        let cleanup = |list| match list_cleanup(list, Scope::Ours, |index| index == 7) {
             None => "nothing".to_owned(),
             Some(Operation::Subtract(entries)) => entries,
             Some(Operation::Delete) => "delete".to_owned(),
@@ -244,5 +295,14 @@ mod tests {
         assert_eq!(cleanup("0:1,00:1,10:2,03:2,07:1"), "00:1,03:2");
         assert_eq!(cleanup("0:1,07:1"), "nothing");
         assert_eq!(cleanup("*"), "nothing");
+        assert_eq!(cleanup("000:1,003:2,03:2"), "03:2");
+    }
+
+    #[test]
+    fn entries_of_self_healing_keep_no_rate_and_are_removed_only_as_leftovers() {
+        let list = "000:1,003:2";
+        assert!(list_cleanup(list, Scope::Ours, |_| panic!("counted as ours")).is_none());
+        let cleanup = list_cleanup(list, Scope::WithLeftovers, |_| false);
+        assert!(matches!(cleanup, Some(Operation::Delete)));
     }
 }

@@ -1,6 +1,6 @@
 //! `trialog cluster wait`: waits until a restarted broker has caught up, so that the next one can be stopped.
 
-use crate::client::{Client, Error};
+use crate::client::{Client, Error, balance};
 use crate::exit::Failure;
 use crate::tools::options::Options;
 
@@ -26,14 +26,32 @@ fn check(client: &mut Client, id: i32) -> Result<(), Error> {
         return Err(Error::retriable(format_args!("broker {id} is not running")));
     }
     // A partition without a leader may be waiting for a broker that restarts after this one.
-    let behind = (metadata.topics.iter().flat_map(|topic| &topic.partitions))
-        .filter(|partition| partition.leader_id >= 0 && partition.replica_nodes.contains(&id))
-        .filter(|partition| !partition.isr_nodes.contains(&id))
-        .count();
-    match behind {
+    let mut behind = Vec::new();
+    for topic in &metadata.topics {
+        let lagging = topic
+            .partitions
+            .iter()
+            .filter(|partition| partition.leader_id >= 0 && partition.replica_nodes.contains(&id))
+            .filter(|partition| !partition.isr_nodes.contains(&id));
+        behind.extend(lagging.map(|partition| (topic.topic_id, partition)));
+    }
+    // Self-healing may add replicas to a new broker for hours, and no commit depends on them yet.
+    if !behind.is_empty()
+        && let Ok(settings) = balance::of_cluster(client)
+    {
+        let steps = settings.state.running.iter().map(|running| &running.step);
+        for step in steps.filter(|step| step.added() == Some(id)) {
+            // An older controller leaves completed moves in the state.
+            behind.retain(|(topic_id, partition)| {
+                (*topic_id, partition.partition_index) != (step.topic_id, step.index)
+                    || !balance::is_in_move(&partition.replica_nodes, step)
+            });
+        }
+    }
+    match behind.len() {
         0 => Ok(()),
-        _ => Err(Error::retriable(format_args!(
-            "broker {id} is out of sync in {behind} of its partitions"
+        count => Err(Error::retriable(format_args!(
+            "broker {id} is out of sync in {count} of its partitions"
         ))),
     }
 }

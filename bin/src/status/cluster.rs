@@ -10,6 +10,7 @@ use trialog_core::wire::ErrorCode;
 use trialog_core::wire::describe_cluster_response::DescribeClusterBroker;
 use trialog_core::wire::metadata_response::MetadataResponsePartition;
 
+use super::balance::Balance;
 use super::memory::MemoryBudget;
 use super::outages::Outages;
 use super::transactions::Blocking;
@@ -37,6 +38,7 @@ pub struct Cluster {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<Problem>,
     pub blocking_transactions: Vec<Blocking>,
+    pub balance: Balance,
     /// The reachable brokers that run Apache Kafka.
     pub kafka_brokers: Vec<i32>,
     #[serde(skip)]
@@ -161,6 +163,7 @@ impl Cluster {
             problems,
             notes: Vec::new(),
             blocking_transactions: blocking,
+            balance: Balance::default(),
             kafka_brokers: probes
                 .iter()
                 .filter(|(_, probe)| probe.as_ref().is_ok_and(|probe| probe.is_kafka))

@@ -2,6 +2,7 @@
 //!
 //! Uses only the client protocol, so it works with Apache Kafka, too. Changes nothing.
 
+mod balance;
 mod cluster;
 mod disks;
 mod memory;
@@ -16,7 +17,7 @@ mod transactions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, mpsc};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use trialog_core::api::disk_report::{self, DiskReport};
 use trialog_core::api::memory_report::{self, BudgetReport};
@@ -30,10 +31,13 @@ use trialog_core::wire::{
     Str, describe_quorum_response,
 };
 
-use crate::client::{Connection, Connector, Error};
+use crate::client::balance::Settings;
+use crate::client::offsets::epoch_ms;
+use crate::client::{self, Connection, Connector, Error};
 use crate::exit::{self, Failure};
 use crate::output::plain;
 use crate::tools::options::Bootstrap;
+use balance::Balance;
 use cluster::Cluster;
 
 /// The timeout of each request.
@@ -72,6 +76,8 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     memory::check(&mut cluster, &probes);
     disks::check(&mut cluster, &probes);
     replicas::check(&mut cluster, &probes);
+    cluster.balance =
+        Balance::of(&responses, &probes, epoch_ms(SystemTime::now())).unwrap_or_default();
     match args.json {
         true => exit::print(show::json(&cluster)?)?,
         false => exit::print(show::text(&cluster))?,
@@ -80,6 +86,15 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         true => Ok(()),
         false => Err(Failure::failed("")),
     }
+}
+
+/// The part of the status that is about self-healing.
+pub fn read_balance(servers: &[String], connector: &Arc<Connector>) -> Result<Balance, Failure> {
+    let responses = query_any(servers, connector)?;
+    let probes = probe_brokers(&responses);
+    Balance::of(&responses, &probes, epoch_ms(SystemTime::now())).ok_or_else(|| {
+        Failure::failed("no reachable broker has self-healing, which needs Trialog 0.6.0 or later. See `trialog status`.")
+    })
 }
 
 /// By broker id: what it says of itself, or why it is unreachable.
@@ -93,6 +108,7 @@ pub struct Probe {
     budgets: Vec<BudgetReport>,
     disks: Vec<DiskReport>,
     concerns: Vec<ConcernReport>,
+    balance: Option<Settings>,
 }
 
 /// One broker's description of its cluster.
@@ -185,14 +201,21 @@ fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<P
         replica_report::request,
     ]
     .map(|request| broker.call(&request(id?)).ok());
+    let budgets = Vec::from_iter(memory.iter().flat_map(memory_report::read));
+    // The budgets show that the release has self-healing, and that the user may describe properties.
+    let balance = id
+        .filter(|_| !budgets.is_empty())
+        .and_then(|id| broker.call(&client::balance::request(Some(id))).ok())
+        .and_then(|response| client::balance::read(&response).ok());
     Ok(Probe {
         log_dirs: response
             .map(|response| response.results)
             .unwrap_or_default(),
         is_kafka,
-        budgets: memory.iter().flat_map(memory_report::read).collect(),
+        budgets,
         disks: disks.iter().flat_map(disk_report::read).collect(),
         concerns: replicas.iter().flat_map(replica_report::read).collect(),
+        balance,
     })
 }
 

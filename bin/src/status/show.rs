@@ -54,6 +54,10 @@ pub fn text(cluster: &Cluster) -> String {
         }
         text += &format!("\n  {}", plain(&same[0].to_do));
     }
+    let balance = cluster.balance.status_text();
+    if !balance.is_empty() {
+        text += &format!("\n\n{balance}");
+    }
     text
 }
 
@@ -105,6 +109,7 @@ mod tests {
             topics: Vec::new(),
             notes: Vec::new(),
             blocking_transactions: Vec::new(),
+            balance: Default::default(),
             kafka_brokers: Vec::new(),
             has_trialog_broker: true,
             problems: vec![Problem {

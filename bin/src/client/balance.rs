@@ -1,0 +1,85 @@
+//! Reads the broker properties of self-healing.
+
+use std::collections::BTreeSet;
+
+use trialog_core::balance::{Move, Reason, State, is_controller_throttle};
+use trialog_core::config::broker_key;
+use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
+use trialog_core::wire::{DescribeConfigsRequest, DescribeConfigsResponse, Str};
+
+use super::cluster::Client;
+use super::configs::{self, RESOURCE_BROKER};
+use super::error::{Error, Result};
+
+pub const EXCLUDE: &str = broker_key::TRIALOG_BALANCE_EXCLUDE.name;
+pub const PAUSE_UNTIL: &str = broker_key::TRIALOG_BALANCE_PAUSE_UNTIL.name;
+/// The throttle rates of a leader and of a follower (KIP-73).
+pub const RATES: [&str; 2] = [
+    "leader.replication.throttled.rate",
+    "follower.replication.throttled.rate",
+];
+const ENABLED: &str = broker_key::TRIALOG_BALANCE.name;
+const STATE: &str = broker_key::TRIALOG_BALANCE_STATE.name;
+
+/// Apache Kafka and releases before 0.6.0 hide these values, so they seem unset there.
+#[derive(Default)]
+pub struct Settings {
+    /// `trialog.balance`. The active controller's file may have another value.
+    pub enabled: BTreeSet<Reason>,
+    pub state: State,
+    pub excluded: BTreeSet<i32>,
+    pub pause_until_ms: i64,
+    /// A throttle rate is set, and not by the controller.
+    pub has_operator_rate: bool,
+}
+
+/// The dynamic defaults of all brokers. Does not retry.
+pub fn of_cluster(client: &mut Client) -> Result<Settings> {
+    read(&client.call_any(&request(None))?)
+}
+
+/// Whether these are the replicas of a partition during `step`.
+pub fn is_in_move(replicas: &[i32], step: &Move) -> bool {
+    replicas
+        .split_last()
+        .is_some_and(|(last, others)| step.removed() == Some(*last) && step.to == others)
+}
+
+/// The request for the values in effect on `broker`, or for the dynamic defaults of all.
+pub fn request(broker: Option<i32>) -> DescribeConfigsRequest {
+    let names = [ENABLED, STATE, EXCLUDE, PAUSE_UNTIL]
+        .into_iter()
+        .chain(RATES);
+    configs::describe_request(vec![DescribeConfigsResource {
+        resource_type: RESOURCE_BROKER,
+        resource_name: configs::resource_name(broker),
+        configuration_keys: Some(names.map(Str::from).collect()),
+        ..Default::default()
+    }])
+}
+
+/// Interprets the response to a [`request`].
+pub fn read(response: &DescribeConfigsResponse) -> Result<Settings> {
+    let result = response.results.first();
+    let result = result.ok_or_else(|| Error::omitted("the broker's properties"))?;
+    let action = "describe the broker properties";
+    Error::check(result.error_code, result.error_message.as_ref(), action)?;
+    let mut settings = Settings::default();
+    for config in &result.configs {
+        // A synonym has the text as it was set, with any leading zeros.
+        let Some(text) = config.synonyms.first().and_then(|set| set.value.as_deref()) else {
+            continue;
+        };
+        let items = text.split(',').map(str::trim);
+        match config.name.as_str() {
+            ENABLED => settings.enabled = items.filter_map(Reason::parse).collect(),
+            STATE => settings.state = State::parse(text),
+            EXCLUDE => settings.excluded = items.filter_map(|id| id.parse().ok()).collect(),
+            PAUSE_UNTIL => settings.pause_until_ms = text.trim().parse().unwrap_or(0),
+            name => {
+                settings.has_operator_rate |= RATES.contains(&name) && !is_controller_throttle(text)
+            }
+        }
+    }
+    Ok(settings)
+}
