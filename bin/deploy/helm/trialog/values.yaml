@@ -18,6 +18,13 @@ config: {}
 # Replace a silent node after about 2 s instead of 9 s. Clients need short timeouts too: see docs/failover.md.
 shortTimeouts: false
 
+# Let the cluster move replicas by itself. See docs/self-healing.md.
+selfHealing:
+  # Give new pods their share, so that raising `replicas` is all that a scale-up needs.
+  newBrokers: false
+  # Replace the replicas of a pod that has been down for 15 minutes.
+  deadBrokers: false
+
 # Kubernetes cannot change these after the installation.
 storage:
   size: 20Gi

@@ -71,6 +71,16 @@ controller.quorum.fetch.timeout.ms=750
 controller.quorum.election.timeout.ms=500
 controller.quorum.election.backoff.max.ms=250
 {{- end }}
+{{- $balance := list }}
+{{- if (.Values.selfHealing).deadBrokers }}
+{{- $balance = append $balance "dead-brokers" }}
+{{- end }}
+{{- if (.Values.selfHealing).newBrokers }}
+{{- $balance = append $balance "new-brokers" }}
+{{- end }}
+{{- if $balance }}
+trialog.balance={{ join "," $balance }}
+{{- end }}
 {{- range $name, $value := .Values.config }}
 {{- if has $name (include "trialog.managedProperties" $ | splitList " ") }}
 {{- fail (printf "config: the chart manages %s; remove it" $name) }}
