@@ -17,6 +17,11 @@ use outcome::{Outcome, Status};
 /// More records than an incident writes. Kafka's own default, the largest number, counts as unset.
 const KAFKA_FLUSH_MESSAGES: &str = "1000000000";
 
+/// How the simulation of `two-brokers-die` differs from the real incident.
+const TWO_BROKERS_NOTE: &str = "two-brokers-die: 30 s stand for the hour between the deaths, and trialog.balance.delay.ms shrinks alike. The first broker\n\
+    returns 30 s after the second has died, to end the run. If writes wait for that, a real outage would last until an operator\n\
+    acts, and the records that only those two brokers had would be lost.";
+
 /// The arguments of `trialog sim risk`.
 #[derive(clap::Args)]
 pub struct Args {
@@ -32,7 +37,7 @@ pub struct Args {
     kafka_flushing: bool,
     /// Only these incidents, separated by commas: broker-dies, disk-lost, rack-lost, power-fails,
     /// network-splits, rolling-restart, broker-then-broker, broker-then-disk, broker-then-power,
-    /// store-outage.
+    /// two-brokers-die, store-outage.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     incident: Vec<Incident>,
     /// Run each incident with the seeds from A to B, and report the worst figures.
@@ -162,6 +167,13 @@ fn text(args: &Args, outcomes: &[Outcome]) -> String {
          them. Apache Kafka by default does not. --kafka-flushing shows this table with Kafka's flushing.".to_owned()
     };
     let mut sections = vec![table.trim_fmt(), legend, duplicates.to_owned(), flushing];
+    if outcomes
+        .iter()
+        .any(|outcome| outcome.incident == Incident::TwoBrokersDie.name())
+    {
+        sections.push(TWO_BROKERS_NOTE.to_owned());
+    }
+    sections.extend(outcomes.iter().filter_map(Outcome::advice));
     sections.extend(outcomes.iter().filter_map(Outcome::explanation));
     sections.join("\n\n")
 }

@@ -115,11 +115,7 @@ impl Source {
             mutant: self.mutant,
             expect: self.expect.as_ref().map(|_| Expect::NoLoss),
             config,
-            overrides: self
-                .overrides
-                .iter()
-                .map(|flag| (flag.name().to_owned(), flag.value().to_owned()))
-                .collect(),
+            overrides: self.overridden_properties(),
             only: (!self.faults.is_empty()).then(|| kinds(&self.faults)),
             without: kinds(&self.without),
         };
@@ -206,6 +202,13 @@ impl Source {
             .collect()
     }
 
+    fn overridden_properties(&self) -> Properties {
+        self.overrides
+            .iter()
+            .map(|flag| (flag.name().to_owned(), flag.value().to_owned()))
+            .collect()
+    }
+
     fn replay_command(&self, what: &str) -> String {
         format!("trialog sim replay {}{}", quote(what), self.flags())
     }
@@ -222,7 +225,10 @@ impl Planner {
     /// The same settings in this incident.
     pub fn with_incident(&self, incident: Incident) -> Planner {
         let mut properties = self.template.config.clone().unwrap_or_default();
-        properties.extend(self.template.overrides.clone());
+        // The template may have the compressed property of a previous incident.
+        let mut overrides = self.source.overridden_properties();
+        properties.extend(overrides.clone());
+        overrides.extend(incident.compressed_property(&properties));
         Planner {
             source: Source {
                 incident: Some(incident),
@@ -230,6 +236,7 @@ impl Planner {
             },
             template: Template {
                 document: incident.document(&properties, self.has_racks),
+                overrides,
                 ..self.template.clone()
             },
             ..*self

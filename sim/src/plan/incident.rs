@@ -1,15 +1,16 @@
 //! Named incidents: plans that differ only in their faults, so that configurations can be compared.
 //!
-//! The cluster has three controllers and at least four brokers, on equal hardware. One topic has the brokers' default settings, except that it
+//! The cluster has at least three controllers and four brokers, on equal hardware. One topic has the brokers' default settings, except that it
 //! keeps every record. Each of its partitions has two producers of its own, so the outage of one does not delay another.
 
 use serde_json::{Value, json};
-use trialog_core::config::{BrokerKey, broker_key};
+use trialog_core::balance::Reason;
+use trialog_core::config::{BrokerKey, broker_key, table};
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::text::lookup;
 use trialog_sim_env::plan::validate::REPLICA_COUNTS;
 
-use super::{Document, NODES_MAX, Properties};
+use super::{Document, NODES_MAX, Plan, Properties};
 
 const CONTROLLERS: usize = 3;
 const BROKERS_MIN: usize = 4;
@@ -19,6 +20,11 @@ const PARTITIONS: usize = 4;
 const START: u64 = 8;
 /// How long a failed node or link stays that way, in seconds. It is well above the default broker session.
 const REPAIR: u64 = 30;
+/// The simulated seconds that stand for the hour of [`Incident::TwoBrokersDie`].
+const COMPRESSED_HOUR: u64 = 30;
+const HOUR_MS: i64 = 3_600_000;
+/// The smallest `trialog.balance.delay.ms`.
+const DELAY_MS_MIN: i64 = 1000;
 /// The producers' `delivery.timeout.ms`, in seconds.
 const DELIVERY_TIMEOUT: u64 = 120;
 /// The target of an incident on one broker.
@@ -45,13 +51,16 @@ pub enum Incident {
     BrokerThenDisk,
     /// A broker is killed. Shortly before it returns, all other brokers lose power, so only an unclean election can end the outage.
     BrokerThenPower,
+    /// A follower dies, and a compressed hour later its leader loses its disks. Both stay down
+    /// until the incident ends, so only self-healing can restore a replica in between.
+    TwoBrokersDie,
     /// The object store of a tiered topic is down.
     StoreOutage,
 }
 
 impl Incident {
     /// Every incident.
-    pub const ALL: [Incident; 10] = [
+    pub const ALL: [Incident; 11] = [
         Incident::BrokerDies,
         Incident::DiskLost,
         Incident::RackLost,
@@ -61,6 +70,7 @@ impl Incident {
         Incident::BrokerThenBroker,
         Incident::BrokerThenDisk,
         Incident::BrokerThenPower,
+        Incident::TwoBrokersDie,
         Incident::StoreOutage,
     ];
 
@@ -77,6 +87,7 @@ impl Incident {
             Incident::BrokerThenBroker => "broker-then-broker",
             Incident::BrokerThenDisk => "broker-then-disk",
             Incident::BrokerThenPower => "broker-then-power",
+            Incident::TwoBrokersDie => "two-brokers-die",
             Incident::StoreOutage => "store-outage",
         }
     }
@@ -85,8 +96,8 @@ impl Incident {
     #[must_use]
     pub fn document(self, properties: &Properties, has_racks: bool) -> Document {
         let count = |key: BrokerKey<i64>| properties.get(key.name)?.parse::<usize>().ok();
-        let brokers = REPLICA_COUNTS.into_iter().filter_map(count).max();
-        let brokers = brokers.unwrap_or(0).clamp(BROKERS_MIN, NODES_MAX);
+        let replicas_max = REPLICA_COUNTS.into_iter().filter_map(count).max();
+        let (brokers, controllers, racks) = self.shape(replicas_max.unwrap_or(0));
         let replicas = count(broker_key::DEFAULT_REPLICATION_FACTOR).unwrap_or(1);
         let faults = self.faults(brokers, replicas);
         let end = faults.iter().map(|step| step.at + step.duration).max();
@@ -115,8 +126,8 @@ impl Incident {
             "duration": seconds(end.unwrap_or(START)),
             "cluster": {
                 "brokers": brokers,
-                "controllers": CONTROLLERS,
-                "racks": if has_racks { RACKS } else { 0 },
+                "controllers": controllers,
+                "racks": if has_racks { racks } else { 0 },
                 "log_dirs": 1,
                 "machines": vec![machine; NODES_MAX],
             },
@@ -132,6 +143,64 @@ impl Incident {
             },
             "faults": Vec::from_iter(faults.iter().map(Step::to_json)),
         }))
+    }
+
+    /// The property that replaces one of `properties`, because the incident compresses time.
+    ///
+    /// A delay of an hour or more keeps its value. Compressed, it could end before the session of
+    /// the second broker does, and show a gain that no real cluster has.
+    #[must_use]
+    pub fn compressed_property(self, properties: &Properties) -> Option<(String, String)> {
+        let name = broker_key::TRIALOG_BALANCE_DELAY_MS.name;
+        let row = &table::BROKER[table::position(&table::BROKER, name)?];
+        let delay = match properties.get(name) {
+            Some(text) => row.parse(text).ok(),
+            None => row.default().cloned(),
+        };
+        match delay? {
+            table::Value::Int(ms) if self == Incident::TwoBrokersDie && ms < HOUR_MS => {
+                let compressed_ms = ms * COMPRESSED_HOUR as i64 * 1000 / HOUR_MS;
+                Some((name.to_owned(), compressed_ms.max(DELAY_MS_MIN).to_string()))
+            }
+            _ => None,
+        }
+    }
+
+    /// Names the setting that keeps the cluster of `plan` from healing during this incident.
+    #[must_use]
+    pub fn advice(self, plan: &Plan) -> Option<&'static str> {
+        if self != Incident::TwoBrokersDie {
+            return None;
+        }
+        let config = plan.cluster.config(&plan.properties).ok()?;
+        if config.get(broker_key::DEFAULT_REPLICATION_FACTOR) == 1 {
+            Some(
+                "trialog.balance=dead-brokers needs a default.replication.factor above 1 to rebuild a replica",
+            )
+        } else if !config.balance_reasons().contains(&Reason::DeadBroker) {
+            Some(
+                "trialog.balance=dead-brokers would rebuild the first broker's replicas before the second dies",
+            )
+        } else if config.trialog_balance_delay_ms() >= HOUR_MS {
+            Some(
+                "trialog.balance.delay.ms must be below an hour to rebuild the first broker's replicas in time",
+            )
+        } else {
+            None
+        }
+    }
+
+    /// The numbers of brokers, controllers and racks for partitions with so many replicas.
+    fn shape(self, replicas: usize) -> (usize, usize, usize) {
+        if self != Incident::TwoBrokersDie {
+            return (replicas.clamp(BROKERS_MIN, NODES_MAX), CONTROLLERS, RACKS);
+        }
+        // Self-healing needs a spare broker, and never spreads replicas over fewer racks. With two
+        // racks, no broker is the last of its rack.
+        let brokers = replicas.saturating_add(1).clamp(BROKERS_MIN, NODES_MAX);
+        let may_lose_two_voters = brokers + CONTROLLERS >= NODES_MAX + 2;
+        let controllers = if may_lose_two_voters { 5 } else { CONTROLLERS };
+        (brokers, controllers, 2)
     }
 
     fn faults(self, brokers: usize, replicas: usize) -> Vec<Step> {
@@ -175,6 +244,17 @@ impl Incident {
             }
             Incident::BrokerThenDisk => {
                 vec![first, step(Fault::DisksReplaced, LEADER, second, REPAIR)]
+            }
+            Incident::TwoBrokersDie => {
+                // The leader gets its new disks only when all other nodes serve again.
+                let duration = COMPRESSED_HOUR + REPAIR;
+                let second = step(
+                    Fault::DisksReplaced,
+                    LEADER,
+                    START + COMPRESSED_HOUR,
+                    REPAIR,
+                );
+                vec![Step { duration, ..first }, second]
             }
             Incident::BrokerThenPower => {
                 // No other broker shares the rack of broker 2, so it has replicas however they are placed.

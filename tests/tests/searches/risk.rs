@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use trialog_sim::faults::Fault;
+use trialog_sim::plan::Incident;
 use trialog_sim::{Plan, Template};
 
 use super::plans::Home;
@@ -195,6 +196,32 @@ fn unclean_elections_risk_more_than_clean_ones() {
     );
     assert_eq!(cells[0]["figures"]["lost_records"], 0);
     assert_eq!(cells[1]["figures"]["losses"][0]["setting"], unclean);
+}
+
+#[test]
+fn self_healing_keeps_writes_going_when_two_brokers_die_an_hour_apart() {
+    let home = Home::new();
+    let healing = "trialog.balance=dead-brokers";
+    home.write("off.properties", SAFE);
+    home.write("on.properties", &format!("{SAFE}\n{healing}"));
+    let cells = home.json(
+        0,
+        "risk off.properties on.properties --incident two-brokers-die --seeds 1..1",
+    );
+    let figure = |cell: usize, name: &str| cells[cell]["figures"][name].as_u64().expect(name);
+    let outages = [0, 1].map(|cell| figure(cell, "longest_write_outage_ms"));
+    assert!(outages[0] >= 29_000 && outages[1] < 20_000, "{outages:?}");
+    let advice = cells[0]["advice"].as_str().expect("advice");
+    assert!(advice.contains(healing), "{advice}");
+    assert_eq!(cells[1]["advice"], Value::Null);
+
+    let compressed = |ms: &str| {
+        let properties = [("trialog.balance.delay.ms".to_owned(), ms.to_owned())];
+        let property = Incident::TwoBrokersDie.compressed_property(&properties.into());
+        property.map(|(_, value)| value)
+    };
+    assert_eq!(compressed("900000").as_deref(), Some("7500"));
+    assert_eq!(compressed("3600000"), None);
 }
 
 #[test]

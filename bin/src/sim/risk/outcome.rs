@@ -30,6 +30,8 @@ pub struct Outcome {
     /// Why there are no figures.
     reason: Option<String>,
     figures: Option<Figures>,
+    /// The setting that would let the cluster heal during the incident.
+    advice: Option<&'static str>,
     /// The command that replays the violation, the untested run, or the largest loss.
     replay: String,
 }
@@ -73,6 +75,7 @@ impl Outcome {
             status,
             reason,
             figures,
+            advice: incident.advice(&loaded.plan),
             replay: loaded.replay.clone() + if has_loss { " --expect no-loss" } else { "" },
         }
     }
@@ -108,6 +111,14 @@ impl Outcome {
             (None, Status::Violated) => "VIOLATED".to_owned(),
             (None, _) => "not tested".to_owned(),
         }
+    }
+
+    /// Its line of advice below the table.
+    pub fn advice(&self) -> Option<String> {
+        Some(format!(
+            "{} with {}: {}",
+            self.incident, self.file, self.advice?
+        ))
     }
 
     /// The paragraph below the table, unless the incident was tested and lost nothing.
