@@ -39,6 +39,8 @@ macro_rules! checkers {
         #[derive(Clone, Debug, Default)]
         pub struct Checker {
             pub(crate) model: Model,
+            /// See [`moves_single_replicas`](crate::healing::moves_single_replicas).
+            pub moves_single_replicas: bool,
             replica_states: ReplicaStates,
             $(pub(crate) $name: $type,)+
         }

@@ -27,6 +27,7 @@ mod reports;
 
 // Rules that their callers apply to a disk, a store or a response.
 pub mod authorization;
+pub mod healing;
 pub mod message;
 pub mod moved;
 pub mod offsets_log;

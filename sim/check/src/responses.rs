@@ -38,6 +38,7 @@ use trialog_sim_model::replica_changes::ReplicaChange;
 use trialog_sim_model::traffic::{LENGTH, body, response_body};
 use trialog_sim_model::{Log, Model, NodeView, admin};
 
+use crate::healing;
 use memory::{Content, NodeMemory, RequestMemory};
 use timeline::{Term, Timeline};
 
@@ -503,6 +504,11 @@ impl Responses {
             .flat_map(InFlight::changes)
             .map(admin::Change::topic);
         let changing: BTreeSet<&str> = set_of(changing);
+        let image = healing::without_throttles(node_view.image);
+        let node_view = &NodeView {
+            image: &image,
+            ..*node_view
+        };
         if let Some(difference) = model.topics.admin.difference(node_view.image, &changing) {
             return model.violate(Invariant::Replay, difference);
         }

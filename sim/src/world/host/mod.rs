@@ -16,7 +16,7 @@ use trialog_core::wire::ApiKey;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::{ClientId, ConnRole, MachineId, ToClient, conn_role, is_probe};
-use trialog_sim_check::Checker;
+use trialog_sim_check::{Checker, healing};
 use trialog_sim_env::{Host, Speed};
 use trialog_sim_model::ledger::Delay;
 use trialog_sim_model::observation::Step;
@@ -49,6 +49,7 @@ impl Simulation {
     pub fn new(machines: &[Machine]) -> Simulation {
         let mut checker = Checker::new();
         checker.topics.set_defaults(machines[0].config());
+        checker.moves_single_replicas = healing::moves_single_replicas(machines);
         checker.voters = VoterHistory::new(machines);
         Simulation {
             clients: Clients::default(),

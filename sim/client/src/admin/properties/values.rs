@@ -133,7 +133,9 @@ fn rows(owner: Owner) -> impl Iterator<Item = &'static Property> {
         let is_dynamic = owner != Owner::Broker
             || (matches!(row.update, Update::PerBroker | Update::ClusterWide)
                 && is_effective_dynamically(row.name));
-        is_dynamic && !CHANGED_ELSEWHERE.contains(&row.name)
+        // A run has self-healing only if its user enables it, and then keeps those settings.
+        let is_of_healing = row.name.starts_with("trialog.balance");
+        is_dynamic && !CHANGED_ELSEWHERE.contains(&row.name) && !is_of_healing
     })
 }
 

@@ -11,12 +11,13 @@ use trialog_core::config::broker_key;
 use trialog_core::ids::{Offset, PartitionIndex, Uuid};
 use trialog_core::io::Name;
 use trialog_core::log::LogView;
+use trialog_core::metadata::Image;
 use trialog_core::partition::follower::TAIL_FILE_PREFIX;
 use trialog_core::wire::batch;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::disk::Disk;
 use trialog_sim_base::faults::Fault;
-use trialog_sim_base::machine::Machine;
+use trialog_sim_base::machine::{Machine, node_id};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_env::{Actor, Stage, newest};
@@ -222,6 +223,7 @@ fn recover(
     let mut watch = Watch {
         victim,
         committed,
+        metadata_offset: env.host.newest_metadata,
         kept: BTreeMap::new(),
     };
     for absent in [late, None] {
@@ -300,12 +302,28 @@ fn run_nodes(env: &mut Env, watch: &mut Watch<'_>, done: impl Fn(&Env) -> bool) 
 struct Watch<'a> {
     victim: MachineId,
     committed: &'a BTreeMap<Key, Offset>,
+    /// The newest metadata before the disaster.
+    metadata_offset: Offset,
     /// From each replica's local start to its last high watermark, or to 0 if it may lose records.
     kept: BTreeMap<(MachineId, Key), Range<Offset>>,
 }
 
 impl Watch<'_> {
+    /// Self-healing may replace the broker that returns late, and then give it the same partition
+    /// again. That replica starts empty.
+    fn forget_moved(&mut self, image: &Image) {
+        self.kept.retain(|&(at, (topic, index)), _| {
+            let id = node_id(at);
+            image.topics.partition(topic, index.0).is_none_or(|state| {
+                state.replicas.contains(&id) && !state.adding_replicas.contains(&id)
+            })
+        });
+    }
+
     fn check(&mut self, machines: &[Machine]) -> Result<(), String> {
+        if let Some(image) = newest(machines).filter(|image| image.offset > self.metadata_offset) {
+            self.forget_moved(image);
+        }
         let intact = machines
             .iter()
             .enumerate()

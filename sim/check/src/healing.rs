@@ -1,0 +1,51 @@
+//! The changes that self-healing makes to topics without a request of an admin.
+
+use std::borrow::Cow;
+
+use trialog_core::balance::{Reason, Running, THROTTLE_MARK};
+use trialog_core::metadata::{Image, Resource};
+use trialog_sim_base::machine::Machine;
+
+/// Whether the controller may move a partition with one replica, which then has a follower and
+/// changes its leader. A dead broker's only replica cannot move.
+#[must_use]
+pub fn moves_single_replicas(machines: &[Machine]) -> bool {
+    let fills = |machine: &Machine| {
+        machine
+            .config()
+            .balance_reasons()
+            .contains(&Reason::NewBroker)
+    };
+    machines.len() > 1 && machines.iter().any(fills)
+}
+
+/// The image without the throttled replicas of the controller's running moves. An entry that
+/// outlasts its move stays, and so differs from what the admins have set.
+pub(crate) fn without_throttles(image: &Image) -> Cow<'_, Image> {
+    let mut stripped = Cow::Borrowed(image);
+    for Running { step, .. } in image.balance_state().running {
+        let Some(topic) = image.topics.by_id(step.topic_id) else {
+            continue;
+        };
+        let resource = Resource::topic(topic.name.clone());
+        let Some(properties) = stripped.to_mut().configs.get_mut(&resource) else {
+            continue;
+        };
+        let added = Vec::from_iter(step.added());
+        for (side, brokers) in [("leader", &step.from), ("follower", &added)] {
+            let name = format!("{side}.replication.throttled.replicas");
+            let Some(list) = properties.remove(&name) else {
+                continue;
+            };
+            let mut entries = Vec::from_iter(list.split(','));
+            for broker in brokers {
+                let of_move = format!("{THROTTLE_MARK}{}:{broker}", step.index);
+                entries.retain(|entry| *entry != of_move);
+            }
+            if !entries.is_empty() {
+                properties.insert(name, entries.join(","));
+            }
+        }
+    }
+    stripped
+}
