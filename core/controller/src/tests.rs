@@ -4,6 +4,7 @@ mod configs;
 mod elections;
 mod eligible;
 mod features;
+mod healing;
 mod reassignments;
 mod replicas;
 mod start;

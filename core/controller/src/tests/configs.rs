@@ -4,7 +4,7 @@ use super::*;
 
 type Changes<'a> = &'a [(&'a str, Operation, &'a str)];
 
-fn alteration(kind: i8, name: &str, changes: Changes) -> Alteration {
+pub(super) fn alteration(kind: i8, name: &str, changes: Changes) -> Alteration {
     let changes = changes.iter().map(|(name, operation, value)| Change {
         name: Str::from((*name).to_owned()),
         operation: *operation as i8,
@@ -22,7 +22,7 @@ fn alteration(kind: i8, name: &str, changes: Changes) -> Alteration {
 
 impl World {
     /// Alters one resource, and returns the number of records.
-    fn alter(&mut self, alteration: &Alteration) -> Result<usize, (ErrorCode, String)> {
+    pub(super) fn alter(&mut self, alteration: &Alteration) -> Result<usize, (ErrorCode, String)> {
         let outcome =
             self.controller
                 .alter_configs(&[alteration], true, false, &mut Mutants::default());
