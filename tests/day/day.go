@@ -75,8 +75,8 @@ func (d *day) runRounds() error {
 		return d.runPhases(d.options.phases)
 	}
 	// A restart would hide a leak.
-	repeated := slices.DeleteFunc(slices.Clone(d.options.phases), func(p phase) bool { return p.hasRestarts })
-	final := slices.DeleteFunc(slices.Clone(d.options.phases), func(p phase) bool { return !p.hasRestarts })
+	repeated := slices.DeleteFunc(slices.Clone(d.options.phases), phase.stopsNodes)
+	final := slices.DeleteFunc(slices.Clone(d.options.phases), func(p phase) bool { return !p.stopsNodes() })
 	for start := time.Now(); len(repeated) > 0 && time.Since(start).Minutes() < d.options.minutes; {
 		if err := d.runPhases(repeated); err != nil {
 			return err
@@ -109,6 +109,9 @@ func (d *day) runPhases(phases []phase) error {
 }
 
 func (d *day) runPhase(phase phase, result *result) error {
+	if phase.killsNode {
+		return d.replaceNode(result)
+	}
 	var jobs []*job
 	for _, name := range phase.workloads {
 		job, err := startJob(d.workloadConfig(name, phase), d.options.niceness, d.clientLog)
@@ -121,10 +124,7 @@ func (d *day) runPhase(phase phase, result *result) error {
 	for _, job := range jobs {
 		job.awaitReady()
 	}
-	// Everything but the latency counts during the preparation too.
-	preparation, err := d.canary.takeSamples()
-	result.canary.errors = preparation.errors
-	if err != nil {
+	if err := d.endPreparation(result); err != nil {
 		return err
 	}
 	for _, job := range jobs {
@@ -146,6 +146,29 @@ func (d *day) runPhase(phase phase, result *result) error {
 	}
 	<-minLength
 	return nil
+}
+
+func (d *day) replaceNode(result *result) error {
+	if reason := d.cluster.WhyNoHealing(); reason != "" {
+		result.summary = "skipped: " + reason
+		return d.endPreparation(result)
+	}
+	if err := cmp.Or(d.cluster.PrepareHealing(), d.endPreparation(result)); err != nil {
+		return err
+	}
+	start := time.Now()
+	if err := d.cluster.KillAndAwaitHealing(); err != nil {
+		return err
+	}
+	result.summary = fmt.Sprintf("healed %.1f s after the kill", time.Since(start).Seconds())
+	return nil
+}
+
+// endPreparation drops the latencies so far. Everything else counts during a preparation too.
+func (d *day) endPreparation(result *result) error {
+	preparation, err := d.canary.takeSamples()
+	result.canary.errors = preparation.errors
+	return err
 }
 
 // observe completes a result once the cluster has recovered.

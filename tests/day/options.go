@@ -52,7 +52,7 @@ func parseOptions() (o options, err error) {
 	flag.IntVar(&o.canaryRecordsPerSecond, "canary-rate", 20, "the `records` that the canary writes each second")
 	flag.Float64Var(&o.warmUpSeconds, "warm-up", 30, "the `seconds` of base load before the first phase")
 	flag.Float64Var(&o.scale, "scale", 1, "a `factor` for the size of each workload")
-	flag.Float64Var(&o.minutes, "minutes", 0, "repeat the phases for this long; restarts run once, at the end")
+	flag.Float64Var(&o.minutes, "minutes", 0, "repeat the phases for this long; those that stop nodes run once, at the end")
 	flag.IntVar(&o.niceness, "nice", 5, "the niceness of the workloads, which would have machines of their own")
 	flag.StringVar(&o.keep, "keep", "", "keep the data and the logs in this new `directory`")
 	flag.Func("disk", "keep the next node's data in this `directory`, such as a limited disk; repeatable", func(directory string) error {

@@ -14,7 +14,11 @@ type phase struct {
 	// Factors for the options --seconds and --scale.
 	length, scale float64
 	hasRestarts   bool
+	// No phase can follow, because the workloads place their replicas on the first three nodes.
+	killsNode bool
 }
+
+func (p phase) stopsNodes() bool { return p.hasRestarts || p.killsNode }
 
 // single returns the phase that runs only the workload of the same name.
 func single(name string, length float64, description string) phase {
@@ -39,7 +43,7 @@ var ordinaryPhases = []phase{
 	single("producer-churn", 1, "50 new idempotent producers a second write one record each"),
 }
 
-// These come last, because a system without a limit on such state does not survive them.
+// These come late, because a system without a limit on such state does not survive them.
 var coordinatorPhases = []phase{
 	single("large-joins", 1, "up to 1,100 joins with 900 kB for a protocol that is not chosen"),
 	single("large-commits", 1, "up to 600 offset commits of 800 kB"),
@@ -51,7 +55,10 @@ var fullDay = slices.Concat(ordinaryPhases, []phase{
 	{name: "together", description: "all workloads of the day at once, at a tenth of their size",
 		workloads: allWorkloads, length: 2.5, scale: 0.1},
 	{name: "restart", description: "a rolling restart", hasRestarts: true},
-}, coordinatorPhases)
+}, coordinatorPhases, []phase{
+	{name: "dead-broker", description: "a node dies for good, and self-healing moves its replicas to a spare broker",
+		killsNode: true},
+})
 
 var extraPhases = []phase{
 	{name: "together-restart", description: "`together` during a rolling restart",
@@ -61,10 +68,13 @@ var extraPhases = []phase{
 
 func findPhases(names []string) (phases []phase, err error) {
 	known := slices.Concat(fullDay, extraPhases)
-	for _, name := range names {
+	for position, name := range names {
 		index := slices.Index(namesOf(known), name)
 		if index < 0 {
 			return nil, fmt.Errorf("unknown phase %q: --help lists the phases", name)
+		}
+		if known[index].killsNode && position < len(names)-1 {
+			return nil, fmt.Errorf("the phase %q kills a node for good: name it last", name)
 		}
 		phases = append(phases, known[index])
 	}

@@ -13,6 +13,9 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
+/// The id with which every node is formatted.
+pub const CLUSTER_ID: &str = "dHJpYWxvZy10ZXN0cy0wMQ";
+
 /// Whose broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -429,7 +432,6 @@ impl Setup {
 
     /// Formats the log directory; the error is what the command said.
     pub fn try_format(&self) -> Result<(), String> {
-        const CLUSTER: &str = "dHJpYWxvZy10ZXN0cy0wMQ";
         let config = self.config();
         let mut command = match self.kind {
             Kind::Kafka => java("kafka.tools.StorageTool"),
@@ -437,7 +439,7 @@ impl Setup {
         };
         command.arg("format");
         command.args(&self.format_arguments);
-        command.args(["-t", CLUSTER, "-c"]).arg(&config);
+        command.args(["-t", CLUSTER_ID, "-c"]).arg(&config);
         match finish(&mut command, Duration::from_secs(180)) {
             (status, ..) if status.success() => Ok(()),
             (status, out, err) => Err(format!("{status}: {command:?}\n{out}\n{err}")),

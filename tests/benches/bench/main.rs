@@ -11,6 +11,7 @@ mod disk;
 mod driven;
 mod generator;
 mod groups;
+mod healing;
 mod meter;
 mod metrics;
 mod replicas;
@@ -57,7 +58,7 @@ impl Line {
     }
 }
 
-const PARTS: [(&str, fn() -> Vec<Line>); 15] = [
+const PARTS: [(&str, fn() -> Vec<Line>); 16] = [
     ("traffic", traffic::measure),
     ("replicas-failover", replicas::measure_failover),
     ("compaction", compaction::measure),
@@ -68,6 +69,7 @@ const PARTS: [(&str, fn() -> Vec<Line>); 15] = [
     ("tls-traffic", tls::measure_traffic),
     ("tls-logins", tls::measure_logins),
     ("metrics", metrics::measure),
+    ("healing", healing::measure),
     ("acls", acls::measure),
     ("requests", requests::measure),
     ("simulation", simulation::measure),

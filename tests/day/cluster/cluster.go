@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -39,10 +40,14 @@ type Config struct {
 // Cluster owns the processes, their cgroups and the relays in front of them.
 type Cluster struct {
 	config   Config
-	nodes    []*node
 	client   *kgo.Client
 	isrs     isrHistory
 	recorder recorder
+	voters   string
+
+	// Only the day's goroutine adds nodes. The others read them with allNodes.
+	mutex sync.Mutex
+	nodes []*node
 }
 
 // New starts nothing yet.
@@ -54,17 +59,17 @@ func New(config Config) *Cluster {
 func (c *Cluster) Start() (err error) {
 	var voters []string
 	for id := int32(1); id <= nodeCount; id++ {
-		node, err := newNode(id, &c.config, &c.recorder)
+		node, err := c.addNode()
 		if err != nil {
 			return err
 		}
-		c.nodes = append(c.nodes, node)
 		voters = append(voters, fmt.Sprintf("%d@%s", id, node.relays[controllerListener]))
 	}
+	c.voters = strings.Join(voters, ",")
 	failures := make([]error, nodeCount)
 	var formats sync.WaitGroup
 	for index, node := range c.nodes {
-		formats.Go(func() { failures[index] = node.format(strings.Join(voters, ",")) })
+		formats.Go(func() { failures[index] = node.format(c.voters) })
 	}
 	formats.Wait()
 	if err := errors.Join(failures...); err != nil {
@@ -88,14 +93,14 @@ func (c *Cluster) Start() (err error) {
 
 // Close kills the nodes and removes their cgroups.
 func (c *Cluster) Close() {
-	for _, node := range c.nodes {
+	for _, node := range c.allNodes() {
 		node.close()
 	}
 }
 
 // Bootstrap returns the advertised addresses, which are those of relays.
 func (c *Cluster) Bootstrap() (addresses []string) {
-	for _, node := range c.nodes {
+	for _, node := range c.liveNodes() {
 		addresses = append(addresses, node.relays[clientListener])
 	}
 	return addresses
@@ -109,14 +114,14 @@ func (c *Cluster) DirectAddresses() (addresses []string) {
 	return addresses
 }
 
-// AwaitHealth waits until each node reports all brokers, and a complete ISR for every partition.
+// AwaitHealth waits until each node reports the live brokers, and a complete ISR for every partition.
 func (c *Cluster) AwaitHealth() error {
-	for _, node := range c.nodes {
+	for _, node := range c.liveNodes() {
 		if err := process.Retry(func() error { return c.checkHealth(node) }); err != nil {
 			return fmt.Errorf("node %d is not healthy: %w", node.id, err)
 		}
 	}
-	for _, node := range c.nodes {
+	for _, node := range c.liveNodes() {
 		node.outages.end()
 	}
 	return nil
@@ -161,6 +166,26 @@ func (c *Cluster) TakeObservations() (Observations, error) {
 	return observations, nil
 }
 
+func (c *Cluster) addNode() (*node, error) {
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	added, err := newNode(int32(len(c.nodes)+1), &c.config, &c.recorder)
+	if err == nil {
+		c.nodes = append(c.nodes, added)
+	}
+	return added, err
+}
+
+func (c *Cluster) allNodes() []*node {
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	return slices.Clone(c.nodes)
+}
+
+func (c *Cluster) liveNodes() []*node {
+	return slices.DeleteFunc(c.allNodes(), (*node).isDead)
+}
+
 func (c *Cluster) checkHealth(node *node) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
@@ -168,7 +193,7 @@ func (c *Cluster) checkHealth(node *node) error {
 	if err != nil {
 		return err
 	}
-	if len(metadata.Brokers) < nodeCount {
+	if len(metadata.Brokers) != len(c.liveNodes()) {
 		return fmt.Errorf("it reports %d brokers", len(metadata.Brokers))
 	}
 	for _, topic := range metadata.Topics {

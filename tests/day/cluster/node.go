@@ -34,7 +34,7 @@ type node struct {
 	mutex sync.Mutex
 	// The process that is meant to run, or nil.
 	child    *process.Child
-	isClosed bool
+	isKilled bool
 }
 
 func newNode(id int32, config *Config, recorder *recorder) (n *node, err error) {
@@ -110,7 +110,7 @@ func (n *node) command() []string {
 func (n *node) start() (err error) {
 	n.mutex.Lock()
 	defer n.mutex.Unlock()
-	if n.isClosed || n.child != nil {
+	if n.isKilled || n.child != nil {
 		return nil
 	}
 	n.child, err = process.Start(n.command(), n.log, func(line string) { fmt.Fprintln(n.log, line) })
@@ -159,13 +159,24 @@ func (n *node) stop() error {
 	return nil
 }
 
-func (n *node) close() {
+// kill ends the node for good.
+func (n *node) kill() {
 	n.mutex.Lock()
-	n.isClosed = true
+	n.isKilled = true
 	n.mutex.Unlock()
 	if child := n.detach(); child != nil {
 		child.Kill()
 	}
+}
+
+func (n *node) isDead() bool {
+	n.mutex.Lock()
+	defer n.mutex.Unlock()
+	return n.isKilled
+}
+
+func (n *node) close() {
+	n.kill()
 	if n.cgroup != "" {
 		process.Retry(func() error { return removeCgroup(n.cgroup) })
 	}

@@ -32,8 +32,9 @@ type Usage struct {
 
 // Usage samples each node.
 func (c *Cluster) Usage() []Usage {
-	usages := make([]Usage, len(c.nodes))
-	for index, node := range c.nodes {
+	nodes := c.allNodes()
+	usages := make([]Usage, len(nodes))
+	for index, node := range nodes {
 		if child := node.current(); child != nil {
 			usages[index] = sample(fmt.Sprint("/proc/", child.Process.Pid))
 		}

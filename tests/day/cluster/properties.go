@@ -9,7 +9,6 @@ import (
 )
 
 var commonProperties = []string{
-	"process.roles=broker,controller",
 	"listener.security.protocol.map=CLIENTS:PLAINTEXT,BROKERS:PLAINTEXT,CONTROLLER:PLAINTEXT",
 	"controller.listener.names=CONTROLLER",
 	"inter.broker.listener.name=BROKERS",
@@ -24,11 +23,18 @@ var commonProperties = []string{
 }
 
 func (n *node) properties(voters string) string {
+	roles := "broker"
+	listeners := []string{clientListener, brokerListener}
+	if n.id <= nodeCount {
+		roles += ",controller"
+		listeners = append(listeners, controllerListener)
+	}
 	specific := []string{
+		"process.roles=" + roles,
 		fmt.Sprint("node.id=", n.id),
 		"log.dirs=" + n.dataDir(),
 		"controller.quorum.voters=" + voters,
-		"listeners=" + endpoints(n.listeners, clientListener, brokerListener, controllerListener),
+		"listeners=" + endpoints(n.listeners, listeners...),
 		"advertised.listeners=" + endpoints(n.relays, clientListener, brokerListener),
 	}
 	if n.cgroup == "" && !n.config.IsKafka {

@@ -4,7 +4,7 @@
 use std::process::Command;
 use std::time::Duration;
 
-use trialog_tests::broker::{binary, full_or_smoke, root, run};
+use trialog_tests::broker::{at_full_size, binary, full_or_smoke, root, run};
 
 const TIMEOUT: Duration = Duration::from_secs(1200);
 
@@ -17,9 +17,13 @@ fn no_client_hurts_another() {
         .args(["--nice=0", "--replica-lag=30"])
         .arg(full_or_smoke("--scale=1", "--scale=0.5"))
         .args(["lagging-consumers", "huge-record", "together", "restart"]);
+    if at_full_size() {
+        day.args(["-X", "trialog.balance.moves.per.broker=50", "dead-broker"]);
+    }
     let report = run(&mut day, TIMEOUT);
     println!("{report}");
     assert!(report.contains("The day passed."));
+    assert!(!report.contains("skipped:"));
     // Otherwise the benchmark could not see a dropped replica either.
     assert_ne!(cell(&report, "restart", "ISR changes"), "0");
 }
