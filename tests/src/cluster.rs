@@ -14,15 +14,17 @@ use crate::links::Links;
 
 /// The slowest machine does anything within it.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
-/// All clusters here have so many brokers.
+/// All clusters here start with so many brokers.
 pub const NODES: usize = 3;
 
 /// The nodes, which end when this is dropped.
 pub struct Cluster {
     setups: Vec<Setup>,
     brokers: Vec<Option<Broker>>,
+    /// `controller.quorum.voters`.
+    voters: String,
     // Declared last: the processes end before their files do.
-    _home: tempfile::TempDir,
+    home: tempfile::TempDir,
 }
 
 impl Cluster {
@@ -72,6 +74,27 @@ impl Cluster {
         let home = tempfile::tempdir().expect("a home");
         let setups = setups(Kind::Trialog, home.path(), disk, properties);
         Cluster::linked(setups.into_iter().map(adjust).collect(), home)
+    }
+
+    /// Formats and starts a broker with the next id. It inherits no properties. [`Cluster::restart`]
+    /// and [`Cluster::start_all`] expect three brokers, so use [`Cluster::start_node`] from now on.
+    pub fn add_broker(&mut self, properties: &[(&str, &str)]) {
+        let at = self.setups.len();
+        let home = self.home.path();
+        let added = setup(
+            self.setups[0].kind(),
+            home,
+            &home.join("data"),
+            properties,
+            at + 1,
+        );
+        let added = added
+            .only_broker()
+            .with("controller.quorum.voters", &self.voters);
+        added.format();
+        self.setups.push(added);
+        self.brokers.push(None);
+        self.start_node(at);
     }
 
     /// Kills a node, and restarts it with an empty log directory.
@@ -131,7 +154,8 @@ impl Cluster {
         let mut cluster = Cluster {
             brokers: setups.iter().map(|_| None).collect(),
             setups,
-            _home: home,
+            voters,
+            home,
         };
         cluster.start_all();
         cluster

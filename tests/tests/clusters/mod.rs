@@ -7,6 +7,7 @@ mod cluster;
 mod groups;
 #[cfg(feature = "librdkafka")]
 mod groups_faults;
+mod healing;
 mod rebalance;
 mod replication;
 #[cfg(feature = "librdkafka")]
