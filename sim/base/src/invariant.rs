@@ -35,6 +35,7 @@ pub enum Invariant {
     VoterSet,
     Assignment,
     Throttle,
+    SelfHealing,
     GroupOwner,
     CommittedOffset,
     GroupSkip,
@@ -92,6 +93,7 @@ impl Invariant {
             Invariant::VoterSet => "voter-set",
             Invariant::Assignment => "assignment",
             Invariant::Throttle => "throttle",
+            Invariant::SelfHealing => "self-healing",
             Invariant::GroupOwner => "group-owner",
             Invariant::CommittedOffset => "committed-offset",
             Invariant::GroupSkip => "group-skip",
@@ -188,6 +190,9 @@ impl Invariant {
             }
             Invariant::Throttle => {
                 "Throttled replicas keep to their rate. In-sync replicas count towards it, but are not held back."
+            }
+            Invariant::SelfHealing => {
+                "The controller's own moves have a cause, are throttled, and keep the replication factor and the racks. An operator's moves and throttles stay."
             }
             Invariant::GroupOwner => "A partition has one owner per group and generation.",
             Invariant::CommittedOffset => "Committed offsets do not go back.",

@@ -1,7 +1,8 @@
-//! Reads throttles and cordons from the metadata, without the node's code.
+//! Reads throttles, cordons and racks from the metadata, without the node's code.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_core::balance::is_controller_throttle;
 use trialog_core::ids::Uuid;
 use trialog_core::metadata::{Image, Resource};
 use trialog_core::wire::RegisterBrokerRecord;
@@ -38,8 +39,7 @@ impl ThrottleConfig {
                 continue;
             };
             for index in topic.partitions.keys() {
-                let entry = format!("{index}:{broker}");
-                if list == "*" || list.split(',').any(|listed| listed == entry) {
+                if lists(list, *index, broker) {
                     replicas.insert((topic.id, *index));
                 }
             }
@@ -47,6 +47,49 @@ impl ThrottleConfig {
         let rate = Some(rate);
         ThrottleConfig { rate, replicas }
     }
+}
+
+/// Whether a list of throttled replicas includes this one. Its numbers may have leading zeros.
+pub fn lists(list: &str, index: i32, broker: i32) -> bool {
+    let is = |text: &str, number: i32| text.trim().parse::<i32>() == Ok(number);
+    let mut entries = list.split(',').filter_map(|entry| entry.split_once(':'));
+    list.trim() == "*" || entries.any(|(left, right)| is(left, index) && is(right, broker))
+}
+
+/// Whether a property is a replication throttle's rate or list of replicas.
+pub fn is_throttle(name: &str) -> bool {
+    name.contains(".replication.throttled.")
+}
+
+/// The parts of such a property that lack the mark of self-healing.
+pub fn operator_entries(value: Option<&str>) -> Vec<&str> {
+    let entries = value.unwrap_or_default().split(',');
+    entries
+        .filter(|entry| !entry.trim().is_empty() && !is_controller_throttle(entry))
+        .collect()
+}
+
+/// Describes a throttle that has the mark of self-healing.
+pub fn controller_throttle(
+    configs: &BTreeMap<Resource, BTreeMap<String, String>>,
+) -> Option<String> {
+    configs.iter().find_map(|(resource, properties)| {
+        let (name, value) = properties.iter().find(|(name, value)| {
+            is_throttle(name) && value.split(',').any(is_controller_throttle)
+        })?;
+        Some(format!("{name}={value} on {}", resource.name))
+    })
+}
+
+/// Whether so many brokers with replicas are down that self-healing must wait.
+pub fn is_outage(up: usize, down: usize) -> bool {
+    down > 1 && up <= 2 * down
+}
+
+/// The number of racks among the registered `replicas`. Brokers without a rack share one.
+pub fn count_racks(brokers: &BTreeMap<i32, RegisterBrokerRecord>, replicas: &[i32]) -> usize {
+    let registered = replicas.iter().filter_map(|id| brokers.get(id));
+    BTreeSet::from_iter(registered.map(|broker| &broker.rack)).len()
 }
 
 /// Whether all log directories of the broker are cordoned (Kafka's `BrokerRegistration.hasUncordonedDirs`).

@@ -14,11 +14,11 @@ use trialog_sim_trace::Injection;
 
 use crate::world::World;
 
-/// No fault lasts longer. It exceeds the session of a broker.
+/// No ordinary fault lasts longer. It exceeds the session of a broker.
 pub const FAULT_MAX: u64 = 3 * SECOND;
 
 /// It gets the node to act on, and gives up with `None` if the cluster is in the wrong state.
-type Action = fn(&mut World, MachineId) -> Option<()>;
+pub type Action = fn(&mut World, MachineId) -> Option<()>;
 
 /// See [`trialog_sim_harness::enabled_actions`].
 pub const TABLE: &[(Action, usize, u64)] = &[
@@ -87,6 +87,9 @@ impl World {
     }
 
     pub fn inject(&mut self, kind: Fault, node: MachineId, duration: u64) {
+        if self.lasting.dead.contains(&node) {
+            return;
+        }
         let nodes = self.env.machines.len();
         let peer = (node + 1 + self.draws.index(nodes - 1)) % nodes;
         let fault = PlannedFault {
@@ -196,7 +199,7 @@ impl World {
         self.elect(follower)
     }
 
-    fn move_replicas(&mut self, first: MachineId) -> Option<()> {
+    pub fn move_replicas(&mut self, first: MachineId) -> Option<()> {
         let (brokers, count) = (self.env.brokers, self.draws.pick(&[2, 3, 3]));
         self.reassign(Some(
             (first..first + count)

@@ -2,6 +2,7 @@
 
 use trialog_core::ids::{ConnId, ListenerId};
 use trialog_core::io::Input;
+use trialog_core::metadata::Resource;
 use trialog_core::wire::batch::Compression;
 use trialog_core::wire::{Request, request_frame};
 use trialog_sim_base::clock::EPOCH_MS;
@@ -37,12 +38,25 @@ impl World {
                     value: Some(value.into())
                 })
             });
-        let topics = vec![message!(create_topics_request::CreatableTopic {
+        let mut topic = message!(create_topics_request::CreatableTopic {
             name: self.topic.clone(),
             num_partitions: self.setup.partitions,
             replication_factor: 3,
             configs: configs.collect()
-        })];
+        });
+        if self.setup.has_empty_broker {
+            let used = self.env.brokers as i32 - 1;
+            let assignments = (0..self.setup.partitions).map(|index| {
+                message!(create_topics_request::CreatableReplicaAssignment {
+                    partition_index: index,
+                    broker_ids: (index..index + 3).map(|nth| nth % used + 1).collect()
+                })
+            });
+            topic.assignments = assignments.collect();
+            topic.num_partitions = -1;
+            topic.replication_factor = -1;
+        }
+        let topics = vec![topic];
         self.send_to_controller(&message!(CreateTopicsRequest { topics }))
     }
 
@@ -137,17 +151,23 @@ impl World {
     }
 
     pub fn set_min_isr(&mut self, min_isr: u64) -> Option<()> {
-        const TOPIC: i8 = 2;
+        let topic = Resource::topic(self.topic.clone());
+        self.configure(topic, "min.insync.replicas", Some(&min_isr.to_string()))
+    }
+
+    /// `None` deletes the property.
+    pub fn configure(&mut self, resource: Resource, name: &str, value: Option<&str>) -> Option<()> {
         let configs = vec![message!(
             incremental_alter_configs_request::AlterableConfig {
-                name: "min.insync.replicas".into(),
-                value: Some(min_isr.to_string().into())
+                name: name.to_owned().into(),
+                config_operation: i8::from(value.is_none()),
+                value: value.map(|value| value.to_owned().into())
             }
         )];
         let resources = vec![message!(
             incremental_alter_configs_request::AlterConfigsResource {
-                resource_type: TOPIC,
-                resource_name: self.topic.clone(),
+                resource_type: resource.kind,
+                resource_name: resource.name,
                 configs
             }
         )];

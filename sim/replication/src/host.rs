@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use trialog_core::balance::State;
 use trialog_core::coordinator::TraceEvent;
 use trialog_core::group::Groups;
 use trialog_core::ids::{ConnId, Offset};
@@ -37,6 +38,9 @@ pub struct Observer {
     pub sent: Vec<(MachineId, Call)>,
     /// The client connections that have their response, or that their node has closed.
     pub finished: BTreeSet<(MachineId, ConnId)>,
+    /// The state of self-healing in the newest metadata, and the number of its moves so far.
+    pub balance: State,
+    pub balance_moves: u64,
     registrations: registrations::Registrations,
     fencing: fencing::Fencing,
     expansions: expansions::Expansions,
@@ -159,6 +163,11 @@ impl Host for Observer {
         };
         if Some(node.image().offset) > host.newest_metadata {
             host.newest_metadata = Some(node.image().offset);
+            let before = std::mem::replace(&mut host.balance, node.image().balance_state());
+            let running = host.balance.running.iter();
+            host.balance_moves += running
+                .filter(|each| !before.running.contains(each))
+                .count() as u64;
             notify!(host, on_metadata(node.image(), machines));
         }
         for change in host.replica_states.changes(machine, machines, node) {

@@ -8,6 +8,7 @@
 
 mod actions;
 mod client;
+mod healing;
 mod host;
 mod records;
 mod recovery;
@@ -29,12 +30,19 @@ pub static WORLD: SmallWorld = SmallWorld {
 
 /// The number of actions in a run.
 const ACTIONS: u16 = 25;
+/// The same with self-healing, whose clusters are larger and whose actions take longer.
+const HEALING_ACTIONS: u16 = 12;
 
 fn run(world: &mut World, plan: &Plan) -> Report {
-    let actions = enabled_actions(plan.seed, actions::TABLE);
+    let (table, count) = if world.setup.heals {
+        ([actions::TABLE, healing::TABLE].concat(), HEALING_ACTIONS)
+    } else {
+        (actions::TABLE.to_vec(), ACTIONS)
+    };
+    let actions = enabled_actions(plan.seed, &table);
     let mut last_action = 0;
     world.start();
-    for (number, draws) in plan.streams(ACTIONS) {
+    for (number, draws) in plan.streams(count) {
         if world.is_violated() {
             break;
         }

@@ -2,7 +2,6 @@
 
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::SECOND;
-use trialog_sim_base::machine::node_id;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::inject::repair;
 
@@ -17,10 +16,11 @@ impl World {
         self.recover()
     }
 
-    /// Ends all faults. The replicas must then catch up without the help of a write.
+    /// Ends all faults but deaths. The live replicas must then catch up without a further write.
     pub fn recover(&mut self) -> Option<()> {
         repair(&mut self.env, false);
         self.require("not all nodes serve", World::all_serve)?;
+        self.free_disks();
         for _ in 0..self.setup.partitions {
             self.partition = (self.partition + 1) % self.setup.partitions;
             self.require("the replicas are not in sync", |world| {
@@ -32,6 +32,9 @@ impl World {
 
     /// Each partition must take a write, and each of its replicas serve all committed records.
     pub fn finish(&mut self) -> Option<()> {
+        if self.setup.heals {
+            self.finish_healing()?;
+        }
         self.recover()?;
         for index in 0..self.setup.partitions {
             self.partition = index;
@@ -89,17 +92,28 @@ impl World {
         let env = &self.env;
         env.machines
             .iter()
-            .all(|machine| machine.serves() && !machine.stopping && machine.paused_until < env.now)
-            && env.active_controller().is_some_and(|(_, node)| {
-                (0..env.brokers).all(|broker| node.image().is_active(node_id(broker)))
+            .enumerate()
+            .filter(|(index, _)| !self.lasting.dead.contains(index))
+            .all(|(_, machine)| {
+                machine.serves() && !machine.stopping && machine.paused_until < env.now
             })
+            && env
+                .active_controller()
+                .is_some_and(|(_, node)| self.live_brokers().all(|id| node.image().is_active(id)))
     }
 
     fn is_in_sync(&self) -> Option<bool> {
-        let state = self
-            .state()
-            .filter(|state| state.isr.len() == state.replicas.len())?;
+        let state = self.state().filter(|state| {
+            state
+                .replicas
+                .iter()
+                .all(|id| state.isr.contains(id) != self.is_dead(*id))
+        })?;
         let leader = self.leader()?;
+        // Without its dead replicas, the ISR may be too small to move the high watermark.
+        if state.isr.len() < state.replicas.len() {
+            return Some(true);
+        }
         let end = self.log(leader)?.end;
         let is_current = |broker| {
             self.replica(broker).is_some_and(|replica| {

@@ -157,8 +157,8 @@ impl World {
     /// much later, but a lagging one not long before the others. No fault follows until the damaged
     /// one has caught up.
     pub fn damage_broker(&mut self, _: MachineId) -> Option<()> {
-        // A voter would lose metadata too.
-        (self.setup.cluster.controllers == 1).then_some(())?;
+        // A voter would lose metadata too, and a dead broker is a second loss.
+        (self.setup.cluster.controllers == 1 && self.lasting.dead.is_empty()).then_some(())?;
         let (victim, follower) = self.restore_isr()?;
         self.recover()?;
         let older = self.env.machines[victim].disk.snapshot(0);
@@ -240,7 +240,7 @@ impl World {
             .is_some_and(|state| state.isr.contains(&node_id(broker)))
     }
 
-    fn block(&mut self, one: MachineId, other: MachineId, duration: u64) {
+    pub fn block(&mut self, one: MachineId, other: MachineId, duration: u64) {
         block(&mut self.env, one, other, Direction::Both, duration);
     }
 

@@ -24,12 +24,27 @@ const PROPERTIES: &[(&str, &[&str])] = &[
     ("request.timeout.ms", &["3000"]),
 ];
 
+/// The values of `trialog.balance` to draw from.
+pub const BALANCE: &[&str] = &["dead-brokers", "new-brokers", BOTH, BOTH, BOTH, BOTH];
+const BOTH: &str = "dead-brokers,new-brokers";
+
+const HEALING_PROPERTIES: &[(&str, &[&str])] = &[
+    ("trialog.balance", BALANCE),
+    ("trialog.balance.delay.ms", &["1000", "2000", "3000"]),
+    ("trialog.balance.moves.per.broker", &["1", "1", "4"]),
+    ("trialog.balance.rate", &["1000", "50000000"]),
+];
+
 #[derive(Debug)]
 pub struct Setup {
     pub cluster: Cluster,
     pub properties: Properties,
     pub partitions: i32,
     pub topic_configs: Vec<(String, String)>,
+    /// `trialog.balance` is set.
+    pub heals: bool,
+    /// The topic starts without a replica on the last broker.
+    pub has_empty_broker: bool,
 }
 
 impl Setup {
@@ -76,12 +91,44 @@ impl Setup {
         let properties = PROPERTIES
             .iter()
             .map(|(name, values)| (*name, draws.pick(values)));
-        Setup {
+        let mut setup = Setup {
             cluster,
             properties: properties.map(owned).collect(),
             partitions: draws.pick(&[1, 1, 2]),
             topic_configs: topic_configs.into_iter().map(owned).collect(),
+            heals: false,
+            has_empty_broker: false,
+        };
+        let mut healing = Draws::new(seed, "self-healing", 0);
+        if healing.one_in(4) {
+            setup.enable_healing(&mut healing);
         }
+        setup
+    }
+
+    fn enable_healing(&mut self, draws: &mut Draws) {
+        // Two dead brokers are an outage unless there are seven.
+        let (nodes, brokers, controllers) = if draws.one_in(8) {
+            (7, 7, 3)
+        } else {
+            draws.pick(&[(5, 4, 1), (4, 4, 3), (6, 5, 1), (5, 5, 3)])
+        };
+        let cluster = &mut self.cluster;
+        cluster.machines.resize(nodes, cluster.machines[0]);
+        for hardware in &mut cluster.machines {
+            hardware.skew_ms = draws.around_zero(1000);
+            hardware.drift_ppm = draws.around_zero(200);
+        }
+        cluster.brokers = brokers;
+        cluster.controllers = controllers;
+        cluster.racks = draws.pick(&[0, 0, 2, 3]);
+        for &(name, values) in HEALING_PROPERTIES {
+            self.properties
+                .insert(name.to_owned(), draws.pick(values).to_owned());
+        }
+        self.partitions = draws.pick(&[3, 4]);
+        self.heals = true;
+        self.has_empty_broker = draws.one_in(3);
     }
 }
 
@@ -90,10 +137,11 @@ impl fmt::Display for Setup {
         let cluster = &self.cluster;
         write!(
             f,
-            "nodes={} brokers={} controllers={} metadata={:?} partitions={}",
+            "nodes={} brokers={} controllers={} racks={} metadata={:?} partitions={}",
             cluster.machines.len(),
             cluster.brokers,
             cluster.controllers,
+            cluster.racks,
             cluster.metadata_version,
             self.partitions
         )?;

@@ -10,7 +10,7 @@ use trialog_core::partition::Partition;
 use trialog_core::wire::Str;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::ids::TopicPartition;
-use trialog_sim_base::machine::{self, machine_of};
+use trialog_sim_base::machine::{self, machine_of, node_id};
 use trialog_sim_base::names::topic_name;
 use trialog_sim_base::net::{Link, MachineId, Net};
 use trialog_sim_env::inject::Injector;
@@ -20,6 +20,7 @@ use trialog_sim_model::topics::TopicRules;
 use trialog_sim_model::voters::VoterHistory;
 
 use crate::client::Client;
+use crate::healing::LastingFaults;
 use crate::host::{Env, Observer};
 use crate::setup::Setup;
 
@@ -28,6 +29,7 @@ pub struct World {
     pub env: Env,
     pub setup: Setup,
     pub client: Client,
+    pub lasting: LastingFaults,
     pub topic: Str,
     /// The random stream of the current action.
     pub draws: Draws,
@@ -79,6 +81,7 @@ impl World {
             ),
             setup,
             client: Client::default(),
+            lasting: LastingFaults::default(),
             topic: topic.into(),
             draws,
             partition: 0,
@@ -151,6 +154,13 @@ impl World {
         ids.filter_map(|id| machine_of(*id)).collect()
     }
 
+    /// The ids of the brokers that have not died for good.
+    pub fn live_brokers(&self) -> impl Iterator<Item = i32> {
+        (0..self.env.brokers)
+            .map(node_id)
+            .filter(move |id| !self.is_dead(*id))
+    }
+
     pub fn report(&self, last_action: u16) -> Report {
         let env = &self.env;
         let partitions = newest(&env.machines)
@@ -164,6 +174,7 @@ impl World {
             counts: BTreeMap::from([
                 ("steps", env.queue.popped()),
                 ("leader_epochs", epochs.sum()),
+                ("balance_moves", env.host.balance_moves),
             ]),
             marks: env.marks.clone(),
             mattered: env

@@ -79,6 +79,8 @@ mod directories;
 mod failover;
 mod fast_failover;
 mod groups;
+mod healing;
+mod healing_disk;
 mod journal;
 mod log;
 mod memory;
@@ -105,6 +107,8 @@ fn entries() -> impl Iterator<Item = &'static Entry> {
         failover::ENTRIES,
         fast_failover::ENTRIES,
         groups::ENTRIES,
+        healing::ENTRIES,
+        healing_disk::ENTRIES,
         journal::ENTRIES,
         damage::ENTRIES,
         log::ENTRIES,

@@ -1,6 +1,6 @@
 //! Describes the raw inputs, effects and events of a node, without payload bytes.
 
-use trialog_core::event::{CleanerEvent, Event as NodeEvent, GroupEvent, Level};
+use trialog_core::event::{BalanceEvent, CleanerEvent, Event as NodeEvent, GroupEvent, Level};
 use trialog_core::io::{DiskDone, Effect, Input, Token};
 use trialog_sim_base::disk::Disk;
 use trialog_sim_base::members::short_id;
@@ -86,6 +86,19 @@ pub fn reported(at: u64, node: i32, event: &NodeEvent) -> Option<Event> {
             };
             Event::new(at, Some(node), Kind::Cleaning(step)).in_partition(log)
         }
+        NodeEvent::Balance(decision) => match &**decision {
+            BalanceEvent::Move { topic, step, stage } => {
+                let (reason, from, to) = (step.reason.name(), &step.from, &step.to);
+                let log = format!("{topic}-{}", step.index);
+                log_line(format!("moves {from:?} to {to:?} for {reason}: {stage:?}"))
+                    .in_partition(&log)
+            }
+            BalanceEvent::Waiting { group, .. } => log_line(format!(
+                "delays the moves for {}: {}",
+                group.reason.name(),
+                group.obstacle.explanation()
+            )),
+        },
         NodeEvent::Storage(change) => log_line(change.to_string()).in_partition(change.log()),
         NodeEvent::PartitionOffline { log, message } => log_line(message.clone()).in_partition(log),
         NodeEvent::DirectoryFailed { message, .. } => log_line(message.clone()),

@@ -16,6 +16,7 @@ use trialog_sim_base::clock::SECOND;
 
 use crate::NodeView;
 use crate::ledger::{Ledger, Obligation};
+use crate::moves::{is_throttle, operator_entries};
 use crate::traffic::{body, response_body};
 
 /// A broker keeps forwarding a client's request to the controller for this many nanoseconds.
@@ -243,6 +244,12 @@ fn changes_of<'a>(unresolved: &'a [Unresolved], name: &'a str) -> impl Iterator<
         .filter(move |change| change.topic() == name)
 }
 
+/// Compares two values of a property, apart from the throttles that self-healing adds.
+fn is_same(key: &str, one: Option<&String>, other: Option<&String>) -> bool {
+    let (one, other) = (one.map(String::as_str), other.map(String::as_str));
+    one == other || (is_throttle(key) && operator_entries(one) == operator_entries(other))
+}
+
 /// The partition count and the properties of a topic in `image`.
 fn state_in(image: &Image, id: Uuid) -> Option<(i32, &Properties)> {
     let topic = image.topics.by_id(id)?;
@@ -410,7 +417,7 @@ let has_grown = count > expected && unresolved().any(|change| matches!(change, C
 if count != expected && !has_grown { return Some(format!("{name} has {count} partitions in the metadata image instead of {expected}")); }
 properties.keys().chain(topic.properties.keys()).find_map(|key| {
 let (found, expected) = (properties.get(key), topic.properties.get(key));
-let is_explained = found == expected || unresolved().any(|change| change.may_set(key, |new| new == found));
+let is_explained = is_same(key, found, expected) || unresolved().any(|change| change.may_set(key, |new| is_same(key, found, new)));
 (!is_explained).then(|| format!("{key} of {name} is {found:?} in the metadata image instead of {expected:?}")) }) })
     }
 

@@ -4,10 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::config::broker_key;
 use trialog_core::ids::{ConnId, NodeId};
-use trialog_core::metadata::{OFFSETS_TOPIC, Partition, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
+use trialog_core::metadata::{
+    OFFSETS_TOPIC, Partition, Resource, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC,
+};
 use trialog_core::wire::{
-    AlterPartitionReassignmentsRequest, ApiKey, CreatePartitionsRequest, CreateTopicsRequest,
-    ElectLeadersRequest, Request, Str, StreamsGroupHeartbeatRequest,
+    AlterConfigsRequest, AlterPartitionReassignmentsRequest, ApiKey, CreatePartitionsRequest,
+    CreateTopicsRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest, Request, Str,
+    StreamsGroupHeartbeatRequest,
 };
 use trialog_sim_model::moves::is_fully_cordoned;
 use trialog_sim_model::traffic::Call;
@@ -33,6 +36,8 @@ impl AdminRequests {
                 | ApiKey::CreatePartitions
                 | ApiKey::AlterPartitionReassignments
                 | ApiKey::ElectLeaders
+                | ApiKey::AlterConfigs
+                | ApiKey::IncrementalAlterConfigs
         ) {
             self.0.insert(call.id(), request.clone());
         }
@@ -62,6 +67,22 @@ impl AdminRequests {
             .filter(|partition| partition.partition_index == index)
             .map(|partition| partition.replicas)
             .collect()
+    }
+
+    /// Whether a request may change the properties of `resource`.
+    pub fn may_configure(&self, resource: &Resource) -> bool {
+        let is_named = |kind: i8, name: &Str| kind == resource.kind && *name == resource.name;
+        self.all::<IncrementalAlterConfigsRequest>()
+            .flat_map(|request| request.resources)
+            .any(|altered| is_named(altered.resource_type, &altered.resource_name))
+            || self
+                .all::<AlterConfigsRequest>()
+                .flat_map(|request| request.resources)
+                .any(|altered| is_named(altered.resource_type, &altered.resource_name))
+            || self
+                .all::<CreateTopicsRequest>()
+                .flat_map(|request| request.topics)
+                .any(|topic| is_named(Resource::TOPIC, &topic.name))
     }
 
     /// Checks a new partition.
@@ -208,7 +229,8 @@ pub(super) fn add_internal_topics(known: &mut Vec<(Str, i16)>, call: &Call) {
     }
 }
 
-/// Checks how a record changes the replicas of a partition. `requested` is from [`AdminRequests::targets`].
+/// Checks how a record changes the replicas of a partition. `requested` is from
+/// [`AdminRequests::targets`], or is the target of self-healing.
 pub(super) fn check_reassignment(
     before: &Partition,
     after: &Partition,
@@ -286,10 +308,10 @@ pub(super) fn is_reassigning(state: &Partition) -> bool {
     !(state.adding_replicas.is_empty() && state.removing_replicas.is_empty())
 }
 
-fn original_replicas(state: &Partition) -> Vec<i32> {
+pub(super) fn original_replicas(state: &Partition) -> Vec<i32> {
     minus(&state.replicas, &state.adding_replicas)
 }
 
-fn target_replicas(state: &Partition) -> Vec<i32> {
+pub(super) fn target_replicas(state: &Partition) -> Vec<i32> {
     minus(&state.replicas, &state.removing_replicas)
 }

@@ -20,6 +20,7 @@ use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::traffic::{Call, Reply};
 
 use super::assignments::{AdminRequests, PREFERRED, UNCLEAN, check_reassignment};
+use super::healing::HealingModel;
 use super::isr::Proposals;
 use super::metadata::{Metadata, changed, created, describe, min_isr, topic_config};
 use super::partitions::{self, Change};
@@ -53,6 +54,7 @@ struct Term {
     /// For each partition whose preferred replica could lead and does not, the time of the first heartbeat since.
     imbalanced: BTreeMap<PartitionId, Option<u64>>,
     last_heartbeat_at: u64,
+    healing: HealingModel,
     /// The exemptions that its records have used, until they are reported.
     exemptions: Vec<Exemption>,
 }
@@ -117,6 +119,9 @@ impl ControllerModel {
             if reply.call.at == cx.now {
                 cordons::check_recorded(&term.metadata, &request)?;
             }
+            term.healing
+                .election_due_since
+                .take_if(|since| *since < reply.call.at);
             term.check_balance(cx)?;
         }
         term.last_heartbeat_at = reply.call.at;
@@ -143,6 +148,7 @@ impl ControllerModel {
             let Content::Records(records) = &batch.content else {
                 continue;
             };
+            term.healing.begin_batch(cx, &term.metadata, records);
             for record in records
                 .iter()
                 .filter(|record| !matches!(record, MetadataRecord::NoOp(_)))
@@ -152,6 +158,7 @@ impl ControllerModel {
                 term.check_partition_record(cx, record, &self.requests, proposals)?;
                 term.metadata.apply(record);
             }
+            term.healing.end_batch(cx, &term.metadata)?;
         }
         if controller.is_busy() {
             term.idle_since = None;
@@ -186,6 +193,7 @@ impl Term {
             cleared: BTreeMap::new(),
             imbalanced: BTreeMap::new(),
             last_heartbeat_at: 0,
+            healing: HealingModel::new(cx),
             exemptions: Vec::new(),
         }
     }
@@ -255,6 +263,9 @@ impl Term {
         match record {
             MetadataRecord::Partition(record) => {
                 let (id, new) = ((record.topic_id, record.partition_id), created(record));
+                self.healing
+                    .absences
+                    .note_placement(&self.metadata, id, &[], &new.replicas);
                 partitions::check_shape(&new)
                     .and_then(|()| cordons::check_new_replicas(&self.metadata, &[], &new))
                     .and_then(|()| requests.check_placement(cx, &self.metadata, id, &new))
@@ -262,6 +273,9 @@ impl Term {
             }
             MetadataRecord::PartitionChange(record) => {
                 self.check_change(cx, record, requests, proposals)
+            }
+            MetadataRecord::Config(config) => {
+                self.healing.check_config(&self.metadata, config, requests)
             }
             MetadataRecord::ClearElr(clear) => {
                 let leaderless = self.metadata.partitions.iter().filter(|(id, state)| {
@@ -304,8 +318,10 @@ impl Term {
                 .get(&(id, before.partition_epoch))
                 .map_or(&[], Vec::as_slice),
             allows_preferred: requests.has_election(PREFERRED, &name, id.1)
-                || rebalance_interval(cx)
-                    .is_some_and(|interval| cx.may_have_elapsed(self.started_at, interval)),
+                || rebalance_interval(cx).is_some_and(|interval| {
+                    self.healing.election_due_since.is_some()
+                        || cx.may_have_elapsed(self.started_at, interval)
+                }),
             allows_unclean: requests.has_election(UNCLEAN, &name, id.1)
                 || topic_config(
                     cx,
@@ -336,10 +352,15 @@ impl Term {
         if change.is_exempt_election() {
             self.exemptions.push(Exemption::ElectionOutsideIsr);
         }
-        let checked = change
-            .check()
-            .and_then(|()| cordons::check_new_replicas(metadata, &before.replicas, after))
-            .and_then(|()| check_reassignment(before, after, &requests.targets(&name, id.1)));
+        let requested = requests.targets(&name, id.1);
+        let targets = self
+            .healing
+            .check_change(cx, metadata, id, after, requested);
+        let checked = targets.and_then(|targets| {
+            change.check()?;
+            cordons::check_new_replicas(metadata, &before.replicas, after)?;
+            check_reassignment(before, after, &targets)
+        });
         checked.map_err(|mut alarm| {
             alarm.message += &format!(
                 " (before: {}; after: {})",

@@ -7,6 +7,7 @@ mod assignments;
 mod controller;
 mod cordons;
 mod elections;
+mod healing;
 mod heartbeats;
 mod isr;
 mod joining;

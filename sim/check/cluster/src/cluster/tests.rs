@@ -9,7 +9,7 @@ use super::metadata::{Metadata, created};
 use super::partitions::{Change, check_idle, check_shape};
 
 /// Brokers 1 to 3 are active, and broker 4 is fenced.
-fn cluster() -> Metadata {
+pub(super) fn cluster() -> Metadata {
     let mut metadata = Metadata::default();
     for broker_id in 1..=4 {
         metadata.apply(
@@ -26,7 +26,7 @@ fn cluster() -> Metadata {
 }
 
 /// The first member of the ISR leads.
-fn partition(replicas: &[i32], isr: &[i32], elr: &[i32]) -> Partition {
+pub(super) fn partition(replicas: &[i32], isr: &[i32], elr: &[i32]) -> Partition {
     created(&PartitionRecord {
         replicas: replicas.to_vec(),
         isr: isr.to_vec(),

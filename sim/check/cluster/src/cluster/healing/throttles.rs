@@ -1,0 +1,85 @@
+//! The controller throttles its moves, removes those throttles, and changes no others.
+
+use trialog_core::balance::Move;
+use trialog_core::metadata::Resource;
+use trialog_sim_model::moves::{
+    FOLLOWER, LEADER, controller_throttle, is_throttle, lists, operator_entries,
+};
+
+use crate::cluster::metadata::{Metadata, minus};
+use crate::cluster::{Checked, ensure};
+
+/// Checks a property that the controller sets to `new` without a request.
+pub(super) fn check_change(
+    metadata: &Metadata,
+    resource: &Resource,
+    name: &str,
+    new: Option<&str>,
+) -> Checked {
+    let old = value(metadata, resource, name);
+    ensure!(
+        is_throttle(name) && operator_entries(old) == operator_entries(new),
+        SelfHealing,
+        "the controller changes an operator's {name} of {:?} from {old:?} to {new:?}",
+        resource.name
+    );
+    let is_override = resource.kind == Resource::BROKER
+        && new.is_some()
+        && value(metadata, &Resource::all_brokers(), name).is_some();
+    ensure!(
+        !is_override,
+        SelfHealing,
+        "the controller overrides the cluster's {name} on broker {}",
+        resource.name
+    );
+    Ok(())
+}
+
+/// Any of the original replicas may lead during the move.
+pub(super) fn check_throttled(metadata: &Metadata, step: &Move) -> Checked {
+    let topic = Resource::topic(metadata.name(step.topic_id));
+    let added = minus(&step.to, &step.from);
+    for (side, brokers) in [(LEADER, &step.from), (FOLLOWER, &added)] {
+        let rate = format!("{side}.replication.throttled.rate");
+        let list = value(
+            metadata,
+            &topic,
+            &format!("{side}.replication.throttled.replicas"),
+        );
+        for &id in brokers
+            .iter()
+            .filter(|id| metadata.brokers.contains_key(*id))
+        {
+            let levels = [Resource::broker(id), Resource::all_brokers()];
+            ensure!(
+                list.is_some_and(|list| lists(list, step.index, id))
+                    && levels
+                        .iter()
+                        .any(|level| value(metadata, level, &rate).is_some()),
+                SelfHealing,
+                "the controller's move to {:?} has no {side} throttle on broker {id}",
+                step.to
+            );
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn check_removed(metadata: &Metadata) -> Checked {
+    let left = controller_throttle(&metadata.configs);
+    ensure!(
+        left.is_none(),
+        SelfHealing,
+        "the controller's last move has ended, but it leaves {}",
+        left.unwrap_or_default()
+    );
+    Ok(())
+}
+
+fn value<'a>(metadata: &'a Metadata, resource: &Resource, name: &str) -> Option<&'a str> {
+    metadata
+        .configs
+        .get(resource)?
+        .get(name)
+        .map(String::as_str)
+}
