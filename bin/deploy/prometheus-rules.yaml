@@ -82,7 +82,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A move of self-healing has run for {{ $value | humanizeDuration }}."
-          description: "`trialog cluster balance` names the partition. Its in-sync traffic counts against trialog.balance.rate, so raise that."
+          description: "`trialog cluster balance` names the partition. If its writes exceed trialog.balance.rate, raise that."
 
       - alert: TrialogUncleanLeaderElection
         expr: increase(kafka_controller_controllerstats_uncleanleaderelections_total[15m]) > 0

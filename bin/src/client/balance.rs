@@ -14,10 +14,8 @@ use super::error::{Error, Result};
 pub const EXCLUDE: &str = broker_key::TRIALOG_BALANCE_EXCLUDE.name;
 pub const PAUSE_UNTIL: &str = broker_key::TRIALOG_BALANCE_PAUSE_UNTIL.name;
 /// The throttle rates of a leader and of a follower (KIP-73).
-pub const RATES: [&str; 2] = [
-    "leader.replication.throttled.rate",
-    "follower.replication.throttled.rate",
-];
+pub const RATES: [&str; 2] = ["leader.replication.throttled.rate", FOLLOWER_RATE];
+const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 const ENABLED: &str = broker_key::TRIALOG_BALANCE.name;
 const STATE: &str = broker_key::TRIALOG_BALANCE_STATE.name;
 
@@ -49,7 +47,7 @@ pub fn is_in_move(replicas: &[i32], step: &Move) -> bool {
 pub fn request(broker: Option<i32>) -> DescribeConfigsRequest {
     let names = [ENABLED, STATE, EXCLUDE, PAUSE_UNTIL]
         .into_iter()
-        .chain(RATES);
+        .chain([FOLLOWER_RATE]);
     configs::describe_request(vec![DescribeConfigsResource {
         resource_type: RESOURCE_BROKER,
         resource_name: configs::resource_name(broker),
@@ -77,7 +75,7 @@ pub fn read(response: &DescribeConfigsResponse) -> Result<Settings> {
             EXCLUDE => settings.excluded = items.filter_map(|id| id.parse().ok()).collect(),
             PAUSE_UNTIL => settings.pause_until_ms = text.trim().parse().unwrap_or(0),
             name => {
-                settings.has_operator_rate |= RATES.contains(&name) && !is_controller_throttle(text)
+                settings.has_operator_rate |= name == FOLLOWER_RATE && !is_controller_throttle(text)
             }
         }
     }

@@ -167,7 +167,7 @@ impl Observed<'_> {
         let throttled = self.brokers_with(|settings| settings.has_operator_rate)?;
         (!running.is_empty()).then(|| Problem {
             what: format!("On {throttled}, an operator's throttle rate applies instead of trialog.balance.rate."),
-            to_do: "If no reassignment needs them, delete leader.replication.throttled.rate and follower.replication.throttled.rate with `trialog cluster config`.".to_owned(),
+            to_do: "If no reassignment needs it, delete follower.replication.throttled.rate with `trialog cluster config`.".to_owned(),
         })
     }
 
@@ -200,7 +200,7 @@ fn note_old_moves(running: &[RunningMove]) -> Option<Problem> {
         .count();
     (count > 0).then(|| Problem {
         what: format!("{} started over an hour ago.", counted(count, "move")),
-        to_do: "The traffic of in-sync replicas counts against the rate, so a busy partition may never catch up. Raise trialog.balance.rate, or lower trialog.balance.moves.per.broker.".to_owned(),
+        to_do: "A target never catches up if its new replicas together get more writes than the rate. Raise trialog.balance.rate, or lower trialog.balance.moves.per.broker.".to_owned(),
     })
 }
 

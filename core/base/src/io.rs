@@ -307,7 +307,7 @@ pub enum Input {
         /// The request's result.
         result: ObjectResult,
     },
-    /// The file system of a log directory has this much space. The node only reports it to clients, so a driver may send it rarely or never.
+    /// The file system of a log directory has this much space. A driver may send it rarely or never; the node then assumes that there is enough.
     DiskUsage {
         /// The index in [`Boot::log_dirs`]. The one after the last stands for [`Boot::journal_dir`].
         dir: u32,

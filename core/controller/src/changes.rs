@@ -185,10 +185,34 @@ impl Controller {
         rules: &Rules,
     ) -> Option<PartitionChangeRecord> {
         next.end_reassignment();
-        let able = |id: i32| !leaving.brokers.contains(&id) && self.can_lead(id, partition);
+        let incomplete = self.incomplete_target(rules, &next);
+        let able = |id: i32| {
+            !leaving.brokers.contains(&id) && self.can_lead(id, partition) && Some(id) != incomplete
+        };
         next.elect(rules, able);
         self.replace_directories(&mut next, leaving);
         self.difference(partition, &next)
+    }
+
+    /// The replica that self-healing is still filling, which an unclean election must skip. Otherwise the restart of a partition's only
+    /// broker would elect it and complete the move, and so lose records that were safe without self-healing.
+    fn incomplete_target(&self, rules: &Rules, partition: &Partition) -> Option<i32> {
+        let target = *partition.adding_replicas.first()?;
+        if rules.election != Election::Unclean
+            || partition.isr.contains(&target)
+            || partition.elr.contains(&target)
+        {
+            return None;
+        }
+        let mut steps = self
+            .image
+            .balance_state()
+            .running
+            .into_iter()
+            .map(|running| running.step);
+        steps
+            .any(|step| step.topic_id == rules.topic && partition.is_in_move(&step))
+            .then_some(target)
     }
 
     /// Moves the replicas of a replaced log directory to the directory with the fewest, where they are replicated again.
@@ -245,6 +269,7 @@ impl Controller {
             false => Election::Online,
         };
         Rules {
+            topic,
             election,
             min_isr,
             elr: self.keeps_elr(),

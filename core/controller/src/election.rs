@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use trialog_base::collect::set_of;
 use trialog_metadata::Partition;
-use trialog_wire::ids::NodeId;
+use trialog_wire::ids::{NodeId, Uuid};
 
 /// The `leader_recovery_state` of a leader from an unclean election, until it reports that it has recovered.
 pub(super) const RECOVERING: i8 = 1;
@@ -24,6 +24,7 @@ pub(super) enum Election {
 
 /// The settings of the topic and the cluster that govern an election.
 pub(super) struct Rules {
+    pub(super) topic: Uuid,
     pub(super) election: Election,
     /// `min.insync.replicas`. An election caps it at the number of replicas.
     pub(super) min_isr: usize,

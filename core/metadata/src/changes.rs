@@ -19,7 +19,7 @@ const RECOVERING: i8 = 1;
 pub struct ChangeReporter {
     brokers: BTreeMap<i32, BrokerState>,
     /// The properties that have had a warning while self-healing moves partitions. It changes its
-    /// state and throttles several times a second, which must not repeat those warnings.
+    /// throttles several times a second, which must not repeat those warnings.
     warned: BTreeSet<(Resource, String)>,
 }
 

@@ -40,6 +40,9 @@ pub struct Delta {
     pub features: bool,
     /// ACLs were created or deleted.
     pub acls: bool,
+    /// A record changed `trialog.balance.state`. That happens several times a second and configures
+    /// nothing, so it does not count in `configs`.
+    pub balance_state: bool,
 }
 
 impl Delta {

@@ -9,6 +9,7 @@ use std::fmt;
 use trialog_base::acl::Acls;
 use trialog_base::balance;
 use trialog_base::config::Dynamic;
+use trialog_base::config::broker_key::TRIALOG_BALANCE_STATE;
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
 use trialog_wire::ids::Uuid;
@@ -171,7 +172,7 @@ impl Image {
     /// The state of self-healing.
     #[must_use]
     pub fn balance_state(&self) -> balance::State {
-        let name = trialog_base::config::broker_key::TRIALOG_BALANCE_STATE.name;
+        let name = TRIALOG_BALANCE_STATE.name;
         let text = self.config(&Resource::all_brokers()).get(name);
         balance::State::parse(text.map_or("", String::as_str))
     }
@@ -459,7 +460,11 @@ impl Image {
         if properties.is_empty() {
             self.configs.remove(&resource);
         }
-        delta.configs.insert(resource);
+        if resource == Resource::all_brokers() && record.name == TRIALOG_BALANCE_STATE.name {
+            delta.balance_state = true;
+        } else {
+            delta.configs.insert(resource);
+        }
     }
 
     fn set_feature(&mut self, record: FeatureLevelRecord, delta: &mut Delta) {

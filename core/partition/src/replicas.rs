@@ -293,9 +293,13 @@ impl Replicas {
                         replicas = state.replicas,
                         isr = state.isr
                     );
-                    store.delete_moved(cx, log);
-                    let name = format!("{}-{index}", topic.name);
-                    cx.out.event(DeletionEvent::Replica { log: name }.into());
+                    if self.removals.take_in_absence((id, index)) {
+                        store.set_aside_replaced(cx, log);
+                    } else {
+                        store.delete_moved(cx, log);
+                        let name = format!("{}-{index}", topic.name);
+                        cx.out.event(DeletionEvent::Replica { log: name }.into());
+                    }
                     self.opening.remove(&log);
                 }
                 partitions.note_given_up(id, PartitionIndex(index));

@@ -220,7 +220,7 @@ impl Node {
         if delta.acls {
             self.api.fetch.on_acls_changed();
         }
-        if delta.configures_brokers() {
+        if delta.configures_brokers() || delta.balance_state {
             let targets = &mut self.broker.directories.healing_targets;
             targets.reload(&self.image, self.id);
         }

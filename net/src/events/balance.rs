@@ -20,7 +20,7 @@ pub(super) fn log(limiter: &mut Limiter, event: &BalanceEvent) {
             let (level, message) = describe(*stage);
             log!(limiter, MOVES, (topic, step.index); level, "balance_move",
                 topic = topic.as_str(), partition = step.index, from = list(&step.from),
-                to = list(&step.to), reason = step.reason.name(), stage = stage_name(*stage),
+                to = list(&step.to), reason = step.reason.name(), stage = stage.name(),
                 "{message}");
         }
         BalanceEvent::Waiting { topic, group } => {
@@ -59,40 +59,5 @@ fn describe(stage: MoveStage) -> (Level, &'static str) {
             Level::Info,
             "Cancelled a move: its target is cordoned or excluded.",
         ),
-    }
-}
-
-/// The name of the variant, in lowercase words with hyphens.
-fn stage_name(stage: MoveStage) -> String {
-    let mut name = String::new();
-    for letter in format!("{stage:?}").chars() {
-        if letter.is_ascii_uppercase() && !name.is_empty() {
-            name.push('-');
-        }
-        name.push(letter.to_ascii_lowercase());
-    }
-    name
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_stages_keep_their_names() {
-        use MoveStage::*;
-        let stages = [
-            Started,
-            Completed,
-            Superseded,
-            SourceReturned,
-            TargetDead,
-            TargetFull,
-            TargetClosed,
-        ];
-        assert_eq!(
-            stages.map(stage_name).join(" "),
-            "started completed superseded source-returned target-dead target-full target-closed"
-        );
     }
 }

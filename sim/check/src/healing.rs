@@ -31,19 +31,17 @@ pub(crate) fn without_throttles(image: &Image) -> Cow<'_, Image> {
         let Some(properties) = stripped.to_mut().configs.get_mut(&resource) else {
             continue;
         };
-        let added = Vec::from_iter(step.added());
-        for (side, brokers) in [("leader", &step.from), ("follower", &added)] {
-            let name = format!("{side}.replication.throttled.replicas");
-            let Some(list) = properties.remove(&name) else {
-                continue;
-            };
-            let mut entries = Vec::from_iter(list.split(','));
-            for broker in brokers {
-                let of_move = format!("{THROTTLE_MARK}{}:{broker}", step.index);
-                entries.retain(|entry| *entry != of_move);
-            }
+        let name = "follower.replication.throttled.replicas";
+        let of_move = step
+            .added()
+            .map(|broker| format!("{THROTTLE_MARK}{}:{broker}", step.index));
+        if let Some(list) = properties.remove(name) {
+            let entries = Vec::from_iter(
+                list.split(',')
+                    .filter(|entry| Some(*entry) != of_move.as_deref()),
+            );
             if !entries.is_empty() {
-                properties.insert(name, entries.join(","));
+                properties.insert(name.to_owned(), entries.join(","));
             }
         }
     }

@@ -41,6 +41,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
                 "escape",
                 "metadata_log",
             ],
+            &["balance"],
             &["time"],
             &["collect"],
         ],

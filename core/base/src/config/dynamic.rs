@@ -207,7 +207,9 @@ impl Config {
         let mut config = self.clone();
         // As in Kafka, the rates count only as dynamic properties.
         config.set.retain(|name, _| !RATES.contains(&name.as_str()));
-        let all = fit(Level::AllBrokers, dynamic.all);
+        let mut all = fit(Level::AllBrokers, dynamic.all);
+        // It is no setting, and its readers take it from the metadata.
+        all.remove(broker_key::TRIALOG_BALANCE_STATE.name);
         for (name, text) in all
             .into_iter()
             .chain(fit(Level::OneBroker, dynamic.per_broker))

@@ -43,3 +43,19 @@ pub enum MoveStage {
     /// Cancelled: the target is cordoned or excluded.
     TargetClosed,
 }
+
+impl MoveStage {
+    /// Its name in the log.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            MoveStage::Started => "started",
+            MoveStage::Completed => "completed",
+            MoveStage::Superseded => "superseded",
+            MoveStage::SourceReturned => "source-returned",
+            MoveStage::TargetDead => "target-dead",
+            MoveStage::TargetFull => "target-full",
+            MoveStage::TargetClosed => "target-closed",
+        }
+    }
+}

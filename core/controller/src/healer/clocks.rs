@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_base::balance::State;
+use trialog_base::balance::{Obstacle, State};
 use trialog_base::collect::{map_of, set_of};
 use trialog_base::io::Cx;
 use trialog_base::mutate;
@@ -33,6 +33,7 @@ pub(super) struct Clocks {
 
 impl Clocks {
     pub fn new(now: Instant, controller: &Controller, state: &State) -> Clocks {
+        let mut waiting = state.waiting.iter();
         Clocks {
             census: Census {
                 holders: set_of(controller.image.brokers.keys().copied()),
@@ -40,7 +41,9 @@ impl Clocks {
             },
             down_since: BTreeMap::new(),
             full_since: map_of(state.full.iter().map(|id| (*id, now))),
-            operator_seen_at: None,
+            operator_seen_at: waiting
+                .any(|group| group.obstacle == Obstacle::Operator)
+                .then_some(now),
         }
     }
 

@@ -88,7 +88,7 @@ impl<'a> Review<'a> {
         conditions: &Conditions,
     ) -> Option<MoveStage> {
         let (source, target) = (step.removed()?, step.added()?);
-        // An unclean election can make the target the only complete replica.
+        // An unclean election by an older controller can make the target the only complete replica.
         if [&partition.isr, &partition.elr, &partition.last_known_elr]
             .iter()
             .any(|set| set.contains(&target))
@@ -272,11 +272,12 @@ impl<'a> Review<'a> {
     }
 }
 
-/// Counts the moves that copy data, for their limits.
+/// Counts the moves that copy data, for their limits. Each reason has its own, so that slow moves
+/// to a new broker do not hold up a replacement.
 struct Slots {
     per_broker: i64,
-    sending: BTreeMap<i32, i64>,
-    receiving: BTreeMap<i32, i64>,
+    sending: BTreeMap<(Reason, i32), i64>,
+    receiving: BTreeMap<(Reason, i32), i64>,
     replicas: usize,
 }
 
@@ -292,10 +293,14 @@ impl Slots {
 
     fn fits(&self, step: &Move, leader: NodeId) -> bool {
         let is_free = |count: Option<&i64>| count.is_none_or(|count| *count < self.per_broker);
+        let replicas_max = match step.reason {
+            Reason::DeadBroker => MOVING_REPLICAS_MAX,
+            Reason::NewBroker => MOVING_REPLICAS_MAX / 2,
+        };
         step.added().is_none_or(|target| {
-            self.replicas < MOVING_REPLICAS_MAX
-                && is_free(self.sending.get(&leader.0))
-                && is_free(self.receiving.get(&target))
+            self.replicas < replicas_max
+                && is_free(self.sending.get(&(step.reason, leader.0)))
+                && is_free(self.receiving.get(&(step.reason, target)))
         })
     }
 
@@ -306,8 +311,8 @@ impl Slots {
         };
         self.replicas += step.from.len();
         if leader != NodeId::NONE {
-            *self.sending.entry(leader.0).or_default() += 1;
-            *self.receiving.entry(target).or_default() += 1;
+            *self.sending.entry((step.reason, leader.0)).or_default() += 1;
+            *self.receiving.entry((step.reason, target)).or_default() += 1;
         }
     }
 }

@@ -88,6 +88,33 @@ fn a_partition_without_a_leader_stays() {
 }
 
 #[test]
+fn no_unclean_election_picks_the_incomplete_target() {
+    let mut cluster = with_one_partition("aaaa");
+    cluster.set(
+        &Resource::topic("t".into()),
+        "unclean.leader.election.enable",
+        "true",
+    );
+    cluster.kill(&[3]);
+    assert_eq!(cluster.stages, [Started]);
+    cluster.world.fence(&[1, 2]);
+    assert_eq!(cluster.world.state().0, -1);
+    cluster.unfence(2);
+    assert_eq!(cluster.world.state().0, 2);
+}
+
+#[test]
+fn a_replacement_does_not_wait_for_slow_moves_to_a_new_broker() {
+    let mut cluster = Fixture::new("dead-brokers,new-brokers", "aaa");
+    create(&mut cluster, "t", 12, 3);
+    cluster.join(4, 'a');
+    cluster.run_for(DELAY);
+    assert_eq!(cluster.running().len(), 4);
+    cluster.kill(&[3]);
+    assert_eq!(cluster.running().len(), 8);
+}
+
+#[test]
 fn an_unregistered_broker_is_replaced() {
     let mut cluster = with_one_partition("aaaa");
     let request = UnregisterBrokerRequest {
@@ -187,7 +214,7 @@ fn the_throttles_of_an_operator_stay() {
     cluster.set(&Resource::all_brokers(), "trialog.balance.rate", "50");
     cluster.set(
         &Resource::broker(1),
-        "leader.replication.throttled.rate",
+        "follower.replication.throttled.rate",
         "70",
     );
     let resource = Resource::topic("t".into());
@@ -197,8 +224,7 @@ fn the_throttles_of_an_operator_stay() {
     cluster.kill(&[3]);
     let during = cluster.throttles();
     for expected in [
-        "1 leader 70",
-        "2 leader 0050",
+        "1 follower 70",
         "4 follower 0050",
         "t leader *",
         "t follower 0:4,000:4",

@@ -202,6 +202,17 @@ impl LogStore {
         }
     }
 
+    /// Renames to `-stray` the log of a replica that was replaced while this broker was unreachable.
+    pub fn set_aside_replaced(&mut self, cx: &mut Cx<'_>, id: LogId) {
+        self.cancel_repair(cx, id);
+        if let Some((path, renamed)) = self.retire_replica(cx, id, Disposal::Keep) {
+            let message = format!(
+                "{path} was moved to another broker while this one was unreachable. It is set aside as {renamed}: remove it to free its space"
+            );
+            self.io.report(cx, Level::Info, message);
+        }
+    }
+
     /// Renames to `-stray` the log of a replica that was reassigned away and back.
     pub fn set_aside_outdated(&mut self, cx: &mut Cx<'_>, id: LogId) {
         if let Some((path, renamed)) = self.retire_replica(cx, id, Disposal::Keep) {

@@ -2,8 +2,9 @@
 //!
 //! The other replicas may have removed tombstones meanwhile, so a follower that continued from such a log would keep deleted keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_base::balance::Reason;
 use trialog_base::config::{Config, LogConfig};
 use trialog_log::LogStore;
 use trialog_metadata::features::REPLICA_EPOCHS_FROM;
@@ -17,14 +18,22 @@ use super::placement::is_electable;
 pub(super) struct Removals {
     /// The leader epoch after the latest removal, by topic and partition. The replica has not been in the ISR since.
     epochs: BTreeMap<(Uuid, i32), LeaderEpoch>,
+    /// The replicas whose latest removal came while self-healing could take this broker for dead.
+    in_absence: BTreeSet<(Uuid, i32)>,
 }
 
 impl Removals {
     /// Records the removals in `delta`. Forgets those of deleted topics, and of replicas that are in the ISR again.
     pub(super) fn note(&mut self, node: NodeId, image: &Image, delta: &Delta) {
+        let mut is_absent = None;
         for (&(id, index, broker), &epoch) in &delta.replicas_removed {
             if broker == node {
                 self.epochs.insert((id, index), epoch);
+                if *is_absent.get_or_insert_with(|| may_count_as_dead(image, node)) {
+                    self.in_absence.insert((id, index));
+                } else {
+                    self.in_absence.remove(&(id, index));
+                }
             }
         }
         if self.epochs.is_empty() {
@@ -39,8 +48,15 @@ impl Removals {
         for topic in &delta.topics_removed {
             for index in topic.partitions.keys() {
                 self.epochs.remove(&(topic.id, *index));
+                self.in_absence.remove(&(topic.id, *index));
             }
         }
+    }
+
+    /// Whether the log of a removed replica must be kept, as that of a broker that was down. It may
+    /// have records that an unclean or unverified leader lacks, and no operator has given them up.
+    pub(super) fn take_in_absence(&mut self, partition: (Uuid, i32)) -> bool {
+        self.in_absence.remove(&partition)
     }
 
     /// The log that an assigned replica must replace with an empty one: it has no record from after the removal, the replica cannot be
@@ -63,6 +79,13 @@ impl Removals {
         let is_outdated = view.online && view.start < view.end && view.last_epoch < epoch;
         (is_outdated && !is_electable(state, node)).then_some(log)
     }
+}
+
+fn may_count_as_dead(image: &Image, node: NodeId) -> bool {
+    let state = image.balance_state();
+    let mut steps = state.running.iter().map(|running| &running.step);
+    (state.enabled.contains(&Reason::DeadBroker) && !image.is_unfenced(node.0))
+        || steps.any(|step| step.reason == Reason::DeadBroker && step.removed() == Some(node.0))
 }
 
 /// Whether a topic's outdated logs are replaced. Only a compacted topic has tombstones to miss.

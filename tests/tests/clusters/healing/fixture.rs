@@ -27,8 +27,7 @@ const PROPERTIES: &[(&str, &str)] = &[
 
 const LEADER_RATE: &str = "leader.replication.throttled.rate";
 const FOLLOWER_LIST: &str = "follower.replication.throttled.replicas";
-/// The leader rate of nodes 1 to 3. With it, a tiny `trialog.balance.rate` holds only the targets
-/// of moves, and a returning replica can catch up.
+/// The leader rate of nodes 1 to 3.
 const OPERATOR_RATE: &str = "70000000";
 const OPERATOR_LIST: &str = "5:9";
 

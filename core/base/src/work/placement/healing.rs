@@ -47,7 +47,7 @@ pub struct Conditions {
 pub struct Broker {
     /// Brokers without a rack share one.
     pub rack: Option<String>,
-    /// The rack of an unregistered broker is unknown, and does not count.
+    /// The rack of an unregistered broker is unknown.
     pub is_registered: bool,
     /// Whether it runs.
     pub health: Health,
@@ -119,13 +119,13 @@ pub fn plan(cluster: &Cluster) -> Plan {
 impl Conditions {
     /// Whether several brokers are down, and make up a third of all or more. That is more likely a
     /// failure of the network or of a zone, and the others could not hold their data. A broker that
-    /// has been replaced already does not count.
+    /// has been replaced already, or that an operator has unregistered, does not count.
     #[must_use]
     pub fn is_outage(&self) -> bool {
         let all = || self.brokers.values();
         let up = all().filter(|each| each.health == Health::Up).count();
         let down = all()
-            .filter(|each| each.health != Health::Up && each.has_replicas)
+            .filter(|each| each.health != Health::Up && each.has_replicas && each.is_registered)
             .count();
         down >= 2 && 3 * down >= up + down
     }
@@ -147,10 +147,18 @@ impl Conditions {
         set_of(selected.map(|(id, _)| *id))
     }
 
+    /// An unregistered broker counts as one more rack, if the cluster has one.
     fn count_racks(&self, replicas: &[i32]) -> usize {
-        let brokers = replicas.iter().map(|id| &self.brokers[id]);
-        let known = brokers.filter(|broker| broker.is_registered);
-        set_of(known.map(|broker| &broker.rack)).len()
+        let distinct = |brokers: &mut dyn Iterator<Item = &Broker>| {
+            let known = brokers.filter(|broker| broker.is_registered);
+            set_of(known.map(|broker| &broker.rack)).len()
+        };
+        let brokers = || replicas.iter().map(|id| &self.brokers[id]);
+        let known = distinct(&mut brokers());
+        match brokers().filter(|broker| !broker.is_registered).count() {
+            0 => known,
+            unknown => distinct(&mut self.brokers.values()).min(known + unknown),
+        }
     }
 
     /// The replicas after the first move from `from` towards `target`.

@@ -33,7 +33,7 @@ impl Case {
         let mut draws = 0;
         let mut below = |bound: usize| {
             draws += 1;
-            trialog_core::rng::keyed(seed, 0, [draws]) as usize % bound
+            crate::rng::keyed(seed, 0, [draws]) as usize % bound
         };
         let (count, racks) = (2 + below(4), below(4));
         let mut brokers = BTreeMap::new();

@@ -68,6 +68,12 @@ impl HealingModel {
         let before = &metadata.partitions[&id];
         self.absences
             .note_placement(metadata, id, &before.replicas, &after.replicas);
+        let own = listed(&self.state, id).filter(|step| is_running(step, before));
+        ensure!(
+            own.is_none_or(|step| !is_running(step, after) || step.added() != Some(after.leader.0)),
+            SelfHealing,
+            "the controller elects the incomplete target of its move"
+        );
         let to = target_replicas(after);
         let is_reorder =
             !is_reassigning(before) && to != before.replicas && is_same_set(&to, &before.replicas);
@@ -80,7 +86,6 @@ impl HealingModel {
 
         let situation = situation(cx, metadata, &self.absences);
         if is_reassigning(before) {
-            let own = listed(&self.state, id).filter(|step| is_running(step, before));
             situation.check_cancellation(own, before, after)?;
             return Ok(vec![Some(to)]);
         }

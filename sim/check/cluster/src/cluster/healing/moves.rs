@@ -173,7 +173,8 @@ impl Situation<'_> {
         let mut down: BTreeSet<i32> = BTreeSet::new();
         for (id, state) in &metadata.partitions {
             down.extend(state.replicas.iter().copied().filter(|broker| {
-                !metadata.is_active(*broker)
+                metadata.brokers.contains_key(broker)
+                    && !metadata.is_active(*broker)
                     && !self.absences.placed_while_down.contains(&(*broker, *id))
             }));
         }

@@ -2,9 +2,7 @@
 
 use trialog_core::balance::Move;
 use trialog_core::metadata::Resource;
-use trialog_sim_model::moves::{
-    FOLLOWER, LEADER, controller_throttle, is_throttle, lists, operator_entries,
-};
+use trialog_sim_model::moves::{controller_throttle, is_throttle, lists, operator_entries};
 
 use crate::cluster::metadata::{Metadata, minus};
 use crate::cluster::{Checked, ensure};
@@ -35,32 +33,19 @@ pub(super) fn check_change(
     Ok(())
 }
 
-/// Any of the original replicas may lead during the move.
+/// The target of a move has a rate, and its topic lists the new replica.
 pub(super) fn check_throttled(metadata: &Metadata, step: &Move) -> Checked {
     let topic = Resource::topic(metadata.name(step.topic_id));
-    let added = minus(&step.to, &step.from);
-    for (side, brokers) in [(LEADER, &step.from), (FOLLOWER, &added)] {
-        let rate = format!("{side}.replication.throttled.rate");
-        let list = value(
-            metadata,
-            &topic,
-            &format!("{side}.replication.throttled.replicas"),
+    let list = value(metadata, &topic, "follower.replication.throttled.replicas");
+    let has_rate = |level| value(metadata, &level, "follower.replication.throttled.rate").is_some();
+    for id in minus(&step.to, &step.from) {
+        ensure!(
+            list.is_some_and(|list| lists(list, step.index, id))
+                && (has_rate(Resource::broker(id)) || has_rate(Resource::all_brokers())),
+            SelfHealing,
+            "the controller's move to {:?} has no throttle on broker {id}",
+            step.to
         );
-        for &id in brokers
-            .iter()
-            .filter(|id| metadata.brokers.contains_key(*id))
-        {
-            let levels = [Resource::broker(id), Resource::all_brokers()];
-            ensure!(
-                list.is_some_and(|list| lists(list, step.index, id))
-                    && levels
-                        .iter()
-                        .any(|level| value(metadata, level, &rate).is_some()),
-                SelfHealing,
-                "the controller's move to {:?} has no {side} throttle on broker {id}",
-                step.to
-            );
-        }
     }
     Ok(())
 }
