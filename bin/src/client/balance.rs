@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use trialog_core::balance::{Move, Reason, State, is_controller_throttle};
 use trialog_core::config::broker_key;
+use trialog_core::ids::Uuid;
 use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
+use trialog_core::wire::metadata_response::MetadataResponsePartition;
 use trialog_core::wire::{DescribeConfigsRequest, DescribeConfigsResponse, Str};
 
 use super::cluster::Client;
@@ -27,7 +29,7 @@ pub struct Settings {
     pub state: State,
     pub excluded: BTreeSet<i32>,
     pub pause_until_ms: i64,
-    /// A throttle rate is set, and not by the controller.
+    /// A follower rate is set, and not by the controller.
     pub has_operator_rate: bool,
 }
 
@@ -43,27 +45,49 @@ pub fn is_in_move(replicas: &[i32], step: &Move) -> bool {
         .is_some_and(|(last, others)| step.removed() == Some(*last) && step.to == others)
 }
 
+/// The broker to which self-healing is adding a replica of this partition. No commit depends on it.
+pub fn target_of(
+    state: &State,
+    topic_id: Uuid,
+    partition: &MetadataResponsePartition,
+) -> Option<i32> {
+    let mut steps = state.running.iter().map(|running| &running.step);
+    // An older controller leaves completed moves in the state.
+    let step = steps.find(|step| {
+        (step.topic_id, step.index) == (topic_id, partition.partition_index)
+            && is_in_move(&partition.replica_nodes, step)
+    })?;
+    step.added()
+}
+
 /// The request for the values in effect on `broker`, or for the dynamic defaults of all.
 pub fn request(broker: Option<i32>) -> DescribeConfigsRequest {
-    let names = [ENABLED, STATE, EXCLUDE, PAUSE_UNTIL]
-        .into_iter()
-        .chain([FOLLOWER_RATE]);
-    configs::describe_request(vec![DescribeConfigsResource {
+    let resource = |broker, names: &[&'static str]| DescribeConfigsResource {
         resource_type: RESOURCE_BROKER,
         resource_name: configs::resource_name(broker),
-        configuration_keys: Some(names.map(Str::from).collect()),
+        configuration_keys: Some(names.iter().copied().map(Str::from).collect()),
         ..Default::default()
-    }])
+    };
+    let names = [ENABLED, STATE, EXCLUDE, PAUSE_UNTIL, FOLLOWER_RATE];
+    let mut resources = vec![resource(broker, &names)];
+    // The state is no setting of a broker, so only the defaults have it.
+    if broker.is_some() {
+        resources.push(resource(None, &[STATE]));
+    }
+    configs::describe_request(resources)
 }
 
 /// Interprets the response to a [`request`].
 pub fn read(response: &DescribeConfigsResponse) -> Result<Settings> {
-    let result = response.results.first();
-    let result = result.ok_or_else(|| Error::omitted("the broker's properties"))?;
-    let action = "describe the broker properties";
-    Error::check(result.error_code, result.error_message.as_ref(), action)?;
+    if response.results.is_empty() {
+        return Err(Error::omitted("the broker's properties"));
+    }
+    for result in &response.results {
+        let action = "describe the broker properties";
+        Error::check(result.error_code, result.error_message.as_ref(), action)?;
+    }
     let mut settings = Settings::default();
-    for config in &result.configs {
+    for config in response.results.iter().flat_map(|result| &result.configs) {
         // A synonym has the text as it was set, with any leading zeros.
         let Some(text) = config.synonyms.first().and_then(|set| set.value.as_deref()) else {
             continue;

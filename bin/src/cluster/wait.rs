@@ -39,14 +39,9 @@ fn check(client: &mut Client, id: i32) -> Result<(), Error> {
     if !behind.is_empty()
         && let Ok(settings) = balance::of_cluster(client)
     {
-        let steps = settings.state.running.iter().map(|running| &running.step);
-        for step in steps.filter(|step| step.added() == Some(id)) {
-            // An older controller leaves completed moves in the state.
-            behind.retain(|(topic_id, partition)| {
-                (*topic_id, partition.partition_index) != (step.topic_id, step.index)
-                    || !balance::is_in_move(&partition.replica_nodes, step)
-            });
-        }
+        behind.retain(|(topic_id, partition)| {
+            balance::target_of(&settings.state, *topic_id, partition) != Some(id)
+        });
     }
     match behind.len() {
         0 => Ok(()),

@@ -152,7 +152,7 @@ impl Observed<'_> {
     }
 
     fn note_inactive(&self, settings: &Settings) -> Option<Problem> {
-        let enabling = self.brokers_with(|settings| !settings.enabled.is_empty())?;
+        let enabling = self.brokers_with(|_, settings| !settings.enabled.is_empty())?;
         let controller = self.active_controller?;
         let is_older = self
             .probe(controller)
@@ -164,18 +164,22 @@ impl Observed<'_> {
     }
 
     fn note_operator_rate(&self, running: &[RunningMove]) -> Option<Problem> {
-        let throttled = self.brokers_with(|settings| settings.has_operator_rate)?;
-        (!running.is_empty()).then(|| Problem {
+        let throttled = self.brokers_with(|id, settings| {
+            let is_target = |each: &RunningMove| each.to.contains(&id) && !each.from.contains(&id);
+            settings.has_operator_rate && running.iter().any(is_target)
+        })?;
+        Some(Problem {
             what: format!("On {throttled}, an operator's throttle rate applies instead of trialog.balance.rate."),
             to_do: "If no reassignment needs it, delete follower.replication.throttled.rate with `trialog cluster config`.".to_owned(),
         })
     }
 
     /// Names the unfenced brokers whose settings match, if there are any.
-    fn brokers_with(&self, matches: fn(&Settings) -> bool) -> Option<String> {
-        let ids = self
-            .unfenced()
-            .filter(|id| self.settings(*id).is_some_and(matches));
+    fn brokers_with(&self, matches: impl Fn(i32, &Settings) -> bool) -> Option<String> {
+        let ids = self.unfenced().filter(|id| {
+            self.settings(*id)
+                .is_some_and(|settings| matches(*id, settings))
+        });
         name_brokers(&ids.collect())
     }
 

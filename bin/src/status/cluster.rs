@@ -16,6 +16,7 @@ use super::outages::Outages;
 use super::transactions::Blocking;
 use super::{LOST_QUORUM_ADVICE, Probes, Responses, is_silent, stalled};
 use crate::client::TopicPartition;
+use crate::client::balance::target_of;
 use crate::output::counted;
 
 /// A node that has not fetched metadata for this long is lagging; a controller-only node counts as down. Nodes fetch
@@ -101,7 +102,7 @@ pub struct Topic {
     pub without_leader: usize,
     /// Partitions without a leader, or with one that cannot serve them.
     pub offline: usize,
-    /// Partitions with fewer replicas in sync than replicas.
+    /// Partitions with a replica out of sync, other than one that self-healing is adding.
     pub under_replicated: usize,
     /// Partitions with fewer replicas in sync than `min.insync.replicas`.
     pub under_min_isr: usize,
@@ -136,7 +137,8 @@ impl Cluster {
                     count(&mut nodes, partition);
                     let key = TopicPartition::new(name, partition.partition_index);
                     let is_unserved = outages.unserved.contains(&key);
-                    faults.add(&mut summary, min_isr, partition, is_unserved);
+                    let target = target_of(&responses.balance_state, topic.topic_id, partition);
+                    faults.add(&mut summary, min_isr, partition, target, is_unserved);
                 }
                 Some(summary)
             })
@@ -206,24 +208,26 @@ struct Faults {
 }
 
 impl Faults {
-    /// `min_isr` replicas must be in sync for acks=all.
+    /// `min_isr` replicas must be in sync for acks=all. Self-healing is adding one on `target`.
     fn add(
         &mut self,
         topic: &mut Topic,
         min_isr: usize,
         partition: &MetadataResponsePartition,
+        target: Option<i32>,
         is_unserved: bool,
     ) {
         let (replicas, in_sync) = (&partition.replica_nodes, &partition.isr_nodes);
         let missing = replicas.iter().filter(|id| !in_sync.contains(id));
         let missing: Vec<i32> = missing.copied().collect();
+        let is_under_replicated = missing.iter().any(|id| Some(*id) != target);
         let is_leaderless = partition.leader_id < 0;
         let is_under_min_isr = in_sync.len() < min_isr.min(replicas.len());
         topic.partitions += 1;
         topic.without_leader += usize::from(is_leaderless);
         topic.offline += usize::from(is_leaderless || is_unserved);
         topic.under_min_isr += usize::from(is_under_min_isr);
-        topic.under_replicated += usize::from(!missing.is_empty());
+        topic.under_replicated += usize::from(is_under_replicated);
         let electable = if in_sync.is_empty() {
             replicas
         } else {
@@ -236,7 +240,7 @@ impl Faults {
             (&mut self.unserved, &leader)
         } else if is_under_min_isr {
             (&mut self.under_min_isr, &missing)
-        } else if !missing.is_empty() {
+        } else if is_under_replicated {
             (&mut self.under_replicated, &missing)
         } else {
             return;
@@ -511,5 +515,38 @@ fn bring_back(
     } else {
         let behind = list(&|_| true).unwrap_or_default();
         format!("Wait for {behind} to catch up. If this lasts, check the logs there.")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use trialog_core::balance;
+    use trialog_core::ids::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn only_the_replica_that_self_healing_adds_may_be_out_of_sync() {
+        let topic_id = Uuid([7; 16]);
+        let state = balance::State::parse(&format!("move=new-brokers:{topic_id}:0:1,2:1,3:0"));
+        // Returns the numbers of under-replicated partitions and of problems.
+        let report = |replicas: &[i32], isr: &[i32], min_isr| {
+            let partition = MetadataResponsePartition {
+                leader_id: 1,
+                replica_nodes: replicas.to_vec(),
+                isr_nodes: isr.to_vec(),
+                ..Default::default()
+            };
+            let mut topic = Topic::default();
+            let mut faults = Faults::default();
+            let target = target_of(&state, topic_id, &partition);
+            faults.add(&mut topic, min_isr, &partition, target, false);
+            let problems = faults.problems(&BTreeMap::new(), &BTreeSet::new());
+            (topic.under_replicated, problems.len())
+        };
+        assert_eq!(report(&[1, 3, 2], &[1, 2], 2), (0, 0));
+        assert_eq!(report(&[1, 3, 2], &[1, 2], 3), (0, 1), "writes fail");
+        assert_eq!(report(&[1, 3, 2], &[1], 1), (1, 1), "the source lags");
+        assert_eq!(report(&[1, 3], &[1], 1), (1, 1), "the move has ended");
     }
 }

@@ -22,9 +22,11 @@ use std::time::{Duration, SystemTime};
 use trialog_core::api::disk_report::{self, DiskReport};
 use trialog_core::api::memory_report::{self, BudgetReport};
 use trialog_core::api::replica_report::{self, ConcernReport};
+use trialog_core::balance::State;
 use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
 use trialog_core::wire::describe_log_dirs_response::DescribeLogDirsResult;
 use trialog_core::wire::describe_quorum_request::{PartitionData, TopicData};
+use trialog_core::wire::metadata_response::MetadataResponseTopic;
 use trialog_core::wire::{
     ApiKey, DescribeClusterRequest, DescribeClusterResponse, DescribeConfigsRequest,
     DescribeLogDirsRequest, DescribeQuorumRequest, ErrorCode, MetadataRequest, MetadataResponse,
@@ -121,6 +123,8 @@ pub struct Responses {
     quorum: Result<describe_quorum_response::PartitionData, String>,
     /// `min.insync.replicas` of the topics that lack a replica.
     min_in_sync: BTreeMap<Str, usize>,
+    /// The state of self-healing just after `metadata`, if a partition lacks a replica.
+    balance_state: State,
 }
 
 /// Queries all servers at once, and takes the first that knows the active controller: others may be down, or isolated from it.
@@ -240,6 +244,8 @@ impl Responses {
             ..Default::default()
         })?;
         check_error(metadata.error_code)?;
+        // At once, because a move leaves the state soon after its end.
+        let balance_state = balance_state(client, &metadata)?;
         let version = client.version(ApiKey::DescribeCluster);
         let cluster = client.call(&DescribeClusterRequest {
             // Before Kafka 4.0 brokers do not list fenced brokers.
@@ -256,6 +262,7 @@ impl Responses {
             cluster,
             quorum,
             min_in_sync,
+            balance_state,
         })
     }
 }
@@ -268,15 +275,26 @@ fn check_error(code: ErrorCode) -> Result<(), String> {
     }
 }
 
+fn lacks_replica(topic: &MetadataResponseTopic) -> bool {
+    let mut partitions = topic.partitions.iter();
+    partitions.any(|partition| partition.isr_nodes.len() < partition.replica_nodes.len())
+}
+
+/// Empty without the right to describe the cluster's properties.
+fn balance_state(broker: &mut Connection, metadata: &MetadataResponse) -> Result<State, String> {
+    if !metadata.topics.iter().any(lacks_replica) {
+        return Ok(State::default());
+    }
+    let response = broker.call(&client::balance::request(None))?;
+    Ok(client::balance::read(&response).unwrap_or_default().state)
+}
+
 /// How many replicas must be in sync for acks=all, for each topic that lacks some.
 fn min_in_sync(
     client: &mut Connection,
     metadata: &MetadataResponse,
 ) -> Result<BTreeMap<Str, usize>, String> {
-    let lacking = metadata.topics.iter().filter(|topic| {
-        let mut partitions = topic.partitions.iter();
-        partitions.any(|partition| partition.isr_nodes.len() < partition.replica_nodes.len())
-    });
+    let lacking = metadata.topics.iter().filter(|topic| lacks_replica(topic));
     let lacking: BTreeSet<&Str> = lacking.filter_map(|topic| topic.name.as_ref()).collect();
     if lacking.is_empty() {
         return Ok(BTreeMap::new());

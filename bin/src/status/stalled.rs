@@ -34,5 +34,6 @@ pub fn query_through(server: &str, connector: &Arc<Connector>) -> Option<Respons
         cluster,
         quorum: Err(REASON.to_owned()),
         min_in_sync: BTreeMap::new(),
+        balance_state: Default::default(),
     }))
 }

@@ -72,9 +72,13 @@ fn a_replacement_is_previewed_paused_resumed_and_cancelled_when_the_broker_retur
 fn the_moves_end_although_the_active_controller_dies() {
     let mut cluster = Fixture::start(3, &[ALL_MOVES, TINY_RATE]);
     cluster.add_broker(&[]);
-    let status = cluster.await_status("a move runs", |status| {
-        status["balance"]["running"][0].is_object() && status["active_controller"].is_u64()
+    let status = cluster.await_status("a move runs in a healthy cluster", |status| {
+        status["balance"]["running"][0].is_object()
+            && status["nodes"][3]["replicas"].as_u64() > Some(0)
+            && status["problems"] == json!([])
     });
+    // The chart's startup probe does not wait for the moves either.
+    cluster.cli.text("cluster wait 4");
     let active = status["active_controller"].as_u64().expect("an id") as usize;
     cluster.kill(active);
     cluster.await_metric("dead-brokers", "not-dead-yet");
@@ -136,5 +140,13 @@ fn a_full_or_drained_broker_gets_no_replica() {
     // The fifth broker's share shows that the controller has planned since the drain.
     cluster.add_broker(&[]);
     cluster.await_counts(&[6, 6, 6, 0, 6]);
+
+    // A chart that scales down and up again reuses the id.
+    cluster.stop(4);
+    cluster.cli.text("cluster unregister 4");
+    cluster.restart(4);
+    cluster.await_settled("the id gets replicas again", |now| {
+        count_replicas(now, 4) >= 4
+    });
     cluster.finish();
 }

@@ -389,6 +389,25 @@ fn the_short_timeouts_are_those_of_the_manual() {
 }
 
 #[test]
+fn each_kind_of_self_healing_has_a_value() {
+    for (values, expected) in [
+        ("replicas=3", None),
+        // `--reuse-values` from an older chart lacks the key.
+        ("selfHealing=null", None),
+        ("selfHealing.newBrokers=true", Some("new-brokers")),
+        (
+            "selfHealing.newBrokers=true,selfHealing.deadBrokers=true",
+            Some("dead-brokers,new-brokers"),
+        ),
+    ] {
+        let rendered = output(helm_template(&chart(), values));
+        let mut lines = rendered.lines().map(str::trim);
+        let actual = lines.find_map(|line| line.strip_prefix("trialog.balance="));
+        assert_eq!(actual, expected, "{values}");
+    }
+}
+
+#[test]
 fn a_large_number_is_exact_or_rejected() {
     let with_file = |number: &str| {
         let mut helm = helm_template_with(&chart(), "--values", "-");

@@ -1,4 +1,4 @@
-//! Tests of the report, on four brokers and one topic.
+//! Tests of the report, on four brokers and one topic. Only broker 4 reports its settings.
 
 use trialog_core::balance::{Reason, State};
 use trialog_core::wire::metadata_response::MetadataResponsePartition;
@@ -42,12 +42,12 @@ fn report(settings: Settings, fenced: Option<i32>, replicas: &[&[i32]]) -> Balan
         concerns: Vec::new(),
         balance: Some(settings),
     };
-    let probes = Probes::from([(1, Ok(probe))]);
+    let probes = Probes::from([(4, Ok(probe))]);
     let observed = Observed {
         brokers: &brokers,
         topics: &topics,
         probes: &probes,
-        active_controller: Some(1),
+        active_controller: Some(4),
         now_ms: 2 * OLD_MOVE_MS,
     };
     observed.balance().unwrap()
@@ -83,7 +83,7 @@ fn only_the_moves_that_the_metadata_confirms_are_running() {
         "Dead: broker 3.",
         "t-0",
         "such as t-2) waits because the replicas would span fewer racks.",
-        "On broker 1, an operator's throttle rate applies",
+        "On broker 4, an operator's throttle rate applies",
         "1 move started over an hour ago.",
     ] {
         assert!(text.contains(expected), "{expected}: {text}");
@@ -98,7 +98,7 @@ fn a_property_that_the_controller_lacks_gets_a_warning() {
     };
     let text = report(settings, None, &[&[1]]).status_text();
     assert!(
-        text.starts_with("Warning: trialog.balance is set on broker 1,"),
+        text.starts_with("Warning: trialog.balance is set on broker 4,"),
         "{text}"
     );
 }

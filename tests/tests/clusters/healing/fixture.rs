@@ -5,11 +5,12 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::process::Command;
 
 use serde_json::{Value, json};
 use trialog_core::balance::State;
-use trialog_tests::broker::{Kind, Setup, free_port};
-use trialog_tests::cli::Cli;
+use trialog_tests::broker::{Kind, Setup, binary, free_port};
+use trialog_tests::cli::{Cli, Process};
 use trialog_tests::cluster::{Cluster, NODES, until};
 use trialog_tests::metrics;
 
@@ -104,7 +105,9 @@ impl Fixture {
     pub fn await_status(&self, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
         let mut status = Value::Null;
         until(what, || {
-            let mut command = self.cli.spawn("status --json");
+            // `Cli` would pass `--timeout`, which `status` lacks.
+            let arguments = ["status", "--json", "-b", &self.cli.0];
+            let mut command = Process::spawn(Command::new(binary()).args(arguments));
             command.wait();
             let next: Value = serde_json::from_str(&command.stdout()).unwrap_or_default();
             if next["balance"] != status["balance"] {
