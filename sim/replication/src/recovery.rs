@@ -24,8 +24,12 @@ impl World {
         for _ in 0..self.setup.partitions {
             self.partition = (self.partition + 1) % self.setup.partitions;
             self.require("the replicas are not in sync", |world| {
-                world.is_in_sync() == Some(true)
+                world.is_in_sync() == Some(true) || world.awaited_dead_broker().is_some()
             })?;
+            if let Some(broker) = self.awaited_dead_broker() {
+                self.revive(broker);
+                return self.recover();
+            }
         }
         Some(())
     }

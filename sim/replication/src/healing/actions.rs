@@ -21,7 +21,7 @@ pub const TABLE: &[(Action, usize, u64)] = &[
     (World::crash_third, 2, 2),
     (World::restart_all, 1, 3),
     (World::pause_healing, 3, 2),
-    (World::set_throttle, 4, 2),
+    (World::set_throttle, 3, 1),
     (World::change_balance, 1, 3),
 ];
 
@@ -51,7 +51,9 @@ impl World {
         let (source, target) = (machine_of(step.removed()?)?, machine_of(step.added()?)?);
         self.partition = step.index;
         let disturbance = self.draws.below(8);
-        if disturbance < 2 {
+        // Beside a dead source, a dead target is usually an outage, in which no move is cancelled.
+        let is_first_death = self.lasting.dead.is_empty();
+        if disturbance < 2 || (disturbance == 2 && is_first_death) {
             self.kill(target)?;
             return self.await_replacements();
         }
@@ -171,7 +173,8 @@ impl World {
 
     /// An operator sets or deletes a rate or a list of replicas, perhaps over the controller's.
     fn set_throttle(&mut self, node: MachineId) -> Option<()> {
-        let side = self.draws.pick(&[LEADER, FOLLOWER]);
+        // The controller throttles only followers.
+        let side = self.draws.pick(&[LEADER, FOLLOWER, FOLLOWER, FOLLOWER]);
         let id = node_id(node % self.env.brokers);
         let (topic, entry) = (
             Resource::topic(self.topic.clone()),

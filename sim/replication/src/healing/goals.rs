@@ -1,7 +1,7 @@
 //! What self-healing must have achieved after the faults.
 
 use trialog_core::balance::{Reason, State};
-use trialog_core::metadata::{Image, Partition, Resource};
+use trialog_core::metadata::{Image, Partition};
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::machine::node_id;
 use trialog_sim_base::net::MachineId;
@@ -81,15 +81,11 @@ impl World {
     /// Whether the brokers of each rack differ by at most one replica. With so few replicas, one is
     /// more than the controller tolerates. A partition below `min.insync.replicas` cannot move.
     fn is_even(&self, image: &Image) -> bool {
-        let configs = image.config(&Resource::topic(self.topic.clone()));
-        let min_isr = configs
-            .get("min.insync.replicas")
-            .and_then(|value| value.parse().ok());
         let are_even = |one: i32, other: i32| {
             count_racks(&image.brokers, &[one, other]) > 1
                 || count_replicas(image, one).abs_diff(count_replicas(image, other)) <= 1
         };
-        partitions(image).any(|state| state.replicas.len() < min_isr.unwrap_or(1_usize))
+        partitions(image).any(|state| state.replicas.len() < self.min_isr(image))
             || self
                 .live_brokers()
                 .all(|one| self.live_brokers().all(|other| are_even(one, other)))

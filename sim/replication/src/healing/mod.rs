@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use trialog_core::config::broker_key;
 use trialog_core::ids::NodeId;
 use trialog_core::io::Input;
+use trialog_core::metadata::{Image, Resource};
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::machine::{machine_of, node_id};
@@ -34,6 +35,18 @@ pub struct LastingFaults {
 impl World {
     pub fn is_dead(&self, id: i32) -> bool {
         machine_of(id).is_some_and(|machine| self.lasting.dead.contains(&machine))
+    }
+
+    /// A dead broker without which the partition's restarted leader stays read-only. That leader
+    /// waits until enough replicas for a commit are present, or all but one.
+    pub fn awaited_dead_broker(&self) -> Option<MachineId> {
+        let state = self.state()?;
+        let leader = self.replica(machine_of(state.leader.0)?)?;
+        leader.is_read_only().then_some(())?;
+        let mut dead = self.followers();
+        dead.retain(|broker| self.lasting.dead.contains(broker));
+        let min_isr = self.min_isr(newest(&self.env.machines)?);
+        (dead.len() > 1 && state.replicas.len() - dead.len() < min_isr).then(|| dead[0])
     }
 
     /// Call while no process is paused.
@@ -65,7 +78,7 @@ impl World {
         spared
     }
 
-    fn revive(&mut self, broker: MachineId) {
+    pub fn revive(&mut self, broker: MachineId) {
         if !self.is_violated() && self.lasting.dead.remove(&broker) {
             self.env.start(broker);
         }
@@ -97,6 +110,12 @@ impl World {
             };
             self.env.step_node(broker, usage);
         }
+    }
+
+    fn min_isr(&self, image: &Image) -> usize {
+        let configs = image.config(&Resource::topic(self.topic.clone()));
+        let value = configs.get("min.insync.replicas");
+        value.and_then(|value| value.parse().ok()).unwrap_or(1)
     }
 
     fn balance_delay(&self) -> u64 {

@@ -2,7 +2,9 @@
 
 use trialog_core::balance::Move;
 use trialog_core::metadata::Resource;
-use trialog_sim_model::moves::{controller_throttle, is_throttle, lists, operator_entries};
+use trialog_sim_model::moves::{
+    FOLLOWER, controller_throttle, is_throttle, lists, operator_entries,
+};
 
 use crate::cluster::metadata::{Metadata, minus};
 use crate::cluster::{Checked, ensure};
@@ -16,7 +18,9 @@ pub(super) fn check_change(
 ) -> Checked {
     let old = value(metadata, resource, name);
     ensure!(
-        is_throttle(name) && operator_entries(old) == operator_entries(new),
+        is_throttle(name)
+            && name.starts_with(FOLLOWER)
+            && operator_entries(old) == operator_entries(new),
         SelfHealing,
         "the controller changes an operator's {name} of {:?} from {old:?} to {new:?}",
         resource.name
