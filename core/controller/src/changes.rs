@@ -195,10 +195,13 @@ impl Controller {
     }
 
     /// The replica that self-healing is still filling, which an unclean election must skip. Otherwise the restart of a partition's only
-    /// broker would elect it and complete the move, and so lose records that were safe without self-healing.
+    /// broker would elect it and complete the move, and so lose records that were safe without self-healing. It is a candidate
+    /// once all original replicas are gone.
     fn incomplete_target(&self, rules: &Rules, partition: &Partition) -> Option<i32> {
         let target = *partition.adding_replicas.first()?;
+        let is_original = |id: &i32| *id != target && self.has_online_replica(*id, partition);
         if rules.election != Election::Unclean
+            || !partition.replicas.iter().any(is_original)
             || partition.isr.contains(&target)
             || partition.elr.contains(&target)
         {

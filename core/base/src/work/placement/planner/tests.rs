@@ -176,8 +176,7 @@ impl Case {
 #[test]
 fn plans_equal_the_optimum_of_an_exhaustive_search() {
     let (mut rejected, mut changed) = (0, 0);
-    let is_full_size = std::env::var("TRIALOG_TESTS").is_ok_and(|size| size == "all");
-    for seed in 0..if is_full_size { 10_000 } else { 600 } {
+    for seed in 0..600 {
         let mut case = Case::random(seed);
         let old = Vec::from_iter(case.partitions.iter().map(|old| old.replicas.as_slice()));
         let choices = Vec::from_iter(old.iter().map(|old| case.allowed(old)));

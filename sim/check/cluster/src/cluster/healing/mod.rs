@@ -70,7 +70,9 @@ impl HealingModel {
             .note_placement(metadata, id, &before.replicas, &after.replicas);
         let own = listed(&self.state, id).filter(|step| is_running(step, before));
         ensure!(
-            own.is_none_or(|step| !is_running(step, after) || step.added() != Some(after.leader.0)),
+            own.is_none_or(|step| !is_running(step, after)
+                || !step.from.iter().any(|id| metadata.is_online(*id, after))
+                || step.added() != Some(after.leader.0)),
             SelfHealing,
             "the controller elects the incomplete target of its move"
         );
