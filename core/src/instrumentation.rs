@@ -1,6 +1,12 @@
 //! The mutants and coverage marks of this package. The numbers order reports, and are unique across packages.
 
 trialog_base::mutants! {
+    AcceptWriteDuringImport = 715,
+    AppendMarkerDuringImport = 716,
+    ImportAfterPromotion = 717,
+    AcknowledgeUncommittedImport = 718,
+    RenumberRepeatedImport = 719,
+    ImportLocalProducerId = 720,
     CloseOnProduceError = 687,
     AcceptRejectedFetchOnReread = 698,
     KeepRelaxedReplicasElectable = 665,

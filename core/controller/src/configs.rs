@@ -9,12 +9,12 @@ use trialog_base::config::table::Kind;
 use trialog_base::config::{Value, broker_key};
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
-use trialog_metadata::{Resource, features};
+use trialog_metadata::{Resource, features, import};
 use trialog_wire::{ConfigRecord, ErrorCode, MetadataRecord, Str};
 
 use super::changes::UNCLEAN_ELECTION;
 use super::creation::weight;
-use super::{ApiError, Controller, Outcome, REQUEST_RECORDS_MAX, resources};
+use super::{ApiError, Controller, Outcome, REQUEST_RECORDS_MAX, imports, resources};
 use crate::instrumentation::Mutant;
 
 /// The longest value of a property, in bytes.
@@ -217,11 +217,18 @@ impl Controller {
             changed.retain(|name, value| before.get(name) != value.as_ref());
         } else if *resource == Resource::all_brokers() {
             keep_balance_state(alteration, before, &mut changed)?;
+            // A client of AlterConfigs would end the imports that it does not list.
+            changed.retain(|name, _| !alteration.replaces || import::topic_of(name).is_none());
         }
         let mut after = before.clone();
         for (name, value) in &changed {
             if resource.kind == Resource::BROKER && name == CORDONED {
                 self.check_cordoned(before.get(name), value.as_deref(), by_broker)?;
+            }
+            if resource.kind == Resource::BROKER
+                && let Some(value) = value
+            {
+                imports::check_property(&self.image, resource, name, value)?;
             }
             self.check_min_isr(resource, name, value.as_ref())?;
             match value {

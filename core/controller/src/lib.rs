@@ -23,6 +23,7 @@ mod election;
 mod eligible;
 mod features;
 mod healer;
+mod imports;
 mod instrumentation;
 mod names;
 mod partitions;

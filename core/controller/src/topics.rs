@@ -22,7 +22,9 @@ use trialog_wire::{
 use super::creation::NewPartitions;
 use super::names::{self, CLUSTER_METADATA};
 use super::placement::Placed;
-use super::{ApiError, Controller, Outcome, REQUEST_RECORDS_MAX, VersionedRecord, configs, quotas};
+use super::{
+    ApiError, Controller, Outcome, REQUEST_RECORDS_MAX, VersionedRecord, configs, imports, quotas,
+};
 
 /// The most partitions that one request may create.
 const PARTITIONS_MAX: i64 = 10_000;
@@ -140,8 +142,9 @@ impl Controller {
         let mut records: Vec<VersionedRecord> = Vec::new();
         for (id, name) in known {
             let topic = self.image.topics.by_id(id);
-            let allowed = match records.len() {
-                REQUEST_RECORDS_MAX => Err(ApiError::bare(ErrorCode::UNKNOWN_SERVER_ERROR)),
+            let import_end = imports::end_record(&self.image, &name);
+            let allowed = match records.len() + usize::from(import_end.is_some()) {
+                REQUEST_RECORDS_MAX.. => Err(ApiError::bare(ErrorCode::UNKNOWN_SERVER_ERROR)),
                 _ => self.protect_remote_metadata(&name).and_then(|()| {
                     quotas::spend(budget, topic.map_or(0, |topic| topic.partitions.len()))
                 }),
@@ -160,7 +163,8 @@ impl Controller {
                 topic_id: id,
                 ..Default::default()
             };
-            records.extend(self.write(vec![record.into()]));
+            let removal = std::iter::once(record.into()).chain(import_end);
+            records.extend(self.write(removal.collect()));
             results.push(DeletableTopicResult {
                 name: Some(name),
                 topic_id: id,

@@ -40,7 +40,7 @@ pub enum Origin {
         /// The `transaction.version` under which the transaction began.
         version: i8,
     },
-    /// Replicated from the leader. The batch keeps its offsets, which are not below the log end, and nothing is checked.
+    /// Replicated from the leader, or imported. The batch keeps its offsets, which are not below the log end, and nothing is checked.
     Leader,
 }
 

@@ -113,7 +113,10 @@ fn report_properties<'a>(
             };
             let level = Level::Warn;
             cx.out.event(Event::Note { level, message });
-        } else if !effective::is_effective_dynamically(name) && is_new(name) {
+        } else if !effective::is_effective_dynamically(name)
+            && crate::import::topic_of(name).is_none()
+            && is_new(name)
+        {
             let (resource, property) = (resource.name.clone(), Str::from(name.to_string()));
             cx.out.event(Event::PropertyIgnored {
                 kind,

@@ -43,6 +43,8 @@ pub struct Delta {
     /// A record changed `trialog.balance.state`. That happens several times a second and configures
     /// nothing, so it does not count in `configs`.
     pub balance_state: bool,
+    /// A record changed a `trialog.import.TOPIC`. That does not count in `configs` either.
+    pub imports: bool,
 }
 
 impl Delta {

@@ -23,7 +23,7 @@ use trialog_wire::{
 use super::features;
 use super::quotas::{self, QuotaEntity};
 use super::transaction::Transaction;
-use super::{Delta, Partition, Topic, Topics};
+use super::{Delta, Partition, Topic, Topics, import};
 use crate::instrumentation::Mutant;
 
 /// A resource that has properties: Kafka's resource type and a name.
@@ -462,6 +462,8 @@ impl Image {
         }
         if resource == Resource::all_brokers() && record.name == TRIALOG_BALANCE_STATE.name {
             delta.balance_state = true;
+        } else if resource == Resource::all_brokers() && import::topic_of(&record.name).is_some() {
+            delta.imports = true;
         } else {
             delta.configs.insert(resource);
         }

@@ -7,6 +7,7 @@ mod changes;
 pub mod delta;
 pub mod features;
 pub mod image;
+pub mod import;
 mod instrumentation;
 pub mod listing;
 pub mod quotas;

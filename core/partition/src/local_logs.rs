@@ -51,6 +51,13 @@ impl LocalLogs<'_> {
         }
     }
 
+    /// Whether the log accepts imports instead of ordinary writes.
+    #[must_use]
+    pub fn is_importing(&self, log: LogId) -> bool {
+        let partition = self.partitions.of(log);
+        partition.is_some_and(|partition| self.image.is_importing(&partition.topic))
+    }
+
     /// Checks that the log still knows the aborted transactions from offset `from` on. A truncation
     /// or a deletion waits for the reads from disk, but not for the use of their results.
     pub fn check_aborted_known(

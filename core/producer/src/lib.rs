@@ -134,6 +134,9 @@ impl InternalProducer {
         log: LogId,
         records: Bytes,
     ) -> Result<(), ErrorCode> {
+        if logs.is_importing(log) {
+            return Err(ErrorCode::POLICY_VIOLATION);
+        }
         let rules = logs.view(log)?.config.rules(cx.now.wall);
         let token = self.validating.wait((id, log));
         let job = Job::Validate { records, rules };

@@ -2,6 +2,7 @@
 
 use trialog_base::acl::Operation::{ClusterAction, Delete, Describe, Read, Write};
 use trialog_controller::check_topic_name;
+use trialog_metadata::import;
 use trialog_wire::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
@@ -20,9 +21,10 @@ use crate::api::records::produce::{TOPIC_IDS_SINCE, has_transactions};
 
 /// It never rejects the entire request, because the handler decides whether there is a response at all.
 pub const PRODUCE: Rule<ProduceRequest> = Rule(
-    "Write on Topic; in a transaction also Write on TransactionalId",
+    "Write on Topic; in a transaction also Write on TransactionalId; in an import also ClusterAction on Cluster",
     |gate, request| {
-        let transaction = match &request.transactional_id {
+        let permitted = match &request.transactional_id {
+            _ if request.acks == import::ACKS => gate.cluster(ClusterAction),
             _ if !has_transactions(request) => Ok(()),
             Some(id) => gate.transactional_id(Write, id),
             None => Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED),
@@ -31,7 +33,7 @@ pub const PRODUCE: Rule<ProduceRequest> = Rule(
             .topic_data
             .retain(|topic| !topic.partition_data.is_empty());
         gate.remove(&mut request.topic_data, Order::Last, |gate, topic| {
-            let checked = transaction.and_then(|()| {
+            let checked = permitted.and_then(|()| {
                 gate.topic_or_id(Write, &topic.name, topic.topic_id, TOPIC_IDS_SINCE)
             });
             checked.err().map(|error_code| TopicProduceResponse {

@@ -12,7 +12,7 @@ use trialog_base::config::table::{self, Kind, Property, Update};
 use trialog_base::config::{Config, Value, group_key};
 use trialog_controller::check_topic_name;
 use trialog_group::streams;
-use trialog_metadata::{Image, Resource};
+use trialog_metadata::{Image, Resource, import};
 use trialog_sasl::url;
 use trialog_wire::describe_configs_request::DescribeConfigsResource;
 use trialog_wire::describe_configs_response::{
@@ -284,14 +284,14 @@ impl<'a> Describe<'a> {
         keep: impl Fn(&Level) -> bool,
     ) -> DescribeConfigsResourceResult {
         let row = broker_row(name);
-        let is_rate = dynamic::RATES.contains(&name);
-        let read_only = !is_rate
+        let rate = dynamic::RATES.contains(&name).then_some(Kind::Long);
+        let unlisted = rate.or(import::topic_of(name).map(|_| Kind::String));
+        let read_only = unlisted.is_none()
             && !row
                 .is_some_and(|row| matches!(row.update, Update::PerBroker | Update::ClusterWide));
         let row = row.or_else(|| broker_row(of_listener(name)?));
         let levels = self.levels(name).into_iter().filter(keep).collect();
-        let rate = is_rate.then_some(Kind::Long);
-        let kind = row.map(|row| row.kind).or(rate);
+        let kind = row.map(|row| row.kind).or(unlisted);
         self.entry(name, kind, value, read_only, levels)
     }
 

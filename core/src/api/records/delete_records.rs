@@ -172,7 +172,8 @@ fn advance_start(
     }
     let view = logs.view(log)?;
     let (config, index, start) = (view.config, view.partition, view.log_start);
-    let policy = config.compact && !config.delete;
+    // An import follows the log start of its source, which may have had another policy.
+    let policy = config.compact && !config.delete && !logs.is_importing(log);
     let partition = logs.partitions.of_mut(log);
     let partition = partition.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
     partition.usable(None)?;

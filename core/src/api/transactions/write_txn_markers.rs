@@ -153,6 +153,9 @@ pub fn write_marker(
     (topic, index): &TopicPartition,
 ) -> Result<(LogId, Offset), ErrorCode> {
     let log = logs.log_of(topic, PartitionIndex(*index))?;
+    if ends_nothing_in_import(cx, logs, log, marker) {
+        return Ok((log, Offset(0)));
+    }
     let batch = batch_of(marker, cx.now.wall);
     let version = marker.transaction_version;
     mutate!(cx.mutants, Mutant::AcceptLateMarker => let version = 0);
@@ -175,6 +178,26 @@ pub fn write_marker(
     let (producer, commit) = (ProducerId(marker.producer_id), marker.transaction_result);
     groups.transaction_ended(cx, logs, (log, end), producer, commit);
     Ok((log, end))
+}
+
+/// A producer can add a partition to its transaction, although an import rejects its batches. The
+/// marker must succeed, or the coordinator would retry it forever. But it must not take an offset.
+fn ends_nothing_in_import(
+    cx: &mut Cx,
+    logs: &LocalLogs,
+    log: LogId,
+    marker: &WritableTxnMarker,
+) -> bool {
+    if !logs.is_importing(log) {
+        return false;
+    }
+    mutate!(cx.mutants, Mutant::AppendMarkerDuringImport => return false);
+    let is_leader = logs
+        .partitions
+        .of(log)
+        .is_some_and(|partition| partition.usable(None).is_ok());
+    let producer = logs.store.producer(log, ProducerId(marker.producer_id));
+    is_leader && producer.is_none_or(|producer| producer.transaction.is_none())
 }
 
 /// The partitions that a marker goes to, each once.

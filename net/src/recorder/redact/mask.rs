@@ -63,6 +63,17 @@ impl<'a> Mask<'a> {
         self.erase(records.get(header_len..).unwrap_or_default());
     }
 
+    /// Keeps the header of each batch up to the first damage. The core reads their format versions.
+    pub(super) fn keep_intact_headers(&mut self, records: &Bytes) {
+        let batches = trialog_core::wire::batch::stored_batches(records).map_while(Result::ok);
+        let mut end = 0;
+        for batch in batches.take_while(|batch| batch.crc_holds()) {
+            self.keep_first_header(&batch.bytes);
+            end += batch.bytes.len();
+        }
+        self.erase(&records[end..]);
+    }
+
     pub(super) fn finish(self) -> Bytes {
         self.changed
             .map_or_else(|| self.original.clone(), Bytes::from)

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use trialog_core::config::table::{self, Kind};
 use trialog_core::config::{Config, authorizer, cache};
+use trialog_core::metadata::import;
 use trialog_core::sasl::url;
 use trialog_core::wire::batch::{self, BatchView, Compression, LOG_OVERHEAD, PREFIX_LEN, varlong};
 use trialog_core::wire::{MetadataRecord, Str};
@@ -33,6 +34,7 @@ pub fn is_secret(property: &str) -> bool {
     let Some(prefixed) = property.strip_prefix("listener.name.") else {
         return !is_public(property)
             && !RATES.contains(&property)
+            && import::topic_of(property).is_none()
             && !authorizer::is_property(property)
             && !Config::is_detected(property)
             && property != cache::NAME;

@@ -171,7 +171,11 @@ fn produce(body: &mut Body<'_, '_>) -> Result<(), DecodeError> {
             .iter()
             .flat_map(|topic| &topic.partition_data);
         for records in partitions.filter_map(|partition| partition.records.as_ref()) {
-            body.mask.keep_first_header(records);
+            if request.acks == trialog_core::metadata::import::ACKS {
+                body.mask.keep_intact_headers(records);
+            } else {
+                body.mask.keep_first_header(records);
+            }
         }
     }
     Ok(())

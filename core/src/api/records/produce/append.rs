@@ -10,6 +10,7 @@ use trialog_partition::{Acks, LocalLogs};
 use trialog_wire::ErrorCode;
 use trialog_wire::ids::{LogId, Offset};
 
+use super::import::Import;
 use crate::instrumentation::Mutant;
 
 /// The progress of one partition of a request.
@@ -19,6 +20,8 @@ pub(super) enum State {
     Checking(Token),
     /// Validated, and waiting for earlier appends of the connection.
     Checked(Result<ValidBatch, RecordsFault>),
+    /// The same for the batches of an import.
+    Scanned(Import),
     /// Appended; everything below `end` must be acknowledged.
     Appended {
         end: Offset,
@@ -54,6 +57,28 @@ impl Outcome {
         Outcome {
             message: Some(message.into()),
             ..Outcome::failed(error)
+        }
+    }
+
+    pub fn rejected(error: AppendRejection<Outcome>, log_start: Offset) -> Outcome {
+        match error {
+            AppendRejection::Unusable(error) => Outcome::failed(error),
+            AppendRejection::TooFewReplicas => Outcome {
+                log_start,
+                ..Outcome::failed(ErrorCode::NOT_ENOUGH_REPLICAS)
+            },
+            AppendRejection::Batch(outcome) => outcome,
+            AppendRejection::Log(error) => {
+                let code = ErrorCode(error.code());
+                let unknown = matches!(
+                    code,
+                    ErrorCode::KAFKA_STORAGE_ERROR | ErrorCode::RECORD_LIST_TOO_LARGE
+                );
+                Outcome {
+                    log_start: if unknown { Offset(-1) } else { log_start },
+                    ..Outcome::because(code, error.to_string())
+                }
+            }
         }
     }
 
@@ -134,27 +159,7 @@ fn try_append(
         Origin::Client,
         checked,
     );
-    let appended = appended.map_err(|error| {
-        Box::new(match error {
-            AppendRejection::Unusable(error) => Outcome::failed(error),
-            AppendRejection::TooFewReplicas => Outcome {
-                log_start,
-                ..Outcome::failed(ErrorCode::NOT_ENOUGH_REPLICAS)
-            },
-            AppendRejection::Batch(outcome) => outcome,
-            AppendRejection::Log(error) => {
-                let code = ErrorCode(error.code());
-                let unknown = matches!(
-                    code,
-                    ErrorCode::KAFKA_STORAGE_ERROR | ErrorCode::RECORD_LIST_TOO_LARGE
-                );
-                Outcome {
-                    log_start: if unknown { Offset(-1) } else { log_start },
-                    ..Outcome::because(code, error.to_string())
-                }
-            }
-        })
-    })?;
+    let appended = appended.map_err(|error| Outcome::rejected(error, log_start))?;
     if appended.duplicate {
         cx.out.mark(trialog_log::Mark::DuplicateBatch);
     } else if let Some(partition) = logs.partitions.of(log) {

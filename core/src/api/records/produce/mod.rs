@@ -4,6 +4,7 @@
 //! failure closes its connection. It stays pending until it is written, so that its client cannot outrun the disk.
 
 mod append;
+mod import;
 mod operation;
 mod producer_limits;
 mod request;
@@ -24,6 +25,7 @@ use trialog_wire::ProduceRequest;
 use trialog_wire::ids::{ConnId, RequestId};
 
 use append::State;
+use import::Import;
 pub use operation::on_writes_blocked;
 use producer_limits::ProducerLimits;
 use request::{PendingProduce, Validation};
@@ -112,9 +114,6 @@ impl Produces {
         token: Token,
         result: JobResult,
     ) {
-        let JobResult::Validated(result) = result else {
-            return;
-        };
         let Some(validation) = self.validations.complete(token, cx.mutants) else {
             cx.out.mark(trialog_log::Mark::StaleCompletion);
             return;
@@ -126,7 +125,13 @@ impl Produces {
         if let Some(slot) = produce.slots.get_mut(validation.slot)
             && matches!(slot.state, State::Checking(_))
         {
-            slot.state = State::Checked(result);
+            slot.state = match (result, validation.imported) {
+                (JobResult::Validated(result), None) => State::Checked(result),
+                (JobResult::Scanned(scanned), Some(block)) => {
+                    State::Scanned(Import { block, scanned })
+                }
+                _ => unreachable!("a job returns a result of its own kind"),
+            };
             produce.unchecked -= 1;
         }
         if produce.unchecked == 0 {

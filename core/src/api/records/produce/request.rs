@@ -6,8 +6,9 @@ use bytes::Bytes;
 use trialog_base::io::{Cx, Effect};
 use trialog_base::pending::Pending;
 use trialog_base::time::Instant;
-use trialog_base::work::{Job, RecordsFault, RecordsFaultKind, needs_copy};
+use trialog_base::work::{Job, needs_copy};
 use trialog_controller::is_internal_topic;
+use trialog_metadata::import;
 use trialog_partition::{Acks, LocalLogs, Waiter, Watch};
 use trialog_txn::verification::{Guard, Verification};
 use trialog_wire::batch::{BatchHeader, Compression};
@@ -15,6 +16,7 @@ use trialog_wire::ids::{LogId, Offset, PartitionIndex, RequestId, Uuid};
 use trialog_wire::{ErrorCode, ProduceRequest, Str};
 
 use super::append::{Outcome, State, append_batch};
+use super::import::ordinary_write_rejection;
 use super::producer_limits::ProducerLimits;
 use super::transactional::Transaction;
 use crate::api::context::RequestContext;
@@ -73,10 +75,12 @@ pub(super) struct Slot {
 }
 
 /// The slot that a validation job belongs to.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Validation {
     pub request: RequestId,
     pub slot: usize,
+    /// The batches, if the job scans an import.
+    pub imported: Option<Bytes>,
 }
 
 impl PendingProduce {
@@ -89,7 +93,8 @@ impl PendingProduce {
         request: ProduceRequest,
     ) -> PendingProduce {
         let (version, internal_allowed) = (ctx.version, ctx.client.id == ADMIN_CLIENT);
-        let acks = Acks::from_wire(request.acks);
+        let is_import = request.acks == import::ACKS;
+        let acks = Acks::from_wire(request.acks).or(is_import.then_some(Acks::All));
         let timeout = millis(request.timeout_ms);
         let partitions = request
             .topic_data
@@ -109,7 +114,8 @@ impl PendingProduce {
             awaiting: 0,
             by_log: Vec::new(),
         };
-        let unnamed_transaction = request.transactional_id.is_none() && has_transactions(&request);
+        let unnamed_transaction =
+            !is_import && request.transactional_id.is_none() && has_transactions(&request);
         let mut repeated = repeated(&request);
         let mut positions: BTreeMap<Topic, usize> = BTreeMap::new();
         let has_one_topic = request.topic_data.len() == 1;
@@ -144,7 +150,11 @@ impl PendingProduce {
                     Some(_) => target,
                     None => target.and(Err(ErrorCode::INVALID_REQUIRED_ACKS)),
                 };
-                let state = produce.validate(cx, logs, validations, target, partition.records);
+                let state = if is_import && target.is_ok() {
+                    produce.scan(cx, validations, partition.records.unwrap_or_default())
+                } else {
+                    produce.validate(cx, logs, validations, target, partition.records)
+                };
                 produce.unchecked += usize::from(matches!(state, State::Checking(_)));
                 produce.slots.push(Slot {
                     topic: position,
@@ -165,6 +175,18 @@ impl PendingProduce {
         produce
     }
 
+    /// Starts the job that lists the imported batches of the next slot.
+    fn scan(&self, cx: &mut Cx, validations: &mut Pending<Validation>, block: Bytes) -> State {
+        let token = validations.wait(Validation {
+            request: self.ctx.id,
+            slot: self.slots.len(),
+            imported: Some(block.clone()),
+        });
+        let job = Job::Scan { block };
+        cx.out.push(Effect::Work { token, job });
+        State::Checking(token)
+    }
+
     /// Starts the validation of the next slot, or decides at once.
     fn validate(
         &self,
@@ -176,6 +198,10 @@ impl PendingProduce {
     ) -> State {
         match (target, records) {
             (Err(error), _) => State::Done(Outcome::failed(error)),
+            // An import never starts on an existing topic, so the append need not check again.
+            (Ok(log), _) if let Some(outcome) = ordinary_write_rejection(cx, logs, log) => {
+                State::Done(outcome)
+            }
             (Ok(_), None) => State::Done(Outcome::because(
                 ErrorCode::INVALID_RECORD,
                 "a produce request must have one record batch per partition",
@@ -195,7 +221,11 @@ impl PendingProduce {
                         return State::Checked(Ok(batch));
                     }
                     let (request, slot) = (self.ctx.id, self.slots.len());
-                    let token = validations.wait(Validation { request, slot });
+                    let token = validations.wait(Validation {
+                        request,
+                        slot,
+                        imported: None,
+                    });
                     // The partitions of a request share the limit on record errors.
                     rules.record_errors_max = (rules.record_errors_max / (slot + 1)).max(3);
                     rules.detach = needs_copy(records.len(), self.ctx.size_bytes as usize);
@@ -279,23 +309,25 @@ impl PendingProduce {
             let at = self.appended;
             self.appended += 1;
             let slot = &mut self.slots[at];
-            let (State::Checked(checked), Some(log)) = (&mut slot.state, slot.log) else {
-                continue;
+            let Some(log) = slot.log else { continue };
+            let placeholder = State::Done(Outcome::failed(ErrorCode::UNKNOWN_SERVER_ERROR));
+            slot.state = match std::mem::replace(&mut slot.state, placeholder) {
+                State::Checked(checked) => {
+                    left -= 1;
+                    if let Ok(batch) = &checked
+                        && let Err(outcome) = producer_limits.admit(cx, logs, log, &batch.header)
+                    {
+                        State::Done(*outcome)
+                    } else {
+                        append_batch(cx, logs, log, checked, self.acks)
+                    }
+                }
+                State::Scanned(import) => {
+                    left = left.saturating_sub(import.scanned.batches.len().max(1));
+                    import.append(cx, logs, log)
+                }
+                rejected => rejected,
             };
-            left -= 1;
-            let placeholder = RecordsFault {
-                kind: RecordsFaultKind::Corrupt,
-                message: String::new(),
-                records: Vec::new(),
-            };
-            let checked = std::mem::replace(checked, Err(placeholder));
-            if let Ok(batch) = &checked
-                && let Err(outcome) = producer_limits.admit(cx, logs, log, &batch.header)
-            {
-                slot.state = State::Done(*outcome);
-                continue;
-            }
-            slot.state = append_batch(cx, logs, log, checked, self.acks);
             if let State::Appended { end, .. } = slot.state
                 && let Some(partition) = logs.partitions.of_mut(log)
                 && let Some(watch) = partition.watch_for_acks(self.acks, end, cx.mutants)
