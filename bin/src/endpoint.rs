@@ -38,6 +38,6 @@ impl std::str::FromStr for Endpoint {
 
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&crate::client::address(&self.host, self.port))
+        f.write_str(&trialog_client::address(&self.host, self.port))
     }
 }

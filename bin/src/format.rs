@@ -14,6 +14,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use trialog_client::properties::Override;
 use trialog_core::config::{Channel, Config};
 use trialog_core::format::{Format, FormatFile, InitialController, InitialVoters};
 use trialog_core::ids::Uuid;
@@ -25,7 +26,7 @@ use trialog_net::recorder::is_secret;
 
 use crate::endpoint::Endpoint;
 use crate::exit::{self, Failure};
-use crate::properties::{Override, Properties};
+use crate::properties::Properties;
 
 /// Makes a directory formatted.
 pub const META_PROPERTIES: &str = "meta.properties";

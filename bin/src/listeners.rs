@@ -2,11 +2,10 @@
 
 use std::net::{IpAddr, ToSocketAddrs};
 
+use trialog_client::address;
 use trialog_core::config::{Config, Listener, SecurityProtocol};
 use trialog_core::io::ListenerBoot;
 use trialog_net::listen::Listen;
-
-use crate::client::address;
 
 const ALL_INTERFACES: &str = "0.0.0.0";
 

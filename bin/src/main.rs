@@ -6,7 +6,6 @@
 
 #[cfg(feature = "simulator")]
 mod chaos;
-mod client;
 mod cluster;
 mod dev;
 mod dump;

@@ -13,12 +13,13 @@ use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use trialog_client::properties::Override;
 use trialog_core::config::Config;
 use trialog_core::ids::Uuid;
 
 use crate::exit::{self, Failure};
 use crate::format::{self, META_PROPERTIES};
-use crate::properties::{Override, Properties};
+use crate::properties::Properties;
 use files::METADATA_LOG;
 
 /// The arguments of `trialog recover`.

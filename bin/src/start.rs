@@ -3,10 +3,11 @@
 use std::io::{self, Write};
 use std::path::PathBuf;
 
+use trialog_client::properties::Override;
 use trialog_net::platform;
 
 use crate::exit::Failure;
-use crate::properties::{Override, Properties};
+use crate::properties::Properties;
 use crate::serve::{self, Serve};
 use crate::{format, logging, profile};
 

@@ -53,7 +53,10 @@ fn is_deterministic(path: &str) -> bool {
 }
 
 fn is_product_source(path: &str) -> bool {
-    is_deterministic(path) || path.starts_with("net/src/") || path.starts_with("bin/src/")
+    is_deterministic(path)
+        || path.starts_with("net/src/")
+        || path.starts_with("bin/src/")
+        || path.starts_with("bin/client/src/")
 }
 
 #[cfg(test)]

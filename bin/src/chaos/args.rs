@@ -9,10 +9,10 @@ use trialog_chaos::faults::Kind;
 use trialog_chaos::library::LIBRARIES;
 use trialog_chaos::rule::IdField;
 use trialog_chaos::verdict::KINDS;
+use trialog_client::properties::Override;
 use trialog_sim::hosted::Topic;
 
 use super::process_tree::Reach;
-use crate::properties::Override;
 use crate::sim::{self, Seeds, Span};
 use crate::tools::rate;
 

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use serde_json::json;
+use trialog_client::balance::{self, EXCLUDE, PAUSE_UNTIL};
+use trialog_client::configs::{self, Changes, Operation};
+use trialog_client::offsets::epoch_ms;
+use trialog_client::{Client, Error};
 use trialog_core::wire::ErrorCode;
 
-use crate::client::balance::{self, EXCLUDE, PAUSE_UNTIL};
-use crate::client::configs::{self, Changes, Operation};
-use crate::client::offsets::epoch_ms;
-use crate::client::{Client, Error};
 use crate::exit::{self, Failure};
 use crate::output::{joined, plain};
 use crate::status;

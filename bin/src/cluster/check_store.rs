@@ -4,10 +4,10 @@
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use trialog_client::{Client, Error};
 use trialog_core::remote::{CheckReport, RebindMode};
 
 use super::store_request::Target;
-use crate::client::{Client, Error};
 use crate::exit::{self, Failure};
 use crate::output::plain;
 use crate::tools::options::Options;

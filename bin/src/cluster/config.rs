@@ -1,9 +1,10 @@
 //! `trialog cluster config`: shows and changes the broker properties that are stored in the cluster's metadata.
 
-use crate::client::configs::{self, Changes, Operation};
+use trialog_client::configs::{self, Changes, Operation};
+use trialog_client::properties::Override;
+
 use crate::exit::Failure;
 use crate::output::{plain, table};
-use crate::properties::Override;
 use crate::tools::options::Options;
 
 /// Properties that only clients have. In other commands `-X` sets them; here it would store them, and brokers accept unknown names.

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use indicatif::DecimalBytes;
 use serde::Serialize;
+use trialog_client::elections::{self, Election};
+use trialog_client::reassignments::{self, Assignments};
+use trialog_client::{Client, Error, TopicPartition, log_dirs};
 use trialog_core::wire::Str;
 use trialog_core::wire::metadata_response::MetadataResponsePartition;
 
 use super::plan::named;
-use crate::client::elections::{self, Election};
-use crate::client::reassignments::{self, Assignments};
-use crate::client::{Client, Error, TopicPartition, log_dirs};
 use crate::exit::{self, Failure};
 use crate::output::{counted, joined, or_dash, plain, table};
 use crate::tools::confirm::confirm;

@@ -7,15 +7,16 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
+use trialog_client::configs::Operation;
+use trialog_client::elections::{self, Election};
+use trialog_client::reassignments::{self, Assignments};
+use trialog_client::{Client, Error, TopicPartition, log_dirs};
+
 use super::obstacles::{self, Obstacles};
 use super::plan::{Move, Plan, named};
 use super::progress::Progress;
 use super::snapshot::Snapshot;
 use super::throttle::Throttle;
-use crate::client::configs::Operation;
-use crate::client::elections::{self, Election};
-use crate::client::reassignments::{self, Assignments};
-use crate::client::{Client, Error, TopicPartition, log_dirs};
 use crate::exit::{self, Failure};
 use crate::output::{counted, plain};
 use crate::signals;

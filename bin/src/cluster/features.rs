@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use serde::Serialize;
+use trialog_client::features::{self, Direction, Features, Levels};
 use trialog_core::metadata::features::{METADATA_VERSION, METADATA_VERSION_MIN};
 use trialog_core::wire::Str;
 
-use crate::client::features::{self, Direction, Features, Levels};
 use crate::exit::Failure;
 use crate::output::{plain, table};
 use crate::tools::options::{Options, name};

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use indicatif::DecimalBytes;
 use serde::Serialize;
+use trialog_client::{Client, Error, address, log_dirs, membership};
 use trialog_core::wire::describe_log_dirs_response::DescribeLogDirsResult;
 use trialog_core::wire::{ErrorCode, Str};
 
-use crate::client::{Client, Error, address, log_dirs, membership};
 use crate::exit::Failure;
 use crate::output::{or_dash, plain, table};
 use crate::tools::options::{Options, name};

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use trialog_client::{Client, TopicPartition};
 use trialog_core::wire::Str;
 use trialog_core::work::placement::planner::{self, Goal, State, TooFewBrokers};
 
@@ -10,7 +11,6 @@ use super::plan::{Plan, named};
 use super::snapshot::Snapshot;
 use super::throttle::Throttle;
 use super::{balance, execute, nodes};
-use crate::client::{Client, TopicPartition};
 use crate::exit::{self, Failure};
 use crate::output::{counted, plain};
 use crate::tools::confirm::confirm;

@@ -1,14 +1,14 @@
 //! Adds and removes the voters of the metadata quorum (KIP-853), and unregisters nodes. It rejects a change that would lose the quorum or a replica.
 
 use serde_json::json;
+use trialog_client::membership::{self, Quorum};
+use trialog_client::{Client, Error, TopicPartition, address, reassignments};
 use trialog_core::wire::ApiKey;
 use trialog_core::wire::add_raft_voter_request::Listener;
 use trialog_core::wire::describe_quorum_response::ReplicaState;
 
 use super::balance;
 use super::plan::named;
-use crate::client::membership::{self, Quorum};
-use crate::client::{Client, Error, TopicPartition, address, reassignments};
 use crate::endpoint::Endpoint;
 use crate::exit::Failure;
 use crate::output::{counted, joined, plain};

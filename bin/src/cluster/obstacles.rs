@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_client::reassignments::{self, Reassignment};
+use trialog_client::{Client, Error, TopicPartition};
 use trialog_core::wire::metadata_response::MetadataResponsePartition;
 
 use super::plan::{Move, named};
-use crate::client::reassignments::{self, Reassignment};
-use crate::client::{Client, Error, TopicPartition};
 use crate::output::joined;
 
 /// Why a move cannot end.

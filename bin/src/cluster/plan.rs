@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use indicatif::DecimalBytes;
 use serde_json::{Value, json};
+use trialog_client::TopicPartition;
+use trialog_client::reassignments::Reassignment;
 use trialog_core::work::placement::planner::{Goal, State};
 
 use super::snapshot::Snapshot;
 use super::throttle::{Side, Throttle};
-use crate::client::TopicPartition;
-use crate::client::reassignments::Reassignment;
 use crate::output::{counted, joined, or_dash, plain, table};
 
 /// A message names this many topics or partitions, and counts the others.

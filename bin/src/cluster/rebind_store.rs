@@ -4,11 +4,11 @@
 //! operator accepts missing segments, the check follows the rebind: it can take long, and the other
 //! brokers upload to the previous store until the rebind.
 
+use trialog_client::Client;
 use trialog_core::remote::{RebindMode, Sample};
 
 use super::check_store::{Findings, check};
 use super::store_request::Target;
-use crate::client::Client;
 use crate::exit::{self, Failure};
 use crate::output::plain;
 use crate::tools::confirm::confirm;

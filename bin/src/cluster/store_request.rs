@@ -6,12 +6,12 @@
 
 use std::time::SystemTime;
 
+use trialog_client::configs::{self, Changes, Operation};
+use trialog_client::offsets::epoch_ms;
+use trialog_client::{Client, Error, store_report};
 use trialog_core::config::tiering::REBIND;
 use trialog_core::remote::{CheckReport, RebindMode, RebindRequest, Sample, StoreReport};
 
-use crate::client::configs::{self, Changes, Operation};
-use crate::client::offsets::epoch_ms;
-use crate::client::{Client, Error, store_report};
 use crate::exit::{self, Failure};
 use crate::output::plain;
 

@@ -7,14 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use trialog_client::admin::Configs;
+use trialog_client::balance::RATES;
+use trialog_client::configs::{self, Changes, Operation};
+use trialog_client::{Client, Error, TopicPartition, reassignments};
 use trialog_core::balance::is_controller_throttle;
 use trialog_core::wire::Str;
 
 use super::plan::Move;
-use crate::client::admin::Configs;
-use crate::client::balance::RATES;
-use crate::client::configs::{self, Changes, Operation};
-use crate::client::{Client, Error, TopicPartition, reassignments};
 use crate::exit;
 
 /// The side of a replication that a throttle limits. It indexes [`RATES`] and [`LISTS`].

@@ -1,6 +1,7 @@
 //! `trialog cluster wait`: waits until a restarted broker has caught up, so that the next one can be stopped.
 
-use crate::client::{Client, Error, balance};
+use trialog_client::{Client, Error, balance};
+
 use crate::exit::Failure;
 use crate::tools::options::Options;
 

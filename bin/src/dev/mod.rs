@@ -14,8 +14,10 @@ use std::path::{Path, PathBuf};
 
 use control::Order;
 
+use trialog_client::properties::Override;
+
 use crate::exit::{self, Failure};
-use crate::properties::{self, Override, Properties};
+use crate::properties::{self, Properties};
 use crate::serve::{self, Serve};
 use crate::{format, logging};
 

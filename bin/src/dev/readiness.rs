@@ -6,7 +6,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::client::Connection;
+use trialog_client::Connection;
 
 /// After this time, the node lacks a quorum or is too slow to wait for.
 const TIMEOUT: Duration = Duration::from_secs(30);

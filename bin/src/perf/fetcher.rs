@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use trialog_client::{Client, Connection, Error, Offsets, TopicPartition};
 use trialog_core::ids::ProducerId;
 use trialog_core::wire::batch::{self, BatchError};
 use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
@@ -13,7 +14,6 @@ use trialog_core::wire::{ErrorCode, FetchRequest, FetchResponse, Str};
 
 use super::payload;
 use super::phase::{Phase, Tally};
-use crate::client::{Client, Connection, Error, Offsets, TopicPartition};
 
 /// The Java consumer's defaults.
 const PARTITION_BYTES_MAX: i32 = 1 << 20;

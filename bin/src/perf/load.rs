@@ -5,6 +5,9 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
+use trialog_client::member::Member;
+use trialog_client::offsets::{self, Isolation, Position};
+use trialog_client::{Client, Error, Offsets, TopicPartition};
 use trialog_core::wire::batch::Compression;
 
 use super::args::Args;
@@ -13,9 +16,6 @@ use super::cpu::CpuTime;
 use super::fetcher::{Expected, Fetcher, Positions};
 use super::phase::{Extent, Phase, Tally};
 use super::producer::Producer;
-use crate::client::member::Member;
-use crate::client::offsets::{self, Isolation, Position};
-use crate::client::{Client, Error, Offsets, TopicPartition};
 
 /// The Java consumer's `auto.commit.interval.ms`.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(5);

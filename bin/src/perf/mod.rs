@@ -14,6 +14,8 @@ mod report;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use trialog_client::member::Member;
+use trialog_client::{Client, Error, admin, groups, partitions_of};
 use trialog_core::wire::create_topics_request::CreatableTopic;
 use trialog_core::wire::{ErrorCode, Str};
 
@@ -21,8 +23,6 @@ pub use self::args::Args;
 use self::load::Load;
 use self::phase::Extent;
 use self::report::Report;
-use crate::client::member::Member;
-use crate::client::{Client, Error, admin, groups, partitions_of};
 use crate::exit::{self, Failure};
 use crate::output::plain;
 use crate::{profile, signals};

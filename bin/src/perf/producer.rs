@@ -5,6 +5,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use trialog_client::producer::new_identity;
+use trialog_client::{Client, Connection, Error, TopicPartition};
 use trialog_core::ids::ProducerId;
 use trialog_core::wire::ProduceRequest;
 use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
@@ -13,8 +15,6 @@ use trialog_net::platform;
 use super::args::Args;
 use super::payload::Payload;
 use super::phase::{Extent, Phase, Tally};
-use crate::client::producer::new_identity;
-use crate::client::{Client, Connection, Error, TopicPartition};
 
 /// A leader recognizes retries of only this many batches of a producer and partition.
 const PARTITION_IN_FLIGHT_MAX: usize = 5;

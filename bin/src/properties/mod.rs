@@ -4,14 +4,12 @@
 mod directories;
 mod environment;
 mod literals;
-pub mod providers;
 mod secrets;
-pub mod text;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::path::{Path, PathBuf};
 
+use trialog_client::properties::{Override, providers, text};
 use trialog_core::config::{Config, LogConfig, flush, properties, unknown, zookeeper};
 
 use crate::exit::Failure;
@@ -42,50 +40,6 @@ fn names_of_setting(name: &str) -> &'static [&'static str] {
         .find(|names| names.contains(&name))
         .copied()
         .unwrap_or_default()
-}
-
-/// One `name=value` of the command line.
-#[derive(Clone, Debug)]
-pub struct Override {
-    name: String,
-    value: String,
-}
-
-impl Override {
-    /// The override that a dedicated flag stands for.
-    pub fn new(name: &str, value: String) -> Override {
-        let name = name.into();
-        Override { name, value }
-    }
-
-    /// The property.
-    pub fn name(&self) -> &str {
-        &self.name
-    }
-
-    /// The value.
-    pub fn value(&self) -> &str {
-        &self.value
-    }
-}
-
-impl std::str::FromStr for Override {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Override, String> {
-        match text.split_once('=') {
-            Some((name, value)) if !name.trim().is_empty() => Ok(Override {
-                name: name.trim().into(),
-                value: value.trim_ascii().into(),
-            }),
-            _ => Err("expected name=value, as in log.dirs=/var/lib/trialog".into()),
-        }
-    }
-}
-
-impl fmt::Display for Override {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}={}", self.name, self.value)
-    }
 }
 
 /// Where a property was set.
@@ -181,8 +135,8 @@ impl Properties {
             let names = names_of_setting(flag.name());
             self.retain(|name| !names.contains(&name));
         }
-        for flag in overrides.iter().cloned() {
-            self.insert(flag.name, flag.value, Source::CommandLine);
+        for flag in overrides {
+            self.insert(flag.name().into(), flag.value().into(), Source::CommandLine);
         }
         self
     }
@@ -503,12 +457,5 @@ mod tests {
             "{message}"
         );
         assert!(message.contains("gr\\u00f6\\u00dfe"), "{message}");
-    }
-
-    #[test]
-    fn an_override_is_a_name_and_a_value() {
-        assert!("=x".parse::<Override>().is_err());
-        assert!("log.dirs".parse::<Override>().is_err());
-        assert!("log.dirs=".parse::<Override>().is_ok());
     }
 }

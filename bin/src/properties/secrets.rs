@@ -3,7 +3,9 @@
 
 use std::path::Path;
 
-use super::{Properties, Source, text};
+use trialog_client::properties::text;
+
+use super::{Properties, Source};
 
 const DIRECTORY: &str = "/etc/kafka/secrets";
 

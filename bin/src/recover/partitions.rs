@@ -15,6 +15,7 @@ mod salvage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use trialog_client::address;
 use trialog_core::config::{Config, LogConfig, tiering};
 use trialog_core::format::recovery::MetadataCopy;
 use trialog_core::ids::Uuid;
@@ -24,7 +25,6 @@ use trialog_core::metadata::Resource;
 
 use super::files::{self, METADATA_LOG};
 use super::{Args, confirm, directory_id, lost_metadata, now_ms, open_source, plan};
-use crate::client::address;
 use crate::dump::files::{Listing, topic_id, unreadable};
 use crate::dump::log_dir::LogDir;
 use crate::dump::node;

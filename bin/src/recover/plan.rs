@@ -6,12 +6,12 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, UNIX_EPOCH};
 
+use trialog_client::address;
 use trialog_core::config::Config;
 use trialog_core::format::recovery::MetadataCopy;
 use trialog_core::metadata::Partition;
 
 use super::files::METADATA_LOG;
-use crate::client::address;
 use crate::exit::Failure;
 use crate::output::{counted, joined, plain};
 

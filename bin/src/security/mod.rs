@@ -1,29 +1,22 @@
-//! The I/O around SASL: the JAAS file, randomness, the clock, and the endpoints of OAUTHBEARER.
+//! The I/O around a node's SASL: its threads, randomness, and the endpoints of OAUTHBEARER.
 
-mod client;
-mod http;
-mod java_options;
 mod oauth;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
+use trialog_client::security::http::Http;
+use trialog_client::security::{Tokens, jaas_file, now_ms};
 use trialog_core::config::{Channel, Config};
 use trialog_core::ids::ListenerId;
 use trialog_core::keyring::{self, Issuer, JaasFile, Keyring};
 use trialog_core::sasl::jwt::KeySet;
-use trialog_core::sasl::{Mechanism, TokenSource, jaas};
+use trialog_core::sasl::{Mechanism, TokenSource};
 use trialog_core::time::WallMs;
 use trialog_net::sasl::SaslThreads;
 
-pub use client::Login;
-
-use self::http::Http;
-use self::java_options::JavaOptions;
-use self::oauth::{Keys, Tokens};
+use self::oauth::Keys;
 use crate::exit::Failure;
-use crate::properties::text;
 
 /// Reads the node's SASL settings, loads the keys of token issuers, and starts the threads if a listener or a channel has SASL.
 pub fn start(config: &Config) -> Result<SaslThreads, Failure> {
@@ -92,23 +85,4 @@ impl Issuer for Endpoints {
         let (_, tokens) = tokens.expect("each OAUTHBEARER channel has an entry");
         tokens.current(source)
     }
-}
-
-/// The file that `KAFKA_OPTS` names, as for Kafka's scripts. Empty if it names none.
-fn jaas_file() -> Result<JaasFile, String> {
-    let options = JavaOptions::from_environment();
-    let Some(path) = options.property("java.security.auth.login.config") else {
-        return Ok(JaasFile::new());
-    };
-    let path = http::file_path(path).unwrap_or_else(|| path.to_owned());
-    std::fs::read(&path)
-        .map_err(|error| error.to_string())
-        .and_then(|bytes| text::decode(&bytes).map_err(|why| why.to_string()))
-        .and_then(|text| jaas::parse_file(&text))
-        .map_err(|why| format!("the JAAS file {path}, named in KAFKA_OPTS: {why}"))
-}
-
-fn now_ms() -> i64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    i64::try_from(now.unwrap_or_default().as_millis()).unwrap_or(i64::MAX)
 }

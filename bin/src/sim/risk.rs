@@ -5,13 +5,13 @@ mod outcome;
 use std::path::PathBuf;
 
 use comfy_table::ContentArrangement;
+use trialog_client::properties::Override;
 use trialog_core::config::broker_key;
 use trialog_sim::plan::Incident;
 
 use super::source::Source;
 use super::{Seeds, pool, print, summary};
 use crate::exit::{self, Failure};
-use crate::properties::Override;
 use outcome::{Outcome, Status};
 
 /// More records than an incident writes. Kafka's own default, the largest number, counts as unset.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use trialog_client::properties::{Override, text};
 use trialog_core::config::effective::is_effective;
 use trialog_core::config::{broker_key, properties, table, unknown};
 use trialog_core::mutant::{self, Mutant};
@@ -12,7 +13,6 @@ use trialog_sim::{Nanos, Plan, Report, Template};
 
 use super::{Span, warn};
 use crate::exit::Failure;
-use crate::properties::{Override, text};
 
 /// The parameters of a run that the user sets. The others are drawn from the seed.
 #[derive(clap::Args, Clone, Default)]

@@ -10,6 +10,7 @@ mod text;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Serialize, Serializer};
+use trialog_client::balance::{Settings, is_in_move};
 use trialog_core::balance::{Obstacle, Running, Waiting};
 use trialog_core::ids::Uuid;
 use trialog_core::wire::describe_cluster_response::DescribeClusterBroker;
@@ -17,7 +18,6 @@ use trialog_core::wire::metadata_response::MetadataResponseTopic;
 
 use super::cluster::Problem;
 use super::{Probe, Probes, Responses};
-use crate::client::balance::{Settings, is_in_move};
 use crate::output::{counted, joined};
 
 /// The metadata is read before the state, so it may lack a move that is younger than this.

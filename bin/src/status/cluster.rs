@@ -5,6 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
+use trialog_client::TopicPartition;
+use trialog_client::balance::target_of;
 use trialog_core::config::tiering::METADATA_TOPIC;
 use trialog_core::wire::ErrorCode;
 use trialog_core::wire::describe_cluster_response::DescribeClusterBroker;
@@ -15,8 +17,6 @@ use super::memory::MemoryBudget;
 use super::outages::Outages;
 use super::transactions::Blocking;
 use super::{LOST_QUORUM_ADVICE, Probes, Responses, is_silent, stalled};
-use crate::client::TopicPartition;
-use crate::client::balance::target_of;
 use crate::output::counted;
 
 /// A node that has not fetched metadata for this long is lagging; a controller-only node counts as down. Nodes fetch
@@ -313,7 +313,7 @@ impl Faults {
 
 /// Where clients reach a broker.
 pub fn address(broker: &DescribeClusterBroker) -> String {
-    crate::client::address(&broker.host, broker.port)
+    trialog_client::address(&broker.host, broker.port)
 }
 
 fn node(nodes: &mut BTreeMap<i32, Node>, id: i32) -> &mut Node {

@@ -1,9 +1,9 @@
 //! Recognizes the Apache Kafka brokers of a cluster that is being migrated.
 
+use trialog_client::Connection;
 use trialog_core::wire::ApiKey;
 
 use super::cluster::{Cluster, Problem};
-use crate::client::Connection;
 use crate::output::joined;
 
 /// The protocol does not name a broker's software. But Trialog has no delegation tokens, and the Kafka releases that lack them in KRaft mode

@@ -19,6 +19,9 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, SystemTime};
 
+use trialog_client::balance::Settings;
+use trialog_client::offsets::epoch_ms;
+use trialog_client::{Connection, Connector, Error};
 use trialog_core::api::disk_report::{self, DiskReport};
 use trialog_core::api::memory_report::{self, BudgetReport};
 use trialog_core::api::replica_report::{self, ConcernReport};
@@ -33,9 +36,6 @@ use trialog_core::wire::{
     Str, describe_quorum_response,
 };
 
-use crate::client::balance::Settings;
-use crate::client::offsets::epoch_ms;
-use crate::client::{self, Connection, Connector, Error};
 use crate::exit::{self, Failure};
 use crate::output::plain;
 use crate::tools::options::Bootstrap;
@@ -209,8 +209,12 @@ fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<P
     // The budgets show that the release has self-healing, and that the user may describe properties.
     let balance = id
         .filter(|_| !budgets.is_empty())
-        .and_then(|id| broker.call(&client::balance::request(Some(id))).ok())
-        .and_then(|response| client::balance::read(&response).ok());
+        .and_then(|id| {
+            broker
+                .call(&trialog_client::balance::request(Some(id)))
+                .ok()
+        })
+        .and_then(|response| trialog_client::balance::read(&response).ok());
     Ok(Probe {
         log_dirs: response
             .map(|response| response.results)
@@ -285,8 +289,10 @@ fn balance_state(broker: &mut Connection, metadata: &MetadataResponse) -> Result
     if !metadata.topics.iter().any(lacks_replica) {
         return Ok(State::default());
     }
-    let response = broker.call(&client::balance::request(None))?;
-    Ok(client::balance::read(&response).unwrap_or_default().state)
+    let response = broker.call(&trialog_client::balance::request(None))?;
+    Ok(trialog_client::balance::read(&response)
+        .unwrap_or_default()
+        .state)
 }
 
 /// How many replicas must be in sync for acks=all, for each topic that lacks some.

@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use trialog_client::transactions::describe_producers;
+use trialog_client::{Connection, TopicPartition, by_topic, partitions_of};
 use trialog_core::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use trialog_core::wire::metadata_response::MetadataResponsePartition;
 use trialog_core::wire::{ErrorCode, ListOffsetsRequest, MetadataRequest, MetadataResponse};
 
 use super::cluster::{Problem, address};
 use super::{Probes, Responses, TIMEOUT};
-use crate::client::transactions::describe_producers;
-use crate::client::{Connection, TopicPartition, by_topic, partitions_of};
 
 /// A new leader has this long to open its log.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use trialog_client::{Connection, Connector};
 use trialog_core::wire::{DescribeClusterRequest, ErrorCode, MetadataResponse};
 
 use super::cluster::address;
 use super::{PROBE_TIMEOUT, Responses, probe, query_any};
-use crate::client::{Connection, Connector};
 
 /// Why the quorum is unknown if no other broker responds.
 pub const REASON: &str = "has a stalled disk";

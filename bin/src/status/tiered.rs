@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use trialog_client::{Connection, store_report};
 use trialog_core::config::tiering::{METADATA_TOPIC, REBIND};
 use trialog_core::remote::{Obstacle, StoreProblem, StoreReport};
 use trialog_core::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -10,7 +11,6 @@ use trialog_core::wire::{ErrorCode, ListOffsetsRequest};
 
 use super::cluster::{Cluster, Problem, address};
 use super::{PROBE_TIMEOUT, Probes, Responses};
-use crate::client::{Connection, store_report};
 use crate::output::plain;
 
 /// A ListOffsets timestamp. KIP-1023.

@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
+use trialog_client::transactions::{OpenTransaction, describe_producers, open_transactions};
+use trialog_client::{Connection, TopicPartition, partitions_of};
 use trialog_core::metadata::TRANSACTIONS_TOPIC;
 use trialog_core::wire::{DescribeTransactionsRequest, ErrorCode, ListTransactionsRequest, Str};
 
 use super::cluster::{Problem, address};
 use super::{Probes, Responses, TIMEOUT};
-use crate::client::transactions::{OpenTransaction, describe_producers, open_transactions};
-use crate::client::{Connection, TopicPartition, partitions_of};
 
 /// The default `transaction.timeout.ms`. Some applications keep transactions open for longer, so that is not a problem in itself.
 const LONG_MS: i64 = 60_000;

@@ -1,6 +1,7 @@
 //! `trialog acl`: lists, adds and removes ACLs.
 
 use serde::Serialize;
+use trialog_client::acls::{self, Acl};
 use trialog_core::acl::{
     ALLOW, ANY, CLUSTER_NAME, DENY, LITERAL, MATCH, Operation, PREFIXED, ResourceType,
     client_address, is_valid_range, java_text,
@@ -8,7 +9,6 @@ use trialog_core::acl::{
 use trialog_core::wire::Str;
 
 use super::options::{Options, name};
-use crate::client::acls::{self, Acl};
 use crate::exit::{self, Failure};
 use crate::output::{counted, plain, table};
 

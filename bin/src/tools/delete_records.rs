@@ -3,12 +3,12 @@
 use std::time::SystemTime;
 
 use serde::Serialize;
+use trialog_client::offsets::{self, Isolation, Position};
+use trialog_client::{Client, Offsets, TopicPartition, deletion};
 use trialog_core::wire::Str;
 
 use super::options::{Options, name};
 use super::topic::reject_internal;
-use crate::client::offsets::{self, Isolation, Position};
-use crate::client::{Client, Offsets, TopicPartition, deletion};
 use crate::exit::Failure;
 use crate::output::{counted, plain, table};
 

@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use serde_json::json;
+use trialog_client::offsets::{self, LATEST};
+use trialog_client::streams_groups::Thread;
+use trialog_client::{Client, Offsets, TopicPartition};
+use trialog_client::{groups, share_groups};
 use trialog_core::wire::Str;
 
 use super::options::{Options, name};
-use crate::client::offsets::{self, LATEST};
-use crate::client::streams_groups::Thread;
-use crate::client::{Client, Offsets, TopicPartition};
-use crate::client::{groups, share_groups};
 use crate::exit::Failure;
 use crate::output::{counted, joined, or_dash, plain, table};
 

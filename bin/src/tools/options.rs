@@ -7,11 +7,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use trialog_client::{Client, Connector, Error};
 use trialog_core::wire::Str;
 use trialog_core::wire::reader::STRING_BYTES_MAX;
 
 use self::properties::ClientProperties;
-use crate::client::{Client, Connector, Error};
 use crate::dev;
 use crate::exit::{self, Failure};
 use crate::output::plain;

@@ -8,12 +8,12 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use serde_json::json;
+use trialog_client::producer::{Producer, size_estimate};
+use trialog_client::{admin, offsets};
 use trialog_core::wire::Str;
 use trialog_core::wire::batch::{Compression, RecordToWrite};
 
 use super::options::{Options, name};
-use crate::client::producer::{Producer, size_estimate};
-use crate::client::{admin, offsets};
 use crate::exit::{self, Failure};
 use crate::output::{counted, plain};
 

@@ -5,11 +5,11 @@ use std::net::IpAddr;
 
 use serde::Serialize;
 use serde_json::Value;
+use trialog_client::quotas::{self, Entity, Quotas};
 use trialog_core::wire::Str;
 
 use super::options::{Options, name};
 use super::rate::bytes_per_second;
-use crate::client::quotas::{self, Entity, Quotas};
 use crate::exit::Failure;
 use crate::output::{plain, table};
 

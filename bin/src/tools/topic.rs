@@ -1,18 +1,18 @@
 //! `trialog topic`: creates, lists, describes, alters and deletes topics.
 
 use serde::Serialize;
+use trialog_client::admin::{self, Configs};
+use trialog_client::offsets::{self, EARLIEST, LATEST};
+use trialog_client::properties::Override;
+use trialog_client::{Client, partitions_of};
 use trialog_core::wire::Str;
 use trialog_core::wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use trialog_core::wire::metadata_response::MetadataResponseTopic;
 
 use super::delete_records;
 use super::options::{Options, name};
-use crate::client::admin::{self, Configs};
-use crate::client::offsets::{self, EARLIEST, LATEST};
-use crate::client::{Client, partitions_of};
 use crate::exit::Failure;
 use crate::output::{counted, joined, or_dash, plain, table};
-use crate::properties::Override;
 
 /// The arguments of `trialog topic`.
 #[derive(clap::Args)]

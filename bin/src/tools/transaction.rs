@@ -4,13 +4,13 @@ use std::time::{Duration, SystemTime};
 
 use serde::Serialize;
 use serde_json::json;
+use trialog_client::offsets::epoch_ms;
+use trialog_client::transactions::{self, OPEN_STATES};
+use trialog_client::{Client, TopicPartition};
 use trialog_core::wire::Str;
 use trialog_core::wire::describe_transactions_response::TransactionState;
 
 use super::options::{Options, name};
-use crate::client::offsets::epoch_ms;
-use crate::client::transactions::{self, OPEN_STATES};
-use crate::client::{Client, TopicPartition};
 use crate::exit::{self, Failure};
 use crate::output::{counted, joined, or_dash, plain, table};
 
@@ -179,5 +179,5 @@ impl Transaction {
 }
 
 fn offset(text: &str) -> Result<i64, &'static str> {
-    crate::client::offsets::parse_number(text).ok_or("expected an offset, without a sign")
+    trialog_client::offsets::parse_number(text).ok_or("expected an offset, without a sign")
 }

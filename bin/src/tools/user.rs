@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 
 use serde::Serialize;
+use trialog_client::users::{self, Credential};
 use trialog_core::sasl::Mechanism;
 use trialog_core::sasl::scram::{Hash, ITERATIONS};
 use trialog_core::wire::Str;
 
 use super::options::{Options, name};
 use super::password;
-use crate::client::users::{self, Credential};
 use crate::exit::Failure;
 use crate::output::{plain, table};
 

@@ -49,7 +49,7 @@ pub fn package_direction(path: &str, manifest: &str) -> Vec<Complaint> {
             "tempfile",
         ],
         "net/Cargo.toml" => &["trialog-sim", "trialog-tests"],
-        "bin/Cargo.toml" => &["trialog-tests"],
+        "bin/Cargo.toml" | "bin/client/Cargo.toml" => &["trialog-tests"],
         _ => &[],
     };
     // These compile in parallel with the log.

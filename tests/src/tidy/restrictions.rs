@@ -42,8 +42,9 @@ const STD: &[&str] = &[
 pub fn deterministic_crate(path: &str, source: &str) -> Vec<Complaint> {
     let code = code_only(source);
     let mut complaints = Vec::new();
-    let is_root =
-        (is_deterministic(path) && path.ends_with("src/lib.rs")) || path == "bin/src/main.rs";
+    let is_root = (is_deterministic(path) && path.ends_with("src/lib.rs"))
+        || path == "bin/src/main.rs"
+        || path == "bin/client/src/lib.rs";
     if is_root && !code.contains("#![forbid(unsafe_code)]") {
         complaints.push(complaint(path, "must have #![forbid(unsafe_code)]"));
     }

@@ -149,6 +149,7 @@ fn code_that_reads_names_trims_only_ascii() {
             "core/base/src/keyring.rs",
             "net/tls/src",
             "bin/src/security",
+            "bin/client/src/security",
         ]
         .map(|path| broker::root().join(path)),
     );

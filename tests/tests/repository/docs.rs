@@ -90,7 +90,7 @@ fn every_broker_property_is_documented() {
 fn the_documented_log_events_are_those_of_the_code() {
     let (events, all) = (
         source("net/src/events"),
-        source("net/src") + &source("bin/src"),
+        source("net/src") + &source("bin/src") + &source("bin/client/src"),
     );
     // In that module, every literal of this form names an event or a log target.
     let mut logged = &literals(&events, "", '_') - &literals(&events, "target: ", '_');

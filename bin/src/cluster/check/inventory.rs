@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use trialog_client::{Client, Error, features, membership};
 use trialog_core::config::log::Source;
 use trialog_core::metadata::Resource;
 use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
 use trialog_core::wire::describe_configs_response::DescribeConfigsResourceResult;
 use trialog_core::wire::metadata_response::MetadataResponsePartition;
 use trialog_core::wire::{DescribeConfigsRequest, ErrorCode, Str};
-
-use crate::client::{Client, Error, features, membership};
 
 /// The most topics in one DescribeConfigs request.
 const TOPICS_AT_ONCE: usize = 500;
@@ -57,7 +56,7 @@ impl Inventory {
             ..Inventory::default()
         };
         for broker in metadata.brokers.iter().rev() {
-            let address = crate::client::address(&broker.host, broker.port);
+            let address = trialog_client::address(&broker.host, broker.port);
             let properties =
                 client.retry(|client| broker_properties(client, broker.node_id, &address))?;
             let host = broker.host.to_string();

@@ -6,14 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
+use trialog_client::TopicPartition;
+use trialog_client::balance::Settings;
 use trialog_core::balance::{Obstacle, Reason};
 use trialog_core::work::placement::healing::{
     self, Broker, Cluster, Conditions, Health, Partition,
 };
 
 use super::Observed;
-use crate::client::TopicPartition;
-use crate::client::balance::Settings;
 
 /// The moves of a kind that is off.
 #[derive(Serialize)]

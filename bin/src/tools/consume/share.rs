@@ -3,12 +3,12 @@
 use std::io::{self, BufWriter, Write};
 use std::sync::atomic::Ordering;
 
+use trialog_client::share_member::{Delivery, ShareMember};
 use trialog_core::wire::{Str, batch};
 
 use trialog_core::work::decoded::Batch;
 
 use super::{Args, STOP, check_stdout};
-use crate::client::share_member::{Delivery, ShareMember};
 use crate::exit::{self, Failure};
 use crate::output::{joined, plain};
 use crate::signals;

@@ -1,12 +1,12 @@
 //! `trialog group config`: shows and changes the properties of a group.
 
+use trialog_client::Client;
+use trialog_client::configs::{self, Changes, Operation};
+use trialog_client::properties::Override;
 use trialog_core::wire::Str;
 
-use crate::client::Client;
-use crate::client::configs::{self, Changes, Operation};
 use crate::exit::Failure;
 use crate::output::{or_dash, plain, table};
-use crate::properties::Override;
 use crate::tools::options::{Options, name};
 
 /// The arguments of `trialog group config`.

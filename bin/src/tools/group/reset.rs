@@ -1,12 +1,12 @@
 //! `trialog group reset`: sets the committed offsets of a group that has no members.
 
 use serde::Serialize;
+use trialog_client::groups::{self, Generation};
+use trialog_client::offsets::{self, Isolation, Position};
+use trialog_client::{Client, Offsets, TopicPartition, share_groups};
 use trialog_core::wire::Str;
 
 use super::{distinct, require_no_members};
-use crate::client::groups::{self, Generation};
-use crate::client::offsets::{self, Isolation, Position};
-use crate::client::{Client, Offsets, TopicPartition, share_groups};
 use crate::exit::Failure;
 use crate::output::{or_dash, plain, table};
 use crate::tools::options::{Options, name};

@@ -4,8 +4,7 @@
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
-
-use crate::properties::Override;
+use trialog_client::properties::Override;
 
 const ID: &str = "command_property";
 

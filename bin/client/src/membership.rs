@@ -20,6 +20,7 @@ use super::error::{Error, Result};
 const ENDPOINT_TYPE_CONTROLLER: i8 = 2;
 
 /// The metadata quorum, according to its leader.
+#[allow(missing_docs)]
 pub struct Quorum {
     pub leader: i32,
     pub voters: Vec<ReplicaState>,

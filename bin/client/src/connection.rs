@@ -4,7 +4,7 @@
 //! Errors are phrases that follow the broker's address, such as "cannot be reached". Drop the connection after an error.
 
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, BufWriter, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,6 +24,8 @@ use trialog_tls::{Failure, FailureKind, Stream};
 
 /// Enough for the metadata of a million partitions.
 const RESPONSE_BYTES_MAX: u32 = 256 << 20;
+/// Copying a smaller slice of a request costs less than a system call of its own.
+const WRITE_BUFFER_BYTES: usize = 64 << 10;
 /// Supported since Kafka 2.4.
 const API_VERSIONS_VERSION: i16 = 3;
 const CLOSED_AT_ONCE: &str = "closed the connection without a response; it may require TLS or SASL, which --command-config enables";
@@ -173,6 +175,13 @@ impl Connection {
         (version >= *api.versions().start().max(lowest)).then_some(version)
     }
 
+    /// Whether both sides support `version` of `api`. It may be newer than [`Connection::version`].
+    pub fn supports_version(&self, api: ApiKey, version: i16) -> bool {
+        let served = self.versions.get(&api.code());
+        api.versions().contains(&version)
+            && served.is_some_and(|&(lowest, highest)| (lowest..=highest).contains(&version))
+    }
+
     /// The API of the last request.
     pub fn last_api(&self) -> ApiKey {
         self.api
@@ -191,13 +200,20 @@ impl Connection {
 
     /// Sends a request without waiting.
     pub fn send<R: Request>(&mut self, request: &R) -> Result<(), String> {
+        let version = self
+            .version(R::API)
+            .ok_or_else(|| format!("does not serve {:?} to clients", R::API))?;
+        self.send_version(request, version)
+    }
+
+    /// Sends a request in `version` without waiting. Check [`Connection::supports_version`] first.
+    /// All requests in flight must have the same version.
+    pub fn send_version<R: Request>(&mut self, request: &R, version: i16) -> Result<(), String> {
         if self.in_flight == 0 && self.is_renewal_due() {
             self.renew_at = None;
             self.log_in()?;
         }
-        self.version = self
-            .version(R::API)
-            .ok_or_else(|| format!("does not serve {:?} to clients", R::API))?;
+        self.version = version;
         self.api = R::API;
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let frame = request_frame(
@@ -213,8 +229,11 @@ impl Connection {
         )
         .map_err(|error| format!("cannot be sent the request: {error}"))?;
         self.in_flight += 1;
-        let written = self.socket.write_all(&frame.to_bytes());
-        written.map_err(|error| self.closed(Some(error)))
+        let written = write_slices(&mut self.socket, frame.slices());
+        written.map_err(|error| match error.kind() {
+            ErrorKind::WouldBlock => timed_out(self.timeout),
+            _ => self.closed(Some(error)),
+        })
     }
 
     /// Waits for the next response.
@@ -410,6 +429,18 @@ impl Connection {
             _ => CLOSED.to_owned(),
         }
     }
+}
+
+/// Coalesces small slices, and writes large ones without a copy.
+fn write_slices(socket: &mut impl Write, slices: &[Bytes]) -> io::Result<()> {
+    let mut writer = BufWriter::with_capacity(WRITE_BUFFER_BYTES, socket);
+    let written = slices
+        .iter()
+        .try_for_each(|slice| writer.write_all(slice))
+        .and_then(|()| writer.flush());
+    // Dropping the writer would repeat a failed write, and wait for the timeout again.
+    let _ = writer.into_parts();
+    written
 }
 
 /// Sends nothing, and reports whether the broker closes the connection. Restores the read `timeout`.

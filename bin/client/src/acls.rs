@@ -12,6 +12,7 @@ use super::error::{Error, Result};
 
 /// An ACL with Kafka's codes. As a filter, `None` and the code `ANY` match everything.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(missing_docs)]
 pub struct Acl {
     pub principal: Option<Str>,
     pub resource_type: i8,

@@ -17,6 +17,7 @@ use super::error::{Error, Result};
 
 /// The public part of a credential.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(missing_docs)]
 pub struct Credential {
     pub user: Str,
     pub hash: Hash,

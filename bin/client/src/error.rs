@@ -18,6 +18,7 @@ pub type Result<T> = std::result::Result<T, Error>;
 pub struct Error {
     /// The broker's error code, or NONE for a local or network error.
     pub code: ErrorCode,
+    /// Whether another attempt may succeed.
     pub is_retriable: bool,
     /// May contain unescaped text from a broker.
     pub message: String,
@@ -26,6 +27,7 @@ pub struct Error {
 }
 
 impl Error {
+    /// A local error that another attempt would repeat.
     pub fn fatal(message: impl Display) -> Error {
         Error {
             code: ErrorCode::NONE,
@@ -35,6 +37,7 @@ impl Error {
         }
     }
 
+    /// A local or network error after which another attempt may succeed.
     pub fn retriable(message: impl Display) -> Error {
         Error {
             is_retriable: true,
@@ -138,6 +141,7 @@ pub struct Backoff {
 }
 
 impl Backoff {
+    /// Starts the `timeout` now.
     pub fn new(timeout: Duration) -> Backoff {
         Backoff {
             started: Instant::now(),

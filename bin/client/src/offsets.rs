@@ -20,6 +20,7 @@ const PLAUSIBLE_MS: Range<i64> = 100_000_000_000..100_000_000_000_000;
 
 /// Whether records of open and aborted transactions are visible (KIP-98).
 #[derive(Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs)]
 pub enum Isolation {
     ReadUncommitted = 0,
     ReadCommitted = 1,
@@ -27,6 +28,7 @@ pub enum Isolation {
 
 /// A position that applies to each partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs)]
 pub enum Position {
     Start,
     End,

@@ -29,6 +29,7 @@ pub const OPEN_STATES: [&str; 4] = [
 
 /// A transaction as a partition knows it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(missing_docs)]
 pub struct OpenTransaction {
     pub partition: TopicPartition,
     pub start_offset: i64,
@@ -37,6 +38,7 @@ pub struct OpenTransaction {
     coordinator_epoch: i32,
 }
 
+/// The request for the active producers of `partitions`.
 pub fn describe_producers(partitions: &[TopicPartition]) -> DescribeProducersRequest {
     let topic = |name, partition_indexes| TopicRequest {
         name,
@@ -49,6 +51,7 @@ pub fn describe_producers(partitions: &[TopicPartition]) -> DescribeProducersReq
     }
 }
 
+/// The transactions that the producers in `response` have not ended.
 pub fn open_transactions(response: &DescribeProducersResponse) -> BTreeSet<OpenTransaction> {
     let mut open = BTreeSet::new();
     for topic in &response.topics {

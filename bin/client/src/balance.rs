@@ -13,7 +13,9 @@ use super::cluster::Client;
 use super::configs::{self, RESOURCE_BROKER};
 use super::error::{Error, Result};
 
+/// The property that lists the brokers that the balancer excludes.
 pub const EXCLUDE: &str = broker_key::TRIALOG_BALANCE_EXCLUDE.name;
+/// The property that holds the end of the balancer's pause.
 pub const PAUSE_UNTIL: &str = broker_key::TRIALOG_BALANCE_PAUSE_UNTIL.name;
 /// The throttle rates of a leader and of a follower (KIP-73).
 pub const RATES: [&str; 2] = ["leader.replication.throttled.rate", FOLLOWER_RATE];
@@ -23,6 +25,7 @@ const STATE: &str = broker_key::TRIALOG_BALANCE_STATE.name;
 
 /// Apache Kafka and releases before 0.6.0 hide these values, so they seem unset there.
 #[derive(Default)]
+#[allow(missing_docs)]
 pub struct Settings {
     /// `trialog.balance`. The active controller's file may have another value.
     pub enabled: BTreeSet<Reason>,

@@ -1,6 +1,7 @@
 //! A small blocking Kafka client for the commands. It uses only the public protocol, so it also works with Apache Kafka.
 //!
-//! Every socket is opened by [`Connection::open`].
+//! Every socket to a broker is opened by [`Connection::open`].
+#![forbid(unsafe_code)]
 
 pub mod acls;
 pub mod admin;
@@ -24,8 +25,10 @@ pub mod member;
 pub mod membership;
 pub mod offsets;
 pub mod producer;
+pub mod properties;
 pub mod quotas;
 pub mod reassignments;
+pub mod security;
 pub mod share_groups;
 pub mod share_member;
 pub mod store_report;
@@ -34,8 +37,8 @@ mod topic_partition;
 pub mod transactions;
 pub mod users;
 
-pub use cluster::{Client, partitions_of};
+pub use cluster::{Client, Routes, partitions_of};
 pub use connection::{Connection, address};
 pub use connector::Connector;
-pub use error::Error;
+pub use error::{Backoff, Error, Result};
 pub use topic_partition::{Offsets, TopicPartition, by_topic};

@@ -38,6 +38,7 @@ pub struct Fetched {
 }
 
 /// One batch, still compressed. It may begin before the fetch position.
+#[allow(missing_docs)]
 pub struct FetchedBatch {
     pub partition: TopicPartition,
     pub view: BatchView,
@@ -46,6 +47,7 @@ pub struct FetchedBatch {
 }
 
 impl Fetcher {
+    /// A fetcher that reads at the given isolation level.
     pub fn new(isolation: Isolation) -> Fetcher {
         Fetcher {
             isolation,

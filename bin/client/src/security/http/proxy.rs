@@ -20,7 +20,7 @@ pub fn select(options: &JavaOptions, url: &Url) -> Result<Option<Url>, String> {
     };
     let port = property("proxyPort").unwrap_or(if scheme == "https" { "443" } else { "80" });
     let proxy = port.parse().ok().and_then(|port: u16| {
-        let address = crate::client::address(host.trim_matches(['[', ']']), port);
+        let address = crate::address(host.trim_matches(['[', ']']), port);
         Url::parse(&format!("http://{address}")).ok()
     });
     let invalid = || format!("{scheme}.proxyHost or {scheme}.proxyPort in KAFKA_OPTS is invalid");

@@ -29,6 +29,7 @@ impl Features {
 
 /// The `upgrade_type` of UpdateFeatures.
 #[derive(Clone, Copy)]
+#[allow(missing_docs)]
 pub enum Direction {
     Upgrade = 1,
     /// The controller rejects a downgrade that would lose metadata.

@@ -24,6 +24,7 @@ const TOPICS_PER_REQUEST: usize = 500;
 
 /// An operation of IncrementalAlterConfigs. The last two change a list atomically, and take comma-separated elements.
 #[derive(Clone)]
+#[allow(missing_docs)]
 pub enum Operation {
     Set(String),
     Delete,
@@ -200,7 +201,9 @@ pub(super) fn resource_name(broker: Option<i32>) -> Str {
     broker.map(|id| id.to_string()).unwrap_or_default().into()
 }
 
-fn describe_broker(client: &mut Client, address: &str, broker: Option<i32>) -> Result<Configs> {
+/// The dynamic properties of `broker`, or the defaults of all brokers, as the broker at `address`
+/// reports them. Does not retry.
+pub fn describe_broker(client: &mut Client, address: &str, broker: Option<i32>) -> Result<Configs> {
     let request = describe_request(vec![DescribeConfigsResource {
         resource_type: RESOURCE_BROKER,
         resource_name: resource_name(broker),

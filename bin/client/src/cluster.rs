@@ -43,6 +43,7 @@ pub struct Client {
 /// Partitions by the address of their leader.
 #[derive(Default)]
 pub struct Routes {
+    /// The partitions that have a live leader.
     pub by_leader: BTreeMap<String, Vec<TopicPartition>>,
     /// Set if a partition is missing from `by_leader`.
     pub error: Option<Error>,
@@ -115,6 +116,12 @@ impl Client {
 
     /// Prepares the next attempt after `error`, or returns the error if there is none.
     pub fn recover(&mut self, backoff: &mut Backoff, error: Error) -> Result<()> {
+        self.reset_routes();
+        backoff.wait(self.explain(error))
+    }
+
+    /// Forgets the leaders and coordinators, so that the next request looks them up again.
+    pub fn reset_routes(&mut self) {
         self.leaders.clear();
         self.coordinators.clear();
         // An isolated broker responds with stale metadata, so switch to the next one.
@@ -125,7 +132,11 @@ impl Client {
         if let Some(next) = others.skip(1).chain(self.brokers.values()).next() {
             self.default_broker = next.clone();
         }
-        backoff.wait(error.explain_denial(self.last_api, || self.connector.user()))
+    }
+
+    /// If the ACLs denied the last request, adds the user and the missing permission to `error`.
+    pub fn explain(&self, error: Error) -> Error {
+        error.explain_denial(self.last_api, || self.connector.user())
     }
 
     /// Leaves time to retry on another broker after one has hung.
@@ -406,7 +417,7 @@ impl Client {
     }
 
     /// The address of a connected broker.
-    pub(super) fn any_broker(&mut self) -> Result<String> {
+    pub fn any_broker(&mut self) -> Result<String> {
         if !self.connections.contains_key(&self.default_broker) {
             let mut candidates: Vec<&String> = self.brokers.values().collect();
             candidates.extend(

@@ -61,7 +61,9 @@ pub struct Http {
 
 /// The content of a POST request.
 pub struct Form<'a> {
+    /// The value of the Authorization header.
     pub authorization: String,
+    /// Names and values, not yet encoded.
     pub fields: Vec<(&'a str, &'a str)>,
 }
 

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use trialog_core::sasl::{Client, Mechanism, Outcome, Properties, Step, jaas};
 
 use super::http::Http;
-use super::oauth::Tokens;
+use super::tokens::Tokens;
 
 /// A client's mechanism and credential.
 pub struct Login {

@@ -21,6 +21,7 @@ pub type Assignments = BTreeMap<TopicPartition, MetadataResponsePartition>;
 
 /// The replicas of a partition before and after a reassignment.
 #[derive(Clone)]
+#[allow(missing_docs)]
 pub struct Reassignment {
     pub from: Vec<i32>,
     pub to: Vec<i32>,

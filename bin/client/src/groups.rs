@@ -17,6 +17,7 @@ use super::topic_partition::{Offsets, TopicPartition, by_topic};
 use super::{admin, assignor, share_groups, streams_groups};
 
 /// A group of any type.
+#[allow(missing_docs)]
 pub struct Description {
     /// `classic`, `consumer`, `share` or `streams`.
     pub group_type: &'static str,
@@ -26,6 +27,7 @@ pub struct Description {
 }
 
 /// A member and its current assignment.
+#[allow(missing_docs)]
 pub struct MemberDescription {
     pub id: Str,
     pub client_id: Str,
@@ -37,6 +39,7 @@ pub struct MemberDescription {
 
 /// The identity that a request of a group member carries.
 #[derive(Clone)]
+#[allow(missing_docs)]
 pub struct Generation {
     pub group: Str,
     pub member_id: Str,

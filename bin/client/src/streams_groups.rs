@@ -13,6 +13,7 @@ use super::topic_partition::TopicPartition;
 
 /// A stream thread and its tasks, which are named as in Kafka Streams: subtopology, underscore, partition.
 #[derive(Clone, Serialize)]
+#[allow(missing_docs)]
 pub struct Thread {
     pub process_id: String,
     /// `application.server`.

@@ -50,6 +50,7 @@ struct Queue {
 
 /// The acknowledgements of one partition.
 #[derive(Clone, Copy, Default, serde::Serialize)]
+#[allow(missing_docs)]
 pub struct Acknowledged {
     pub partition: i32,
     pub records: usize,

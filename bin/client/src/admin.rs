@@ -233,7 +233,7 @@ fn describe_configs(
 /// Retries a change. `send` returns the error code and message of the response's only entry.
 ///
 /// A failed attempt may still have been applied, so a retry that returns `already_applied` counts as a success.
-pub(super) fn change(
+pub fn change(
     client: &mut Client,
     action: &str,
     already_applied: ErrorCode,
@@ -260,7 +260,7 @@ pub(super) fn change(
 }
 
 /// Waits until every live broker shows a change. Clients connect to any of them.
-pub(super) fn await_on_all_brokers(
+pub fn await_on_all_brokers(
     client: &mut Client,
     mut is_visible: impl FnMut(&mut Client, &str) -> Result<bool>,
 ) {

@@ -28,6 +28,7 @@ const LEAVE: i32 = -1;
 const IDLE_ROUND: Duration = Duration::from_millis(250);
 
 /// The records that one partition has delivered.
+#[allow(missing_docs)]
 pub struct Delivery {
     pub partition: TopicPartition,
     /// They may include records that are not acquired.
@@ -74,6 +75,7 @@ impl ShareMember {
         ShareMember { client, state }
     }
 
+    /// The partitions that the coordinator has assigned to this member.
     pub fn assignment(&self) -> &[TopicPartition] {
         &self.state.assignment
     }
