@@ -4,6 +4,7 @@
 pub mod causes;
 pub mod cluster;
 pub mod commits;
+mod committed_epochs;
 pub mod expansions;
 pub mod fencing;
 pub mod protection;

@@ -24,6 +24,8 @@ use trialog_sim_model::replica_changes::{ReplicaChange, ReplicaState};
 use trialog_sim_model::rollback::Cause;
 use trialog_sim_model::{Model, Offsets};
 
+use crate::committed_epochs::CommittedEpochs;
+
 /// A broker must remove a replica within this many nanoseconds after its image reassigns it.
 pub(crate) const REMOVAL_TIMEOUT: u64 = 10 * SECOND;
 
@@ -34,7 +36,7 @@ struct History {
     /// The name of the partition.
     name: String,
     /// The leader epoch of each committed offset; NONE where the record was deleted before the checker saw it.
-    epochs: Vec<LeaderEpoch>,
+    epochs: CommittedEpochs,
     /// ISR and ELR by the newest metadata.
     electable: Vec<i32>,
     /// Its topic sets `flush.ms` or `flush.messages`.
@@ -85,20 +87,17 @@ fn log<'a>(node: &'a Node, replica: &Partition) -> Option<LogView<'a>> {
 
 impl History {
     fn end(&self) -> Offset {
-        Offset(self.epochs.len() as i64)
+        Offset(self.epochs.end())
     }
 
     /// Whether the replica's last record below `end` is the committed one.
     fn agrees(&self, node: &Node, replica: &Partition, end: Offset) -> bool {
         let last = Offset(end.0 - 1);
-        let committed = usize::try_from(last.0)
-            .ok()
-            .and_then(|at| self.epochs.get(at));
+        let committed = self.epochs.at(last.0);
         let actual = node.store().epoch_at(replica.log, last);
         self.void.contains(last.0)
-            || committed.is_none_or(|epoch| {
-                actual == *epoch || [actual, *epoch].contains(&LeaderEpoch::NONE)
-            })
+            || committed
+                .is_none_or(|epoch| actual == epoch || [actual, epoch].contains(&LeaderEpoch::NONE))
     }
 
     fn assign(&mut self, leader_epoch: i32, replicas: impl Iterator<Item = MachineId>) {
@@ -132,7 +131,7 @@ impl History {
             intact.map_or(0, |replica| self.void.trim(replica.synced))
         });
         let from = kept.min().unwrap_or(0);
-        self.epochs.truncate(from as usize);
+        self.epochs.truncate(from);
         let (_, first) = self
             .rollbacks
             .entry(self.leader_epoch)
@@ -396,10 +395,8 @@ impl Replicas {
                     ),
                 );
             }
-            let new = (history.end().0..high_watermark.0).map(Offset);
-            history
-                .epochs
-                .extend(new.map(|offset| node.store().epoch_at(replica.log, offset)));
+            let epoch_at = |offset| node.store().epoch_at(replica.log, Offset(offset));
+            history.epochs.extend_to(high_watermark.0, epoch_at);
         }
         history.check_electable(key, machines, model);
     }

@@ -8,21 +8,23 @@ use trialog_core::wire::batch::{BatchHeader, Compression, HEADER_LEN};
 use trialog_sim_base::records;
 
 use super::case::Case;
+use super::imports::is_import;
 
 /// KIP-110.
 const ZSTD_SINCE: i16 = 7;
 
 pub(super) fn has_invalid_acks(case: &Case<'_>) -> bool {
-    case.is(|request: ProduceRequest| !(-1..=1).contains(&request.acks))
+    case.is(|request: ProduceRequest| !(-1..=1).contains(&request.acks)) && !is_import(case)
 }
 
 pub(super) fn is_malformed(case: &Case<'_>) -> bool {
-    batch(case).is_none_or(|(header, bytes)| {
-        header.size() != bytes.len()
-            || header.base_offset.0 != 0
-            || header.producer_id.0 >= 0 && header.base_sequence < 0
-            || records::read(&bytes, 0).unwrap_or_default().is_empty()
-    })
+    !is_import(case)
+        && batch(case).is_none_or(|(header, bytes)| {
+            header.size() != bytes.len()
+                || header.base_offset.0 != 0
+                || header.producer_id.0 >= 0 && header.base_sequence < 0
+                || records::read(&bytes, 0).unwrap_or_default().is_empty()
+        })
 }
 
 pub(super) fn has_early_zstd(case: &Case<'_>) -> bool {
@@ -111,13 +113,18 @@ fn uncompressed_size(case: &Case<'_>) -> Option<usize> {
     Some(HEADER_LEN + payload.len())
 }
 
-/// The batch for the rejected partition. Of several, the last one counts.
+/// The batch of an ordinary write. None of its rules applies to an import.
 fn batch(case: &Case<'_>) -> Option<(BatchHeader, Bytes)> {
+    let bytes = sent(case).filter(|_| !is_import(case))?;
+    Some((BatchHeader::decode(&bytes).ok()?, bytes))
+}
+
+/// The records for the rejected partition. Of several entries, the last one counts.
+pub(super) fn sent(case: &Case<'_>) -> Option<Bytes> {
     let request = case.call.decode::<ProduceRequest>()?;
     let entry = request.topic_data.iter().rev().find_map(|topic| {
         let mut entries = topic.partition_data.iter();
         entries.rfind(|entry| case.is_target(&topic.name, topic.topic_id, entry.index))
     });
-    let bytes = entry?.records.clone()?;
-    Some((BatchHeader::decode(&bytes).ok()?, bytes))
+    entry?.records.clone()
 }

@@ -35,6 +35,8 @@ pub(super) enum ReplicaCondition {
     NewEpoch,
     /// Its coordinator replays it.
     Loading,
+    /// Its topic is being imported, and its log ends at this offset.
+    ImportsAt(i64),
 }
 
 #[derive(Clone, Debug, Default)]
@@ -58,6 +60,8 @@ pub(super) struct History {
     offsets: Option<(Offset, Option<Offset>)>,
     /// The end of the last metadata snapshot that the node has requested.
     snapshot_end: Option<i64>,
+    /// Whether the committed metadata has a topic that is being imported.
+    has_imports: bool,
 }
 
 /// The values of something, each with the step that set it.
@@ -157,6 +161,8 @@ impl History {
         ) {
             self.metadata
                 .push(self.step, (committed.clone(), node.config().clone()));
+            let mut topics = committed.topics.iter();
+            self.has_imports = topics.any(|topic| committed.is_importing(&topic.name));
         }
         let previous = self.controller.last().and_then(Option::as_ref);
         if differs(previous, active) {
@@ -172,6 +178,7 @@ impl History {
 
     fn observe_replicas(&mut self, node: &Node) {
         for replica in node.partitions().iter() {
+            let is_importing = self.has_imports && node.image().is_importing(&replica.topic);
             let mut note = |state| {
                 self.note(
                     Condition::Replica(replica.topic_id, replica.index.0, state),
@@ -185,6 +192,9 @@ impl History {
                 } else {
                     note(ReplicaCondition::Opening);
                 }
+            }
+            if is_importing && let Some(view) = node.store().view(replica.log) {
+                note(ReplicaCondition::ImportsAt(view.end.0));
             }
             if replica.is_truncating() {
                 note(ReplicaCondition::Truncating);

@@ -15,6 +15,7 @@ mod controller;
 mod coordinators;
 mod fetches;
 mod history;
+mod imports;
 mod partitions;
 mod quorum;
 mod table;

@@ -7,8 +7,8 @@ use trialog_core::wire::{
 };
 
 use super::case::Case;
-use super::fetches;
 use super::history::ReplicaCondition;
+use super::{fetches, imports};
 
 /// ListOffsets and DeleteRecords wait at least this long for a sync.
 const SYNC_TIMEOUT_MS: i32 = 5_000;
@@ -105,7 +105,7 @@ pub(super) fn is_damaged(case: &Case<'_>) -> bool {
 }
 
 pub(super) fn lacks_replicas(case: &Case<'_>) -> bool {
-    if case.is(|request: ProduceRequest| request.acks != -1) {
+    if case.is(|request: ProduceRequest| request.acks != -1) && !imports::is_import(case) {
         return false;
     }
     let min_isr = case
@@ -145,6 +145,7 @@ pub(super) fn has_timed_out(case: &Case<'_>) -> bool {
 pub(super) fn is_only_compacted(case: &Case<'_>) -> bool {
     case.configs()
         .any(|config| config.compact && !config.delete)
+        && imports::was_ordinary_topic(case)
 }
 
 pub(super) fn seeks_max_timestamp(case: &Case<'_>) -> bool {

@@ -4,7 +4,7 @@ use trialog_core::wire::ApiKey::{self, *};
 use trialog_core::wire::ErrorCode;
 
 use super::case::{self, Case};
-use super::{batches, controller, coordinators, fetches, partitions, quorum};
+use super::{batches, controller, coordinators, fetches, imports, partitions, quorum};
 
 /// One row of the table.
 pub(super) struct Cause {
@@ -144,7 +144,8 @@ const PARTITIONS: &[Cause] = rows! {
     READS; FENCED_LEADER_EPOCH => "the leader epoch is older", partitions::has_older_epoch;
     READS; UNKNOWN_LEADER_EPOCH => "the leader epoch is newer", partitions::has_newer_epoch;
 
-    &[Produce]; INVALID_REQUIRED_ACKS => "acks is not -1, 0 or 1", batches::has_invalid_acks;
+    &[Produce]; INVALID_REQUIRED_ACKS
+        => "acks is not -1, 0, 1 or that of an import", batches::has_invalid_acks;
     &[Produce]; CORRUPT_MESSAGE | INVALID_RECORD | UNSUPPORTED_COMPRESSION_TYPE
         => "the batch is malformed", batches::is_malformed;
     &[Produce]; UNSUPPORTED_COMPRESSION_TYPE => "the version lacks zstd", batches::has_early_zstd;
@@ -160,6 +161,18 @@ const PARTITIONS: &[Cause] = rows! {
         => "a transactional batch has no id", batches::lacks_transactional_id;
     &[Produce, DeleteRecords]; INVALID_TOPIC_EXCEPTION
         => "the topic is internal", partitions::is_internal;
+
+    &[Produce]; POLICY_VIOLATION
+        => "an ordinary write meets an import", imports::is_write_during_import;
+    &[Produce]; POLICY_VIOLATION
+        => "the import's topic is not being imported", imports::is_for_ordinary_topic;
+    &[Produce]; OFFSET_OUT_OF_RANGE
+        => "the import does not start at the log end", imports::misses_log_end;
+    &[Produce]; CORRUPT_MESSAGE => "an imported batch is corrupt", imports::is_corrupt;
+    &[Produce]; INVALID_RECORD
+        => "the imported batches are not consecutive", imports::is_not_consecutive;
+    &[Produce]; INVALID_RECORD
+        => "an imported producer id is below 2^48", imports::has_local_producer_id;
 
     &[Fetch]; NOT_LEADER_OR_FOLLOWER | UNKNOWN_LEADER_EPOCH
         => "the follower is no replica", fetches::is_from_no_replica;
@@ -181,7 +194,7 @@ const PARTITIONS: &[Cause] = rows! {
         => "the version lacks the special timestamp", partitions::has_unknown_timestamp;
     &[ListOffsets]; INVALID_REQUEST => "the partition occurs twice", partitions::is_repeated;
     &[DeleteRecords]; POLICY_VIOLATION
-        => "the topic is only compacted", partitions::is_only_compacted;
+        => "the topic is only compacted, and not being imported", partitions::is_only_compacted;
 };
 
 const QUORUM: &[Cause] = rows! {

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::config::{BrokerKey, broker_key};
 use trialog_core::ids::{ConnId, LeaderEpoch, NodeId, Offset, PartitionIndex, Uuid};
+use trialog_core::metadata::import;
 use trialog_core::partition::Partition;
 use trialog_core::wire::{ErrorCode, FetchRequest, Parts, ProduceRequest, Str, batch};
 use trialog_sim_base::clock::MILLISECOND;
@@ -100,7 +101,7 @@ impl IsrModel {
     pub fn note_weak_write(&mut self, call: &Call) {
         if let Some(request) = call
             .decode::<ProduceRequest>()
-            .filter(|request| request.acks != -1)
+            .filter(|request| !matches!(request.acks, -1 | import::ACKS))
         {
             for topic in request.topic_data {
                 self.weak_writes.extend(
@@ -196,9 +197,8 @@ impl IsrModel {
         let Some(response) = reply.decode::<ProduceRequest>() else {
             return Ok(());
         };
-        let request = reply.call.decode::<ProduceRequest>();
-        let acks = request.as_ref().map_or(0, |request| request.acks);
-        let is_transactional = request.is_some_and(|request| request.transactional_id.is_some());
+        let request = reply.call.decode::<ProduceRequest>().unwrap_or_default();
+        let is_transactional = request.transactional_id.is_some();
         for topic in response.responses {
             let topics = &cx.node.image().topics;
             let Some(known) = topics.by_name(&topic.name).or(topics.by_id(topic.topic_id)) else {
@@ -219,6 +219,7 @@ impl IsrModel {
                     .get(&(known.id, result.index))
                     .and_then(|leader| leader.quorum.as_ref());
                 if let Some(quorum) = quorum.filter(|quorum| quorum.since < reply.call.at) {
+                    let acks = effective_acks(&request, &topic.name, topic.topic_id, result.index);
                     quorum
                         .check_produce(acks, result.error_code)
                         .map_err(|alarm| alarm.in_partition(&known.name, result.index))?;
@@ -551,6 +552,23 @@ impl WriteQuorum {
             "a Produce with acks={acks} returned {code} with {in_sync} in-sync replicas and a min ISR of {min_isr}"
         );
         Ok(())
+    }
+}
+
+/// An import counts as `acks=all` where it has batches. Without any it only reads the committed
+/// end, which needs no minimum ISR.
+fn effective_acks(request: &ProduceRequest, name: &Str, id: Uuid, index: i32) -> i16 {
+    let mut blocks = request
+        .topic_data
+        .iter()
+        .filter(|topic| topic.name == *name && topic.topic_id == id)
+        .flat_map(|topic| &topic.partition_data)
+        .filter(|data| data.index == index)
+        .filter_map(|data| data.records.as_ref());
+    if request.acks == import::ACKS && blocks.any(|block| !block.is_empty()) {
+        -1
+    } else {
+        request.acks
     }
 }
 
