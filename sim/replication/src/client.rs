@@ -1,5 +1,6 @@
 //! The requests of producers, consumers and admins. Each arrives at once, on a new connection.
 
+use bytes::Bytes;
 use trialog_core::ids::{ConnId, ListenerId};
 use trialog_core::io::Input;
 use trialog_core::metadata::Resource;
@@ -23,6 +24,20 @@ pub struct Client {
     connections: u64,
     /// The partition of each batch. A batch has a producer to itself, so any can be retried.
     batches: Vec<i32>,
+}
+
+/// The `isolation_level` of a Fetch.
+#[derive(Clone, Copy, Debug)]
+pub enum Isolation {
+    ReadUncommitted = 0,
+    ReadCommitted = 1,
+}
+
+impl Client {
+    /// The connection of the last request.
+    pub fn last_connection(&self) -> ConnId {
+        ConnId(FIRST_CONNECTION + self.connections)
+    }
 }
 
 impl World {
@@ -62,6 +77,10 @@ impl World {
 
     /// Every leader gets a batch, also one that is deposed and does not know it.
     pub fn produce(&mut self) {
+        if self.is_importing() {
+            self.import_batches();
+            return;
+        }
         for broker in 0..self.env.brokers {
             if self.leads(broker) {
                 self.produce_to(broker);
@@ -92,7 +111,12 @@ impl World {
         Some(())
     }
 
-    pub fn fetch(&mut self, broker: MachineId, fetch_offset: i64) -> Option<()> {
+    pub fn fetch(
+        &mut self,
+        broker: MachineId,
+        fetch_offset: i64,
+        isolation: Isolation,
+    ) -> Option<()> {
         let partitions = vec![message!(fetch_request::FetchPartition {
             partition: self.partition,
             fetch_offset,
@@ -102,13 +126,17 @@ impl World {
             topic_id: self.replica(broker)?.topic_id,
             partitions
         })];
-        self.send(broker, ListenerId(0), &message!(FetchRequest { topics }))
+        let request = message!(FetchRequest {
+            isolation_level: isolation as i8,
+            topics
+        });
+        self.send(broker, ListenerId(0), &request)
     }
 
     pub fn delete_records(&mut self, offset: i64) -> Option<()> {
         let partitions = vec![message!(delete_records_request::DeleteRecordsPartition {
             partition_index: self.partition,
-            offset
+            offset: self.deletion_offset(offset)
         })];
         let topics = vec![message!(delete_records_request::DeleteRecordsTopic {
             name: self.topic.clone(),
@@ -185,22 +213,26 @@ impl World {
             epoch: 0,
             sequence: 0,
         };
-        let records = Some(records::batch(&outgoing, Some(sequence), Compression::None));
+        let records = records::batch(&outgoing, Some(sequence), Compression::None);
+        self.send_records(broker, -1, records)?;
+        Some(outgoing[0].id)
+    }
+
+    pub fn send_records(&mut self, broker: MachineId, acks: i16, records: Bytes) -> Option<()> {
         let partition_data = vec![message!(produce_request::PartitionProduceData {
             index: self.partition,
-            records
+            records: Some(records)
         })];
         let topic_data = vec![message!(produce_request::TopicProduceData {
             topic_id: self.replica(broker)?.topic_id,
             partition_data
         })];
         let request = message!(ProduceRequest {
-            acks: -1,
+            acks,
             timeout_ms: TIMEOUT_MS,
             topic_data
         });
-        self.send(broker, ListenerId(0), &request)?;
-        Some(outgoing[0].id)
+        self.send(broker, ListenerId(0), &request)
     }
 
     fn send_to_controller(&mut self, request: &impl Request) -> Option<()> {
@@ -209,13 +241,18 @@ impl World {
     }
 
     /// `None` if the node does not take the request.
-    fn send<R: Request>(&mut self, to: MachineId, listener: ListenerId, request: &R) -> Option<()> {
+    pub fn send<R: Request>(
+        &mut self,
+        to: MachineId,
+        listener: ListenerId,
+        request: &R,
+    ) -> Option<()> {
         let machine = &self.env.machines[to];
         if self.is_violated() || !machine.serves() || machine.paused_until > self.env.now {
             return None;
         }
         self.client.connections += 1;
-        let conn = ConnId(FIRST_CONNECTION + self.client.connections);
+        let conn = self.client.last_connection();
         let peer = "client".to_owned();
         self.env.step_node(
             to,

@@ -22,6 +22,7 @@ use trialog_sim_model::observation::{Check, PeerRequest, Step};
 use trialog_sim_model::replica_changes::ReplicaStates;
 use trialog_sim_model::traffic::{Call, LENGTH};
 
+use crate::import::Imports;
 use crate::records::Records;
 
 pub type Env = trialog_sim_env::Env<Observer>;
@@ -32,6 +33,8 @@ pub struct Observer {
     pub replicas: replicas::Replicas,
     pub protection: protection::Protection,
     pub records: Records,
+    /// `None` unless the run imports its topic.
+    pub imports: Option<Imports>,
     /// The time and the machine of the last new leader epoch or truncation of a replica.
     pub last_change: (u64, MachineId),
     /// The requests to other nodes that the last event has caused, with their senders.
@@ -59,6 +62,9 @@ macro_rules! notify {
         $host.expansions.$method($($argument,)* &mut $host.model);
         $host.cluster.$method($($argument,)* &mut $host.model);
         $host.protection.$method($($argument,)* &mut $host.model);
+        if let Some(imports) = &mut $host.imports {
+            imports.$method($($argument,)* &mut $host.model);
+        }
         $host.records.$method($($argument,)* &mut $host.model);
         $host.causes.$method($($argument,)* &mut $host.model);
     };

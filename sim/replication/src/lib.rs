@@ -4,27 +4,33 @@
 //! The rules of replication span the Fetch handler, the log store and the broker's lifecycle, and a
 //! model of those would hide their bugs. So the nodes are complete. The world is small because they
 //! have nothing else to do: no internal topics, no polling clients, and only short timeouts.
+//!
+//! Some seeds then import a topic. They do that in a second cluster, so the import changes nothing
+//! about what a seed finds with ordinary writes.
 #![forbid(unsafe_code)]
 
 mod actions;
 mod client;
 mod healing;
 mod host;
+mod import;
 mod records;
 mod recovery;
 mod sequences;
 mod setup;
 mod world;
 
+use trialog_sim_base::choice::Draws;
 use trialog_sim_harness::{Detail, Plan, Report, SmallWorld, enabled_actions};
 use trialog_sim_trace::{Rank, Trace, Tracer};
 
+use setup::Workload;
 use world::World;
 
 /// The entry points of this world.
 pub static WORLD: SmallWorld = SmallWorld {
     name: "replication",
-    run: |plan| run(&mut World::new(plan), plan),
+    run: |plan| run_workloads(plan, |world| run(world, plan)),
     explain,
 };
 
@@ -32,10 +38,34 @@ pub static WORLD: SmallWorld = SmallWorld {
 const ACTIONS: u16 = 25;
 /// The same with self-healing, whose clusters are larger and whose actions take longer.
 const HEALING_ACTIONS: u16 = 12;
+/// The same with an import, and how many of them precede the promotion.
+const IMPORT_ACTIONS: u16 = 13;
+const ACTIONS_BEFORE_PROMOTION: u16 = 10;
+
+/// Calls `run` with a new cluster for each workload of the seed, up to the first violation.
+fn run_workloads(plan: &Plan, mut run: impl FnMut(&mut World) -> Report) -> Report {
+    let writes = run(&mut World::new(plan, Workload::Writes));
+    if writes.violation.is_some() || !Draws::new(plan.seed, "import", 0).one_in(5) {
+        return writes;
+    }
+    let mut report = run(&mut World::new(plan, Workload::Import));
+    report.hash ^= writes.hash;
+    report.operations += writes.operations;
+    report.mattered += writes.mattered;
+    for (name, count) in writes.counts {
+        *report.counts.entry(name).or_default() += count;
+    }
+    for (mark, count) in writes.marks {
+        *report.marks.entry(mark).or_default() += count;
+    }
+    report
+}
 
 fn run(world: &mut World, plan: &Plan) -> Report {
     let (table, count) = if world.setup.heals {
         ([actions::TABLE, healing::TABLE].concat(), HEALING_ACTIONS)
+    } else if world.is_importing() {
+        (actions::TABLE.to_vec(), IMPORT_ACTIONS)
     } else {
         (actions::TABLE.to_vec(), ACTIONS)
     };
@@ -43,6 +73,9 @@ fn run(world: &mut World, plan: &Plan) -> Report {
     let mut last_action = 0;
     world.start();
     for (number, draws) in plan.streams(count) {
+        if number > ACTIONS_BEFORE_PROMOTION && world.is_importing() {
+            world.promote();
+        }
         if world.is_violated() {
             break;
         }
@@ -55,18 +88,25 @@ fn run(world: &mut World, plan: &Plan) -> Report {
 }
 
 fn explain(plan: &Plan, _: &Report, detail: Detail) -> Vec<String> {
-    let mut world = World::new(plan);
-    world
-        .env
-        .start_trace(Tracer::of_simulation(Rank::Idle, None));
-    let report = run(&mut world, plan);
-    let events = world.env.end_trace();
-    let mut lines = vec![world.setup.to_string()];
-    match detail {
-        Detail::Io => lines.extend(events.iter().map(ToString::to_string)),
-        Detail::Decisions => {
-            lines.extend(Trace::new(events, report.violation.as_ref(), None).explanation());
+    let mut lines = Vec::new();
+    run_workloads(plan, |world| {
+        world
+            .env
+            .start_trace(Tracer::of_simulation(Rank::Idle, None));
+        let report = run(world, plan);
+        let events = world.env.end_trace();
+        match detail {
+            Detail::Io => {
+                lines.push(world.setup.to_string());
+                lines.extend(events.iter().map(ToString::to_string));
+            }
+            // Only the last cluster can have a violation.
+            Detail::Decisions => {
+                lines = vec![world.setup.to_string()];
+                lines.extend(Trace::new(events, report.violation.as_ref(), None).explanation());
+            }
         }
-    }
+        report
+    });
     lines
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use trialog_core::coordinator::TraceEvent;
 use trialog_core::group::Groups;
 use trialog_core::io::{Effect, Input};
+use trialog_core::metadata::import;
 use trialog_core::wire::{DeleteRecordsRequest, ErrorCode, FetchRequest, ProduceRequest};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::net::{ConnRole, conn_role};
@@ -68,10 +69,15 @@ impl Records {
         self.read_end.take()
     }
 
+    /// The first offset that no request has deleted.
+    pub fn kept_from(&self, index: i32) -> i64 {
+        self.deletable.get(&index).copied().unwrap_or(0)
+    }
+
     /// Checks the bounds of a replica that is in sync.
     pub fn check_bounds(&self, index: i32, start: i64, end: i64, model: &mut Model) {
         let tp = topic_partition(index);
-        let kept = self.deletable.get(&index).copied().unwrap_or(0);
+        let kept = self.kept_from(index);
         for (&(_, offset), record) in self.committed.range((index, kept)..(index + 1, 0)) {
             if !(start..end).contains(&offset) && !model.partitions.is_void(tp, offset) {
                 let message = format!(
@@ -86,7 +92,7 @@ impl Records {
     fn on_produce_response(&mut self, reply: &Reply, model: &mut Model) -> Option<()> {
         let request = reply.call.decode::<ProduceRequest>()?;
         let result = &reply.decode::<ProduceRequest>()?.responses[0].partition_responses[0];
-        if result.error_code == ErrorCode::NONE {
+        if result.error_code == ErrorCode::NONE && request.acks != import::ACKS {
             model.acknowledged();
             let batch = request.topic_data[0].partition_data[0].records.as_ref()?;
             for record in records::read(batch, 0).expect("the client wrote it") {

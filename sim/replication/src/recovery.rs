@@ -5,6 +5,7 @@ use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::inject::repair;
 
+use crate::client::Isolation;
 use crate::world::{World, topic_partition};
 
 const TIMEOUT: u64 = 60 * SECOND;
@@ -12,6 +13,9 @@ const TIMEOUT: u64 = 60 * SECOND;
 impl World {
     pub fn start(&mut self) -> Option<()> {
         self.require("not all nodes serve", World::all_serve)?;
+        if self.is_importing() {
+            self.configure_import(Some("source"))?;
+        }
         self.create_topic();
         self.recover()
     }
@@ -36,6 +40,9 @@ impl World {
 
     /// Each partition must take a write, and each of its replicas serve all committed records.
     pub fn finish(&mut self) -> Option<()> {
+        if self.is_importing() {
+            self.promote()?;
+        }
         if self.setup.heals {
             self.finish_healing()?;
         }
@@ -54,6 +61,9 @@ impl World {
 
     /// Writes a batch, and waits for its acknowledgement.
     pub fn commit_batch(&mut self) -> Option<()> {
+        if self.is_importing() {
+            return self.commit_import();
+        }
         let record = self.produce_to(self.leader()?)?;
         self.run_until(2 * SECOND, |world| {
             world.env.host.records.is_acknowledged(record)
@@ -130,12 +140,13 @@ impl World {
     }
 
     fn read_log(&mut self, broker: MachineId) -> Option<()> {
-        let (mut next, end) = self.log(broker).map(|log| (log.log_start.0, log.end.0))?;
+        let (start, end) = self.log(broker).map(|log| (log.log_start.0, log.end.0))?;
         let host = &mut self.env.host;
         host.records
-            .check_bounds(self.partition, next, end, &mut host.model);
+            .check_bounds(self.partition, start, end, &mut host.model);
+        let mut next = self.read_imported(broker, start, end)?;
         while next < end {
-            self.fetch(broker, next)?;
+            self.fetch(broker, next, Isolation::ReadUncommitted)?;
             self.run_for(SECOND / 20);
             next = self.env.host.records.take_read_end()?;
         }

@@ -35,8 +35,17 @@ const HEALING_PROPERTIES: &[(&str, &[&str])] = &[
     ("trialog.balance.rate", &["1000", "50000000"]),
 ];
 
+/// How the topic of a run gets its records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Workload {
+    Writes,
+    /// An import into one partition, and writes after its promotion.
+    Import,
+}
+
 #[derive(Debug)]
 pub struct Setup {
+    pub workload: Workload,
     pub cluster: Cluster,
     pub properties: Properties,
     pub partitions: i32,
@@ -48,7 +57,7 @@ pub struct Setup {
 }
 
 impl Setup {
-    pub fn draw(seed: u64, draws: &mut Draws) -> Setup {
+    pub fn draw(seed: u64, workload: Workload, draws: &mut Draws) -> Setup {
         let (nodes, brokers, controllers) =
             draws.pick(&[(4, 3, 1), (4, 3, 1), (5, 4, 1), (3, 3, 3)]);
         let mut hardware = || Hardware {
@@ -92,6 +101,7 @@ impl Setup {
             .iter()
             .map(|(name, values)| (*name, draws.pick(values)));
         let mut setup = Setup {
+            workload,
             cluster,
             properties: properties.map(owned).collect(),
             partitions: draws.pick(&[1, 1, 2]),
@@ -100,7 +110,9 @@ impl Setup {
             has_empty_broker: false,
         };
         let mut healing = Draws::new(seed, "self-healing", 0);
-        if healing.one_in(4) {
+        if workload == Workload::Import {
+            setup.partitions = 1;
+        } else if healing.one_in(4) {
             setup.enable_healing(&mut healing);
         }
         setup
@@ -134,6 +146,9 @@ impl Setup {
 
 impl fmt::Display for Setup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.workload == Workload::Import {
+            f.write_str("import: ")?;
+        }
         let cluster = &self.cluster;
         write!(
             f,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use trialog_core::ids::PartitionIndex;
 use trialog_core::io::{CloseReason, Input};
 use trialog_core::log::LogView;
@@ -22,7 +23,8 @@ use trialog_sim_model::voters::VoterHistory;
 use crate::client::Client;
 use crate::healing::LastingFaults;
 use crate::host::{Env, Observer};
-use crate::setup::Setup;
+use crate::import::{Importer, Imports};
+use crate::setup::{Setup, Workload};
 
 #[derive(Debug)]
 pub struct World {
@@ -30,6 +32,9 @@ pub struct World {
     pub setup: Setup,
     pub client: Client,
     pub lasting: LastingFaults,
+    pub importers: [Importer; 2],
+    /// The batches that an importer has sent last.
+    pub last_import: Option<Bytes>,
     pub topic: Str,
     /// The random stream of the current action.
     pub draws: Draws,
@@ -42,9 +47,9 @@ pub fn topic_partition(index: i32) -> TopicPartition {
 }
 
 impl World {
-    pub fn new(plan: &Plan) -> World {
+    pub fn new(plan: &Plan, workload: Workload) -> World {
         let mut draws = Draws::new(plan.seed, "setup", 0);
-        let setup = Setup::draw(plan.seed, &mut draws);
+        let setup = Setup::draw(plan.seed, workload, &mut draws);
         let mut machines = setup
             .cluster
             .build(plan.seed, &setup.properties, plan.mutant);
@@ -64,6 +69,7 @@ impl World {
             }
         }
         let (mut host, topic) = (Observer::default(), topic_name(0));
+        host.imports = (workload == Workload::Import).then(|| Imports::new(plan.seed));
         host.model.voters = VoterHistory::new(&machines);
         host.model.topics.creating(
             0,
@@ -82,6 +88,8 @@ impl World {
             setup,
             client: Client::default(),
             lasting: LastingFaults::default(),
+            importers: Default::default(),
+            last_import: None,
             topic: topic.into(),
             draws,
             partition: 0,
@@ -99,6 +107,10 @@ impl World {
             if let Some((machine, conn)) = self.env.host.finished.pop_first() {
                 let reason = CloseReason::PeerClosed;
                 self.env.step_node(machine, Input::Closed { conn, reason });
+            } else if let Some(imports) = &mut self.env.host.imports
+                && let Some(reply) = imports.replies.pop_front()
+            {
+                self.on_reply(&reply);
             } else if let Some(found) = find(self) {
                 return Some(found);
             } else if self.env.now >= deadline || !self.env.advance() {
@@ -167,6 +179,8 @@ impl World {
             .into_iter()
             .flat_map(|image| image.topics.partitions_after(None));
         let epochs = partitions.map(|(.., state)| u64::from(state.leader_epoch.0.unsigned_abs()));
+        let promoted = self.imports().filter(|imports| imports.is_promoted);
+        let imported = promoted.map_or(0, |imports| imports.source.batches.len());
         Report {
             hash: env.hash(),
             last_action,
@@ -175,6 +189,7 @@ impl World {
                 ("steps", env.queue.popped()),
                 ("leader_epochs", epochs.sum()),
                 ("balance_moves", env.host.balance_moves),
+                ("imported_batches", imported as u64),
             ]),
             marks: env.marks.clone(),
             mattered: env

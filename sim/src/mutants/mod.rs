@@ -81,6 +81,7 @@ mod fast_failover;
 mod groups;
 mod healing;
 mod healing_disk;
+mod imports;
 mod journal;
 mod log;
 mod memory;
@@ -109,6 +110,7 @@ fn entries() -> impl Iterator<Item = &'static Entry> {
         groups::ENTRIES,
         healing::ENTRIES,
         healing_disk::ENTRIES,
+        imports::ENTRIES,
         journal::ENTRIES,
         damage::ENTRIES,
         log::ENTRIES,

@@ -47,6 +47,36 @@ fn the_replication_world_passes_and_finds_its_mutants() {
 }
 
 #[test]
+fn the_replication_world_imports_and_finds_the_mutants_of_imports() {
+    let home = Home::new();
+    let mut mutants = vec![
+        "AcceptWriteDuringImport",
+        "AppendMarkerDuringImport",
+        "ImportAfterPromotion",
+        "AcknowledgeUncommittedImport",
+        "RenumberRepeatedImport",
+        "ImportLocalProducerId",
+    ];
+    let found = home.json(
+        0,
+        &format!("mutants --starts 1 --only {}", mutants.join(",")),
+    );
+    let killed = found.iter().filter(|line| line["killed"] == true);
+    let mut killed = Vec::from_iter(killed.map(|line| text(&line["mutant"])));
+    killed.sort_unstable();
+    mutants.sort_unstable();
+    assert_eq!(killed, mutants);
+
+    let replay = text(&found[0]["replay"]);
+    let (trace, _) = home.run(1, replay);
+    assert!(trace.contains("import: nodes="), "{replay}");
+    let mut words = replay.split(' ').skip_while(|word| *word != "--seed");
+    let seed = words.nth(1).expect("a seed");
+    let healthy = &home.json(0, &format!("replication --seed {seed}"))[0];
+    assert!(healthy["imported_batches"].as_u64() > Some(0), "{healthy}");
+}
+
+#[test]
 fn the_shortest_soak_runs_one_seed_of_each_world() {
     let home = Home::new();
     let summary = &home.json(0, "soak --for 0s --first-seed 1 --worlds quorum,groups")[0];
