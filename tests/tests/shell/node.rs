@@ -249,7 +249,9 @@ pub fn simulate(seed: u64) {
     let volume = formatted(&config);
     let runtime = Runtime::with_seed_and_config(seed, madsim::Config::default());
     let (config, volume) = (Arc::new(config), Arc::new(volume));
-    let init = move || serve(Config::clone(&config), Volume::clone(&volume), seed);
+    // The future contains the node. Without optimization, madsim's spawn has about 50 copies of a
+    // future on the stack, which would overflow a test thread.
+    let init = move || Box::pin(serve(Config::clone(&config), Volume::clone(&volume), seed));
     let ip = SERVER.parse().expect("an address");
     let server = runtime
         .create_node()
