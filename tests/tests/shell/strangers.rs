@@ -9,10 +9,9 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 use trialog_net::frame_memory::FREE;
 
-use super::{
-    Kind, LIMIT, Operator, PORT, SERVER, Shared, check_memory, framed, machine, request,
-    response_to, server,
-};
+use crate::hosts::{Operator, PORT, SERVER, check_memory, machine, server};
+use crate::ledger::Shared;
+use crate::protocol::{Kind, LIMIT, framed, request, response_to};
 
 /// They would fill the memory of unfinished frames many times over.
 const CROWD: u32 = 24;
