@@ -81,9 +81,13 @@ impl Directory {
     }
 }
 
+pub fn run_in_root(root: &Path, path: &Path, op: ObjectOp) -> Result<ObjectDone, Failure> {
+    in_root(root, || apply(root, path, op))
+}
+
 /// A root that is gone is an outage. It must neither be created again nor look empty, even if it
 /// goes during the operation.
-fn run_in_root(root: &Path, path: &Path, op: ObjectOp) -> Result<ObjectDone, Failure> {
+pub fn in_root<T>(root: &Path, operation: impl FnOnce() -> io::Result<T>) -> Result<T, Failure> {
     let check_root = || match fs::metadata(root) {
         Err(error) if error.kind() == ErrorKind::NotFound => Err(Failure::other(format!(
             "the directory {} does not exist. Check its mount",
@@ -92,7 +96,7 @@ fn run_in_root(root: &Path, path: &Path, op: ObjectOp) -> Result<ObjectDone, Fai
         other => other.map_err(classify),
     };
     check_root()?;
-    let result = apply(root, path, op);
+    let result = operation();
     check_root()?;
     result.map_err(classify)
 }
@@ -121,12 +125,6 @@ fn apply(root: &Path, path: &Path, op: ObjectOp) -> io::Result<ObjectDone> {
             .truncate(false)
             .open(&staged)
     };
-    let sync_directories = || {
-        parent
-            .ancestors()
-            .take_while(|dir| dir.starts_with(root))
-            .try_for_each(|dir| File::open(dir)?.sync_all())
-    };
     let id = ObjectDone::Id(String::new());
     match op {
         ObjectOp::CreateUpload => return create().map(|_| id),
@@ -136,11 +134,11 @@ fn apply(root: &Path, path: &Path, op: ObjectOp) -> io::Result<ObjectDone> {
         ObjectOp::Put(data) => {
             create_below(root, parent)?;
             put(path, staged, &data)?;
-            sync_directories()?;
+            sync_directories(root, parent)?;
         }
         ObjectOp::CompleteUpload { .. } => {
             fs::rename(&staged, path)?;
-            sync_directories()?;
+            sync_directories(root, parent)?;
         }
         // The next attempt may be using the file already.
         ObjectOp::AbortUpload { .. } => {}
@@ -165,8 +163,15 @@ fn apply(root: &Path, path: &Path, op: ObjectOp) -> io::Result<ObjectDone> {
     Ok(ObjectDone::Done)
 }
 
+/// Syncs `dir` and its ancestors, up to `root`.
+pub fn sync_directories(root: &Path, dir: &Path) -> io::Result<()> {
+    dir.ancestors()
+        .take_while(|dir| dir.starts_with(root))
+        .try_for_each(|dir| File::open(dir)?.sync_all())
+}
+
 /// Creates `dir` and its ancestors, but never `root`.
-fn create_below(root: &Path, dir: &Path) -> io::Result<()> {
+pub fn create_below(root: &Path, dir: &Path) -> io::Result<()> {
     if dir == root || dir.is_dir() {
         return Ok(());
     }
@@ -182,7 +187,7 @@ fn put(path: &Path, mut staged: PathBuf, data: &Parts) -> io::Result<()> {
     let file = match File::create_new(&staged) {
         // Another broker is writing the key, or has crashed while it did.
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            staged = path.with_added_extension(format!("{:016x}.upload", rand::random::<u64>()));
+            staged = unique_staging_path(path);
             File::create_new(&staged)?
         }
         other => other?,
@@ -198,6 +203,18 @@ fn put(path: &Path, mut staged: PathBuf, data: &Parts) -> io::Result<()> {
     result
 }
 
+/// A temporary file for `path` that no other writer uses.
+pub fn unique_staging_path(path: &Path) -> PathBuf {
+    path.with_added_extension(format!("{:016x}.upload", rand::random::<u64>()))
+}
+
+/// Whether a file's name comes from [`unique_staging_path`].
+pub fn is_unique_staging_name(name: &str) -> bool {
+    name.strip_suffix(".upload")
+        .and_then(|stem| stem.rsplit_once('.'))
+        .is_some_and(|(_, id)| id.len() == 16 && id.chars().all(|c| c.is_ascii_hexdigit()))
+}
+
 fn read(path: &Path, range: Range<u64>) -> io::Result<Bytes> {
     let file = File::open(path)?;
     let size = file.metadata()?.len();
@@ -206,12 +223,17 @@ fn read(path: &Path, range: Range<u64>) -> io::Result<Bytes> {
             "the object ends before the requested range",
         ));
     }
+    read_within(&file, size, range)
+}
+
+/// Reads the part of `range` that a file of `size` bytes has.
+pub fn read_within(file: &File, size: u64, range: Range<u64>) -> io::Result<Bytes> {
     let mut bytes = vec![0; range.end.min(size).saturating_sub(range.start) as usize];
     file.read_exact_at(&mut bytes, range.start)?;
     Ok(bytes.into())
 }
 
-fn write(file: &File, mut at: u64, data: &Parts) -> io::Result<()> {
+pub fn write(file: &File, mut at: u64, data: &Parts) -> io::Result<()> {
     for slice in data.slices() {
         file.write_all_at(slice, at)?;
         at += slice.len() as u64;

@@ -26,6 +26,13 @@ impl Failure {
             cause: cause.into(),
         }
     }
+
+    pub fn timed_out(timeout: Duration) -> Failure {
+        Failure {
+            error: ObjectError::TimedOut,
+            cause: format!("it did not complete in {} ms", timeout.as_millis()),
+        }
+    }
 }
 
 #[derive(Default)]

@@ -1,5 +1,7 @@
 //! Carries out the requests of tiered storage on its own threads, against a directory or an S3-compatible store. It never retries.
+//! Commands use the same stores through [`bucket`].
 
+pub mod bucket;
 mod directory;
 mod failure;
 mod s3;
@@ -12,7 +14,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use trialog_core::config::Config;
 use trialog_core::io::{Input, Token};
-use trialog_core::object::{ObjectDone, ObjectError, ObjectOp, ObjectRequest};
+use trialog_core::object::{ObjectDone, ObjectOp, ObjectRequest};
 
 use directory::Directory;
 use failure::{Failure, FailureLog};
@@ -35,6 +37,13 @@ struct Client {
 enum Store {
     Directory(Directory),
     S3(S3),
+}
+
+/// The result of a write that replaces no object.
+#[derive(Clone, Copy)]
+enum Creation {
+    Created,
+    Exists,
 }
 
 impl Objects {
@@ -86,13 +95,9 @@ impl Objects {
         client.runtime.spawn(async move {
             let ObjectRequest { key, op, timeout } = request;
             let (operation, _) = op.summary();
-            let timed_out = |_| Failure {
-                error: ObjectError::TimedOut,
-                cause: format!("it did not complete in {} ms", timeout.as_millis()),
-            };
             let result = tokio::time::timeout(timeout, store.run(&key, op))
                 .await
-                .map_err(timed_out)
+                .map_err(|_| Failure::timed_out(timeout))
                 .flatten()
                 .inspect_err(|failure| failures.report(operation, &key, failure))
                 .map_err(|failure| failure.error);

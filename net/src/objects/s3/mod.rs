@@ -1,13 +1,16 @@
 //! An S3-compatible server as the object store, through the library `object_store`.
 
+mod bucket_requests;
 mod connector;
 mod panics;
 mod responses;
 mod settings;
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::iter::successors;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use object_store::aws::{AmazonS3, Checksum};
@@ -43,12 +46,22 @@ impl S3 {
                 "S3 needs a trialog.remote.part.bytes of at least {PART_BYTES_MIN}"
             ));
         }
+        let timeout = Duration::from_millis(2 * config.trialog_remote_request_timeout_ms() as u64);
+        S3::new(location, &BTreeMap::new(), timeout)
+    }
+
+    /// `settings` override the environment. No HTTP exchange outlasts `timeout`.
+    pub fn new(
+        location: &str,
+        settings: &BTreeMap<String, String>,
+        timeout: Duration,
+    ) -> Result<S3, String> {
         // It fails only if a provider is installed already.
         #[allow(deprecated, reason = "the listeners use ring too")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
-        let plain = settings::client(config, bucket, None)?;
-        let with_checksums = settings::client(config, bucket, Some(Checksum::SHA256))?;
+        let plain = settings::client(bucket, settings, timeout, None)?;
+        let with_checksums = settings::client(bucket, settings, timeout, Some(Checksum::SHA256))?;
         panics::install_hook();
         Ok(S3 {
             plain: PrefixStore::new(plain, prefix),
@@ -73,38 +86,20 @@ impl S3 {
             Ok(done) => return Ok(done),
             Err(error) => error,
         };
-        let Some(Outcome {
-            mut failure,
-            is_empty,
-            ..
-        }) = outcome
-        else {
-            return Err(Failure::other(
-                "it could not be signed. Check the source of the credentials, and its token file",
-            ));
-        };
+        let is_empty = outcome.as_ref().is_some_and(|outcome| outcome.is_empty);
+        let failure = explain(&error, outcome);
         match op {
             ObjectOp::Get(range) if is_empty && range.start == 0 => {
                 Ok(ObjectDone::Read(Bytes::new()))
             }
             ObjectOp::Head if is_empty => Ok(ObjectDone::Size(0)),
             ObjectOp::Delete if failure.error == ObjectError::NotFound => Ok(ObjectDone::Done),
-            _ => {
-                if causes(&error).any(|cause| cause.is::<reqwest::Error>()) {
-                    failure.cause += &format!(": {}", root_cause(&error));
-                }
-                Err(failure)
-            }
+            _ => Err(failure),
         }
     }
 
     async fn send(&self, path: &Path, op: &ObjectOp) -> object_store::Result<ObjectDone> {
-        let (store, tag) = if self.needs_checksums.load(Ordering::Relaxed) {
-            (&self.with_checksums, CHECKSUM_TAG)
-        } else {
-            (&self.plain, "")
-        };
-        let payload = |data: &Parts| PutPayload::from_iter(data.slices().iter().cloned());
+        let (store, tag) = self.writer();
         match op {
             ObjectOp::Get(range) => {
                 return store
@@ -147,6 +142,15 @@ impl S3 {
         Ok(ObjectDone::Done)
     }
 
+    /// The client for a new write, and the tag of its uploads.
+    fn writer(&self) -> (&PrefixStore<AmazonS3>, &'static str) {
+        if self.needs_checksums.load(Ordering::Relaxed) {
+            (&self.with_checksums, CHECKSUM_TAG)
+        } else {
+            (&self.plain, "")
+        }
+    }
+
     /// The client that has created an upload, and the server's id of it.
     fn creator_of(&self, upload: &str) -> (&PrefixStore<AmazonS3>, String) {
         match upload.strip_prefix(CHECKSUM_TAG) {
@@ -165,6 +169,23 @@ impl S3 {
         response.bytes().await?;
         Ok(size)
     }
+}
+
+fn payload(data: &Parts) -> PutPayload {
+    PutPayload::from_iter(data.slices().iter().cloned())
+}
+
+/// Describes the library's `error` by the call's last HTTP exchange.
+fn explain(error: &object_store::Error, outcome: Option<Outcome>) -> Failure {
+    let Some(Outcome { mut failure, .. }) = outcome else {
+        return Failure::other(
+            "it could not be signed. Check the source of the credentials, and its token file",
+        );
+    };
+    if causes(error).any(|cause| cause.is::<reqwest::Error>()) {
+        failure.cause += &format!(": {}", root_cause(error));
+    }
+    failure
 }
 
 fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {

@@ -5,6 +5,7 @@
 
 use std::cell::Cell;
 use std::panic::{self, AssertUnwindSafe};
+use std::sync::Once;
 use std::thread;
 
 use futures::FutureExt;
@@ -19,14 +20,17 @@ thread_local! {
 
 /// Exempts the store's threads from the current panic hook, which ends the process.
 pub fn install_hook() {
-    let previous = panic::take_hook();
-    panic::set_hook(Box::new(move |panic| {
-        if thread::current().name() == Some(THREAD_NAME) {
-            LOCATION.set(panic.location().map(ToString::to_string));
-        } else {
-            previous(panic);
-        }
-    }));
+    static INSTALL: Once = Once::new();
+    INSTALL.call_once(|| {
+        let previous = panic::take_hook();
+        panic::set_hook(Box::new(move |panic| {
+            if thread::current().name() == Some(THREAD_NAME) {
+                LOCATION.set(panic.location().map(ToString::to_string));
+            } else {
+                previous(panic);
+            }
+        }));
+    });
 }
 
 pub async fn catch<T>(request: impl Future<Output = T>) -> Result<T, Failure> {

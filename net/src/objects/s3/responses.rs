@@ -14,8 +14,10 @@ use trialog_core::object::ObjectError;
 
 use crate::objects::failure::Failure;
 
-/// No XML document of S3 that is read here comes near this size.
+/// Except for a listing, no XML document of S3 that is read here comes near this size.
 const DOCUMENT_BYTES_MAX: usize = 1 << 20;
+/// A page of a listing has up to 1,000 keys of up to 1 KiB, which may be escaped.
+const LISTING_BYTES_MAX: usize = 8 << 20;
 
 tokio::task_local! {
     static LAST: Cell<Option<Outcome>>;
@@ -28,6 +30,8 @@ pub struct Outcome {
     pub is_empty: bool,
     /// The bucket takes no write without a checksum.
     pub needs_checksum: bool,
+    /// A write with `If-None-Match` has found an object.
+    pub is_key_taken: bool,
 }
 
 /// Runs a call of the library, and returns the outcome of its last HTTP exchange too. That may have
@@ -48,18 +52,25 @@ impl HttpService for Inspector {
         let server = host_and_port(request.uri());
         let query = request.uri().query().unwrap_or_default();
         let is_multipart = request.method() == Method::POST && query.starts_with("upload");
+        let is_listing = query.split('&').any(|pair| pair == "list-type=2");
         record(Outcome {
             failure: Failure::other(format!("no response from {server}")),
             is_empty: false,
             needs_checksum: false,
+            is_key_taken: false,
         });
         let (mut head, body) = self.0.call(request).await?.into_parts();
         record(outcome(&server, &head, ""));
-        if head.status.is_success() && !is_multipart {
+        if head.status.is_success() && !is_multipart && !is_listing {
             return Ok(HttpResponse::from_parts(head, body));
         }
 
-        let body = Limited::new(body, DOCUMENT_BYTES_MAX).collect().await;
+        let bytes_max = if is_listing {
+            LISTING_BYTES_MAX
+        } else {
+            DOCUMENT_BYTES_MAX
+        };
+        let body = Limited::new(body, bytes_max).collect().await;
         let body = body.map_err(|error| HttpError::new_boxed(HttpErrorKind::Decode, error))?;
         let body = body.to_bytes();
         let document = String::from_utf8_lossy(&body);
@@ -68,6 +79,9 @@ impl HttpService for Inspector {
         if head.status.is_success()
             && (document.contains("<Error>") || document.contains("<Error "))
         {
+            head.status = StatusCode::INTERNAL_SERVER_ERROR;
+        }
+        if head.status.is_success() && is_listing && !is_valid_listing(&document) {
             head.status = StatusCode::INTERNAL_SERVER_ERROR;
         }
         // The library takes these words for such an error, even within the object's name. A
@@ -116,7 +130,16 @@ fn outcome(server: &str, head: &Parts, document: &str) -> Outcome {
         is_empty: head.status == StatusCode::RANGE_NOT_SATISFIABLE || is_empty_object,
         // Amazon's error code is only InvalidRequest, and its message names the header.
         needs_checksum: status == 400 && document.to_ascii_lowercase().contains("content-md5"),
+        // Some servers send 304. A 409 means only that another write was running, which may fail.
+        is_key_taken: matches!(status, 304 | 412),
     }
+}
+
+/// The library takes any document for an empty listing, and any page without a token for the last.
+fn is_valid_listing(document: &str) -> bool {
+    let is_truncated = element(document, "IsTruncated") == Some("true");
+    let token = element(document, "NextContinuationToken").filter(|token| !token.is_empty());
+    document.contains("<ListBucketResult") && (!is_truncated || token.is_some())
 }
 
 /// Leaves out a user and a password.

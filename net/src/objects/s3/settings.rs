@@ -2,27 +2,31 @@
 //!
 //! A message names the variable and never quotes its value, which may be a secret.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
 use std::{env, fs};
 
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::{ClientConfigKey, Error, RetryConfig};
 use reqwest::{Certificate, Url};
-use trialog_core::config::Config;
 
 use super::connector::{Connector, ERROR_TAG, parse_flag};
 
 const NAME_RULE: &str = "must consist of letters, digits, `-`, `_` and `.`";
 
-/// The library's client for `bucket`. It sends no request. The environment overrides `checksum`.
+/// The library's client for `bucket`. It sends no request. The environment overrides `checksum`,
+/// and `settings` override the environment.
 pub fn client(
-    config: &Config,
     bucket: &str,
+    settings: &BTreeMap<String, String>,
+    timeout: Duration,
     checksum: Option<Checksum>,
 ) -> Result<AmazonS3, String> {
     if !is_name(bucket) || bucket.trim_matches('.').is_empty() {
         return Err(format!("the bucket's name {NAME_RULE}"));
     }
-    let variables = Variables::read()?;
+    let mut variables = Variables::read()?;
+    variables.override_with(settings)?;
     variables.check_combination()?;
     let mut base = AmazonS3Builder::new()
         .with_retry(RetryConfig {
@@ -36,7 +40,7 @@ pub fn client(
     if let Some(checksum) = checksum {
         base = base.with_checksum_algorithm(checksum);
     }
-    let timeout = format!("{}ms", 2 * config.trialog_remote_request_timeout_ms());
+    let timeout = format!("{}ms", timeout.as_millis());
     let build_without = |omitted: Option<Key>| {
         let kept = variables
             .0
@@ -118,6 +122,25 @@ impl Variables {
         Ok(Variables(variables))
     }
 
+    fn override_with(&mut self, settings: &BTreeMap<String, String>) -> Result<(), String> {
+        let mut overrides = Vec::new();
+        for (name, value) in settings {
+            let setting = Variable::from_setting(name, value)?;
+            let dependent = match setting.key {
+                // It would take precedence.
+                Key::Endpoint => Some(Key::S3Endpoint),
+                // It belongs to the environment's access key.
+                Key::AccessKeyId => Some(Key::Token),
+                _ => None,
+            };
+            self.0
+                .retain(|variable| variable.key != setting.key && Some(variable.key) != dependent);
+            overrides.push(setting);
+        }
+        self.0.extend(overrides);
+        Ok(())
+    }
+
     fn check_combination(&self) -> Result<(), String> {
         if self.find(Key::AccessKeyId).is_some() != self.find(Key::SecretAccessKey).is_some() {
             return Err(
@@ -157,6 +180,33 @@ struct Variable {
 }
 
 impl Variable {
+    /// A setting is named after its variable: `allow.http` after `AWS_ALLOW_HTTP`.
+    fn from_setting(name: &str, value: &str) -> Result<Variable, String> {
+        let key = format!("aws_{}", name.replace(['.', '-'], "_")).parse::<Key>();
+        let key = match key {
+            // `client` sets these keys itself.
+            Ok(Key::Bucket | Key::DisableBulkDelete | Key::Client(ClientConfigKey::Timeout))
+            | Err(_) => {
+                return Err(format!(
+                    "`{name}` is not a setting of S3. Common ones are `endpoint`, `region` and `allow.http`"
+                ));
+            }
+            Ok(key) => key,
+        };
+        let setting = Variable {
+            name: format!("the setting `{name}`"),
+            key,
+            value: value.trim().to_owned(),
+        };
+        if setting.value.is_empty() {
+            return Err(format!("{} is empty", setting.name));
+        }
+        match setting.broken_rule() {
+            Some(rule) => Err(format!("{} {rule}", setting.name)),
+            None => Ok(setting),
+        }
+    }
+
     fn broken_rule(&self) -> Option<&'static str> {
         const URL_RULE: &str =
             "must be a URL with the scheme http or https, a host, and no port above 65535";

@@ -1,7 +1,9 @@
 //! An S3 server on the loopback interface, whose responses a test can replace. It keeps its objects
 //! in memory, and checks no signature.
 
-use std::collections::BTreeMap;
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -13,9 +15,13 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use trialog_tests::tls::fixture;
 
+/// S3 may end a page early. With so few entries, most listings have several pages.
+const PAGE_ENTRIES_MAX: usize = 3;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     Get,
+    List,
     Put,
     Delete,
     CreateUpload,
@@ -179,7 +185,12 @@ impl State {
         let (path, upload) = (&request.path, request.query.get("uploadId"));
         match request.operation {
             Operation::Get => return Some(self.read(request)),
+            Operation::List => return Some(self.list(request)),
             Operation::Put => {
+                let condition = request.headers.get("if-none-match");
+                if condition.is_some_and(|tag| tag == "*") && self.objects.contains_key(path) {
+                    return Some(Response::error(request, 412, "PreconditionFailed"));
+                }
                 self.objects.insert(path.clone(), body);
                 if self.rival.is_some_and(|suffix| path.ends_with(suffix)) {
                     return Some(Response::error(request, 429, "SlowDown"));
@@ -206,6 +217,45 @@ impl State {
             Operation::AbortUpload => _ = self.uploads.remove(upload?)?,
         }
         Some(Response::new(200, ""))
+    }
+
+    /// ListObjectsV2. The token of a page is its last entry.
+    fn list(&self, request: &Request) -> Response {
+        let [prefix, delimiter, token] =
+            ["prefix", "delimiter", "continuation-token"].map(|name| {
+                let value = request.query.get(name).map_or("", String::as_str);
+                percent_decode(&value.replace('+', " "))
+            });
+        let start = format!("{}/{prefix}", request.path.trim_end_matches('/'));
+        // An entry without a size is a common prefix.
+        let mut entries = BTreeSet::new();
+        for (path, object) in &self.objects {
+            if let Some(name) = percent_decode(path).strip_prefix(&start) {
+                let split = name.split_once(&delimiter);
+                entries.insert(match split.filter(|_| !delimiter.is_empty()) {
+                    Some((folder, _)) => (format!("{prefix}{folder}{delimiter}"), None),
+                    None => (format!("{prefix}{name}"), Some(object.len())),
+                });
+            }
+        }
+        entries.retain(|(key, _)| *key > token);
+        let is_truncated = entries.len() > PAGE_ENTRIES_MAX;
+        let mut head = format!("<IsTruncated>{is_truncated}</IsTruncated>");
+        let mut objects = String::new();
+        let mut folders = String::new();
+        for (index, (key, size)) in entries.iter().take(PAGE_ENTRIES_MAX).enumerate() {
+            let key = key.replace('&', "&amp;").replace('<', "&lt;");
+            if let Some(size) = size {
+                objects += &format!("<Contents><Key>{key}</Key><Size>{size}</Size>");
+                objects += "<LastModified>2020-01-01T00:00:00Z</LastModified></Contents>";
+            } else {
+                folders += &format!("<CommonPrefixes><Prefix>{key}</Prefix></CommonPrefixes>");
+            }
+            if is_truncated && index + 1 == PAGE_ENTRIES_MAX {
+                head += &format!("<NextContinuationToken>{key}</NextContinuationToken>");
+            }
+        }
+        Response::result("ListBucket", &[head, objects, folders].concat())
     }
 
     fn read(&self, request: &Request) -> Response {
@@ -260,6 +310,7 @@ fn receive(stream: &mut impl BufRead) -> Option<(Request, Vec<u8>)> {
     let mut body = vec![0; length.parse().ok()?];
     stream.read_exact(&mut body).ok()?;
     let operation = match (method, query.get("uploadId")) {
+        ("GET", None) if query.contains_key("list-type") => Operation::List,
         ("GET", None) => Operation::Get,
         ("PUT", None) => Operation::Put,
         ("DELETE", None) => Operation::Delete,
@@ -277,4 +328,15 @@ fn receive(stream: &mut impl BufRead) -> Option<(Request, Vec<u8>)> {
         query,
     };
     Some((request, body))
+}
+
+fn percent_decode(text: &str) -> String {
+    let mut chunks = text.split('%');
+    let mut bytes = chunks.next().unwrap_or_default().as_bytes().to_vec();
+    for chunk in chunks {
+        let (digits, literal) = chunk.split_at(2);
+        bytes.push(u8::from_str_radix(digits, 16).expect("an escape"));
+        bytes.extend_from_slice(literal.as_bytes());
+    }
+    String::from_utf8(bytes).expect("UTF-8")
 }

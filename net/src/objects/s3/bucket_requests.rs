@@ -1,0 +1,100 @@
+//! The requests to S3 that only commands send: conditional writes, long reads and listings.
+
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use object_store::path::Path;
+use object_store::{Error, GetOptions, ObjectStore, PutMode};
+use tokio::time::timeout;
+use trialog_core::wire::Parts;
+
+use super::{S3, explain, panics, payload, responses, root_cause};
+use crate::objects::Creation;
+use crate::objects::failure::Failure;
+
+impl S3 {
+    pub(in crate::objects) async fn put_new(
+        &self,
+        path: &Path,
+        data: &Parts,
+    ) -> Result<Creation, Failure> {
+        let send = || {
+            let (store, _) = self.writer();
+            let put = store.put_opts(path, payload(data), PutMode::Create.into());
+            panics::catch(responses::observe(put))
+        };
+        let (mut result, mut outcome) = send().await?;
+        if outcome
+            .as_ref()
+            .is_some_and(|outcome| outcome.needs_checksum)
+        {
+            self.needs_checksums.store(true, Ordering::Relaxed);
+            (result, outcome) = send().await?;
+        }
+        match (result, outcome) {
+            (Ok(_), _) => Ok(Creation::Created),
+            (Err(_), Some(outcome)) if outcome.is_key_taken => Ok(Creation::Exists),
+            (Err(Error::NotImplemented { .. }), _) => Err(Failure::other(
+                "conditional writes are turned off. Unset AWS_CONDITIONAL_PUT",
+            )),
+            (Err(error), outcome) => Err(explain(&error, outcome)),
+        }
+    }
+
+    /// Reads the part of `range` that the object has. The range must not be empty. The size of
+    /// that part is unknown, so the timeout applies to each pause of the server.
+    pub async fn read(
+        &self,
+        path: &Path,
+        range: Range<u64>,
+        idle_timeout: Duration,
+    ) -> Result<Bytes, Failure> {
+        let stalled = || {
+            let seconds = idle_timeout.as_secs();
+            Failure::other(format!("the server sent nothing for {seconds} s"))
+        };
+        let options = GetOptions::new().with_range(Some(range));
+        let get = panics::catch(responses::observe(self.plain.get_opts(path, options)));
+        let response = match timeout(idle_timeout, get).await.map_err(|_| stalled())?? {
+            (Ok(response), _) => response,
+            (Err(_), Some(outcome)) if outcome.is_empty => return Ok(Bytes::new()),
+            (Err(error), outcome) => return Err(explain(&error, outcome)),
+        };
+        let length = (response.range.end - response.range.start) as usize;
+        let mut bytes: Vec<u8> = Vec::with_capacity(length);
+        let mut chunks = response.into_stream();
+        while let Some(chunk) = timeout(idle_timeout, chunks.next())
+            .await
+            .map_err(|_| stalled())?
+        {
+            let chunk = chunk.map_err(|error| {
+                Failure::other(format!("the response ended early: {}", root_cause(&error)))
+            })?;
+            bytes.extend_from_slice(&chunk);
+            if bytes.len() > length {
+                break;
+            }
+        }
+        if bytes.len() != length {
+            return Err(Failure::other(
+                "the response does not match its Content-Range",
+            ));
+        }
+        Ok(bytes.into())
+    }
+
+    /// The names of the objects directly in `folder`, from all pages.
+    pub async fn list(&self, folder: &Path) -> Result<Vec<String>, Failure> {
+        let list = self.plain.list_with_delimiter(Some(folder));
+        let (result, outcome) = panics::catch(responses::observe(list)).await?;
+        let listing = result.map_err(|error| explain(&error, outcome))?;
+        let names = (listing.objects.iter())
+            // Some tools mark a folder with an empty object of its name.
+            .filter(|object| object.location != *folder)
+            .filter_map(|object| object.location.filename());
+        Ok(names.map(str::to_owned).collect())
+    }
+}
