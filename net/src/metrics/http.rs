@@ -25,14 +25,24 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(60);
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
+/// Where the responses come from.
+pub enum Source {
+    /// A node's metrics and health checks.
+    Node(Scraper),
+    /// A command's metrics.
+    Text(Render),
+}
+
+type Render = Arc<dyn Fn() -> String + Send + Sync>;
+
 /// Serves `listener` until the process exits.
-pub fn spawn(listener: std::net::TcpListener, scraper: Scraper) -> io::Result<()> {
+pub fn spawn(listener: std::net::TcpListener, source: Source) -> io::Result<()> {
     listener.set_nonblocking(true)?;
     let serve = move || {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        runtime.block_on(accept(listener, Arc::new(scraper)))
+        runtime.block_on(accept(listener, Arc::new(source)))
     };
     std::thread::Builder::new()
         .name("metrics".into())
@@ -44,7 +54,7 @@ pub fn spawn(listener: std::net::TcpListener, scraper: Scraper) -> io::Result<()
     Ok(())
 }
 
-async fn accept(listener: std::net::TcpListener, scraper: Arc<Scraper>) -> io::Result<()> {
+async fn accept(listener: std::net::TcpListener, source: Arc<Source>) -> io::Result<()> {
     let listener = TcpListener::from_std(listener)?;
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
@@ -53,18 +63,18 @@ async fn accept(listener: std::net::TcpListener, scraper: Arc<Scraper>) -> io::R
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
-        let scraper = Arc::clone(&scraper);
+        let source = Arc::clone(&source);
         tokio::spawn(async move {
-            serve_connection(stream, &scraper).await;
+            serve_connection(stream, &source).await;
             drop(slot);
         });
     }
     Ok(())
 }
 
-async fn serve_connection(stream: TcpStream, scraper: &Scraper) {
+async fn serve_connection(stream: TcpStream, source: &Source) {
     let service = service_fn(|request: Request<_>| async move {
-        Ok::<_, Infallible>(respond(request.method(), request.uri().path(), scraper).await)
+        Ok::<_, Infallible>(respond(request.method(), request.uri().path(), source).await)
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -77,7 +87,7 @@ async fn serve_connection(stream: TcpStream, scraper: &Scraper) {
     let _ = tokio::time::timeout(CONNECTION_TIMEOUT, connection).await;
 }
 
-async fn respond(method: &Method, path: &str, scraper: &Scraper) -> Response<Full<Bytes>> {
+async fn respond(method: &Method, path: &str, source: &Source) -> Response<Full<Bytes>> {
     if method != Method::GET && method != Method::HEAD {
         let mut response = text(StatusCode::METHOD_NOT_ALLOWED, "use GET\n");
         response
@@ -85,6 +95,38 @@ async fn respond(method: &Method, path: &str, scraper: &Scraper) -> Response<Ful
             .insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
         return response;
     }
+    match source {
+        Source::Node(scraper) => respond_for_node(path, scraper).await,
+        Source::Text(render) => respond_for_command(path, Arc::clone(render)).await,
+    }
+}
+
+async fn respond_for_command(path: &str, render: Render) -> Response<Full<Bytes>> {
+    if path != "/metrics" {
+        return text(StatusCode::NOT_FOUND, "not found; try /metrics\n");
+    }
+    // It may wait for a lock, which must not stop the timeouts of the connections.
+    match tokio::task::spawn_blocking(move || with_end_marker(render())).await {
+        Ok(body) => response(StatusCode::OK, OPEN_METRICS, body.into()),
+        Err(_) => text(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "cannot render the metrics\n",
+        ),
+    }
+}
+
+/// Prometheus rejects OpenMetrics without this last line.
+fn with_end_marker(mut body: String) -> String {
+    if !body.is_empty() && !body.ends_with('\n') {
+        body.push('\n');
+    }
+    if !body.ends_with("# EOF\n") {
+        body.push_str("# EOF\n");
+    }
+    body
+}
+
+async fn respond_for_node(path: &str, scraper: &Scraper) -> Response<Full<Bytes>> {
     let response = match path {
         "/metrics" => scraper
             .scrape()

@@ -11,6 +11,7 @@ mod system;
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
 
 use trialog_core::config::Config;
 use trialog_core::node::Node;
@@ -37,9 +38,49 @@ pub fn serve(
     let (sender, receiver) = tokio::sync::mpsc::channel(1);
     http::spawn(
         listener,
-        Scraper::new(config.clone(), counters.clone(), sender),
+        http::Source::Node(Scraper::new(config.clone(), counters.clone(), sender)),
     )?;
     hooks.observer = Some(Box::new(counters));
     hooks.inspections = Some(receiver);
     Ok(bound)
+}
+
+/// Serves `/metrics` at `HOST:PORT` until the process exits, and returns the bound address.
+/// `render` returns OpenMetrics text for each scrape, with or without the final `# EOF`.
+///
+/// # Errors
+/// If the address cannot be bound, or the thread cannot be started.
+pub fn serve_text(
+    address: &str,
+    render: impl Fn() -> String + Send + Sync + 'static,
+) -> io::Result<SocketAddr> {
+    let listener = TcpListener::bind(address)?;
+    let bound = listener.local_addr()?;
+    http::spawn(listener, http::Source::Text(Arc::new(render)))?;
+    Ok(bound)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+    use std::net::TcpStream;
+
+    use super::*;
+
+    fn get(address: SocketAddr, path: &str) -> String {
+        let mut stream = TcpStream::connect(address).expect("a connection");
+        write!(stream, "GET {path} HTTP/1.1\r\nHost: test\r\n\r\n").expect("a request");
+        io::read_to_string(stream).expect("a response")
+    }
+
+    #[test]
+    fn a_command_serves_its_text_as_open_metrics() {
+        for text in ["lag 1", "lag 1\n", "lag 1\n# EOF\n"] {
+            let address = serve_text("127.0.0.1:0", move || text.to_owned()).expect("a port");
+            let response = get(address, "/metrics");
+            assert!(response.contains("openmetrics-text"), "{response}");
+            assert!(response.ends_with("\r\n\r\nlag 1\n# EOF\n"), "{response}");
+            assert!(get(address, "/readyz").starts_with("HTTP/1.1 404"));
+        }
+    }
 }
