@@ -16,8 +16,8 @@ use crate::api::cluster::{
     api_versions, describe_acls, describe_cluster, describe_topic_partitions,
 };
 use crate::api::configs::{
-    alter, describe_quotas, disk_report, list_resources, memory_report, replica_report,
-    store_report,
+    alter, describe_quotas, disk_report, import_support, list_resources, memory_report,
+    replica_report, store_report,
 };
 use crate::api::context::Incoming;
 use crate::api::controller::commits::Decision;
@@ -202,6 +202,7 @@ api_table! {
                 .or_else(|| memory_report::handle(&request, node.config.node_id(), || node.budget_reports()))
                 .or_else(|| disk_report::handle(&request, node.config.node_id(), &node.store, cx.now.mono))
                 .or_else(|| replica_report::handle(&request, node.config.node_id(), &node.store, &node.partitions))
+                .or_else(|| import_support::handle(&request, node.config.node_id()))
             {
                 Some(response) => node.conns.respond(cx, &ctx, &response),
                 None => node.api.listings.describe_configs(cx, &mut node.conns, ctx, request),

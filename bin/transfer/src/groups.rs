@@ -1,0 +1,276 @@
+//! Reads and writes the offsets of consumer groups, and the start offsets of share groups.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use trialog_client::{Client, Error, Result, TopicPartition, by_topic, groups, share_groups};
+use trialog_core::metadata::OFFSETS_TOPIC;
+use trialog_core::wire::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use trialog_core::wire::{ErrorCode, OffsetCommitRequest, OffsetFetchRequest, Str};
+
+use crate::{Selection, topics};
+
+/// A commit becomes one batch, of at most 1 MiB, and each offset may have 4 KiB of metadata.
+const COMMITS_PER_REQUEST: usize = 200;
+
+/// Groups by id.
+pub type Groups = BTreeMap<String, Group>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Kind {
+    /// Any group that commits offsets, also a streams group.
+    Consumer,
+    Share,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Group {
+    pub kind: Kind,
+    pub commits: Vec<Commit>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Commit {
+    pub topic: String,
+    pub partition: i32,
+    pub offset: i64,
+    /// Kafka Streams keeps its stream time here.
+    pub metadata: String,
+    /// A copied commit has no leader epoch: a consumer would wait forever for the source's.
+    #[serde(skip)]
+    pub has_epoch: bool,
+}
+
+/// What to do about the offsets of a transaction that is not complete (KIP-447).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Pending {
+    /// Return the earlier ones.
+    Ignore,
+    Await,
+}
+
+/// The result of [`Group::write`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Written {
+    All,
+    /// Only its members can commit for the group now.
+    HasMembers,
+}
+
+impl Commit {
+    pub fn topic_partition(&self) -> TopicPartition {
+        topics::partition(&self.topic, self.partition)
+    }
+}
+
+/// The offsets of the selected groups in the selected topics. Fails unless every coordinator responds.
+pub fn read_all(
+    client: &mut Client,
+    selection: &Selection,
+    has_topic: &dyn Fn(&str) -> bool,
+    pending: Pending,
+) -> Result<Groups> {
+    let mut all = Groups::new();
+    let listed = client.retry(|client| {
+        let coordinators = coordinator_epochs(client)?;
+        let listed = groups::list(client)?;
+        // A group that moves between two brokers can be missing from both responses.
+        if coordinators != coordinator_epochs(client)? {
+            return Err(Error::retriable("the group coordinators keep changing"));
+        }
+        Ok(listed)
+    })?;
+    for listed in listed
+        .iter()
+        .filter(|listed| selection.has(&listed.group_id))
+    {
+        let kind = if listed.protocol_type == share_groups::TYPE {
+            Kind::Share
+        } else {
+            Kind::Consumer
+        };
+        let group = Group::read_topics(client, &listed.group_id, kind, has_topic, pending)?;
+        if !group.commits.is_empty() {
+            all.insert(listed.group_id.to_string(), group);
+        }
+    }
+    Ok(all)
+}
+
+/// The leader epochs of the offsets topic, if this client may see it.
+fn coordinator_epochs(client: &mut Client) -> Result<Vec<i32>> {
+    let metadata = client.metadata(Some(&[OFFSETS_TOPIC.into()]), false)?;
+    let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
+    let epochs = partitions.map(|partition| match partition.leader_id {
+        0.. => Ok(partition.leader_epoch),
+        _ => Err(Error::retriable(format_args!(
+            "cannot list all groups: {OFFSETS_TOPIC}-{} has no leader",
+            partition.partition_index
+        ))),
+    });
+    epochs.collect()
+}
+
+impl Group {
+    /// A group that does not exist has no commits.
+    pub fn read(client: &mut Client, id: &str, kind: Kind) -> Result<Group> {
+        Group::read_topics(client, id, kind, &|_| true, Pending::Ignore)
+    }
+
+    fn read_topics(
+        client: &mut Client,
+        id: &str,
+        kind: Kind,
+        has_topic: &dyn Fn(&str) -> bool,
+        pending: Pending,
+    ) -> Result<Group> {
+        let id = Str::from(id.to_owned());
+        let commits = match kind {
+            Kind::Consumer => client.retry(|client| read_commits(client, &id, has_topic, pending)),
+            Kind::Share => read_start_offsets(client, &id, has_topic),
+        };
+        let commits = match commits {
+            Err(error) if error.code == ErrorCode::GROUP_ID_NOT_FOUND => Vec::new(),
+            commits => commits?,
+        };
+        Ok(Group { kind, commits })
+    }
+
+    pub fn by_partition(&self) -> BTreeMap<TopicPartition, &Commit> {
+        self.commits
+            .iter()
+            .map(|commit| (commit.topic_partition(), commit))
+            .collect()
+    }
+
+    /// Commits the offsets, and reads them back.
+    pub fn write(&self, client: &mut Client, id: &str) -> Result<Written> {
+        if self.commits.is_empty() {
+            return Ok(Written::All);
+        }
+        let id = Str::from(id.to_owned());
+        let result = client.retry(|client| {
+            for commits in self.commits.chunks(COMMITS_PER_REQUEST) {
+                write_commits(client, &id, self.kind, commits)?;
+            }
+            let stored = Group::read(client, &id, self.kind)?;
+            let stored = stored.by_partition();
+            for (partition, commit) in self.by_partition() {
+                if stored.get(&partition).map(|stored| stored.offset) != Some(commit.offset) {
+                    return Err(Error::retriable(format_args!(
+                        "group {id} does not keep offset {} of {partition}",
+                        commit.offset
+                    )));
+                }
+            }
+            Ok(())
+        });
+        let has_members = [
+            ErrorCode::UNKNOWN_MEMBER_ID,
+            ErrorCode::REBALANCE_IN_PROGRESS,
+            ErrorCode::NON_EMPTY_GROUP,
+        ];
+        match result {
+            Err(error) if has_members.contains(&error.code) => Ok(Written::HasMembers),
+            result => result.map(|()| Written::All),
+        }
+    }
+}
+
+fn read_commits(
+    client: &mut Client,
+    id: &Str,
+    has_topic: &dyn Fn(&str) -> bool,
+    pending: Pending,
+) -> Result<Vec<Commit>> {
+    let request = OffsetFetchRequest {
+        group_id: id.clone(),
+        topics: None,
+        require_stable: pending == Pending::Await,
+        ..Default::default()
+    };
+    let response = client.call_coordinator(id, &request)?;
+    let action = format!("fetch the offsets of group {id}");
+    Error::check(response.error_code, None, &action)?;
+    let mut commits = Vec::new();
+    for topic in response
+        .topics
+        .into_iter()
+        .filter(|topic| has_topic(&topic.name))
+    {
+        for partition in topic.partitions {
+            Error::check(partition.error_code, None, &action)?;
+            commits.extend((partition.committed_offset >= 0).then(|| Commit {
+                topic: topic.name.to_string(),
+                partition: partition.partition_index,
+                offset: partition.committed_offset,
+                metadata: partition.metadata.unwrap_or_default().to_string(),
+                has_epoch: partition.committed_leader_epoch >= 0,
+            }));
+        }
+    }
+    Ok(commits)
+}
+
+fn read_start_offsets(
+    client: &mut Client,
+    id: &Str,
+    has_topic: &dyn Fn(&str) -> bool,
+) -> Result<Vec<Commit>> {
+    let (starts, _) = share_groups::offsets(client, id)?;
+    let commits = starts.into_iter().map(|(partition, offset)| Commit {
+        topic: partition.topic.to_string(),
+        partition: partition.index,
+        offset,
+        ..Commit::default()
+    });
+    Ok(commits.filter(|commit| has_topic(&commit.topic)).collect())
+}
+
+fn write_commits(client: &mut Client, id: &Str, kind: Kind, commits: &[Commit]) -> Result<()> {
+    let commits = BTreeMap::from_iter(
+        commits
+            .iter()
+            .map(|commit| (commit.topic_partition(), commit)),
+    );
+    if kind == Kind::Share {
+        let starts = commits
+            .into_iter()
+            .map(|(partition, commit)| (partition, commit.offset));
+        return share_groups::reset(client, id, &starts.collect());
+    }
+    let request = OffsetCommitRequest {
+        group_id: id.clone(),
+        generation_id_or_member_epoch: -1,
+        topics: by_topic(
+            commits.keys(),
+            |partition| OffsetCommitRequestPartition {
+                partition_index: partition.index,
+                committed_offset: commits[partition].offset,
+                committed_leader_epoch: -1,
+                committed_metadata: Some(commits[partition].metadata.clone().into()),
+                ..Default::default()
+            },
+            |name, partitions| OffsetCommitRequestTopic {
+                name,
+                partitions,
+                ..Default::default()
+            },
+        ),
+        ..Default::default()
+    };
+    for topic in client.call_coordinator(id, &request)?.topics {
+        for result in &topic.partitions {
+            let partition = TopicPartition::new(&topic.name, result.partition_index);
+            Error::check(
+                result.error_code,
+                None,
+                format_args!("commit {partition} for group {id}"),
+            )?;
+        }
+    }
+    Ok(())
+}

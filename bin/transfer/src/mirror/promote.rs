@@ -1,0 +1,239 @@
+//! Ends the mirroring of topics, which then accept writes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Serialize;
+use trialog_client::offsets::{Isolation, Position};
+use trialog_client::{Client, Error, Offsets, Result, admin};
+use trialog_cursor::Stop;
+
+use super::copier::{Copier, Followed, Gaps};
+use super::offsets::{self, Stage};
+use super::review::follow_starts;
+use super::{SOURCE_PREFIX, at_source, explain_stop, source_topic};
+use crate::groups::{self, Pending};
+use crate::report::{Outage, Reporter};
+use crate::target::imports::{self, Imports};
+use crate::target::{completion, topics::await_listing};
+use crate::topics::{self, Listing};
+use crate::{Observer, Progress, Selection};
+
+/// The settings of a promotion.
+#[derive(Clone, Debug)]
+pub struct PromoteOptions {
+    /// The groups whose offsets are copied once more.
+    pub groups: Selection,
+    /// How long the source must be without writes, both before and after the promotion.
+    pub quiet: Duration,
+}
+
+/// The result of a promotion.
+#[derive(Debug, Default, Serialize)]
+pub struct Promotion {
+    /// The topics, each with the end offsets of its partitions as they were copied.
+    pub topics: BTreeMap<String, Vec<i64>>,
+    /// The groups that have the offsets of the source.
+    pub groups: Vec<String>,
+    /// The groups that have already consumed here, and keep their own offsets.
+    pub kept_groups: Vec<String>,
+    /// The abort markers for transactions whose outcome was not copied.
+    pub aborted: usize,
+    /// After a forced promotion: each topic's last known lag in offsets, and its time in ms.
+    pub last_known_lag: BTreeMap<String, (i64, i64)>,
+    /// The topics are promoted, but the source had writes afterwards, or could not be checked.
+    pub problem: Option<String>,
+}
+
+/// Copies the rest of the topics, whether or not a mirror runs, and promotes them together.
+pub fn promote(
+    mut source: Client,
+    mut target: Client,
+    names: &[String],
+    options: &PromoteOptions,
+    observer: &Arc<dyn Observer>,
+) -> Result<Promotion> {
+    let mut reporter = Reporter::new(observer);
+    let imports = mirrored(&mut target, names)?;
+    let is_named = |name: &str| imports.contains_key(name);
+    let listing = Listing::read(&mut source, &is_named).map_err(at_source)?;
+    let mut copier = start_copier(&source, &mut target, &listing, &imports)?;
+    let partitions = listing.partitions();
+    let ends = topics::ends(&mut source, &partitions).map_err(at_source)?;
+
+    reporter.note("checking that the source has no writes");
+    std::thread::sleep(options.quiet);
+    let require_quiet = |source: &mut Client| match find_write(source, &ends)? {
+        Some(write) => Err(Error::fatal(format_args!(
+            "nothing was promoted: {write}. Stop its producers first"
+        ))),
+        None => Ok(()),
+    };
+    require_quiet(&mut source)?;
+    require_stable(&mut source, &ends)?;
+    catch_up(&mut copier, &ends, target.timeout(), &mut reporter)?;
+    let starts = topics::starts(&mut source, &partitions).map_err(at_source)?;
+    follow_starts(&mut target, &copier, &starts)?;
+    let groups = groups::read_all(&mut source, &options.groups, &is_named, Pending::Await)
+        .map_err(at_source)?;
+    let copied = offsets::copy(&mut target, groups.clone(), &ends, Stage::Promotion)?;
+    require_quiet(&mut source)?;
+    let aborted = completion::complete(&mut target, &imports, &partitions)?;
+
+    reporter.note("the topics accept writes. Watching the source for forgotten producers");
+    std::thread::sleep(options.quiet);
+    let problem = match find_write(&mut source, &ends) {
+        Ok(write) => write.map(|write| format!("{write}. This cluster lacks those records: stop their producer, and send them again")),
+        Err(error) => Some(format!("later writes cannot be ruled out: {}", error.message)),
+    };
+    for (id, later) in groups::read_all(&mut source, &options.groups, &is_named, Pending::Ignore)
+        .unwrap_or_default()
+    {
+        if groups.get(&id).map(|group| group.by_partition()) != Some(later.by_partition()) {
+            reporter.warn(&format!(
+                "group {id} still commits at the source, so it will read some records again here"
+            ));
+        }
+    }
+    Ok(Promotion {
+        topics: by_topic(&ends),
+        groups: copied.equal,
+        kept_groups: copied.kept,
+        aborted,
+        problem,
+        ..Promotion::default()
+    })
+}
+
+/// Promotes the topics as they are, without their source.
+pub fn force_promote(mut target: Client, names: &[String]) -> Result<Promotion> {
+    let imports = mirrored(&mut target, names)?;
+    let partitions = Listing::read(&mut target, &|name| imports.contains_key(name))?.partitions();
+    let lags = imports
+        .iter()
+        .map(|(name, import)| (name.clone(), (import.lag, import.lag_ms)));
+    Ok(Promotion {
+        topics: by_topic(&topics::ends(&mut target, &partitions)?),
+        aborted: completion::complete(&mut target, &imports, &partitions)?,
+        last_known_lag: lags.collect(),
+        ..Promotion::default()
+    })
+}
+
+fn mirrored(target: &mut Client, names: &[String]) -> Result<Imports> {
+    let all = imports::read(target)?;
+    let named = names.iter().map(|name| match all.get(name) {
+        Some(import) if import.source.starts_with(SOURCE_PREFIX) => Ok((name.clone(), import.clone())),
+        _ => Err(Error::fatal(format_args!("topic {name} is not being mirrored, or is promoted already. See `trialog mirror status`"))),
+    });
+    named.collect()
+}
+
+fn start_copier(
+    source: &Client,
+    target: &mut Client,
+    listing: &Listing,
+    imports: &Imports,
+) -> Result<Copier> {
+    let mut copier = Copier::new(source, target);
+    for (name, existing) in await_listing(target, imports)?.topics {
+        let import = imports[&name].clone();
+        let topic = source_topic(listing, &name, &import).map_err(|why| stopped(&name, &why))?;
+        if let Some(stop) = import.stop {
+            return Err(stopped(&name, &explain_stop(&name, stop)));
+        }
+        if existing.partitions < topic.partitions {
+            admin::add_partitions(target, &name.clone().into(), topic.partitions)?;
+        }
+        let gaps = Gaps::of(&name, &[]);
+        copier
+            .topics
+            .insert(name, Followed::new(topic.clone(), import, gaps));
+    }
+    Ok(copier)
+}
+
+/// This also compares the last batch of each partition with the source.
+fn catch_up(
+    copier: &mut Copier,
+    ends: &Offsets,
+    timeout: Duration,
+    reporter: &mut Reporter,
+) -> Result<()> {
+    let mut outage = Outage::new(Some(timeout));
+    loop {
+        outage.note(copier.round(reporter), reporter)?;
+        let mut progress = Progress {
+            bytes: copier.bytes,
+            ..Progress::default()
+        };
+        let mut is_complete = true;
+        for (partition, &end) in ends {
+            let (name, index) = (partition.topic.as_str(), partition.index);
+            let topic = &copier.topics[name];
+            let copied = topic.end(index).unwrap_or(0);
+            let has_reached = topic.has_reached(index, end);
+            // A source that has lost exactly one offset returns neither an error nor a batch.
+            let is_longer = (copied == end + 1 && !has_reached)
+                .then_some((index, Stop::Truncated { offset: end }));
+            if let Some(stop) = topic.import.stop.or(is_longer) {
+                return Err(stopped(name, &explain_stop(name, stop)));
+            }
+            is_complete &= has_reached;
+            *progress.lag.entry(name.to_owned()).or_default() += (end - copied).max(0);
+        }
+        if is_complete {
+            return Ok(());
+        }
+        if reporter.is_progress_due() {
+            reporter.progress(progress);
+        }
+    }
+}
+
+/// Describes a partition of the source that no longer has its end.
+fn find_write(source: &mut Client, ends: &Offsets) -> Result<Option<String>> {
+    let later = topics::ends(source, &Vec::from_iter(ends.keys().cloned())).map_err(at_source)?;
+    let changed = later
+        .iter()
+        .find(|(partition, end)| ends[*partition] != **end);
+    Ok(changed.map(|(partition, end)| {
+        format!(
+            "the source's end of {partition} has moved from offset {} to {end}",
+            ends[partition]
+        )
+    }))
+}
+
+fn require_stable(source: &mut Client, ends: &Offsets) -> Result<()> {
+    let partitions = Vec::from_iter(ends.keys().cloned());
+    let stable = topics::list(source, &partitions, Position::End, Isolation::ReadCommitted)
+        .map_err(at_source)?;
+    match stable
+        .iter()
+        .find(|(partition, offset)| **offset < ends[*partition])
+    {
+        Some((partition, offset)) => Err(Error::fatal(format_args!(
+            "nothing was promoted: the source has an open transaction at offset {offset} of {partition}. Wait for its timeout, or abort it"
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn stopped(name: &str, why: &str) -> Error {
+    Error::fatal(format_args!(
+        "nothing was promoted, because topic {name} is stopped: {why}"
+    ))
+}
+
+fn by_topic(ends: &Offsets) -> BTreeMap<String, Vec<i64>> {
+    let mut topics: BTreeMap<String, Vec<i64>> = BTreeMap::new();
+    for (partition, end) in ends {
+        topics
+            .entry(partition.topic.to_string())
+            .or_default()
+            .push(*end);
+    }
+    topics
+}

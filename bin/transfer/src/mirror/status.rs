@@ -1,0 +1,197 @@
+//! The state of the mirrored topics, from both clusters. It needs no running mirror.
+
+use serde::Serialize;
+use trialog_client::offsets::{EARLIEST, LATEST};
+use trialog_client::{Client, Offsets, Result, TopicPartition};
+use trialog_cursor::Stop;
+
+use super::copier::Gaps;
+use super::{SOURCE_PREFIX, explain_stop, source_topic};
+use crate::target::imports::{self, Import};
+use crate::topics::{self, Listing, Topic};
+use crate::{Selection, fetch, now_ms};
+
+/// The mirrored topics of a cluster.
+#[derive(Debug, Serialize)]
+pub struct Status {
+    /// Why the offsets of the source are unknown.
+    pub source_error: Option<String>,
+    /// Sorted by name.
+    pub topics: Vec<TopicStatus>,
+}
+
+/// One mirrored topic.
+#[derive(Debug, Serialize)]
+pub struct TopicStatus {
+    /// Its name.
+    pub topic: String,
+    /// Why it cannot continue, and what to do.
+    pub stopped: Option<String>,
+    /// The sum over its partitions, if all are available.
+    pub lag: Option<i64>,
+    /// The lag that a mirror has last saved. A running one does that at least every ten minutes.
+    pub reported_lag: i64,
+    /// The time of that report in ms since the epoch, or 0.
+    pub reported_ms: i64,
+    /// Its partitions.
+    pub partitions: Vec<PartitionStatus>,
+}
+
+/// One partition. An offset is `None` if its leader is unavailable.
+#[derive(Debug, Serialize)]
+pub struct PartitionStatus {
+    /// Its index.
+    pub partition: i32,
+    /// The source's log start offset.
+    pub source_start: Option<i64>,
+    /// The source's high watermark.
+    pub source_end: Option<i64>,
+    /// The high watermark in this cluster.
+    pub end: Option<i64>,
+    /// The offsets that remain to be copied.
+    pub lag: Option<i64>,
+    /// The time until `retention.ms` lets the source delete the next record to copy.
+    pub expires_in_ms: Option<i64>,
+}
+
+struct Source {
+    client: Client,
+    listing: Listing,
+    starts: Offsets,
+    ends: Offsets,
+}
+
+/// Without a connection to the `source`, it reports what the target knows.
+pub fn status(source: Result<Client>, mut target: Client, selection: &Selection) -> Result<Status> {
+    let mut imports = imports::read(&mut target)?;
+    imports.retain(|name, import| selection.has(name) && import.source.starts_with(SOURCE_PREFIX));
+    let is_mirrored = |name: &str| imports.contains_key(name);
+    let existing = Listing::read(&mut target, &is_mirrored)?;
+    // The source is read later, so its ends cannot be lower unless it was truncated.
+    let ends = topics::available(&mut target, &existing.partitions(), LATEST);
+    let mut source = source.and_then(|mut client| {
+        let listing = Listing::read(&mut client, &is_mirrored)?;
+        let starts = topics::available(&mut client, &listing.partitions(), EARLIEST);
+        let ends = topics::available(&mut client, &listing.partitions(), LATEST);
+        Ok(Source {
+            client,
+            listing,
+            starts,
+            ends,
+        })
+    });
+    let topics = imports.iter().map(|(name, import)| {
+        describe(
+            name,
+            import,
+            existing.topics.get(name),
+            &ends,
+            source.as_mut().ok(),
+        )
+    });
+    Ok(Status {
+        topics: topics.collect(),
+        source_error: source.err().map(|error| error.message),
+    })
+}
+
+fn describe(
+    name: &str,
+    import: &Import,
+    existing: Option<&Topic>,
+    ends: &Offsets,
+    source: Option<&mut Source>,
+) -> TopicStatus {
+    let followed = source
+        .as_ref()
+        .map(|source| source_topic(&source.listing, name, import).cloned());
+    let (followed, problem) = match followed.transpose() {
+        Ok(followed) => (followed, None),
+        Err(problem) => (None, Some(problem)),
+    };
+    let mut source = source.zip(followed.as_ref());
+    let partitions = followed
+        .as_ref()
+        .or(existing)
+        .into_iter()
+        .flat_map(|topic| topic.partitions(name));
+    let partitions = Vec::from_iter(partitions.map(|partition| {
+        let mut status = PartitionStatus {
+            partition: partition.index,
+            source_start: None,
+            source_end: None,
+            end: ends.get(&partition).copied(),
+            lag: None,
+            expires_in_ms: None,
+        };
+        if let Some((source, topic)) = &mut source {
+            source.complete(&mut status, &partition, topic);
+        }
+        status
+    }));
+    let stop = import.stop.or_else(|| {
+        partitions
+            .iter()
+            .find_map(|status| status.stop(name, import))
+    });
+    let is_missing = || {
+        existing
+            .is_none()
+            .then(|| "it does not exist here yet. The mirror's log has any error".to_owned())
+    };
+    TopicStatus {
+        topic: name.to_owned(),
+        stopped: problem
+            .or(stop.map(|stop| explain_stop(name, stop)))
+            .or_else(is_missing),
+        lag: partitions
+            .iter()
+            .map(|status| status.lag)
+            .sum::<Option<i64>>()
+            .filter(|_| existing.is_some()),
+        reported_lag: import.lag,
+        reported_ms: import.lag_ms,
+        partitions,
+    }
+}
+
+impl Source {
+    fn complete(
+        &mut self,
+        status: &mut PartitionStatus,
+        partition: &TopicPartition,
+        topic: &Topic,
+    ) {
+        status.source_start = self.starts.get(partition).copied();
+        status.source_end = self.ends.get(partition).copied();
+        let (Some(start), Some(end), Some(copied)) =
+            (status.source_start, status.source_end, status.end)
+        else {
+            return;
+        };
+        let next = copied.max(start);
+        status.lag = Some((end - next).max(0));
+        if let Some(retention_ms) = topic.limit("retention.ms") {
+            let timestamp = fetch::first_timestamp(&mut self.client, partition, next..end)
+                .ok()
+                .flatten();
+            status.expires_in_ms =
+                timestamp.map(|ms| (ms.saturating_add(retention_ms) - now_ms()).max(0));
+        }
+    }
+}
+
+impl PartitionStatus {
+    /// The stop that the offsets show, although no mirror has reported it.
+    fn stop(&self, name: &str, import: &Import) -> Option<(i32, Stop)> {
+        let (start, end, copied) = (self.source_start?, self.source_end?, self.end?);
+        let is_overtaken =
+            start > copied && import.covers_ms.is_some() && Gaps::of(name, &[]) == Gaps::Stop;
+        let overtaken = is_overtaken.then_some(Stop::Overtaken {
+            from: copied,
+            to: start,
+        });
+        let truncated = (end < copied).then_some(Stop::Truncated { offset: end });
+        Some((self.partition, truncated.or(overtaken)?))
+    }
+}

@@ -1,0 +1,253 @@
+//! Compares the records of both clusters. It shares no code with the copying, and changes nothing.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use serde::Serialize;
+use trialog_client::offsets::Isolation;
+use trialog_client::{Client, Error, Result, TopicPartition};
+
+use super::records::{Record, Records};
+use super::{SOURCE_PREFIX, at_source};
+use crate::report::Reporter;
+use crate::target::imports;
+use crate::topics::{self, Listing};
+use crate::{Observer, Progress, Selection};
+
+/// The comparison of one partition.
+#[derive(Debug, Serialize)]
+pub struct PartitionVerdict {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: i32,
+    /// The first offset that was compared.
+    pub start: i64,
+    /// The offset after the last one.
+    pub end: i64,
+    /// The records and transaction markers that both sides have.
+    pub records: u64,
+    /// The later offsets of the source, which are not copied yet.
+    pub lag: i64,
+    /// The first difference.
+    pub difference: Option<String>,
+}
+
+/// Verifies the mirrored topics. If `selection` includes topics by name, also promoted ones count.
+pub fn verify(
+    mut source: Client,
+    mut target: Client,
+    selection: &Selection,
+    observer: &Arc<dyn Observer>,
+) -> Result<Vec<PartitionVerdict>> {
+    let mut imports = imports::read(&mut target)?;
+    imports.retain(|_, import| import.source.starts_with(SOURCE_PREFIX));
+    let is_selected = |name: &str| {
+        selection.has(name) && (imports.contains_key(name) || !selection.include.is_empty())
+    };
+    let copies = Listing::read(&mut target, &is_selected)?;
+    let originals = Listing::read(&mut source, &is_selected).map_err(at_source)?;
+    require_same_partitions(&originals, &copies)?;
+    let partitions = copies.partitions();
+    let starts = topics::starts(&mut target, &partitions)?;
+    let ends = topics::ends(&mut target, &partitions)?;
+    let mut verifier = Verifier {
+        reporter: Reporter::new(observer),
+        progress: Progress::default(),
+    };
+    for partition in &partitions {
+        *verifier.lag(partition) += ends[partition] - starts[partition];
+    }
+    let mut verdicts = Vec::new();
+    for partition in &partitions {
+        let name = partition.topic.as_str();
+        let is_compacted =
+            originals.topics[name].is_compacted() || copies.topics[name].is_compacted();
+        let isolation = if is_compacted {
+            Isolation::ReadCommitted
+        } else {
+            Isolation::ReadUncommitted
+        };
+        let copy = Records::new(&mut target, partition, isolation)?;
+        let original = Records::new(&mut source, partition, isolation).map_err(at_source)?;
+        let bounds = imports
+            .get(name)
+            .and_then(|_| compare_bounds(&original, &copy));
+        let remaining = *verifier.lag(partition) - (ends[partition] - starts[partition]);
+        let mut verdict = verifier.compare(
+            partition,
+            original,
+            copy,
+            is_compacted.then(Unmatched::default),
+            remaining,
+        )?;
+        verdict.difference = verdict.difference.or(bounds);
+        verdicts.push(verdict);
+        *verifier.lag(partition) = remaining;
+    }
+    Ok(verdicts)
+}
+
+fn require_same_partitions(originals: &Listing, copies: &Listing) -> Result<()> {
+    if originals.topics.is_empty() && copies.topics.is_empty() {
+        return Err(Error::fatal(
+            "there is no mirrored topic to verify. Name promoted topics with --topics",
+        ));
+    }
+    for name in originals.topics.keys().chain(copies.topics.keys()) {
+        let [there, here] = [originals, copies]
+            .map(|side| side.topics.get(name).map_or(0, |topic| topic.partitions));
+        if there != here {
+            return Err(Error::fatal(format_args!(
+                "topic {name} has {there} partitions at the source, and {here} here"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Until its promotion, a copy neither starts nor ends after its source.
+fn compare_bounds(original: &Records, copy: &Records) -> Option<String> {
+    if copy.start > original.start {
+        Some(format!(
+            "the copy lacks offsets {} to {}",
+            original.start,
+            copy.start - 1
+        ))
+    } else if copy.end > original.end {
+        Some(format!(
+            "the source lacks offsets {} to {}",
+            original.end,
+            copy.end - 1
+        ))
+    } else {
+        None
+    }
+}
+
+struct Verifier {
+    reporter: Reporter,
+    progress: Progress,
+}
+
+impl Verifier {
+    fn lag(&mut self, partition: &TopicPartition) -> &mut i64 {
+        self.progress
+            .lag
+            .entry(partition.topic.to_string())
+            .or_default()
+    }
+
+    /// `unmatched` is set for a compacted topic. `remaining` is the lag of its later partitions.
+    fn compare(
+        &mut self,
+        partition: &TopicPartition,
+        mut original: Records,
+        mut copy: Records,
+        mut unmatched: Option<Unmatched>,
+        remaining: i64,
+    ) -> Result<PartitionVerdict> {
+        let end = original.end.min(copy.end);
+        let mut verdict = PartitionVerdict {
+            topic: partition.topic.to_string(),
+            partition: partition.index,
+            start: original.start.max(copy.start).min(end),
+            end,
+            records: 0,
+            lag: original.end - end,
+            difference: None,
+        };
+        while verdict.difference.is_none() {
+            let next = [original.peek(end).map_err(at_source)?, copy.peek(end)?];
+            let Some(offset) = next.iter().flatten().map(|record| record.offset).min() else {
+                break;
+            };
+            let (record, side) = match (original.take_at(offset), copy.take_at(offset)) {
+                _ if offset < original.start.max(copy.start) => continue,
+                (Some(record), None) => (record, Side::Source),
+                (None, Some(record)) => (record, Side::Copy),
+                (Some(record), other) if other == Some(record) => (record, Side::Both),
+                _ => {
+                    verdict.difference = Some(format!("the records at offset {offset} differ"));
+                    break;
+                }
+            };
+            verdict.records += u64::from(side == Side::Both);
+            match &mut unmatched {
+                Some(unmatched) => unmatched.note(record, side),
+                None => verdict.difference = side.difference(offset),
+            }
+            if original.bytes > 0 {
+                self.progress.bytes += std::mem::take(&mut original.bytes);
+                *self.lag(partition) = remaining + end - offset;
+                if self.reporter.is_progress_due() {
+                    self.reporter.progress(self.progress.clone());
+                }
+            }
+        }
+        if let Some(mut unmatched) = unmatched.filter(|_| verdict.difference.is_none()) {
+            unmatched
+                .find_successors(&mut original)
+                .map_err(at_source)?;
+            unmatched.find_successors(&mut copy)?;
+            verdict.difference = unmatched.first_difference(original.start.max(copy.start));
+        }
+        Ok(verdict)
+    }
+}
+
+/// Which cluster has a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Side {
+    Source,
+    Copy,
+    Both,
+}
+
+impl Side {
+    fn difference(self, offset: i64) -> Option<String> {
+        match self {
+            Side::Source => Some(format!("only the source has a record at offset {offset}")),
+            Side::Copy => Some(format!("only the copy has a record at offset {offset}")),
+            Side::Both => None,
+        }
+    }
+}
+
+/// The keys whose latest value only one side has. The two cleaners run at different times, so that
+/// is a difference only if no later record replaces the value.
+#[derive(Default)]
+struct Unmatched(HashMap<u64, (i64, Side)>);
+
+impl Unmatched {
+    fn note(&mut self, record: Record, side: Side) {
+        let Some(key) = record.key else { return };
+        if side != Side::Both && !record.is_tombstone {
+            self.0.insert(key, (record.offset, side));
+        } else if side == Side::Both || self.0.get(&key).is_some_and(|(_, old)| *old == side) {
+            self.0.remove(&key);
+        }
+    }
+
+    /// Reads on to the present end, which a cleaner may have reached during the comparison.
+    fn find_successors(&mut self, records: &mut Records) -> Result<()> {
+        records.read_bounds()?;
+        let end = records.end;
+        while !self.0.is_empty()
+            && let Some(record) = records.peek(end)?
+        {
+            records.take_at(record.offset);
+            self.note(record, Side::Both);
+        }
+        Ok(())
+    }
+
+    fn first_difference(self, start: i64) -> Option<String> {
+        let (offset, side) = self
+            .0
+            .into_values()
+            .filter(|(offset, _)| *offset >= start)
+            .min()?;
+        side.difference(offset)
+    }
+}
