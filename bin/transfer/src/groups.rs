@@ -8,12 +8,14 @@ use trialog_core::metadata::OFFSETS_TOPIC;
 use trialog_core::wire::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use trialog_core::wire::{ErrorCode, OffsetCommitRequest, OffsetFetchRequest, Str};
+use trialog_core::wire::{ApiKey, ErrorCode, OffsetCommitRequest, OffsetFetchRequest, Str};
 
 use crate::{Selection, topics};
 
 /// A commit becomes one batch, of at most 1 MiB, and each offset may have 4 KiB of metadata.
 const COMMITS_PER_REQUEST: usize = 200;
+/// The first version of OffsetFetch that has `require_stable`.
+const STABLE_VERSION: i16 = 7;
 
 /// Groups by id.
 pub type Groups = BTreeMap<String, Group>;
@@ -186,10 +188,11 @@ fn read_commits(
     has_topic: &dyn Fn(&str) -> bool,
     pending: Pending,
 ) -> Result<Vec<Commit>> {
+    let (_, version) = client.any_broker_version(ApiKey::OffsetFetch)?;
     let request = OffsetFetchRequest {
         group_id: id.clone(),
         topics: None,
-        require_stable: pending == Pending::Await,
+        require_stable: pending == Pending::Await && version >= Some(STABLE_VERSION),
         ..Default::default()
     };
     let response = client.call_coordinator(id, &request)?;

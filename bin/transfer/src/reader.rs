@@ -24,6 +24,8 @@ const IDLE_WAIT_MS: i32 = 200;
 const SMALL_POLL_BYTES: u64 = 256 << 10;
 const SMALL_POLL_DURATION: Duration = Duration::from_millis(50);
 const METADATA_INTERVAL: Duration = Duration::from_millis(250);
+/// The first version of Fetch that has `last_fetched_epoch`. KIP-595.
+const LAST_EPOCH_VERSION: i16 = 12;
 /// The first version of Fetch that names topics by id. KIP-516.
 const TOPIC_IDS_VERSION: i16 = 13;
 
@@ -89,9 +91,9 @@ impl Reader {
         let by_leader = self.by_leader(&readings, &mut polled);
         let max_bytes = (POLL_BYTES / by_leader.len().max(1)).max(1 << 20) as i32;
         let requests = Vec::from_iter(by_leader.iter().map(|(leader, partitions)| {
-            let request = self.request(partitions, &readings, max_bytes);
+            let mut request = self.request(partitions, &readings, max_bytes);
             self.client
-                .with_connection(leader, |connection| send(connection, &request))
+                .with_connection(leader, |connection| send(connection, &mut request))
                 .map(|()| request)
         }));
         for (leader, request) in by_leader.keys().zip(requests) {
@@ -306,7 +308,17 @@ impl Reader {
     }
 }
 
-fn send(connection: &mut Connection, request: &FetchRequest) -> std::result::Result<(), String> {
+fn send(
+    connection: &mut Connection,
+    request: &mut FetchRequest,
+) -> std::result::Result<(), String> {
+    if connection.version(ApiKey::Fetch) < Some(LAST_EPOCH_VERSION) {
+        let partitions = request
+            .topics
+            .iter_mut()
+            .flat_map(|topic| &mut topic.partitions);
+        partitions.for_each(|partition| partition.last_fetched_epoch = -1);
+    }
     let has_ids = request
         .topics
         .iter()
