@@ -61,7 +61,9 @@ impl ProducerLimits {
             return Ok(());
         };
         if cx.now.mono >= self.recount_at {
-            let views = logs.store.logs().filter_map(|log| logs.store.view(log));
+            // An import brings the producers of weeks at once. They must not lock out other topics.
+            let writable = logs.store.logs().filter(|log| !logs.is_importing(*log));
+            let views = writable.filter_map(|log| logs.store.view(log));
             self.total = views.map(|view| view.producers).sum();
             self.recount_at = cx.now.mono + RECOUNT_INTERVAL;
         }
