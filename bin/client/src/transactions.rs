@@ -34,8 +34,8 @@ pub struct OpenTransaction {
     pub partition: TopicPartition,
     pub start_offset: i64,
     pub producer_id: i64,
-    producer_epoch: i32,
-    coordinator_epoch: i32,
+    pub producer_epoch: i32,
+    pub coordinator_epoch: i32,
 }
 
 /// The request for the active producers of `partitions`.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use trialog_client::configs::{self, Operation};
 use trialog_client::{Client, Error, Result, TopicPartition, by_topic, groups, share_groups};
 use trialog_core::metadata::OFFSETS_TOPIC;
 use trialog_core::wire::offset_commit_request::{
@@ -10,12 +11,16 @@ use trialog_core::wire::offset_commit_request::{
 };
 use trialog_core::wire::{ApiKey, ErrorCode, OffsetCommitRequest, OffsetFetchRequest, Str};
 
-use crate::{Selection, topics};
+use crate::Selection;
+use crate::topics::{self, Properties};
 
 /// A commit becomes one batch, of at most 1 MiB, and each offset may have 4 KiB of metadata.
 const COMMITS_PER_REQUEST: usize = 200;
 /// The first version of OffsetFetch that has `require_stable`.
 const STABLE_VERSION: i16 = 7;
+/// A transaction that is still open this long after a commit was not part of it. The value is the
+/// default of `transaction.max.timeout.ms`.
+pub const MARKER_DELAY_MAX_MS: i64 = 900_000;
 
 /// Groups by id.
 pub type Groups = BTreeMap<String, Group>;
@@ -32,6 +37,8 @@ pub enum Kind {
 pub struct Group {
     pub kind: Kind,
     pub commits: Vec<Commit>,
+    /// Only of a share group, whose isolation level is among them.
+    pub properties: Properties,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -138,7 +145,19 @@ impl Group {
             Err(error) if error.code == ErrorCode::GROUP_ID_NOT_FOUND => Vec::new(),
             commits => commits?,
         };
-        Ok(Group { kind, commits })
+        let has_properties = kind == Kind::Share && !commits.is_empty();
+        let properties = has_properties
+            .then(|| configs::of_group(client, &id))
+            .transpose()?;
+        let properties = properties
+            .into_iter()
+            .flatten()
+            .filter_map(|(name, value)| Some((name, value?)));
+        Ok(Group {
+            kind,
+            commits,
+            properties: properties.collect(),
+        })
     }
 
     pub fn by_partition(&self) -> BTreeMap<TopicPartition, &Commit> {
@@ -154,6 +173,7 @@ impl Group {
             return Ok(Written::All);
         }
         let id = Str::from(id.to_owned());
+        self.write_properties(client, &id)?;
         let result = client.retry(|client| {
             for commits in self.commits.chunks(COMMITS_PER_REQUEST) {
                 write_commits(client, &id, self.kind, commits)?;
@@ -179,6 +199,15 @@ impl Group {
             Err(error) if has_members.contains(&error.code) => Ok(Written::HasMembers),
             result => result.map(|()| Written::All),
         }
+    }
+
+    fn write_properties(&self, client: &mut Client, id: &Str) -> Result<()> {
+        if self.properties.is_empty() {
+            return Ok(());
+        }
+        let properties = self.properties.clone().into_iter();
+        let changes = properties.map(|(name, value)| (name, Operation::Set(value)));
+        configs::alter_group(client, id, &changes.collect())
     }
 }
 

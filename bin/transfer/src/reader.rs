@@ -18,8 +18,11 @@ use crate::topics;
 
 /// The responses of all leaders share this, which bounds the memory.
 const POLL_BYTES: usize = 16 << 20;
+const POLL_BYTES_MIN: usize = 256 << 10;
 const PARTITION_BYTES: i32 = 4 << 20;
 const IDLE_WAIT_MS: i32 = 200;
+/// Before KAFKA-15776, a read from tiered storage must complete within the wait of its fetch.
+const BACKLOG_WAIT_MS: i32 = 2000;
 /// A poll that returns less takes at least [`SMALL_POLL_DURATION`], so that records accumulate.
 const SMALL_POLL_BYTES: u64 = 256 << 10;
 const SMALL_POLL_DURATION: Duration = Duration::from_millis(50);
@@ -47,6 +50,7 @@ pub struct Polled {
     pub errors: Vec<Error>,
     pub bytes: u64,
     out_of_range: Vec<TopicPartition>,
+    is_throttled: bool,
 }
 
 pub struct Reader {
@@ -55,6 +59,8 @@ pub struct Reader {
     /// When to read the metadata again, if the last poll had an error.
     refresh_at: Option<Instant>,
     polls: u64,
+    /// It shrinks on a slow link, where a full response would exceed the timeout.
+    poll_bytes: usize,
     is_idle: bool,
 }
 
@@ -65,6 +71,8 @@ struct Route {
     leader_epoch: i32,
     /// The last poll that returned batches. The partition that has waited longest goes first.
     served: u64,
+    /// Since when the leader has returned nothing, although it has more records.
+    starved_since: Option<Instant>,
 }
 
 impl Reader {
@@ -74,6 +82,7 @@ impl Reader {
             routes: BTreeMap::new(),
             refresh_at: None,
             polls: 0,
+            poll_bytes: POLL_BYTES,
             is_idle: false,
         }
     }
@@ -89,7 +98,7 @@ impl Reader {
                 .extend(self.refresh_routes(&mut readings).err());
         }
         let by_leader = self.by_leader(&readings, &mut polled);
-        let max_bytes = (POLL_BYTES / by_leader.len().max(1)).max(1 << 20) as i32;
+        let max_bytes = (self.poll_bytes / by_leader.len().max(1)) as i32;
         let requests = Vec::from_iter(by_leader.iter().map(|(leader, partitions)| {
             let mut request = self.request(partitions, &readings, max_bytes);
             self.client
@@ -106,9 +115,17 @@ impl Reader {
             polled.errors.extend(result.err());
         }
         self.explain_out_of_range(&mut readings, &mut polled);
+        self.report_starved(&readings, &mut polled);
         if !polled.errors.is_empty() {
             self.refresh_at.get_or_insert(started + METADATA_INTERVAL);
         }
+        let is_slow = started.elapsed() > self.client.timeout() / 6;
+        let poll_bytes = if is_slow {
+            self.poll_bytes / 2
+        } else {
+            self.poll_bytes + POLL_BYTES_MIN
+        };
+        self.poll_bytes = poll_bytes.clamp(POLL_BYTES_MIN, POLL_BYTES);
         self.is_idle = polled.runs.is_empty();
         if polled.bytes < SMALL_POLL_BYTES {
             std::thread::sleep(SMALL_POLL_DURATION.saturating_sub(started.elapsed()));
@@ -209,8 +226,18 @@ impl Reader {
                 ..Default::default()
             }
         };
+        let max_wait_ms = if partitions
+            .iter()
+            .any(|partition| self.routes[partition].starved_since.is_some())
+        {
+            BACKLOG_WAIT_MS.min(self.client.broker_timeout_ms())
+        } else if self.is_idle {
+            IDLE_WAIT_MS
+        } else {
+            0
+        };
         FetchRequest {
-            max_wait_ms: if self.is_idle { IDLE_WAIT_MS } else { 0 },
+            max_wait_ms,
             min_bytes: 1,
             max_bytes,
             topics: by_topic(partitions, entry, topic),
@@ -226,6 +253,7 @@ impl Reader {
         polled: &mut Polled,
     ) -> Result<()> {
         Error::check(response.error_code, None, "fetch from the source")?;
+        polled.is_throttled |= response.throttle_time_ms > 0;
         let names = BTreeMap::from_iter(
             request
                 .topics
@@ -265,6 +293,8 @@ impl Reader {
             None,
             format_args!("fetch {partition} from the source"),
         ) {
+            // Without topic ids, this may be all that shows of a recreated topic.
+            reading.cursor.on_leader_change();
             return polled.errors.push(self.client.explain(error));
         }
         let block = data.records.unwrap_or_default().to_bytes();
@@ -276,16 +306,33 @@ impl Reader {
                 offset: end.min(reading.cursor.end() - 1),
             }),
         };
+        let route = self.routes.entry(partition.clone()).or_default();
+        let is_starved = advanced == Ok(None) && reading.cursor.position() < data.high_watermark;
+        route.starved_since = is_starved.then(|| route.starved_since.unwrap_or_else(Instant::now));
         match advanced {
             Ok(None) => {}
             Ok(Some(run)) => {
-                if let Some(route) = self.routes.get_mut(&partition) {
-                    route.served = self.polls;
-                }
+                route.served = self.polls;
                 polled.bytes += run.batches.len() as u64;
                 polled.runs.insert(partition, run);
             }
             Err(stop) => drop(polled.stops.insert(partition, stop)),
+        }
+    }
+
+    /// A partition waits its turn in full or throttled responses, but should not in others.
+    fn report_starved(&self, readings: &Readings, polled: &mut Polled) {
+        if polled.is_throttled || polled.bytes >= (self.poll_bytes / 16) as u64 {
+            return;
+        }
+        for (partition, route) in &self.routes {
+            if route
+                .starved_since
+                .is_some_and(|since| since.elapsed() > self.client.timeout())
+                && let Some(reading) = readings.get(partition)
+            {
+                polled.errors.push(Error::retriable(format_args!("the source returns nothing at offset {} of {partition}, which is below its end", reading.cursor.position())));
+            }
         }
     }
 

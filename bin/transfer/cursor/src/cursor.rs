@@ -163,7 +163,7 @@ impl Cursor {
             let header = &batch.header;
             let is_new = header.next_offset().0 > offset;
             let is_plausible = header.base_offset.0 >= 0
-                && header.last_offset_delta >= 0
+                && (0..i32::MAX).contains(&header.last_offset_delta)
                 && header.next_offset().0 - next.end <= GAP_MAX
                 && (is_new || range.is_empty());
             if !is_plausible || !batch.crc_holds() {

@@ -11,5 +11,5 @@ mod run;
 mod stop;
 
 pub use cursor::{Cursor, Removals};
-pub use run::Run;
+pub use run::{Abort, Run};
 pub use stop::Stop;

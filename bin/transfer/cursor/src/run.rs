@@ -4,8 +4,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use trialog_core::ids::{LeaderEpoch, Offset, ProducerId};
 use trialog_core::metadata::import::{BATCHES_MAX, OFFSETS_MAX, PRODUCER_ID_MIN};
 use trialog_core::wire::batch::{
-    self, BatchHeader, BatchView, CRC_COVERS_FROM, HEADER_LEN, LOG_OVERHEAD, NO_SEQUENCE,
-    NO_TIMESTAMP,
+    self, BatchHeader, BatchOptions, BatchView, CRC_COVERS_FROM, HEADER_LEN, LOG_OVERHEAD,
+    NO_SEQUENCE, NO_TIMESTAMP, RecordToWrite,
 };
 use trialog_core::work::ValidBatch;
 
@@ -22,12 +22,27 @@ pub struct Run {
     pub batches: Bytes,
 }
 
+/// An open transaction, as the target describes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub struct Abort {
+    pub producer_id: i64,
+    pub producer_epoch: i16,
+    pub coordinator_epoch: i32,
+}
+
 impl Run {
     /// The records of the requests that append this run to a log that ends at `from`, in order.
     ///
     /// Empty batches fill the gaps. Each producer id grows by 2^48: otherwise a new producer could
     /// get a copied one's id, and its batches would be acknowledged as duplicates.
     pub fn imports(&self) -> Result<Vec<Bytes>, Stop> {
+        self.imports_after(&[])
+    }
+
+    /// As [`Run::imports`], for a run whose first offsets the source has deleted. Abort markers take
+    /// those offsets, as far as they fit, because the real markers may have been there.
+    pub fn imports_after(&self, aborts: &[Abort]) -> Result<Vec<Bytes>, Stop> {
         let mut imports = Imports {
             complete: Vec::new(),
             block: BytesMut::with_capacity(self.batches.len()),
@@ -35,6 +50,11 @@ impl Run {
             block_start: self.from,
             end: self.from,
         };
+        let first =
+            BatchHeader::decode(&self.batches).map_or(self.to, |header| header.base_offset.0);
+        for (abort, _) in aborts.iter().zip(self.from..first) {
+            imports.push_marker(abort);
+        }
         for batch in batch::batches(&self.batches) {
             let batch = batch.map_err(|_| Stop::Corrupt {
                 offset: imports.end,
@@ -57,12 +77,15 @@ impl Run {
     }
 }
 
-/// Whether a batch only takes up offsets: it has no record, producer state or transaction marker.
+/// Whether a batch only takes up offsets: it has neither a record nor a transaction marker.
+///
+/// An import merges it with the gaps beside it, because kafka-go fails on two empty batches in a row.
+/// A cleaner keeps such a batch for its producer's sequence, but an imported producer never returns.
 pub(crate) fn is_filler(batch: &BatchView) -> bool {
     if batch.header.is_control() {
         ValidBatch::trusted(&batch.bytes).is_none_or(|batch| batch.marker.is_none())
     } else {
-        batch.header.count == 0 && batch.header.producer_id.0 < 0
+        batch.header.count == 0
     }
 }
 
@@ -91,6 +114,30 @@ impl Imports {
         batch[CRC_COVERS_FROM - 4..CRC_COVERS_FROM].copy_from_slice(&crc.to_be_bytes());
         self.batches += 1;
         self.end = next;
+    }
+
+    fn push_marker(&mut self, abort: &Abort) {
+        let options = BatchOptions {
+            attributes: batch::ATTRIBUTE_CONTROL | batch::ATTRIBUTE_TRANSACTIONAL,
+            producer_id: ProducerId(abort.producer_id),
+            producer_epoch: abort.producer_epoch,
+            base_sequence: NO_SEQUENCE,
+        };
+        // The key is version 0 and the type of an abort. The value is version 0 and the epoch.
+        let record = RecordToWrite {
+            timestamp: NO_TIMESTAMP,
+            key: Some(Bytes::from_static(&[0; 4])),
+            value: Some(
+                [&[0; 2][..], &abort.coordinator_epoch.to_be_bytes()]
+                    .concat()
+                    .into(),
+            ),
+            headers: Vec::new(),
+        };
+        let marker = batch::encode_batch(options, &[record]);
+        let mut header = BatchHeader::decode(&marker).expect("it was just encoded");
+        header.base_offset = Offset(self.end);
+        self.push(&header, &marker[HEADER_LEN..]);
     }
 
     fn fill_to(&mut self, offset: i64) {

@@ -37,7 +37,7 @@ impl fmt::Display for Stop {
             ),
             Stop::Compacted { offset } => write!(
                 f,
-                "the copy fell behind by more than delete.retention.ms, so it may lack tombstones after offset {offset}"
+                "the copy fell behind by more than delete.retention.ms, so it may lack tombstones and transaction markers after offset {offset}"
             ),
             Stop::OldFormat { offset } => write!(
                 f,

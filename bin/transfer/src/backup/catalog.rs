@@ -153,12 +153,28 @@ impl Store {
         last.map(|number| self.point(*number)).transpose()
     }
 
+    /// The time of the first intact point among `numbers`. The damaged ones before it are no later.
+    fn written_ms(&self, numbers: &[u64]) -> Result<Option<i64>> {
+        for number in numbers {
+            match self.document::<Point>(*number)? {
+                Ok(point) => return Ok(Some(point.written_ms)),
+                Err(why) => self
+                    .reporter()
+                    .warn(&format!("{} {why}", Point::key(*number))),
+            }
+        }
+        Ok(None)
+    }
+
     /// A binary search, because a week has 20,000 points.
     fn count_until(&self, numbers: &[u64], time_ms: i64) -> Result<usize> {
         let mut range = 0..numbers.len();
         while !range.is_empty() {
             let middle = range.start.midpoint(range.end);
-            if self.point(numbers[middle])?.written_ms <= time_ms {
+            if self
+                .written_ms(&numbers[middle..range.end])?
+                .is_some_and(|ms| ms <= time_ms)
+            {
                 range.start = middle + 1;
             } else {
                 range.end = middle;

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use serde::Serialize;
-use trialog_client::{Result, TopicPartition};
+use trialog_client::{Error, Result, TopicPartition};
 use trialog_core::wire::batch::crc32c;
 use trialog_cursor::Run;
 
@@ -140,6 +140,12 @@ impl Extents {
                 .extend(requested.skip_to(requested.offsets.end, NO_INDEX));
         }
         reporter.progress(self.progress());
+        if !self.damage.is_empty() && store.numbers::<Point>()?.first() > Some(&point.number) {
+            return Err(Error::fatal(format_args!(
+                "point {} has expired while it was read. Pause `trialog backup expire`, and use a later point",
+                point.number
+            )));
+        }
         Ok((self.damage, self.bytes))
     }
 

@@ -153,7 +153,7 @@ pub trait Document: Serialize + DeserializeOwned {
         match Vec::from_iter(line.split_ascii_whitespace())[..] {
             [MAGIC, VERSION, kind, crc]
                 if kind == Self::FOLDER && crc == format!("{:08x}", crc32c(body)) => {}
-            [MAGIC, version, ..] if version != VERSION => {
+            [MAGIC, version, ..] if version != VERSION && version.parse::<u32>().is_ok() => {
                 return Err(format!(
                     "has format version {version}, but this release reads version {VERSION}"
                 ));

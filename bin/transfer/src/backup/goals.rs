@@ -11,18 +11,17 @@ use trialog_client::{Offsets, TopicPartition};
 use trialog_cursor::Cursor;
 
 use super::format::Point;
-use crate::groups::Groups;
+use crate::groups::{Groups, MARKER_DELAY_MAX_MS};
 
 /// The oldest goals stay, because a backup that is behind would never reach the newest.
 const GOALS_MAX: usize = 4;
-/// A transaction that is still open this long after a commit was not part of it. The value is the
-/// default of `transaction.max.timeout.ms`.
-const MARKER_DELAY_MAX_MS: i64 = 900_000;
 
 /// The group offsets of the source after `time_ms`, and its high watermarks after those.
 pub struct Goal {
     pub time_ms: i64,
     pub groups: Groups,
+    /// They take effect with the group offsets, because a restore raises those to the log start.
+    pub starts: Offsets,
     pub ends: Offsets,
 }
 
@@ -54,6 +53,7 @@ impl Goals {
         {
             point.groups = std::mem::take(&mut goal.groups);
             point.groups_ms = Some(goal.time_ms);
+            goal.move_starts(point);
             self.settled = Some(goal);
         }
         Some(covers_ms)
@@ -92,6 +92,17 @@ impl Goals {
 }
 
 impl Goal {
+    fn move_starts(&self, point: &mut Point) {
+        for (partition, start) in &self.starts {
+            let topic = point.topics.get_mut(partition.topic.as_str());
+            let saved = topic.and_then(|topic| topic.partitions.get_mut(partition.index as usize));
+            // An older log start may belong to the history before a truncation.
+            if let Some(saved) = saved.filter(|saved| self.time_ms > saved.history.started_ms) {
+                saved.start = saved.start.max(*start);
+            }
+        }
+    }
+
     fn is_reached(&self, point: &Point) -> bool {
         self.cursors(point)
             .all(|(_, end, cursor)| cursor.has_reached(end))

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use trialog_client::{Offsets, TopicPartition};
+use trialog_client::TopicPartition;
 use trialog_cursor::{Cursor, Run, Stop};
 
 use super::format::{Ended, History, HistoryId, Point, SavedPartition, SavedTopic};
@@ -45,8 +45,8 @@ impl Histories {
         }
     }
 
-    /// Takes the topics and log starts that the source had after `time_ms`.
-    pub fn follow(&mut self, topics: BTreeMap<String, Topic>, starts: &Offsets, time_ms: i64) {
+    /// Takes the present topics of the source.
+    pub fn follow(&mut self, topics: BTreeMap<String, Topic>) {
         self.stopped.clear();
         let mut previous = std::mem::take(&mut self.point.topics);
         for (name, topic) in topics {
@@ -63,15 +63,6 @@ impl Histories {
                 None => Vec::new(),
             };
             partitions.resize_with(topic.partitions as usize, || self.start_partition());
-            for (partition, saved) in topic.partitions(&name).zip(&mut partitions) {
-                // An older log start may belong to the history before a truncation.
-                if let Some(start) = starts
-                    .get(&partition)
-                    .filter(|_| time_ms > saved.history.started_ms)
-                {
-                    saved.start = saved.start.max(*start);
-                }
-            }
             self.point
                 .topics
                 .insert(name, SavedTopic { topic, partitions });
@@ -81,18 +72,29 @@ impl Histories {
         }
     }
 
-    /// Starts a new copy of each compacted partition whose history is older than `age_ms`, and has
-    /// doubled in size. Otherwise the backup would keep every value that a key ever had.
+    /// Copies the compacted partitions again once their histories have doubled in total size, and
+    /// are older than `age_ms`. Otherwise the backup would keep every value that a key ever had.
+    /// They share their objects, so one that changes slowly must be copied with the others.
     pub fn start_successors(&mut self, age_ms: i64) {
-        let due = self.point.partitions().filter(|(name, _, saved)| {
+        let changed = Vec::from_iter(self.point.partitions().filter(|(name, _, saved)| {
             let history = &saved.history;
             self.point.topics[*name].topic.is_compacted()
                 && saved.successor.is_none()
                 && history
                     .covers_ms
                     .is_some_and(|ms| ms - history.started_ms >= age_ms)
-                && history.bytes / 2 > history.initial_bytes
-        });
+                && history.bytes > history.initial_bytes
+        }));
+        let total = |size: fn(&History) -> u64| {
+            changed
+                .iter()
+                .map(|(_, _, saved)| size(&saved.history))
+                .sum::<u64>()
+        };
+        if total(|history| history.bytes) / 2 <= total(|history| history.initial_bytes) {
+            return;
+        }
+        let due = changed.into_iter();
         for partition in Vec::from_iter(due.map(|(name, index, _)| topics::partition(name, index)))
         {
             self.partition(&partition).successor = Some(self.start_history());

@@ -27,6 +27,8 @@ const MARKER_WAIT_MS: i64 = 3000;
 pub struct RunOptions {
     /// The topics to back up, also those that are created later.
     pub topics: Selection,
+    /// The groups whose offsets in those topics are saved.
+    pub groups: Selection,
     /// Whether points have ACLs, quotas and user names.
     pub with_access: bool,
     /// The time between two points.
@@ -155,8 +157,7 @@ impl<'a> Backup<'a> {
             self.reporter
                 .warn("the cluster has no topic to back up. An ACL may hide topics");
         }
-        self.histories
-            .follow(survey.listing.topics, &survey.starts, survey.time_ms);
+        self.histories.follow(survey.listing.topics);
         self.histories.start_successors(
             i64::try_from(self.options.recopy_interval.as_millis()).unwrap_or(i64::MAX),
         );

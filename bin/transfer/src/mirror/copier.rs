@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use trialog_client::{Client, Error, Result, TopicPartition};
-use trialog_cursor::{Cursor, Run, Stop};
+use trialog_cursor::{Cursor, Removals, Run, Stop};
 
-use crate::Pattern;
 use crate::reader::{Reader, Reading};
 use crate::report::Reporter;
 use crate::target::imports::Import;
@@ -16,18 +15,10 @@ use crate::topics::{self, Topic};
 /// The delay between two attempts to open partitions.
 const OPEN_INTERVAL: Duration = Duration::from_millis(250);
 
-/// What to do about records that the source removes before they are copied.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Gaps {
-    Stop,
-    Accept,
-}
-
 /// A topic that is being copied.
 pub struct Followed {
     pub source: Topic,
     pub import: Import,
-    pub gaps: Gaps,
     /// The partitions whose end in the target is known, by index.
     open: BTreeMap<i32, Open>,
 }
@@ -47,24 +38,11 @@ pub struct Copier {
     open_at: Instant,
 }
 
-impl Gaps {
-    /// Kafka Streams deletes the records of a repartition topic as soon as it has processed them.
-    pub fn of(topic: &str, accepted: &[Pattern]) -> Gaps {
-        if topic.ends_with("-repartition") || accepted.iter().any(|pattern| pattern.matches(topic))
-        {
-            Gaps::Accept
-        } else {
-            Gaps::Stop
-        }
-    }
-}
-
 impl Followed {
-    pub fn new(source: Topic, import: Import, gaps: Gaps) -> Followed {
+    pub fn new(source: Topic, import: Import) -> Followed {
         Followed {
             source,
             import,
-            gaps,
             open: BTreeMap::new(),
         }
     }
@@ -81,10 +59,11 @@ impl Followed {
 
     fn readings(&mut self, name: &str) -> impl Iterator<Item = (TopicPartition, Reading<'_>)> {
         let since = self.import.covers_ms.unwrap_or(self.import.started_ms);
-        let removals = topics::removals(match self.gaps {
-            Gaps::Stop => since.saturating_add(self.source.tombstone_window_ms()),
-            Gaps::Accept => i64::MAX,
-        });
+        let removals = if self.import.accepts_gaps {
+            Removals::Harmless
+        } else {
+            topics::removals(since.saturating_add(self.source.tombstone_window_ms()))
+        };
         let (topic_id, is_stopped) = (&self.source.id, self.import.stop.is_some());
         self.open
             .iter_mut()
@@ -178,16 +157,17 @@ impl Copier {
             return;
         };
         match stop {
-            // A new copy starts wherever the source does.
-            Stop::Overtaken { to, .. }
-                if topic.import.covers_ms.is_none() && !cursor.has_last_batch() =>
+            // A first copy begins in the oldest segments, which retention is about to delete.
+            Stop::Overtaken { from, to }
+                if topic.import.accepts_gaps || topic.import.covers_ms.is_none() =>
             {
-                cursor.skip_to(to)
-            }
-            Stop::Overtaken { from, to } if topic.gaps == Gaps::Accept => {
+                let has_begun = topic.import.covers_ms.is_some() || cursor.has_last_batch();
                 cursor.skip_to(to);
-                self.skipped_offsets += to - from;
-                reporter.warn(&format!("{partition} continues, although {stop}"));
+                self.writer.note_hole(partition);
+                if has_begun {
+                    self.skipped_offsets += to - from;
+                    reporter.warn(&format!("{partition} continues, although {stop}"));
+                }
             }
             Stop::Truncated { .. } => topic.import.stop = Some((partition.index, stop)),
             _ => topic.import.stop = topic.import.stop.or(Some((partition.index, stop))),

@@ -1,6 +1,7 @@
 //! Follows topics of another cluster until they are promoted. The source is only read.
 
 mod copier;
+mod group_follower;
 mod offsets;
 mod promote;
 mod records;

@@ -1,10 +1,12 @@
-//! Copies group offsets, but never over those that consumers have committed in the target.
+//! Copies group offsets, without undoing what consumers have committed in the target.
 
 use std::collections::BTreeSet;
 
-use trialog_client::{Client, Error, Offsets, Result, groups};
+use trialog_client::{Client, Error, Offsets, Result, TopicPartition};
 
-use crate::groups::{Commit, Group, Groups, Kind, Written};
+use super::at_source;
+use crate::groups::{self, Commit, Group, Groups, Kind, Pending, Written};
+use crate::{Selection, topics};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
@@ -23,76 +25,113 @@ pub struct Copied {
 }
 
 /// Copies the offsets in the partitions of `ends`, at most up to those. An error spares other groups.
-pub fn copy(target: &mut Client, source: Groups, ends: &Offsets, stage: Stage) -> Result<Copied> {
+pub fn copy(
+    source: &mut Client,
+    target: &mut Client,
+    groups: Groups,
+    ends: &Offsets,
+    stage: Stage,
+) -> Result<Copied> {
     // A group gets its protocol type from its first member.
-    let listed = groups::list(target)?.into_iter();
-    let moved = BTreeSet::from_iter(
-        listed
-            .filter(|group| !group.protocol_type.is_empty())
-            .map(|group| group.group_id),
-    );
-    let (mut copied, mut errors) = (Copied::default(), Vec::new());
-    for (id, mut group) in source {
+    let listed = trialog_client::groups::list(target)?.into_iter();
+    let moved = listed.filter(|group| !group.protocol_type.is_empty());
+    let mut pass = Pass {
+        moved: moved.map(|group| group.group_id.to_string()).collect(),
+        source,
+        target,
+        stage,
+        copied: Copied::default(),
+    };
+    let mut errors = Vec::new();
+    for (id, mut group) in groups {
         group.commits.retain_mut(|commit| {
             let end = ends.get(&commit.topic_partition());
             commit.offset = commit.offset.min(end.copied().unwrap_or(0));
             end.is_some()
         });
-        let rule = match (group.kind, stage) {
-            _ if group.commits.is_empty() => continue,
-            (Kind::Consumer, _) if !moved.contains(id.as_str()) => Rule::Exactly,
-            (Kind::Consumer, Stage::Mirroring) => continue,
-            (Kind::Consumer, Stage::Promotion) | (Kind::Share, _) => Rule::Forwards,
-        };
-        errors.extend(copy_group(target, id, group, rule, stage, &mut copied).err());
+        if !group.commits.is_empty() {
+            errors.extend(pass.copy(id, group).err());
+        }
     }
-    Error::most_severe(errors).map(|()| copied)
+    Error::most_severe(errors).map(|()| pass.copied)
 }
 
-/// How an offset follows that of the source.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Rule {
-    /// Also backwards, after a reset.
-    Exactly,
-    /// The group may have consumed here.
-    Forwards,
-}
-
-fn copy_group(
-    target: &mut Client,
-    id: String,
-    mut group: Group,
-    rule: Rule,
-    stage: Stage,
-    copied: &mut Copied,
-) -> Result<()> {
-    let stored = Group::read(target, &id, group.kind)?;
-    let stored = stored.by_partition();
-    let stored = |commit: &Commit| stored.get(&commit.topic_partition()).copied();
-    let differs = |commit: &Commit| stored(commit).is_none_or(|old| old.offset != commit.offset);
-    // A consumer with a manual assignment is no member, but its commits have a leader epoch.
-    let kept = Vec::from_iter(group.commits.extract_if(.., |commit| {
-        stored(commit).is_some_and(|old| {
-            old.has_epoch || (rule == Rule::Forwards && old.offset >= commit.offset)
-        })
-    }));
-    // A promotion commits them all, which restarts `offsets.retention.minutes`.
-    if stage == Stage::Mirroring {
-        group.commits.retain(differs);
-    }
-    let written = group.write(target, &id)?;
-    if (written, stage) == (Written::HasMembers, Stage::Promotion)
-        && let Some(missing) = group.commits.iter().find(|commit| stored(commit).is_none())
+/// Moves copied offsets that are older than the log start up to it. Outside the log,
+/// `auto.offset.reset=latest` would skip every record.
+pub fn raise_to_starts(target: &mut Client, partitions: &[TopicPartition]) -> Result<()> {
+    let starts = topics::starts(target, partitions)?;
+    for (id, mut group) in
+        groups::read_all(target, &Selection::default(), &|_| true, Pending::Ignore)?
     {
-        return Err(Error::fatal(format_args!(
-            "group {id} has members in this cluster, so it cannot get its offset in {}. Stop them for the promotion, or pass --exclude-groups",
-            missing.topic_partition()
-        )));
-    }
-    if written == Written::HasMembers || kept.iter().any(differs) {
-        copied.kept.push(id);
-    } else {
-        copied.equal.push(id);
+        group.commits.retain_mut(|commit| {
+            let start = starts.get(&commit.topic_partition()).copied().unwrap_or(0);
+            std::mem::replace(&mut commit.offset, start) < start
+        });
+        group.write(target, &id)?;
     }
     Ok(())
+}
+
+struct Pass<'a> {
+    source: &'a mut Client,
+    target: &'a mut Client,
+    stage: Stage,
+    /// The groups that have had members in the target.
+    moved: BTreeSet<String>,
+    copied: Copied,
+}
+
+impl Pass<'_> {
+    fn copy(&mut self, id: String, mut group: Group) -> Result<()> {
+        let stored = Group::read(self.target, &id, group.kind)?;
+        let stored = stored.by_partition();
+        let stored = |commit: &Commit| stored.get(&commit.topic_partition()).copied();
+        let is_below =
+            |commit: &Commit| stored(commit).is_some_and(|old| commit.offset < old.offset);
+        // An offset follows a reset at the source. But another process may have copied a newer one.
+        let mut reset = BTreeSet::new();
+        if group.kind == Kind::Consumer
+            && !self.moved.contains(&id)
+            && group.commits.iter().any(is_below)
+        {
+            let present = Group::read(self.source, &id, group.kind).map_err(at_source)?;
+            reset.extend(
+                present
+                    .commits
+                    .iter()
+                    .filter(|commit| is_below(commit))
+                    .map(Commit::topic_partition),
+            );
+        }
+        let unwritten =
+            Vec::from_iter(group.commits.extract_if(.., |commit| match stored(commit) {
+                None => false,
+                // A consumer with a manual assignment is no member, but its commits have a leader epoch.
+                Some(old) if commit.offset < old.offset => {
+                    old.has_epoch || !reset.contains(&commit.topic_partition())
+                }
+                Some(old) if commit.offset > old.offset => {
+                    old.has_epoch && self.stage == Stage::Mirroring
+                }
+                // A promotion repeats the commit, which restarts `offsets.retention.minutes`.
+                Some(old) => {
+                    old.has_epoch || self.moved.contains(&id) || self.stage == Stage::Mirroring
+                }
+            }));
+        let has_members = group.write(self.target, &id)? == Written::HasMembers;
+        if has_members
+            && let Some(missing) = group.commits.iter().find(|commit| stored(commit).is_none())
+        {
+            return Err(Error::fatal(format_args!(
+                "group {id} has members in this cluster, so it cannot get its offset in {}. Stop them for the promotion, or pass --exclude-groups",
+                missing.topic_partition()
+            )));
+        }
+        if has_members || unwritten.iter().any(is_below) {
+            self.copied.kept.push(id);
+        } else {
+            self.copied.equal.push(id);
+        }
+        Ok(())
+    }
 }

@@ -9,16 +9,17 @@ use trialog_client::offsets::{Isolation, Position};
 use trialog_client::{Client, Error, Offsets, Result, admin};
 use trialog_cursor::Stop;
 
-use super::copier::{Copier, Followed, Gaps};
+use super::copier::{Copier, Followed};
 use super::offsets::{self, Stage};
 use super::review::follow_starts;
 use super::{SOURCE_PREFIX, at_source, explain_stop, source_topic};
 use crate::groups::{self, Pending};
 use crate::report::{Outage, Reporter};
+use crate::target::completion;
 use crate::target::imports::{self, Imports};
-use crate::target::{completion, topics::await_listing};
+use crate::target::topics::{Blueprint, Purpose, await_listing};
 use crate::topics::{self, Listing};
-use crate::{Observer, Progress, Selection};
+use crate::{Observer, Placement, Progress, Selection};
 
 /// The settings of a promotion.
 #[derive(Clone, Debug)]
@@ -77,9 +78,22 @@ pub fn promote(
     follow_starts(&mut target, &copier, &starts)?;
     let groups = groups::read_all(&mut source, &options.groups, &is_named, Pending::Await)
         .map_err(at_source)?;
-    let copied = offsets::copy(&mut target, groups.clone(), &ends, Stage::Promotion)?;
+    if groups.is_empty() {
+        reporter.warn("no group has offsets in these topics at the source. An ACL may hide groups");
+    }
+    let copied = offsets::copy(
+        &mut source,
+        &mut target,
+        groups.clone(),
+        &ends,
+        Stage::Promotion,
+    )?;
     require_quiet(&mut source)?;
-    let aborted = completion::complete(&mut target, &imports, &partitions)?;
+    let aborted = completion::complete(
+        &mut target,
+        &with_present_retention(&imports, &listing),
+        &partitions,
+    )?;
 
     reporter.note("the topics accept writes. Watching the source for forgotten producers");
     std::thread::sleep(options.quiet);
@@ -110,6 +124,7 @@ pub fn promote(
 pub fn force_promote(mut target: Client, names: &[String]) -> Result<Promotion> {
     let imports = mirrored(&mut target, names)?;
     let partitions = Listing::read(&mut target, &|name| imports.contains_key(name))?.partitions();
+    offsets::raise_to_starts(&mut target, &partitions)?;
     let lags = imports
         .iter()
         .map(|(name, import)| (name.clone(), (import.lag, import.lag_ms)));
@@ -130,6 +145,19 @@ fn mirrored(target: &mut Client, names: &[String]) -> Result<Imports> {
     named.collect()
 }
 
+/// The source's retention may have grown since a mirror last saved it.
+fn with_present_retention(imports: &Imports, source: &Listing) -> Imports {
+    let mut imports = imports.clone();
+    for (name, import) in &mut imports {
+        let mut present =
+            Blueprint::new(&source.topics[name], &Placement::default(), Purpose::Mirror)
+                .retention();
+        present.retain(|property, _| !import.chosen.contains(property));
+        import.retention.extend(present);
+    }
+    imports
+}
+
 fn start_copier(
     source: &Client,
     target: &mut Client,
@@ -146,10 +174,9 @@ fn start_copier(
         if existing.partitions < topic.partitions {
             admin::add_partitions(target, &name.clone().into(), topic.partitions)?;
         }
-        let gaps = Gaps::of(&name, &[]);
         copier
             .topics
-            .insert(name, Followed::new(topic.clone(), import, gaps));
+            .insert(name, Followed::new(topic.clone(), import));
     }
     Ok(copier)
 }

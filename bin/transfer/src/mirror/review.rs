@@ -1,12 +1,12 @@
 //! Compares the two clusters: starts new topics, and follows partitions, properties and log starts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_client::offsets::{EARLIEST, LATEST};
 use trialog_client::{Client, Error, Offsets, Result, deletion};
 use trialog_cursor::Stop;
 
-use super::copier::{Copier, Followed, Gaps};
+use super::copier::{Copier, Followed};
 use super::{RunOptions, at_source, cluster_prefix, explain_stop, source_name, source_topic};
 use crate::report::Reporter;
 use crate::target::imports::{self, Import, Imports};
@@ -24,6 +24,8 @@ pub struct Reviewer<'a> {
     reporter: Reporter,
     /// An entry for each topic of the copier.
     tracked: BTreeMap<String, Tracked>,
+    /// The topics that were promoted. One that is then deleted must not return.
+    promoted: BTreeSet<String>,
     /// Why each of the other selected topics is not copied.
     problems: BTreeMap<String, String>,
     /// The last known log start and high watermark of the source's partitions.
@@ -52,6 +54,7 @@ impl<'a> Reviewer<'a> {
             options,
             reporter: reporter.clone(),
             tracked: BTreeMap::new(),
+            promoted: BTreeSet::new(),
             problems: BTreeMap::new(),
             starts: Offsets::new(),
             ends: Offsets::new(),
@@ -142,6 +145,7 @@ impl<'a> Reviewer<'a> {
                 .is_some_and(|topic| topic.id == tracked.target_id);
             if is_same && !imports.contains_key(name) {
                 self.reporter.note(&format!("topic {name} was promoted"));
+                self.promoted.insert(name.clone());
             }
             is_same && imports.contains_key(name)
         });
@@ -158,11 +162,9 @@ impl<'a> Reviewer<'a> {
         imports: &mut Imports,
     ) -> Result<()> {
         let mut new = Imports::new();
-        for (name, topic) in source
-            .topics
-            .iter()
-            .filter(|(name, _)| !target.topics.contains_key(*name))
-        {
+        for (name, topic) in source.topics.iter().filter(|(name, _)| {
+            !target.topics.contains_key(*name) && !self.promoted.contains(*name)
+        }) {
             let import = Import {
                 source: source_name(source, topic),
                 retention: self.blueprint(topic).retention(),
@@ -197,7 +199,7 @@ impl<'a> Reviewer<'a> {
             source
                 .topics
                 .keys()
-                .filter(|name| !imports.contains_key(*name))
+                .filter(|name| !imports.contains_key(*name) && !self.promoted.contains(*name))
                 .cloned(),
         );
         if !ordinary.is_empty() {
@@ -228,7 +230,6 @@ impl<'a> Reviewer<'a> {
                     stop: None,
                     ..saved.clone()
                 },
-                Gaps::of(name, &self.options.accept_gaps),
             )
         });
         if is_changed && !blueprint.omitted.is_empty() {
@@ -239,6 +240,17 @@ impl<'a> Reviewer<'a> {
         }
         topic.source.clone_from(source);
         topic.import.retention = blueprint.retention();
+        let names = topic.import.retention.keys();
+        topic.import.chosen = names
+            .filter(|name| self.options.placement.properties.contains_key(*name))
+            .cloned()
+            .collect();
+        topic.import.accepts_gaps = is_purged_by_streams(name)
+            || self
+                .options
+                .accept_gaps
+                .iter()
+                .any(|pattern| pattern.matches(name));
         // A new process finds every other stop again, if it still applies.
         if matches!(saved.stop, Some((_, Stop::Truncated { .. }))) {
             topic.import.stop = saved.stop;
@@ -296,7 +308,8 @@ impl<'a> Reviewer<'a> {
             let (saved, import) = (&self.tracked[*name].saved, &topic.import);
             import.lag_ms - saved.lag_ms >= interval_ms.min(topic.source.tombstone_window_ms() / 4)
                 || import.stop != saved.stop
-                || import.retention != saved.retention
+                || (&import.retention, &import.chosen) != (&saved.retention, &saved.chosen)
+                || import.accepts_gaps != saved.accepts_gaps
                 || import.covers_ms.is_some() != saved.covers_ms.is_some()
         });
         let mut due =
@@ -352,4 +365,15 @@ pub fn follow_starts(target: &mut Client, copier: &Copier, source_starts: &Offse
             .is_some_and(|present| present < start)
     });
     deletion::delete_records(target, &starts).map(drop)
+}
+
+/// Kafka Streams deletes the records of a repartition topic as soon as it has processed them. Those
+/// of a foreign-key join have other names.
+fn is_purged_by_streams(topic: &str) -> bool {
+    let joins = ["-subscription-registration-", "-subscription-response-"];
+    let is_of_join = topic.ends_with("-topic")
+        && joins
+            .iter()
+            .any(|part| topic.to_ascii_lowercase().contains(part));
+    topic.ends_with("-repartition") || is_of_join
 }

@@ -2,20 +2,17 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use trialog_client::{Client, Result};
 
 use super::copier::Copier;
-use super::offsets::{self, Stage};
+use super::group_follower::GroupFollower;
 use super::review::Reviewer;
-use super::{at_source, source_topic};
-use crate::groups::{self, Pending};
 use crate::report::{Outage, Reporter};
 use crate::target::imports;
-use crate::topics::Listing;
-use crate::{Observer, Pattern, Placement, Progress, Selection, now_ms};
+use crate::{Observer, Pattern, Placement, Progress, Selection};
 
 /// The settings of a mirror.
 #[derive(Clone, Debug)]
@@ -45,7 +42,13 @@ pub fn run(
     let mut copier = Copier::new(&source, &target);
     let mut reviewer = Reviewer::new(source.duplicate(), target.duplicate(), options, &reporter);
     reviewer.review(&mut copier)?;
-    let groups_ms = follow_groups(source, target, options.clone(), reporter.clone());
+    let groups_ms = GroupFollower {
+        source,
+        target,
+        options: options.clone(),
+        reporter: reporter.clone(),
+    }
+    .start();
     let mut outage = Outage::new(None);
     loop {
         let reviewed_at = Instant::now();
@@ -62,45 +65,4 @@ pub fn run(
             reporter.warn(&format!("{}. Retrying", error.message));
         }
     }
-}
-
-/// Starts a thread, because thousands of groups take seconds. Returns the time of its last success.
-fn follow_groups(
-    mut source: Client,
-    mut target: Client,
-    options: RunOptions,
-    reporter: Reporter,
-) -> Arc<AtomicI64> {
-    let copied_ms = Arc::new(AtomicI64::new(0));
-    let shared = Arc::clone(&copied_ms);
-    std::thread::spawn(move || {
-        loop {
-            std::thread::sleep(options.interval);
-            let time_ms = now_ms();
-            match copy_groups(&mut source, &mut target, &options) {
-                Ok(()) => shared.store(time_ms, Ordering::Relaxed),
-                Err(error) => reporter.warn(&format!(
-                    "group offsets are not copied: {}. Retrying",
-                    error.message
-                )),
-            }
-        }
-    });
-    copied_ms
-}
-
-fn copy_groups(source: &mut Client, target: &mut Client, options: &RunOptions) -> Result<()> {
-    let is_selected = |name: &str| options.topics.has(name);
-    let groups = groups::read_all(source, &options.groups, &is_selected, Pending::Ignore)
-        .map_err(at_source)?;
-    // These are read later, so that no offset belongs to a recreated or promoted topic.
-    let listing = Listing::read(source, &is_selected).map_err(at_source)?;
-    let mut partitions = Vec::new();
-    for (name, import) in imports::read(target)? {
-        if let (Ok(topic), None) = (source_topic(&listing, &name, &import), import.stop) {
-            partitions.extend(topic.partitions(&name));
-        }
-    }
-    let ends = crate::topics::available(target, &partitions, trialog_client::offsets::LATEST);
-    offsets::copy(target, groups, &ends, Stage::Mirroring).map(drop)
 }

@@ -5,7 +5,6 @@ use trialog_client::offsets::{EARLIEST, LATEST};
 use trialog_client::{Client, Offsets, Result, TopicPartition};
 use trialog_cursor::Stop;
 
-use super::copier::Gaps;
 use super::{SOURCE_PREFIX, explain_stop, source_topic};
 use crate::target::imports::{self, Import};
 use crate::topics::{self, Listing, Topic};
@@ -129,11 +128,9 @@ fn describe(
         }
         status
     }));
-    let stop = import.stop.or_else(|| {
-        partitions
-            .iter()
-            .find_map(|status| status.stop(name, import))
-    });
+    let stop = import
+        .stop
+        .or_else(|| partitions.iter().find_map(|status| status.stop(import)));
     let is_missing = || {
         existing
             .is_none()
@@ -183,10 +180,9 @@ impl Source {
 
 impl PartitionStatus {
     /// The stop that the offsets show, although no mirror has reported it.
-    fn stop(&self, name: &str, import: &Import) -> Option<(i32, Stop)> {
+    fn stop(&self, import: &Import) -> Option<(i32, Stop)> {
         let (start, end, copied) = (self.source_start?, self.source_end?, self.end?);
-        let is_overtaken =
-            start > copied && import.covers_ms.is_some() && Gaps::of(name, &[]) == Gaps::Stop;
+        let is_overtaken = start > copied && import.covers_ms.is_some() && !import.accepts_gaps;
         let overtaken = is_overtaken.then_some(Stop::Overtaken {
             from: copied,
             to: start,

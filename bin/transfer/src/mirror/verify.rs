@@ -78,7 +78,7 @@ pub fn verify(
             partition,
             original,
             copy,
-            is_compacted.then(Unmatched::default),
+            is_compacted.then(LatestValues::default),
             remaining,
         )?;
         verdict.difference = verdict.difference.or(bounds);
@@ -138,13 +138,13 @@ impl Verifier {
             .or_default()
     }
 
-    /// `unmatched` is set for a compacted topic. `remaining` is the lag of its later partitions.
+    /// `latest` is set for a compacted topic. `remaining` is the lag of its later partitions.
     fn compare(
         &mut self,
         partition: &TopicPartition,
         mut original: Records,
         mut copy: Records,
-        mut unmatched: Option<Unmatched>,
+        mut latest: Option<LatestValues>,
         remaining: i64,
     ) -> Result<PartitionVerdict> {
         let end = original.end.min(copy.end);
@@ -173,8 +173,8 @@ impl Verifier {
                 }
             };
             verdict.records += u64::from(side == Side::Both);
-            match &mut unmatched {
-                Some(unmatched) => unmatched.note(record, side),
+            match &mut latest {
+                Some(latest) => latest.note(record, side),
                 None => verdict.difference = side.difference(offset),
             }
             if original.bytes > 0 {
@@ -185,12 +185,10 @@ impl Verifier {
                 }
             }
         }
-        if let Some(mut unmatched) = unmatched.filter(|_| verdict.difference.is_none()) {
-            unmatched
-                .find_successors(&mut original)
-                .map_err(at_source)?;
-            unmatched.find_successors(&mut copy)?;
-            verdict.difference = unmatched.first_difference(original.start.max(copy.start));
+        if let Some(mut latest) = latest.filter(|_| verdict.difference.is_none()) {
+            latest.find_successors(&mut original).map_err(at_source)?;
+            latest.find_successors(&mut copy)?;
+            verdict.difference = latest.first_difference(original.start.max(copy.start));
         }
         Ok(verdict)
     }
@@ -214,40 +212,49 @@ impl Side {
     }
 }
 
-/// The keys whose latest value only one side has. The two cleaners run at different times, so that
-/// is a difference only if no later record replaces the value.
+/// For each key, the offset of its value at the source and in the copy. The two cleaners run at
+/// different times, so only the latest values must agree.
 #[derive(Default)]
-struct Unmatched(HashMap<u64, (i64, Side)>);
+struct LatestValues(HashMap<u64, [Option<i64>; 2]>);
 
-impl Unmatched {
+impl LatestValues {
     fn note(&mut self, record: Record, side: Side) {
         let Some(key) = record.key else { return };
-        if side != Side::Both && !record.is_tombstone {
-            self.0.insert(key, (record.offset, side));
-        } else if side == Side::Both || self.0.get(&key).is_some_and(|(_, old)| *old == side) {
-            self.0.remove(&key);
+        let value = (!record.is_tombstone).then_some(record.offset);
+        let [source, copy] = self.0.remove(&key).unwrap_or_default();
+        let values = match side {
+            Side::Source => [value, copy],
+            Side::Copy => [source, value],
+            Side::Both => [value, value],
+        };
+        if values != [None, None] {
+            self.0.insert(key, values);
         }
     }
 
     /// Reads on to the present end, which a cleaner may have reached during the comparison.
     fn find_successors(&mut self, records: &mut Records) -> Result<()> {
+        self.0.retain(|_, [source, copy]| source != copy);
         records.read_bounds()?;
         let end = records.end;
         while !self.0.is_empty()
             && let Some(record) = records.peek(end)?
         {
             records.take_at(record.offset);
-            self.note(record, Side::Both);
+            if let Some(key) = record.key {
+                self.0.remove(&key);
+            }
         }
         Ok(())
     }
 
     fn first_difference(self, start: i64) -> Option<String> {
-        let (offset, side) = self
-            .0
-            .into_values()
-            .filter(|(offset, _)| *offset >= start)
-            .min()?;
-        side.difference(offset)
+        let differing = self.0.into_values().filter(|[source, copy]| source != copy);
+        let newer = differing.map(|[source, copy]| (source, "source").max((copy, "copy")));
+        let (offset, side) = newer.filter(|(offset, _)| *offset >= Some(start)).min()?;
+        Some(format!(
+            "only in the {side} is the record at offset {} the latest of its key",
+            offset?
+        ))
     }
 }

@@ -8,7 +8,7 @@ use trialog_client::{Client, Error, Result, TopicPartition};
 
 use crate::backup::format::{Point, SavedPartition};
 use crate::backup::{Access, Choice, Store, Summary};
-use crate::target::imports::{self, Imports};
+use crate::target::imports::{self, Imports, RESTORE_PREFIX};
 use crate::target::topics::{Blueprint, Purpose};
 use crate::topics::Listing;
 use crate::{Placement, Selection};
@@ -182,12 +182,15 @@ impl Plan {
 
 /// The source of an import that restores the topic `from`.
 pub(super) fn source_name(point: &Point, from: &str) -> String {
-    format!("backup:{}:{}:{from}", point.backup_id, point.number)
+    format!(
+        "{RESTORE_PREFIX}{}:{}:{from}",
+        point.backup_id, point.number
+    )
 }
 
 fn choose_point(store: &Store, imports: &Imports, options: &Options) -> Result<Point> {
     let point = store.choose(options.choice)?;
-    let prefix = format!("backup:{}:", point.backup_id);
+    let prefix = format!("{RESTORE_PREFIX}{}:", point.backup_id);
     let begun = imports.iter().find_map(|(name, import)| {
         let (number, from) = import.source.strip_prefix(&prefix)?.split_once(':')?;
         let is_in_scope = match &options.scope {

@@ -62,6 +62,7 @@ pub fn run(store: &Store, target: &mut Client, mut plan: Plan) -> Result<Outcome
     write_groups(target, &plan, &mut outcome)?;
     if !plan.options.apply_retention {
         outcome.suspended_retention = suspend_retention(target, &plan, &mut imports);
+        suspend_size_limits(&plan, &mut imports, &reporter);
     }
     // The quotas come last, because they would slow down the restore.
     plan.access.write_quotas(target)?;
@@ -128,8 +129,12 @@ fn set_bounds(target: &mut Client, plan: &Plan) -> Result<()> {
     );
     for (partition, saved) in &saved {
         let (found, expected) = (starts[partition]..ends[partition], saved.offsets());
-        // An interrupted run may have appended abort markers.
-        if found.start != expected.start || found.end < expected.end {
+        // An interrupted run may have appended abort markers, and set the retention.
+        let is_resumed = plan.topics[partition.topic.as_str()].is_resumed;
+        if found.start < expected.start
+            || (found.start > expected.start && !is_resumed)
+            || found.end < expected.end
+        {
             return Err(Error::fatal(format_args!(
                 "{partition} has offsets {found:?} instead of {expected:?}. Delete the topic, and restore it again"
             )));
@@ -161,6 +166,7 @@ fn write_groups(target: &mut Client, plan: &Plan, outcome: &mut Outcome) -> Resu
         });
         let group = Group {
             kind: saved.kind,
+            properties: saved.properties.clone(),
             commits: commits.collect(),
         };
         match group.write(target, id)? {
@@ -213,4 +219,19 @@ fn suspend_retention(
         }
     }
     suspended
+}
+
+/// A restored compacted topic is larger than its source until the cleaner has run. `retention.bytes`
+/// would then delete live keys.
+fn suspend_size_limits(plan: &Plan, imports: &mut Imports, reporter: &Reporter) {
+    for (name, import) in imports {
+        let topic = &plan.topics[name].blueprint.topic;
+        if let Some(bytes) = topic
+            .limit("retention.bytes")
+            .filter(|_| topic.is_compacted())
+        {
+            import.retention.remove("retention.bytes");
+            reporter.warn(&format!("topic {name} has no size limit. Set retention.bytes={bytes} when the cleaner has compacted it"));
+        }
+    }
 }

@@ -37,12 +37,22 @@ fn abort_transactions(client: &mut Client, partitions: &[TopicPartition]) -> Res
     let mut open = client.retry(|client| open_transactions(client, partitions))?;
     open.retain(|transaction| transaction.producer_id >= PRODUCER_ID_MIN);
     for transaction in &open {
-        transactions::abort_in_partition(client, &transaction.partition, transaction.start_offset)?;
+        let partition = std::slice::from_ref(&transaction.partition);
+        let result = transactions::abort_in_partition(
+            client,
+            &transaction.partition,
+            transaction.start_offset,
+        );
+        // A running mirror may have imported the real marker.
+        if result.is_err() && open_transactions(client, partition)?.contains(transaction) {
+            result?;
+        }
     }
     Ok(open.len())
 }
 
-fn open_transactions(
+/// Does not retry.
+pub fn open_transactions(
     client: &mut Client,
     partitions: &[TopicPartition],
 ) -> Result<BTreeSet<OpenTransaction>> {

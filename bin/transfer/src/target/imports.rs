@@ -12,6 +12,8 @@ use crate::topics::Properties;
 
 /// The controller rejects a request whose records exceed one batch.
 const PROPERTIES_PER_REQUEST: usize = 2000;
+/// How the source name of a restore begins.
+pub const RESTORE_PREFIX: &str = "backup:";
 
 /// Imports by topic.
 pub type Imports = BTreeMap<String, Import>;
@@ -24,6 +26,11 @@ pub struct Import {
     pub source: String,
     /// The retention properties that the topic gets when its import is complete.
     pub retention: Properties,
+    /// Those among them that the operator has chosen, so they do not follow a mirror's source.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub chosen: Vec<String>,
+    /// A mirror continues if its source removes records before they are copied.
+    pub accepts_gaps: bool,
     pub started_ms: i64,
     /// A mirror has all records from before this time.
     pub covers_ms: Option<i64>,

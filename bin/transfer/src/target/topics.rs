@@ -9,7 +9,7 @@ use trialog_client::configs::{self, Changes, Operation};
 use trialog_client::{Client, Error, Result, admin};
 use trialog_core::config::table;
 use trialog_core::wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use trialog_core::wire::{CreateTopicsRequest, ErrorCode};
+use trialog_core::wire::{CreateTopicsRequest, DescribeClusterRequest, ErrorCode};
 
 use crate::report::Reporter;
 use crate::topics::{Listing, Properties, Topic};
@@ -20,7 +20,7 @@ const UNLIMITED: &str = "-1";
 /// What the operator chooses for the new topics.
 #[derive(Clone, Debug, Default)]
 pub struct Placement {
-    /// The default is the source's, or the number of live brokers if that is lower.
+    /// The default is the source's, or the number of brokers if that is lower.
     pub replication_factor: Option<i16>,
     /// Topic properties that replace those of the source.
     pub properties: BTreeMap<String, String>,
@@ -99,13 +99,13 @@ impl Blueprint {
 
     /// Creates the topic, whose import must have started. A client may have created it since then.
     pub fn create(&self, client: &mut Client, name: &str, reporter: &Reporter) -> Result<()> {
-        let brokers = i16::try_from(client.retry(Client::brokers)?.len()).unwrap_or(i16::MAX);
+        let brokers = client.retry(registered_brokers)?;
         let replication_factor = self
             .replication_factor
             .unwrap_or(self.topic.replicas.clamp(1, brokers));
         if self.replication_factor.is_none() && brokers < self.topic.replicas {
             reporter.warn(&format!(
-                "topics get {brokers} instead of {} replicas, because no more brokers are live",
+                "topics get {brokers} instead of {} replicas, because the cluster has no more brokers",
                 self.topic.replicas
             ));
         }
@@ -133,6 +133,9 @@ impl Blueprint {
             let result = client.call_controller(&request)?.topics.pop();
             let result = result.ok_or_else(|| Error::omitted(name))?;
             if result.error_code == ErrorCode::TOPIC_ALREADY_EXISTS {
+                reporter.warn(&format!(
+                    "another request has just created topic {name}. Check its replication factor"
+                ));
                 return Ok(());
             }
             Error::check(
@@ -208,6 +211,20 @@ pub fn await_listing<T>(client: &mut Client, names: &BTreeMap<String, T>) -> Res
             None => Ok(listing),
         }
     })
+}
+
+/// A broker that is restarting counts, or new topics would keep too few replicas.
+fn registered_brokers(client: &mut Client) -> Result<i16> {
+    let response = client.call_any(&DescribeClusterRequest {
+        include_fenced_brokers: true,
+        ..Default::default()
+    })?;
+    Error::check(
+        response.error_code,
+        response.error_message.as_ref(),
+        "describe the cluster",
+    )?;
+    Ok(i16::try_from(response.brokers.len().max(1)).unwrap_or(i16::MAX))
 }
 
 fn is_valid(name: &str, value: &str) -> bool {

@@ -9,8 +9,9 @@ use trialog_core::metadata::import;
 use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
 use trialog_core::wire::produce_response::PartitionProduceResponse;
 use trialog_core::wire::{ErrorCode, ProduceRequest};
-use trialog_cursor::{Cursor, Run};
+use trialog_cursor::{Abort, Cursor, Run};
 
+use super::completion::open_transactions;
 use super::imports;
 use crate::fetch;
 
@@ -23,6 +24,8 @@ type Blocks = BTreeMap<TopicPartition, Bytes>;
 pub struct Writer {
     client: Client,
     errors: Vec<Error>,
+    /// The partitions whose next run begins with offsets that the source has deleted.
+    holes: BTreeSet<TopicPartition>,
 }
 
 impl Writer {
@@ -30,6 +33,7 @@ impl Writer {
         Writer {
             client: client.duplicate(),
             errors: Vec::new(),
+            holes: BTreeSet::new(),
         }
     }
 
@@ -40,6 +44,7 @@ impl Writer {
             .map(|partition| (partition, vec![Bytes::new()]));
         let mut cursors = BTreeMap::new();
         for (partition, response) in self.import(&empty.collect()) {
+            self.holes.remove(&partition);
             let end = response.base_offset;
             let tail = if response.log_start_offset < end {
                 fetch::batch_at(&mut self.client, &partition, end - 1)
@@ -58,20 +63,37 @@ impl Writer {
     pub fn write(&mut self, runs: BTreeMap<TopicPartition, Run>) -> BTreeSet<TopicPartition> {
         let mut imports = BTreeMap::new();
         for (partition, run) in runs {
-            match run.imports() {
+            match self.blocks(&partition, &run) {
                 Ok(blocks) => drop(imports.insert(partition, blocks)),
-                Err(stop) => self.note(Error::fatal(format_args!(
-                    "cannot import {partition}: {stop}"
-                ))),
+                Err(error) => self.note(error),
             }
         }
         self.import(&imports).into_keys().collect()
+    }
+
+    /// The partition's next run skips offsets, which may have had the markers of open transactions.
+    pub fn note_hole(&mut self, partition: &TopicPartition) {
+        self.holes.insert(partition.clone());
     }
 
     /// The worst error since the last call.
     pub fn take_error(&mut self) -> Result<()> {
         Error::most_severe(std::mem::take(&mut self.errors))
             .inspect_err(|_| self.client.reset_routes())
+    }
+
+    fn blocks(&mut self, partition: &TopicPartition, run: &Run) -> Result<Vec<Bytes>> {
+        let mut aborts = Vec::new();
+        if self.holes.remove(partition) && run.from > 0 {
+            let open = open_transactions(&mut self.client, std::slice::from_ref(partition))?;
+            aborts.extend(open.iter().map(|open| Abort {
+                producer_id: open.producer_id,
+                producer_epoch: i16::try_from(open.producer_epoch).unwrap_or(i16::MAX),
+                coordinator_epoch: open.coordinator_epoch.max(0),
+            }));
+        }
+        run.imports_after(&aborts)
+            .map_err(|stop| Error::fatal(format_args!("cannot import {partition}: {stop}")))
     }
 
     /// Returns the last response of each partition whose blocks were all accepted.
