@@ -22,6 +22,7 @@ mod steps;
 mod tls;
 mod traffic;
 mod transactions;
+mod transfer;
 mod wire;
 
 use trialog_net::allocator::{self, Allocator};
@@ -104,7 +105,7 @@ fn main() {
     if chosen == ["chart"] {
         return chart::draw();
     }
-    let mut names = vec!["datapath"];
+    let mut names = vec!["datapath", "transfer"];
     names.extend(PARTS.map(|(name, _)| name));
     let is_chosen = |name| chosen.is_empty() || chosen.iter().any(|part| selects(part, name));
     if let Some(unknown) = chosen
@@ -123,6 +124,10 @@ fn main() {
             eprintln!("Measuring {name}");
             lines.extend(measure());
         }
+    }
+    if is_chosen("transfer") {
+        eprintln!("Measuring transfer");
+        lines.extend(transfer::measure(&datapath));
     }
     if !lines.is_empty() {
         print(lines);

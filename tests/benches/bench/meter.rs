@@ -88,7 +88,7 @@ fn jit_seconds(broker: &Broker) -> f64 {
 }
 
 /// The user and system time of a process or thread in `/proc`, if its name in parentheses ends with `name_end`.
-fn task_seconds(task: &Path, name_end: &str) -> Option<f64> {
+pub fn task_seconds(task: &Path, name_end: &str) -> Option<f64> {
     let stat = std::fs::read_to_string(task.join("stat")).ok()?;
     let fields = stat
         .rsplit_once(name_end)?

@@ -9,7 +9,7 @@ use super::sustained::Load;
 use crate::generator::quantile;
 
 #[derive(clap::Args)]
-#[command(next_help_heading = "Options of the part datapath")]
+#[command(next_help_heading = "Options of the part datapath (--size and --time also of transfer)")]
 pub struct Settings {
     /// The tables to measure (default: all).
     #[arg(long, value_delimiter = ',')]
