@@ -46,3 +46,6 @@ impl Selection {
         (self.include.is_empty() || matches(&self.include)) && !matches(&self.exclude)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -235,3 +235,6 @@ pub enum Removals {
     /// The copy is so far behind that they may be tombstones or markers of its own records.
     Suspect,
 }
+
+#[cfg(test)]
+mod tests;

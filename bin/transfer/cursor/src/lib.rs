@@ -13,3 +13,6 @@ mod stop;
 pub use cursor::{Cursor, Removals};
 pub use run::{Abort, Run};
 pub use stop::Stop;
+
+#[cfg(test)]
+mod tests;

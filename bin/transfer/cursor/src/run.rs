@@ -167,3 +167,6 @@ impl Imports {
         self.block_start = self.end;
     }
 }
+
+#[cfg(test)]
+mod tests;

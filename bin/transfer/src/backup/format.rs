@@ -217,3 +217,6 @@ impl Extent {
         u64::from(self.at)..u64::from(self.at) + u64::from(self.len)
     }
 }
+
+#[cfg(test)]
+mod tests;

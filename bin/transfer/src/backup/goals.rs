@@ -130,3 +130,6 @@ impl Goal {
         })
     }
 }
+
+#[cfg(test)]
+mod tests;

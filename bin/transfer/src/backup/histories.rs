@@ -260,3 +260,6 @@ impl SavedPartition {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -22,3 +22,6 @@ pub use format::Ended;
 pub use run::{RunOptions, run, run_once};
 pub use store::Store;
 pub use verify::{Verdict, verify};
+
+#[cfg(test)]
+mod tests;

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use trialog_client::{Offsets, TopicPartition};
+use trialog_client::TopicPartition;
 use trialog_core::ids::ProducerId;
 use trialog_core::wire::batch::{
     ATTRIBUTE_CONTROL, ATTRIBUTE_TRANSACTIONAL, BatchOptions, RecordToWrite, encode_batch,
@@ -50,7 +50,7 @@ impl Fixture {
 
     pub fn follow(&mut self, topic: Topic) {
         let topics = BTreeMap::from([(TOPIC.to_owned(), topic)]);
-        self.histories.follow(topics, &Offsets::new(), 0);
+        self.histories.follow(topics);
     }
 
     /// Handles a response as the writer does. Returns the history of its run, if it has one.
@@ -108,6 +108,7 @@ pub fn groups(offset: i64) -> Groups {
     });
     let group = Group {
         kind: Kind::Consumer,
+        properties: BTreeMap::new(),
         commits: commits.into(),
     };
     Groups::from([("billing".to_owned(), group)])

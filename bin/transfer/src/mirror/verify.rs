@@ -258,3 +258,6 @@ impl LatestValues {
         ))
     }
 }
+
+#[cfg(test)]
+mod tests;

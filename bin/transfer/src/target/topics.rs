@@ -231,3 +231,6 @@ fn is_valid(name: &str, value: &str) -> bool {
     table::position(&table::TOPIC, name)
         .is_some_and(|index| table::TOPIC[index].parse(value).is_ok())
 }
+
+#[cfg(test)]
+mod tests;

@@ -108,7 +108,7 @@ impl Imports {
         while let Some(batch) = self.source.batch_within(from..offsets.end) {
             let offset = batch.header.base_offset.0.max(from);
             require!(
-                batch.header.count == 0 || self.is_promoted && is_void(offset, model),
+                self.is_promoted && is_void(offset, model),
                 Lost,
                 "a replica lacks the imported batch at offset {offset}"
             );

@@ -52,7 +52,7 @@ pub struct Transaction {
     pub is_aborted: bool,
 }
 
-/// Whether a batch only takes up offsets. An import may split or join such batches.
+/// Whether an imported batch stands for a gap, or for batches without records.
 pub fn is_filler(header: &BatchHeader) -> bool {
     header.count == 0 && header.producer_id == ProducerId::NONE
 }
@@ -107,7 +107,7 @@ impl Source {
     pub fn batch_within(&self, offsets: Range<i64>) -> Option<&Batch> {
         self.batches_from(offsets.start)
             .iter()
-            .find(|batch| !is_filler(&batch.header))
+            .find(|batch| batch.header.count > 0)
             .filter(|batch| !offsets.is_empty() && batch.header.base_offset.0 < offsets.end)
     }
 
@@ -139,7 +139,7 @@ impl Source {
         let first = self.append(header, &body);
         let Some(producer) = producer else { return };
         self.sequences[producer] += header.last_offset_delta + 1;
-        if is_transactional && self.open_transaction(producer).is_none() {
+        if is_transactional && header.count > 0 && self.open_transaction(producer).is_none() {
             self.transactions.push(Transaction {
                 producer_id: producer as i64,
                 first,

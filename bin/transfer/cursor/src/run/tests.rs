@@ -2,9 +2,11 @@
 
 use bytes::Bytes;
 use trialog_core::metadata::import::{BATCHES_MAX, OFFSETS_MAX, PRODUCER_ID_MIN};
+use trialog_core::wire::batch;
+use trialog_core::work::{EndMarker, ValidBatch};
 
-use crate::tests::{Target, block, header, idempotent, plain};
-use crate::{Run, Stop};
+use crate::tests::{Target, block, cleaned, header, idempotent, plain};
+use crate::{Abort, Run, Stop};
 
 fn run(batches: &[Bytes], to: i64) -> Run {
     Run {
@@ -72,4 +74,32 @@ fn producer_ids_are_shifted_unless_they_overflow() {
 fn an_incomplete_batch_is_corrupt_and_no_gap() {
     let run = run(&[plain(0..2), plain(2..4).slice(..65)], 4);
     assert_eq!(run.imports(), Err(Stop::Corrupt { offset: 2 }));
+}
+
+#[test]
+fn empty_batches_are_merged_with_the_gaps_beside_them() {
+    let batches = [
+        cleaned(&idempotent(1, 2..4), 0),
+        cleaned(&idempotent(2, 4..5), 0),
+        plain(9..10),
+    ];
+    let imports = run(&batches, 10).imports().unwrap();
+    assert_eq!(header(&imports[0]).next_offset().0, 9);
+}
+
+#[test]
+fn abort_markers_take_only_deleted_offsets() {
+    let aborts = [1, 2, 3].map(|id| Abort {
+        producer_id: PRODUCER_ID_MIN + id,
+        producer_epoch: 4,
+        coordinator_epoch: 5,
+    });
+    let imports = run(&[plain(2..3)], 3).imports_after(&aborts).unwrap();
+    let markers = batch::batches(&imports[0])
+        .map(|batch| ValidBatch::trusted(&batch.unwrap().bytes).unwrap().marker);
+    let abort = Some(EndMarker {
+        commit: false,
+        coordinator_epoch: 5,
+    });
+    assert_eq!(Vec::from_iter(markers), [abort, abort, None]);
 }

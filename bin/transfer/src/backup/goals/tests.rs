@@ -12,6 +12,7 @@ fn goal(time_ms: i64, end: i64) -> Goal {
     Goal {
         time_ms,
         groups: groups(end),
+        starts: [].into(),
         ends: [(partition(), end)].into(),
     }
 }
@@ -131,4 +132,24 @@ fn a_rewind_resets_one_topic_in_the_point_and_in_the_open_goals() {
     backup.copy(Current, &records(5..8));
     goals.review(backup.point());
     assert_eq!(offsets(&mut backup), [0, 8]);
+}
+
+#[test]
+fn the_log_start_moves_with_the_offsets_and_is_not_older_than_the_history() {
+    let (mut backup, mut goals) = start([]);
+    backup.copy(Current, &records(0..5));
+    backup.saved().history.started_ms = 1000;
+    for (time_ms, offsets, expected) in [
+        (999, 4..5, 0),
+        (1001, 3..5, 3),
+        (1002, 2..5, 3),
+        (1003, 4..6, 3),
+    ] {
+        goals.push(Goal {
+            starts: [(partition(), offsets.start)].into(),
+            ..goal(time_ms, offsets.end)
+        });
+        goals.review(backup.point());
+        assert_eq!(backup.saved().start, expected);
+    }
 }

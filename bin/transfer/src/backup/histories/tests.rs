@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use trialog_client::Offsets;
 use trialog_cursor::Stop;
 
 use super::Role::{Current, Successor};
@@ -84,7 +83,7 @@ fn another_id_or_fewer_partitions_mean_a_recreated_topic() {
 #[test]
 fn a_deleted_topic_names_the_last_point_that_has_it() {
     let mut backup = with_point("delete", 0);
-    backup.histories.follow(BTreeMap::new(), &Offsets::new(), 0);
+    backup.histories.follow(BTreeMap::new());
     assert!(backup.point().topics.is_empty());
     assert_ended(&backup, "deleted, hidden or excluded");
 }
@@ -100,19 +99,6 @@ fn a_truncation_starts_only_that_partition_again() {
     assert_ended(&backup, "truncated");
     backup.copy(Current, &records(0..4));
     assert_eq!(backup.saved().offsets(), 0..4);
-}
-
-#[test]
-fn the_log_start_never_falls_and_is_not_older_than_the_history() {
-    let mut backup = Fixture::new("delete");
-    backup.saved().history.started_ms = 1000;
-    for (time_ms, start, expected) in [(999, 40, 0), (1001, 3, 3), (1002, 2, 3)] {
-        let topics = BTreeMap::from([(TOPIC.to_owned(), topic("delete"))]);
-        backup
-            .histories
-            .follow(topics, &Offsets::from([(partition(), start)]), time_ms);
-        assert_eq!(backup.saved().start, expected);
-    }
 }
 
 #[test]

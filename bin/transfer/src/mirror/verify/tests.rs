@@ -1,6 +1,6 @@
 //! Which differences between two compacted logs the timing of their cleaners explains.
 
-use super::{Side, Unmatched};
+use super::{LatestValues, Side};
 use crate::mirror::records::Record;
 
 const KEY: u64 = 1;
@@ -24,12 +24,23 @@ fn tombstone(key: u64, side: Side) -> (Record, Side) {
 }
 
 /// The index of a record is its offset.
-fn noted(records: &[(Record, Side)]) -> Unmatched {
-    let mut unmatched = Unmatched::default();
+fn noted(records: &[(Record, Side)]) -> LatestValues {
+    let mut latest = LatestValues::default();
     for (offset, &(record, side)) in (0..).zip(records) {
-        unmatched.note(Record { offset, ..record }, side);
+        latest.note(Record { offset, ..record }, side);
     }
-    unmatched
+    latest
+}
+
+fn only_in(side: Side, offset: i64) -> Option<String> {
+    let name = if side == Side::Source {
+        "source"
+    } else {
+        "copy"
+    };
+    Some(format!(
+        "only in the {name} is the record at offset {offset} the latest of its key"
+    ))
 }
 
 fn difference(records: &[(Record, Side)]) -> Option<String> {
@@ -38,14 +49,14 @@ fn difference(records: &[(Record, Side)]) -> Option<String> {
 
 #[test]
 fn a_latest_value_on_one_side_is_a_difference() {
-    for (side, name) in [(Side::Source, "source"), (Side::Copy, "copy")] {
+    for side in [Side::Source, Side::Copy] {
         assert_eq!(
             difference(&[
                 value(KEY, Side::Both),
                 value(KEY, side),
                 value(KEY + 1, Side::Both)
             ]),
-            Some(format!("only the {name} has a record at offset 1"))
+            only_in(side, 1)
         );
     }
 }
@@ -77,7 +88,7 @@ fn a_tombstone_does_not_delete_a_value_of_the_other_side() {
     for (side, other) in [(Side::Source, Side::Copy), (Side::Copy, Side::Source)] {
         assert_eq!(
             difference(&[value(KEY, side), tombstone(KEY, other)]),
-            side.difference(0)
+            only_in(side, 0)
         );
     }
 }
@@ -89,7 +100,7 @@ fn a_later_value_of_the_source_does_not_hide_a_key_that_only_the_copy_keeps() {
         value(KEY, Side::Source),
         tombstone(KEY, Side::Source),
     ];
-    assert_eq!(difference(&records), Side::Copy.difference(0));
+    assert_eq!(difference(&records), only_in(Side::Copy, 0));
 }
 
 #[test]
@@ -99,10 +110,16 @@ fn the_first_difference_from_the_log_start_on_is_reported() {
         value(2, Side::Source),
         value(1, Side::Copy),
     ];
-    assert_eq!(difference(&records), Side::Copy.difference(0));
+    assert_eq!(difference(&records), only_in(Side::Copy, 0));
     assert_eq!(
         noted(&records).first_difference(1),
-        Side::Source.difference(1)
+        only_in(Side::Source, 1)
     );
     assert_eq!(noted(&records).first_difference(3), None);
+}
+
+#[test]
+fn a_lost_tombstone_is_a_difference() {
+    let records = [value(KEY, Side::Both), tombstone(KEY, Side::Source)];
+    assert_eq!(difference(&records), only_in(Side::Copy, 0));
 }
