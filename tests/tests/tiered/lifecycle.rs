@@ -1,7 +1,7 @@
 //! Tiered storage on real nodes: with a directory, with an S3 server, and in exchange with Apache Kafka.
 
 mod mistakes;
-mod store;
+pub mod store;
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,7 @@
-//! Tiered storage on real nodes.
+//! Tiered storage and backups on real nodes.
 
+#[cfg(feature = "librdkafka")]
+mod backup;
 mod cache;
 mod full_disk;
 mod lifecycle;

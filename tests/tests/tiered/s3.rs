@@ -1,6 +1,6 @@
 //! Tiered storage with wrong `AWS_*` settings, and with an S3 server that misbehaves.
 
-mod mock;
+pub mod mock;
 mod node;
 
 use std::collections::BTreeMap;

@@ -74,8 +74,13 @@ impl Store {
         self.home.path().join("objects")
     }
 
+    /// `None` for a directory.
+    pub fn endpoint(&self) -> Option<&str> {
+        self.server.as_ref().map(|(_, endpoint)| endpoint.as_str())
+    }
+
     pub fn configure(&self, setup: Setup) -> Setup {
-        let Some((_, endpoint)) = &self.server else {
+        let Some(endpoint) = self.endpoint() else {
             return setup
                 .with(
                     "trialog.remote.url",
@@ -86,15 +91,8 @@ impl Store {
         let setup = setup
             .with("trialog.remote.url", "s3://bucket/prefix")
             .with("trialog.remote.part.bytes", "5242880");
-        let variables = [
-            ("AWS_ENDPOINT_URL", endpoint.as_str()),
-            ("AWS_ENDPOINT_URL_S3", endpoint),
-            ("AWS_ALLOW_HTTP", "true"),
-            ("NO_PROXY", "127.0.0.1"),
-        ];
-        variables
-            .iter()
-            .chain(&CREDENTIALS)
+        s3_variables(endpoint)
+            .into_iter()
             .fold(setup, |setup, (name, value)| {
                 setup.with_variable(name, value)
             })
@@ -121,13 +119,14 @@ impl Store {
     /// The number of objects of the topic `t`.
     pub fn objects(&self) -> usize {
         match self.server {
-            Some(_) => self
-                .request("GET")
-                .expect("a listing")
-                .matches("<Key>prefix/t-")
-                .count(),
+            Some(_) => self.listing().matches("<Key>prefix/t-").count(),
             None => segment_files(&self.root()).len(),
         }
+    }
+
+    /// The S3 server's XML, with the key, ETag and modification time of each object.
+    pub fn listing(&self) -> String {
+        self.request("GET").expect("a listing")
     }
 
     fn request(&self, method: &str) -> Option<String> {
@@ -165,6 +164,18 @@ impl Drop for Store {
             let _ = child.wait();
         }
     }
+}
+
+/// The environment of a process that must contact only the local S3 server at `endpoint`.
+pub fn s3_variables(endpoint: &str) -> Vec<(&str, &str)> {
+    let mut variables = vec![
+        ("AWS_ENDPOINT_URL", endpoint),
+        ("AWS_ENDPOINT_URL_S3", endpoint),
+        ("AWS_ALLOW_HTTP", "true"),
+        ("NO_PROXY", "127.0.0.1"),
+    ];
+    variables.extend_from_slice(&CREDENTIALS);
+    variables
 }
 
 /// The objects in a directory store, by name, without those that identify the store.

@@ -1,0 +1,133 @@
+//! A missing or damaged object is an error, and never results in a shorter topic.
+
+use std::fs;
+use std::path::Path;
+
+use serde_json::json;
+
+use super::harness::{Backup, Node, result};
+
+#[derive(Clone, Copy)]
+enum Fault {
+    Remove,
+    Truncate,
+    FlipBit,
+}
+
+impl Fault {
+    /// Returns the intact object.
+    fn inject(self, path: &Path) -> Vec<u8> {
+        let intact = fs::read(path).expect("an object");
+        let last = intact.len() - 1;
+        let changed = match self {
+            Fault::Remove => fs::remove_file(path),
+            Fault::Truncate => fs::write(path, &intact[..last]),
+            Fault::FlipBit => {
+                let mut corrupt = intact.clone();
+                corrupt[last] ^= 1;
+                fs::write(path, corrupt)
+            }
+        };
+        changed.expect("a writable directory");
+        intact
+    }
+}
+
+#[test]
+fn damaged_data_names_its_offsets_and_spares_other_topics() {
+    let backup = three_points(&Node::start());
+    let key = backup.data_key(2);
+    for (fault, cause) in [
+        (Fault::Remove, "is missing"),
+        (Fault::Truncate, "is truncated"),
+        (Fault::FlipBit, "is damaged: a checksum is wrong"),
+    ] {
+        check_damage_and_repair(&backup, &key, fault, &format!("{key} {cause}"));
+    }
+}
+
+#[test]
+fn a_lost_index_is_an_error_once_its_point_has_expired() {
+    let backup = three_points(&Node::start());
+    let key = "indexes/000000000002";
+    // The point has a copy, from which the expiry repairs the index.
+    Fault::Remove.inject(&backup.path(key));
+    backup.json("backup verify");
+    assert_eq!(backup.expire()["oldest_point"], 3);
+    backup.json("backup verify");
+    for fault in [Fault::Remove, Fault::FlipBit] {
+        check_damage_and_repair(&backup, key, fault, "their index is missing or damaged");
+    }
+}
+
+#[test]
+fn no_command_silently_falls_back_from_a_lost_newest_point() {
+    let source = Node::start();
+    let backup = three_points(&source);
+    let target = Node::start();
+    let key = "points/000000000003";
+    for (fault, cause) in [
+        (Fault::FlipBit, "is damaged"),
+        (Fault::Truncate, "is damaged"),
+        (Fault::Remove, "is missing"),
+    ] {
+        fault.inject(&backup.path(key));
+        let objects = backup.objects();
+        let message = format!("{key} {cause}");
+        backup.spawn_restore(&target, "").fails(1, &message);
+        backup.spawn_once(&source).fails(1, &message);
+        backup.spawn("backup verify").fails(1, &message);
+        backup.spawn("backup expire --keep 1ms").fails(1, &message);
+        let listing = result(backup.spawn("backup list"), 1);
+        assert!(
+            listing["errors"].to_string().contains(&message),
+            "{listing}"
+        );
+        assert_eq!(backup.objects(), objects);
+    }
+    assert!(target.topics().is_empty());
+
+    // The error offers these two ways out.
+    backup.restore(&target, "--point 2");
+    target.assert_numbered("t", 0..5);
+    Fault::Remove.inject(&backup.path("indexes/000000000003"));
+    backup.run_once(&source);
+    backup.restore(&target, "--topic t --as continued");
+    target.assert_numbered("continued", 0..7);
+}
+
+/// The second point adds only the offsets `2..5` of `t`. The others have data of both topics.
+fn three_points(source: &Node) -> Backup {
+    let backup = Backup::temporary();
+    source.create_numbered("t", 2);
+    source.create_numbered("intact", 1);
+    backup.run_once(source);
+    source.append("t", 2..5);
+    backup.run_once(source);
+    source.append("t", 5..7);
+    source.append("intact", 1..3);
+    backup.run_once(source);
+    backup
+}
+
+/// `key` is an object of the second point.
+fn check_damage_and_repair(backup: &Backup, key: &str, fault: Fault, cause: &str) {
+    let intact = fault.inject(&backup.path(key));
+    let damage = json!([
+        {"topic": "t", "partition": 0, "offsets": {"start": 2, "end": 5}, "cause": cause}
+    ]);
+    assert_eq!(result(backup.spawn("backup verify"), 1)["damage"], damage);
+
+    let target = Node::start();
+    let outcome = result(backup.spawn_restore(&target, ""), 1);
+    assert_eq!(outcome["damage"], damage);
+    assert_eq!(outcome["topics"], json!(["intact"]));
+    target.append("intact", 3..4);
+    target.assert_numbered("intact", 0..4);
+    target.assert_rejects_writes("t");
+
+    fs::write(backup.path(key), intact).expect("a writable directory");
+    backup.restore(&target, "--topic t");
+    target.append("t", 7..8);
+    target.assert_numbered("t", 0..8);
+}

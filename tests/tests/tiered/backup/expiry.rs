@@ -1,0 +1,101 @@
+//! An expiry deletes the data that no remaining point needs, and nothing else.
+
+use serde_json::json;
+use trialog_tests::broker::full_or_smoke;
+use trialog_tests::cluster::until;
+
+use super::harness::{Backup, Node, Service, now_ms};
+
+#[test]
+fn deleted_records_are_freed_with_the_last_point_that_has_them() {
+    let node = Node::start();
+    let backup = Backup::temporary();
+    node.create_numbered("t", 3);
+    backup.run_once(&node);
+    node.append("t", 3..6);
+    backup.run_once(&node);
+    node.cli.text("topic delete-records t --before 4");
+    backup.run_once(&node);
+
+    let objects = backup.objects();
+    let expiry = json!({"oldest_point": 3, "points": 2, "objects": 1, "indexes": 1});
+    assert_eq!(backup.json("backup expire --keep 1h")["oldest_point"], 1);
+    assert_eq!(backup.json("backup expire --keep 1ms --dry-run"), expiry);
+    assert_eq!(backup.objects(), objects);
+
+    assert_eq!(backup.expire(), expiry);
+    assert_eq!(backup.occurrences("<record "), 3);
+    backup.restore(&node, "--topic t --as restored");
+    node.assert_numbered("restored", 4..6);
+}
+
+#[test]
+fn overwritten_values_are_freed_after_a_recopy() {
+    let node = Node::start();
+    let backup = Backup::temporary();
+    node.create_topic(
+        "t",
+        1,
+        &[("cleanup.policy", "compact"), ("segment.ms", "1")],
+    );
+    node.cli.pipe("produce t -K :", "a:obsolete\nb:unchanged\n");
+    backup.run_once(&node);
+    assert_eq!(backup.occurrences("obsolete"), 1);
+    let first_copy = backup.path(&backup.data_key(1));
+
+    // A partition is copied again only when its backup has doubled in size.
+    node.cli.pipe("produce t -k a", "large".repeat(100));
+    node.cli.pipe("produce t -k c", "active");
+    until("the topic is compacted", || {
+        node.read("t").records.len() == 3
+    });
+    let mut service = Service::start(
+        &backup,
+        &node.address,
+        "--interval 200ms --recopy-interval 1s",
+    );
+    until("the first copy has expired", || {
+        service.await_point();
+        backup.expire();
+        !first_copy.exists()
+    });
+    service.process.stop();
+
+    assert_eq!(backup.occurrences("obsolete"), 0);
+    backup.restore(&node, "--topic t --as restored");
+    assert_eq!(node.read("restored"), node.read("t"));
+}
+
+#[test]
+fn every_remaining_point_is_intact_while_a_backup_runs() {
+    let node = Node::start();
+    let backup = Backup::temporary();
+    node.create_numbered("t", 10);
+    let mut service = Service::start(&backup, &node.address, "--interval 200ms --topics t");
+    service.await_point();
+    let mut deleted_objects = 0;
+    for round in 1..=full_or_smoke(30_i64, 3) {
+        let started_ms = now_ms();
+        let end = round * 10;
+        node.append("t", end..end + 10);
+        service.await_point();
+        node.cli
+            .text(&format!("topic delete-records t --before {}", end + 5));
+        service.await_point();
+
+        // The points of this round remain. The first of them need records that the last do not.
+        let expiry = backup.json(&format!("backup expire --keep {}ms", now_ms() - started_ms));
+        deleted_objects += expiry["objects"].as_u64().expect("a count");
+        let oldest = expiry["oldest_point"].as_u64().expect("a point");
+        let points = oldest..=service.await_point();
+        let verdicts = Vec::from_iter(
+            points.map(|point| backup.json(&format!("backup verify --point {point}"))),
+        );
+        let offset = |name: &str| verdicts[0]["topics"]["t"][0][name].as_i64().expect(name);
+        let name = format!("round-{round}");
+        backup.restore(&node, &format!("--point {oldest} --topic t --as {name}"));
+        node.assert_numbered(&name, offset("start")..offset("end"));
+    }
+    assert!(deleted_objects > 0);
+    service.process.stop();
+}

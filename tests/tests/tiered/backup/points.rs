@@ -1,0 +1,107 @@
+//! How points are written, listed and chosen, and which process may write them.
+
+use std::fs;
+use std::process::Command;
+
+use serde_json::json;
+use trialog_tests::broker::{CLUSTER_ID, binary, run};
+use trialog_tests::cluster::TIMEOUT;
+
+use super::harness::{Backup, Node, Service, result};
+
+#[test]
+fn each_run_copies_only_new_records_and_each_point_can_be_chosen() {
+    let node = Node::start();
+    let backup = Backup::temporary();
+    assert_eq!(result(backup.spawn("backup list"), 1)["count"], 0);
+    node.create_numbered("t", 2);
+    let first = backup.run_once(&node);
+    node.append("t", 2..5);
+    let second = backup.run_once(&node);
+    node.append("t", 5..6);
+    node.cli.text("topic alter t --partitions 2");
+    let third = backup.run_once(&node);
+    assert_eq!(
+        third["topics"],
+        json!({"t": [{"start": 0, "end": 6}, {"start": 0, "end": 0}]})
+    );
+    assert_eq!(backup.occurrences("<record "), 6);
+    assert_eq!(
+        backup.json("backup list --limit 2"),
+        json!({"count": 3, "first": 1, "last": 3, "points": [second, third], "errors": []})
+    );
+
+    let [first_ms, second_ms] =
+        [first, second].map(|point| point["written_ms"].as_i64().expect("a time"));
+    for (name, choice, end) in [
+        ("newest", String::new(), 6),
+        ("numbered", "--point 1".to_owned(), 2),
+        ("at", format!("--at {second_ms}"), 5),
+        ("before", format!("--at {}", second_ms - 1), 2),
+    ] {
+        backup.restore(&node, &format!("--topic t --as {name} {choice}"));
+        node.assert_numbered(name, 0..end);
+    }
+    backup
+        .spawn_restore(
+            &node,
+            &format!("--topic t --as early --at {}", first_ms - 1),
+        )
+        .fails(1, "no point from before that time");
+}
+
+#[test]
+fn a_writer_stops_when_another_has_written_its_point() {
+    let node = Node::start();
+    let backup = Backup::temporary();
+    node.create_numbered("t", 2);
+    let mut service = Service::start(&backup, &node.address, "--interval 200ms");
+    service.await_point();
+    service.process.pause_during(|| {
+        node.append("t", 2..4);
+        backup.run_once(&node);
+        node.append("t", 4..6);
+    });
+    service
+        .process
+        .fails(1, "another process has written points/");
+
+    backup.restore(&node, "--topic t --as winner");
+    node.assert_numbered("winner", 0..4);
+    backup.run_once(&node);
+    backup.expire();
+    assert_eq!(
+        backup.occurrences("<record "),
+        6,
+        "an expiry deletes the data of the stopped writer"
+    );
+    backup.restore(&node, "--topic t --as continued");
+    node.assert_numbered("continued", 0..6);
+}
+
+#[test]
+fn another_cluster_can_restore_a_backup_but_not_continue_it() {
+    const OTHER_ID: &str = "dHJpYWxvZy10ZXN0cy0wMg";
+    let mut node = Node::start();
+    let backup = Backup::temporary();
+    node.create_numbered("t", 2);
+    backup.run_once(&node);
+    let objects = backup.objects();
+
+    let data = node.setup.data().to_owned();
+    let config = node.home.path().join("server.properties");
+    node.while_stopped(|| {
+        fs::remove_dir_all(data).expect("a log directory");
+        run(
+            Command::new(binary())
+                .args(["format", "-t", OTHER_ID, "-c"])
+                .arg(config),
+            TIMEOUT,
+        );
+    });
+    let message = format!("belongs to cluster {CLUSTER_ID}, but the brokers belong to {OTHER_ID}");
+    backup.spawn_once(&node).fails(1, &message);
+    backup.restore(&node, "");
+    node.assert_numbered("t", 0..2);
+    assert_eq!(backup.objects(), objects);
+}

@@ -1,0 +1,117 @@
+//! What a restore gives a topic, and which topics it leaves alone.
+
+use serde_json::json;
+use trialog_tests::client::{PLAIN, Producer};
+use trialog_tests::cluster::until;
+
+use super::harness::{Backup, Node, now_ms, sample};
+
+#[test]
+fn records_offsets_and_properties_survive_a_restore_of_a_restored_cluster() {
+    let source = Node::start();
+    let backup = Backup::temporary();
+    sample::back_up(&source, &backup);
+    let expected = sample::describe(&source);
+
+    let first = Node::start();
+    let outcome = backup.restore(&first, "");
+    assert_eq!(outcome["topics"], json!(["orders", "payments", "state"]));
+    assert_eq!(outcome["groups"], json!(["billing"]));
+    assert_eq!(sample::describe(&first), expected);
+
+    let second = Node::start();
+    let backup = Backup::temporary();
+    backup.run_once(&first);
+    backup.restore(&second, "");
+    assert_eq!(sample::describe(&second), expected);
+}
+
+/// Each cluster gives its first producer the same id, and all batches have the same sequences.
+#[test]
+fn a_new_producer_is_not_taken_for_a_restored_one() {
+    let append = |node: &Node, offset: i64| {
+        let (id, epoch) = node.broker.client().init_producer_id().expect("an id");
+        let producer = Producer {
+            id,
+            epoch,
+            sequence: 0,
+        };
+        node.append_as(producer, now_ms(), "t", offset..offset + 2);
+        id
+    };
+    let mut node = Node::start();
+    node.create_topic("t", 1, &[]);
+    let id = append(&node, 0);
+    for offset in [2, 4] {
+        let backup = Backup::temporary();
+        backup.run_once(&node);
+        node = Node::start();
+        backup.restore(&node, "");
+        assert_eq!(append(&node, offset), id);
+    }
+    node.assert_numbered("t", 0..6);
+}
+
+#[test]
+fn a_restore_never_overwrites_a_topic() {
+    let source = Node::start();
+    let backup = Backup::temporary();
+    source.create_numbered("absent", 2);
+    source.create_numbered("present", 3);
+    source.commit("g", "present", 3);
+    backup.run_once(&source);
+
+    let target = Node::start();
+    target.create_numbered("present", 1);
+    for flags in ["", "--topic absent --as present"] {
+        backup
+            .spawn_restore(&target, flags)
+            .fails(1, "topic present exists");
+    }
+    let plan = backup.restore(&target, "--skip-existing --dry-run");
+    assert_eq!(plan["skipped"], json!(["present"]));
+    assert_eq!(target.topics(), ["present"]);
+
+    assert_eq!(
+        backup.restore(&target, "--skip-existing")["topics"],
+        json!(["absent"])
+    );
+    assert_eq!(
+        backup.restore(&target, "--skip-existing")["topics"],
+        json!([])
+    );
+    target.assert_numbered("absent", 0..2);
+    target.append("present", 1..2);
+    target.assert_numbered("present", 0..2);
+    assert_eq!(target.committed("g", "present"), None);
+}
+
+#[test]
+fn retention_that_would_delete_restored_records_is_suspended() {
+    const CHECK_INTERVAL: &str = "log.retention.check.interval.ms";
+    // The topics inherit their retention, which the target's default must not replace.
+    let source = Node::start_with(&[
+        ("log.retention.ms", "3600000"),
+        (CHECK_INTERVAL, "86400000"),
+    ]);
+    let backup = Backup::temporary();
+    source.create_numbered("recent", 2);
+    source.create_topic("old", 1, &[]);
+    source.append_as(PLAIN, now_ms() - 7_200_000, "old", 0..2);
+    backup.run_once(&source);
+
+    let target = Node::start_with(&[("log.retention.ms", "1"), (CHECK_INTERVAL, "50")]);
+    assert_eq!(
+        backup.restore(&target, "")["suspended_retention"],
+        json!({"old": 3_600_000})
+    );
+    assert_eq!(target.properties("old")["retention.ms"], "-1");
+    assert_eq!(target.properties("recent")["retention.ms"], "3600000");
+
+    backup.restore(&target, "--topic old --as expired --apply-retention");
+    until("retention has deleted the records", || {
+        target.read("expired").offsets == (2..2)
+    });
+    target.assert_numbered("old", 0..2);
+    target.assert_numbered("recent", 0..2);
+}
