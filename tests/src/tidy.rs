@@ -57,6 +57,7 @@ fn is_product_source(path: &str) -> bool {
         || path.starts_with("net/src/")
         || path.starts_with("bin/src/")
         || path.starts_with("bin/client/src/")
+        || (path.starts_with("bin/transfer/") && path.contains("/src/"))
 }
 
 #[cfg(test)]

@@ -82,6 +82,27 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         "sim/src/world/",
         &[&["tests"], &["scenario"], &["actors"], &["host"]],
     ),
+    (
+        "bin/transfer/src/",
+        &[
+            &["mirror", "restore"],
+            &["backup"],
+            &["target"],
+            &["groups", "reader"],
+            &["fetch", "report", "selection", "topics"],
+        ],
+    ),
+    (
+        "bin/transfer/cursor/src/",
+        &[
+            &["cursor"],
+            &["fingerprint"],
+            &["run"],
+            &["stop"],
+            // The fixtures for the tests of the other modules.
+            &["tests"],
+        ],
+    ),
 ];
 
 /// First path segments below the crate's root that a file names: `(byte offset, segment)`.
@@ -199,5 +220,8 @@ mod tests {
         assert_eq!(count(path, "use crate::world::actors::x;"), 1);
         assert_eq!(count(path, "use super::super::actors::x;"), 1);
         assert_eq!(count(path, "use crate::script::x;"), 1);
+        let path = "bin/transfer/src/backup/run.rs";
+        assert_eq!(count(path, "use crate::{Progress, reader::x};"), 0);
+        assert_eq!(count(path, "use crate::{restore::x, target::y};"), 1);
     }
 }

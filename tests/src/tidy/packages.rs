@@ -28,7 +28,8 @@ const HOSTING: &[&str] = &[
 /// A package has only the dependencies that its layer allows, and its manifest does not disable the clippy bans.
 pub fn package_direction(path: &str, manifest: &str) -> Vec<Complaint> {
     let forbidden: &[&str] = match path {
-        _ if path.starts_with("core/") => &[
+        _ if path.starts_with("core/") || path == "bin/transfer/cursor/Cargo.toml" => &[
+            "trialog-client",
             "trialog-sim",
             "trialog-net",
             "trialog-tests",
@@ -48,7 +49,7 @@ pub fn package_direction(path: &str, manifest: &str) -> Vec<Complaint> {
             "libc",
             "tempfile",
         ],
-        "net/Cargo.toml" => &["trialog-sim", "trialog-tests"],
+        "net/Cargo.toml" | "bin/transfer/Cargo.toml" => &["trialog-sim", "trialog-tests"],
         "bin/Cargo.toml" | "bin/client/Cargo.toml" => &["trialog-tests"],
         _ => &[],
     };
@@ -154,6 +155,16 @@ mod tests {
                 "trialog-core.workspace = true\ntokio.workspace = true"
             ),
             vec![]
+        );
+        let client = "trialog-client.workspace = true";
+        assert_eq!(package_direction("bin/transfer/Cargo.toml", client), []);
+        assert_eq!(
+            package_direction("bin/transfer/Cargo.toml", checkers).len(),
+            1
+        );
+        assert_eq!(
+            package_direction("bin/transfer/cursor/Cargo.toml", client).len(),
+            1
         );
         let log = "trialog-log.workspace = true";
         assert_eq!(package_direction("core/group/Cargo.toml", log).len(), 1);

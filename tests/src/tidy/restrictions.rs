@@ -44,7 +44,7 @@ pub fn deterministic_crate(path: &str, source: &str) -> Vec<Complaint> {
     let mut complaints = Vec::new();
     let is_root = (is_deterministic(path) && path.ends_with("src/lib.rs"))
         || path == "bin/src/main.rs"
-        || path == "bin/client/src/lib.rs";
+        || (path.starts_with("bin/") && path.ends_with("/src/lib.rs"));
     if is_root && !code.contains("#![forbid(unsafe_code)]") {
         complaints.push(complaint(path, "must have #![forbid(unsafe_code)]"));
     }
@@ -213,6 +213,8 @@ mod tests {
             ("use std::{fmt, os::unix::net};", "core/src/a.rs"),
             ("fn f() { std::env::args() }", "sim/src/a.rs"),
             ("mod dev;", "bin/src/main.rs"),
+            ("mod reader;", "bin/transfer/src/lib.rs"),
+            ("mod run;", "bin/transfer/cursor/src/lib.rs"),
             ("mod admin;", "core/group/src/lib.rs"),
             ("use std::fs;", "core/log/src/a.rs"),
         ] {
@@ -238,6 +240,9 @@ mod tests {
             ["bin/src/a.rs:1"]
         );
         assert_eq!(restricted_words("sim/base/src/machine.rs", broken), vec![]);
+        for path in ["bin/transfer/src/a.rs", "bin/transfer/cursor/src/a.rs"] {
+            assert_eq!(restricted_words(path, broken).len(), 1, "{path}");
+        }
         let float = "struct S { mean: f64 }";
         assert_eq!(restricted_words("sim/src/a.rs", float).len(), 1);
         assert_eq!(restricted_words("bin/src/a.rs", float), vec![]);
