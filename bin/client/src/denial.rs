@@ -20,6 +20,10 @@ pub fn permission(api: ApiKey, resource: &str) -> String {
         InitProducerId if resource == "cluster" => {
             return "the operation write on any topic".to_owned();
         }
+        Produce if resource == "cluster" => {
+            return "the operation cluster-action on the cluster: an import needs ClusterAction"
+                .to_owned();
+        }
         Produce | InitProducerId => "write",
         Fetch
         | OffsetCommit
@@ -70,4 +74,18 @@ pub fn permission(api: ApiKey, resource: &str) -> String {
         _ => return format!("{} requests on the {resource}", api.name()),
     };
     format!("the operation {operation} on the {resource}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_denied_import_names_the_permission_that_is_missing() {
+        assert!(permission(ApiKey::Produce, "cluster").contains("ClusterAction"));
+        assert_eq!(
+            permission(ApiKey::Produce, "topic"),
+            "the operation write on the topic"
+        );
+    }
 }
