@@ -13,6 +13,7 @@ mod endpoint;
 mod exit;
 mod format;
 mod health;
+mod imports;
 mod listeners;
 mod logging;
 mod output;

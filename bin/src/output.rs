@@ -27,6 +27,25 @@ pub fn joined(values: &[impl ToString]) -> String {
     or_dash((!values.is_empty()).then(|| values.join(",")))
 }
 
+/// `word` as one argument of a shell command. Names from the cluster may contain anything.
+pub fn quoted(word: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:".contains(c);
+    match !word.is_empty() && word.chars().all(is_plain) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r#"'"'"'"#)),
+    }
+}
+
+/// The first few of `names`, and the number of the others.
+pub fn some_of(names: &[impl ToString]) -> String {
+    const NAMED_MAX: usize = 5;
+    let named = Vec::from_iter(names.iter().take(NAMED_MAX).map(ToString::to_string)).join(", ");
+    match names.len().saturating_sub(NAMED_MAX) {
+        0 => named,
+        more => format!("{named} and {more} more"),
+    }
+}
+
 /// A table without borders. Cells are escaped.
 pub fn table<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
     let mut table = Table::new();

@@ -54,6 +54,7 @@ enum Kind {
     BrokerConfig,
     TopicConfig,
     Availability,
+    Import,
 }
 
 impl Finding {
@@ -94,25 +95,6 @@ impl Report {
             }
         }
         text
-    }
-}
-
-/// `word` as one argument of a shell command. Names from the cluster may contain anything.
-fn quoted(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:".contains(c);
-    match !word.is_empty() && word.chars().all(is_plain) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r#"'"'"'"#)),
-    }
-}
-
-/// The first few of `names`, and the number of the others.
-fn some_of(names: &[impl ToString]) -> String {
-    const NAMED_MAX: usize = 5;
-    let named = Vec::from_iter(names.iter().take(NAMED_MAX).map(ToString::to_string)).join(", ");
-    match names.len().saturating_sub(NAMED_MAX) {
-        0 => named,
-        more => format!("{named} and {more} more"),
     }
 }
 

@@ -17,6 +17,7 @@ use super::memory::MemoryBudget;
 use super::outages::Outages;
 use super::transactions::Blocking;
 use super::{LOST_QUORUM_ADVICE, Probes, Responses, is_silent, stalled};
+use crate::imports::Import;
 use crate::output::counted;
 
 /// A node that has not fetched metadata for this long is lagging; a controller-only node counts as down. Nodes fetch
@@ -38,6 +39,8 @@ pub struct Cluster {
     /// Shown like problems, but the cluster is healthy.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<Problem>,
+    /// Empty without the right to describe the cluster's properties.
+    pub imports: Vec<Import>,
     pub blocking_transactions: Vec<Blocking>,
     pub balance: Balance,
     /// The reachable brokers that run Apache Kafka.
@@ -164,6 +167,7 @@ impl Cluster {
             topics,
             problems,
             notes: Vec::new(),
+            imports: Vec::new(),
             blocking_transactions: blocking,
             balance: Balance::default(),
             kafka_brokers: probes

@@ -5,6 +5,7 @@
 mod balance;
 mod cluster;
 mod disks;
+mod importing;
 mod memory;
 mod mixed;
 mod outages;
@@ -37,6 +38,7 @@ use trialog_core::wire::{
 };
 
 use crate::exit::{self, Failure};
+use crate::imports::{self, Sources};
 use crate::output::plain;
 use crate::tools::options::Bootstrap;
 use balance::Balance;
@@ -78,6 +80,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     memory::check(&mut cluster, &probes);
     disks::check(&mut cluster, &probes);
     replicas::check(&mut cluster, &probes);
+    importing::check(&mut cluster, &responses, &probes);
     cluster.balance =
         Balance::of(&responses, &probes, epoch_ms(SystemTime::now())).unwrap_or_default();
     match args.json {
@@ -111,6 +114,7 @@ pub struct Probe {
     disks: Vec<DiskReport>,
     concerns: Vec<ConcernReport>,
     balance: Option<Settings>,
+    imports: Option<Sources>,
 }
 
 /// One broker's description of its cluster.
@@ -206,15 +210,17 @@ fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<P
     ]
     .map(|request| broker.call(&request(id?)).ok());
     let budgets = Vec::from_iter(memory.iter().flat_map(memory_report::read));
-    // The budgets show that the release has self-healing, and that the user may describe properties.
+    // The budgets show that the release has self-healing and imports, and that the user may
+    // describe properties.
+    let id = id.filter(|_| !budgets.is_empty());
     let balance = id
-        .filter(|_| !budgets.is_empty())
         .and_then(|id| {
             broker
                 .call(&trialog_client::balance::request(Some(id)))
                 .ok()
         })
         .and_then(|response| trialog_client::balance::read(&response).ok());
+    let imports = id.and_then(|_| imports::parse(&broker.call(&imports::request()).ok()?).ok());
     Ok(Probe {
         log_dirs: response
             .map(|response| response.results)
@@ -224,6 +230,7 @@ fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<P
         disks: disks.iter().flat_map(disk_report::read).collect(),
         concerns: replicas.iter().flat_map(replica_report::read).collect(),
         balance,
+        imports,
     })
 }
 

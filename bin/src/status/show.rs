@@ -108,6 +108,7 @@ mod tests {
             }],
             topics: Vec::new(),
             notes: Vec::new(),
+            imports: Vec::new(),
             blocking_transactions: Vec::new(),
             balance: Default::default(),
             kafka_brokers: Vec::new(),

@@ -12,6 +12,7 @@ use trialog_core::wire::metadata_response::MetadataResponseTopic;
 use super::delete_records;
 use super::options::{Options, name};
 use crate::exit::Failure;
+use crate::imports::{self, Import};
 use crate::output::{counted, joined, or_dash, plain, table};
 
 /// The arguments of `trialog topic`.
@@ -106,6 +107,9 @@ struct Deletion {
 struct Description {
     name: String,
     id: String,
+    /// Set while the topic rejects writes, if the user may describe the cluster's properties.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    import: Option<Import>,
     configs: Configs,
     partitions: Vec<Partition>,
 }
@@ -157,9 +161,12 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
             topics,
             all_configs,
         } => {
-            client.partitions(topics, &[])?;
+            for topic in topics {
+                require_topic(client, topic)?;
+            }
+            let sources = import_sources(client);
             options.print_each(topics, "\n\n", |topic| {
-                let description = describe(client, topic, *all_configs)?;
+                let description = describe(client, topic, *all_configs, &sources)?;
                 Ok((description.text(), description))
             })
         }
@@ -283,7 +290,38 @@ pub(super) fn reject_internal(topic: &MetadataResponseTopic, change: &str) -> Re
     )))
 }
 
-fn describe(client: &mut Client, name: &Str, all_configs: bool) -> Result<Description, Failure> {
+/// The imports that the broker enforces. A user who may describe only topics sees none.
+fn import_sources(client: &mut Client) -> imports::Sources {
+    let mut sources = imports::read(client).unwrap_or_default();
+    sources.retain(|_, source| source.is_some());
+    sources
+}
+
+/// The usual advice for a missing topic is to create it, but a marked one would reject writes.
+fn require_topic(client: &mut Client, name: &Str) -> Result<(), Failure> {
+    if client.find_topic(name)?.is_some() {
+        return Ok(());
+    }
+    let Some(source) = import_sources(client).remove(name.as_str()) else {
+        return client.topic(name).map(drop).map_err(Failure::from);
+    };
+    let import = Import {
+        topic: name.to_string(),
+        source,
+        exists: false,
+    };
+    Err(Failure::failed(plain(&format!(
+        "topic {name} does not exist, but an import has marked its name, so a new one would reject writes. {}",
+        import.note().advice()
+    ))))
+}
+
+fn describe(
+    client: &mut Client,
+    name: &Str,
+    all_configs: bool,
+    sources: &imports::Sources,
+) -> Result<Description, Failure> {
     let topic = client.topic(name)?;
     let keys = partitions_of(&topic);
     let starts = offsets::list_available(client, &keys, EARLIEST);
@@ -303,6 +341,11 @@ fn describe(client: &mut Client, name: &Str, all_configs: bool) -> Result<Descri
     Ok(Description {
         name: name.to_string(),
         id: topic.topic_id.to_string(),
+        import: sources.get(name.as_str()).map(|source| Import {
+            topic: name.to_string(),
+            source: source.clone(),
+            exists: true,
+        }),
         configs: admin::topic_configs(client, name, all_configs)?,
         partitions: partitions.collect(),
     })
@@ -347,6 +390,9 @@ impl Description {
                 plain(name),
                 plain(value.as_deref().unwrap_or_default())
             );
+        }
+        if let Some(note) = self.import.as_ref().map(Import::note) {
+            text += &format!("\n{}\n  {}\n", plain(&note.what), plain(&note.advice()));
         }
         let rows = self.partitions.iter().map(|row| {
             [

@@ -10,6 +10,8 @@ use trialog_core::wire::describe_configs_response::DescribeConfigsResourceResult
 use trialog_core::wire::metadata_response::MetadataResponsePartition;
 use trialog_core::wire::{DescribeConfigsRequest, ErrorCode, Str};
 
+use crate::imports::{self, Sources};
+
 /// The most topics in one DescribeConfigs request.
 const TOPICS_AT_ONCE: usize = 500;
 
@@ -23,6 +25,7 @@ pub struct Inventory {
     pub brokers: BTreeMap<i32, Broker>,
     pub voters: Vec<i32>,
     pub topics: Vec<Topic>,
+    pub imports: Sources,
 }
 
 #[derive(Default)]
@@ -81,6 +84,7 @@ impl Inventory {
         for topics in inventory.topics.chunks_mut(TOPICS_AT_ONCE) {
             client.retry(|client| read_topic_properties(client, topics))?;
         }
+        inventory.imports = client.retry(imports::read)?;
         Ok(inventory)
     }
 }

@@ -1,12 +1,13 @@
-//! Decides which features and partitions block a migration. Pure.
+//! Decides which features, imports and partitions block a migration. Pure.
 
 use std::collections::BTreeMap;
 
 use trialog_core::metadata::features::{self, METADATA_VERSION, METADATA_VERSION_MIN};
 
 use super::inventory::{Inventory, Topic};
-use super::{Finding, Kind, Report, quoted, settings, some_of};
-use crate::output::counted;
+use super::{Finding, Kind, Report, settings};
+use crate::imports;
+use crate::output::{counted, quoted, some_of};
 
 /// The smallest quorum that keeps a majority while one voter is down.
 const VOTERS_MIN: usize = 3;
@@ -17,6 +18,7 @@ const VERIFICATION_FROM: i16 = 12;
 pub fn check(cluster: &Inventory, is_rolling: bool) -> Report {
     let mut report = Report::default();
     check_features(cluster, &mut report);
+    check_imports(cluster, &mut report);
     settings::check_topics(cluster, &mut report);
     settings::check_brokers(cluster, &mut report);
     if is_rolling {
@@ -63,6 +65,29 @@ fn check_features(cluster: &Inventory, report: &mut Report) {
         }
     };
     report.blockers.push(finding);
+}
+
+fn check_imports(cluster: &Inventory, report: &mut Report) {
+    let bootstrap = quoted(&cluster.bootstrap);
+    let exists = |name: &str| {
+        cluster
+            .topics
+            .iter()
+            .any(|topic| topic.name.as_str() == name)
+    };
+    for note in imports::notes(&imports::list(&cluster.imports, exists)) {
+        let what = format!(
+            "{} Only Trialog 0.6.0 and later enforce that, so end the import before you replace a node.",
+            note.what
+        );
+        let command = note
+            .command
+            .map(|command| format!("{command} --bootstrap-server {bootstrap}"));
+        report.blockers.push(Finding {
+            commands: Vec::from_iter(command),
+            ..Finding::new(Kind::Import, what, note.to_do)
+        });
+    }
 }
 
 fn check_availability(cluster: &Inventory, report: &mut Report) {

@@ -10,8 +10,9 @@ use trialog_core::group::{consumer, streams};
 use trialog_core::sasl::{self, Mechanism};
 
 use super::inventory::{Broker, Inventory, Property};
-use super::{Finding, Kind, Report, quoted, some_of};
+use super::{Finding, Kind, Report};
 use crate::listeners;
+use crate::output::{quoted, some_of};
 
 type Properties = BTreeMap<String, String>;
 

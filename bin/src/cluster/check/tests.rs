@@ -48,6 +48,7 @@ fn cluster(properties: &[(&str, &str)]) -> Inventory {
         brokers: [1, 2, 3].map(broker).into(),
         voters: vec![1, 2, 3],
         topics: vec![topic("t", 3, 3, 2)],
+        imports: Default::default(),
     }
 }
 
@@ -80,6 +81,22 @@ fn a_prepared_cluster_has_no_findings() {
     assert_eq!(
         rules::check(&cluster(&[]), true).text(),
         "Nothing blocks a migration to Trialog. No feature needs a downgrade."
+    );
+}
+
+#[test]
+fn an_unfinished_import_blocks() {
+    let mut cluster = cluster(&[]);
+    cluster
+        .imports
+        .insert("t".to_owned(), Some("mirror:c:1".to_owned()));
+    cluster.imports.insert("gone".to_owned(), None);
+    assert_blockers(
+        &cluster,
+        &[
+            "trialog mirror promote",
+            "--delete-config trialog.import.gone --bootstrap-server kafka:9092",
+        ],
     );
 }
 

@@ -41,6 +41,7 @@ fn report(settings: Settings, fenced: Option<i32>, replicas: &[&[i32]]) -> Balan
         disks: Vec::new(),
         concerns: Vec::new(),
         balance: Some(settings),
+        imports: None,
     };
     let probes = Probes::from([(4, Ok(probe))]);
     let observed = Observed {
