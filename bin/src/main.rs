@@ -31,6 +31,7 @@ mod start;
 mod status;
 mod systemd;
 mod tools;
+mod transfer;
 
 use std::process::ExitCode;
 
@@ -91,6 +92,22 @@ enum Command {
     Dump(dump::Args),
     /// Operate a cluster: move replicas, elect leaders, add or remove nodes, and show disks and feature levels. Works with Apache Kafka, too.
     Cluster(cluster::Args),
+    /// Copy topics from any Kafka with the same offsets, and switch over to this cluster.
+    ///
+    /// --from and --from-config describe the source. --bootstrap-server, --command-config and -X
+    /// describe the Trialog cluster that gets the topics.
+    Mirror(transfer::mirror::Args),
+    /// Back up a cluster to S3 or a directory, and manage the backup. Works with Apache Kafka, too.
+    Backup(transfer::backup::Args),
+    /// Restore a cluster or some topics from a backup, with the same offsets.
+    ///
+    /// It never overwrites a topic, and only reads the backup. The topics reject writes until they
+    /// are complete. After an interruption, the same command continues. The exit code is 1 if the
+    /// backup is damaged.
+    #[command(
+        after_help = "Example: trialog restore s3://backups/production --at -15m --topic orders --as orders-before"
+    )]
+    Restore(transfer::restore::Args),
     /// Create, list, describe, alter and delete topics, and delete their oldest records.
     Topic(tools::topic::Args),
     /// List, describe, reset and delete consumer groups.
@@ -181,6 +198,9 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Recover(args) => recover::run(&args),
         Command::Dump(args) => dump::run(&args),
         Command::Cluster(args) => cluster::run(&args),
+        Command::Mirror(args) => transfer::mirror::run(&args),
+        Command::Backup(args) => transfer::backup::run(&args),
+        Command::Restore(args) => transfer::restore::run(&args),
         Command::Topic(args) => tools::topic::run(&args),
         Command::Group(args) => tools::group::run(&args),
         Command::Transaction(args) => tools::transaction::run(&args),

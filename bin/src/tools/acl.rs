@@ -154,16 +154,7 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
         }
     };
     options.print(&Vec::from_iter(acls.iter().map(Row::of)), |rows| {
-        let header = [
-            "principal",
-            "permission",
-            "operation",
-            "resource",
-            "name",
-            "pattern",
-            "host",
-        ];
-        let table = table(header, rows.iter().map(Row::cells));
+        let table = table_of(&acls);
         match verb {
             Some(verb) if rows.is_empty() => {
                 format!("{verb} nothing: no ACL matches. See `trialog acl list`.")
@@ -172,6 +163,20 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
             None => table,
         }
     })
+}
+
+/// The table of `trialog acl list`.
+pub fn table_of(acls: &[Acl]) -> String {
+    let header = [
+        "principal",
+        "permission",
+        "operation",
+        "resource",
+        "name",
+        "pattern",
+        "host",
+    ];
+    table(header, acls.iter().map(|acl| Row::of(acl).cells()))
 }
 
 impl Selection {

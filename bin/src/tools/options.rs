@@ -14,7 +14,7 @@ use trialog_core::wire::reader::STRING_BYTES_MAX;
 use self::properties::ClientProperties;
 use crate::dev;
 use crate::exit::{self, Failure};
-use crate::output::plain;
+use crate::output::{plain, quoted};
 
 /// Which cluster to connect to, and how.
 #[derive(clap::Args)]
@@ -67,6 +67,23 @@ impl Bootstrap {
         ))
     }
 
+    /// The flags that connect a suggested command to the same cluster, each after a space. The
+    /// values of `-X` are left out, because they may be passwords.
+    pub fn flags(&self) -> String {
+        let mut flags = String::new();
+        let addresses = self.addresses().unwrap_or_default();
+        if !addresses.is_empty() {
+            flags += &format!(" --bootstrap-server {}", quoted(&addresses.join(",")));
+        }
+        if let Some(path) = &self.command_config {
+            flags += &format!(" --command-config {}", quoted(&path.to_string_lossy()));
+        }
+        for property in &self.properties.values {
+            flags += &format!(" --command-property {}=VALUE", quoted(property.name()));
+        }
+        flags
+    }
+
     /// The addresses that override `bootstrap.servers`. Those of the environment do not override `-X`.
     fn addresses(&self) -> Result<&[String], Failure> {
         let mut names = self
@@ -102,16 +119,8 @@ impl Options {
     /// Connects to the cluster. The exit code is 2 if no broker responds, and 1 if a certificate or credential is rejected.
     pub fn connect(&self) -> Result<Client, Failure> {
         let (servers, connector) = self.bootstrap.load()?;
-        Client::connect(servers, connector, self.timeout).map_err(|error| match error.is_retriable {
-            false => error.into(),
-            true => Failure {
-                code: 2,
-                message: format!(
-                    "{}. Pass the address of a running broker with --bootstrap-server HOST:PORT.",
-                    plain(&error.message)
-                ),
-            },
-        })
+        Client::connect(servers, connector, self.timeout)
+            .map_err(|error| connection_failure(error, "--bootstrap-server"))
     }
 
     /// Prints `result` as one line of JSON, or else its `text`.
@@ -160,6 +169,20 @@ impl From<Error> for Failure {
     }
 }
 
+/// The failure to connect to the brokers that `flag` names.
+pub fn connection_failure(error: Error, flag: &str) -> Failure {
+    if !error.is_retriable {
+        return error.into();
+    }
+    Failure {
+        code: 2,
+        message: format!(
+            "{}. Pass the address of a running broker with {flag} HOST:PORT.",
+            plain(&error.message)
+        ),
+    }
+}
+
 /// Parses a topic name or group id.
 pub fn name(text: &str) -> Result<Str, String> {
     match text.len() {
@@ -168,7 +191,8 @@ pub fn name(text: &str) -> Result<Str, String> {
     }
 }
 
-fn timeout(text: &str) -> Result<Duration, &'static str> {
+/// Parses the value of `--timeout`.
+pub fn timeout(text: &str) -> Result<Duration, &'static str> {
     let limit = Duration::from_secs(24 * 3600);
     humantime::parse_duration(text)
         .ok()

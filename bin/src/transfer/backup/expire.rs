@@ -1,0 +1,64 @@
+//! `trialog backup expire`: deletes the points that are older than a restore needs.
+
+use std::time::Duration;
+
+use trialog_net::objects::bucket::Access;
+use trialog_transfer::backup::{self, Choice, Expiry, Removal};
+
+use crate::exit::Failure;
+use crate::output::counted;
+use crate::transfer::flags::Common;
+use crate::transfer::location::{Location, NO_BACKUP};
+use crate::transfer::session::Session;
+use crate::transfer::text::Text;
+use crate::transfer::time;
+
+#[derive(clap::Args)]
+pub struct Args {
+    #[command(flatten)]
+    location: Location,
+    /// How far back a restore must be able to go, such as 7d. The newest complete point always
+    /// stays.
+    #[arg(long, value_name = "DURATION", value_parser = time::retention)]
+    keep: Duration,
+    /// Count the points and objects, and delete nothing.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+pub fn run(args: &Args, common: &Common) -> Result<(), Failure> {
+    let session = Session::command(common);
+    // Write access would create a mistyped directory, or remove temporary files from another one.
+    let read_only = args.location.open(Access::Read, &session)?;
+    let (numbers, _) = backup::list(&read_only, Choice::Newest, 0)?;
+    if numbers.is_empty() {
+        return Err(Failure::failed(NO_BACKUP));
+    }
+    let (store, removal) = if args.dry_run {
+        (read_only, Removal::DryRun)
+    } else {
+        (
+            args.location.open(Access::Write, &session)?,
+            Removal::Delete,
+        )
+    };
+    let keep_ms = i64::try_from(args.keep.as_millis()).unwrap_or(i64::MAX);
+    let expiry = backup::expire(&store, time::now_ms() - keep_ms, removal)?;
+    session.print(&expiry, |expiry| text(expiry, removal))
+}
+
+fn text(expiry: &Expiry, removal: Removal) -> Text {
+    let verb = match removal {
+        Removal::Delete => "Deleted",
+        Removal::DryRun => "Would delete",
+    };
+    let mut text = Text::default();
+    text.paragraph(format_args!(
+        "{verb} {}, {} and {}. The oldest point that remains is {}.",
+        counted(expiry.points, "point"),
+        counted(expiry.objects, "data object"),
+        counted(expiry.indexes, "index object"),
+        expiry.oldest_point
+    ));
+    text
+}

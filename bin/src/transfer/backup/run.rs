@@ -1,0 +1,75 @@
+//! `trialog backup run`: writes one point, or runs as a service.
+
+use std::time::Duration;
+
+use trialog_net::objects::bucket::Access;
+use trialog_transfer::Pattern;
+use trialog_transfer::backup::{self, RunOptions};
+
+use crate::exit::Failure;
+use crate::tools::options::Bootstrap;
+use crate::transfer::cluster::Cluster;
+use crate::transfer::flags::{Common, selection};
+use crate::transfer::location::Location;
+use crate::transfer::metrics::Family;
+use crate::transfer::session::{MetricsFlag, Session};
+use crate::transfer::text::Text;
+use crate::transfer::{point, time};
+
+#[derive(clap::Args)]
+pub struct Args {
+    #[command(flatten)]
+    location: Location,
+    /// End after one complete point, which has everything that the cluster has now.
+    #[arg(long)]
+    once: bool,
+    /// Back up only the topics whose entire name matches this regular expression. Repeatable.
+    /// Default: all but the internal topics.
+    #[arg(long, value_name = "PATTERN")]
+    topics: Vec<Pattern>,
+    /// Leave out the topics that match. Repeatable.
+    #[arg(long, value_name = "PATTERN")]
+    exclude: Vec<Pattern>,
+    /// Leave out the ACLs, the quotas and the names of the SCRAM users.
+    #[arg(long)]
+    no_access: bool,
+    /// The time between two points. With --once, it decides how often a long copy is saved.
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = time::interval)]
+    interval: Duration,
+    /// The least time between two full copies of a compacted partition. A new copy lets the
+    /// overwritten records expire.
+    #[arg(long, value_name = "DURATION", default_value = "1d", value_parser = time::long_interval)]
+    recopy_interval: Duration,
+    #[command(flatten)]
+    metrics: MetricsFlag,
+    #[command(flatten, next_help_heading = "Common options")]
+    bootstrap: Bootstrap,
+}
+
+/// Without `--once`, it returns only with a failure.
+pub fn run(args: &Args, common: &Common) -> Result<(), Failure> {
+    let source = Cluster::load(&args.bootstrap)?;
+    let options = RunOptions {
+        topics: selection(&args.topics, &args.exclude),
+        with_access: !args.no_access,
+        interval: args.interval,
+        recopy_interval: args.recopy_interval,
+    };
+    let session = if args.once {
+        Session::command(common)
+    } else {
+        Session::service(common, args.interval)?
+    };
+    session.serve_metrics(&args.metrics, Family::Backup)?;
+    let store = args.location.open(Access::Write, &session)?;
+    if !args.once {
+        let Err(error) = backup::run(source.wait(&session)?, store, &options);
+        return Err(error.into());
+    }
+    let summary = backup::run_once(source.connect(&session)?, store, &options)?;
+    session.print(&summary, |summary| {
+        let mut text = Text::default();
+        point::describe(&mut text, summary);
+        text
+    })
+}

@@ -1,0 +1,37 @@
+//! Where a backup is stored.
+
+use trialog_client::properties::Override;
+use trialog_net::objects::bucket::Access;
+use trialog_transfer::backup::Store;
+
+use super::flags::by_name;
+use super::session::Session;
+use crate::exit::Failure;
+
+pub const NO_BACKUP: &str =
+    "there is no backup at this location. Check the URL, or write one with `trialog backup run`.";
+
+#[derive(clap::Args)]
+pub struct Location {
+    /// The backup: s3://BUCKET/PREFIX, or a directory.
+    url: String,
+    /// Set endpoint, region, allow.http or another setting of S3. It overrides the AWS_* variable
+    /// of that name. Keep credentials in those variables. Repeatable.
+    #[arg(long, value_name = "NAME=VALUE")]
+    s3: Vec<Override>,
+}
+
+impl Location {
+    /// The `session` has installed the panic hook, which must come before a store.
+    pub fn open(&self, access: Access, session: &Session) -> Result<Store, Failure> {
+        let settings = by_name("--s3", &self.s3)?;
+        Store::open(
+            &self.url,
+            &settings,
+            access,
+            session.timeout,
+            &session.observer(),
+        )
+        .map_err(|error| error.of("cannot open the backup:").into())
+    }
+}

@@ -1,0 +1,19 @@
+//! `trialog mirror`, `trialog backup` and `trialog restore`: their flags, output and metrics.
+//!
+//! The package `trialog-transfer` does the work, and defines the JSON of the results.
+
+pub mod backup;
+mod cluster;
+mod console;
+mod flags;
+mod location;
+mod metrics;
+pub mod mirror;
+mod point;
+pub mod restore;
+mod session;
+mod text;
+mod time;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,72 @@
+//! The flags that choose a point of a backup, and the text that describes one.
+
+use trialog_transfer::backup::{Choice, Summary};
+
+use super::text::Text;
+use super::time::{self, ago, utc};
+use crate::output::counted;
+
+pub const INCOMPLETE: &str = "The backup was behind, so the partitions end at different times, and compacted topics may lack keys.";
+
+#[derive(clap::Args)]
+pub struct When {
+    /// The point with this number. Default: the newest complete one.
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
+    point: Option<u64>,
+    /// The newest complete point that was written by this time: 2026-01-01T12:00:00Z, milliseconds
+    /// since the epoch, or -15m. A time without a zone is in UTC.
+    #[arg(long, value_name = "TIME", conflicts_with = "point", allow_hyphen_values = true, value_parser = time::parse)]
+    at: Option<i64>,
+}
+
+impl When {
+    pub fn choice(&self) -> Choice {
+        match (self.point, self.at) {
+            (Some(number), _) => Choice::Number(number),
+            (None, Some(time_ms)) => Choice::At(time_ms),
+            (None, None) => Choice::Newest,
+        }
+    }
+}
+
+/// Adds what a point has, and what it lacks.
+pub fn describe(text: &mut Text, point: &Summary) {
+    text.paragraph(format_args!(
+        "Point {} of cluster {} was written at {}, {}.",
+        point.point,
+        point.cluster_id,
+        utc(point.written_ms),
+        ago(point.written_ms)
+    ));
+    text.detail(format_args!(
+        "It has {}, {}, {}, {} and {}.",
+        counted(point.topics.len(), "topic"),
+        counted(point.topics.values().map(Vec::len).sum(), "partition"),
+        counted(point.groups, "group"),
+        counted(point.acls, "ACL"),
+        counted(point.quotas, "quota")
+    ));
+    if !point.is_complete {
+        text.detail(format_args!("It is incomplete. {INCOMPLETE}"));
+    }
+    if let Some(time_ms) = point.covers_ms {
+        text.detail(format_args!(
+            "It has the records from before {}.",
+            utc(time_ms)
+        ));
+    }
+    if let Some(time_ms) = point.groups_ms {
+        text.detail(format_args!("Its group offsets are from {}.", utc(time_ms)));
+    }
+    let holes = point.holes.iter().map(|(partition, offsets)| {
+        format!(
+            "{partition}: offsets {} to {}",
+            offsets.start,
+            offsets.end - 1
+        )
+    });
+    text.list(
+        "The backup has holes, where the source deleted records before they were copied:",
+        holes,
+    );
+}
