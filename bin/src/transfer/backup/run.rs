@@ -9,7 +9,7 @@ use trialog_transfer::backup::{self, RunOptions};
 use crate::exit::Failure;
 use crate::tools::options::Bootstrap;
 use crate::transfer::cluster::Cluster;
-use crate::transfer::flags::{Common, selection};
+use crate::transfer::flags::{Common, GroupFlags, selection};
 use crate::transfer::location::Location;
 use crate::transfer::metrics::Family;
 use crate::transfer::session::{MetricsFlag, Session};
@@ -30,6 +30,8 @@ pub struct Args {
     /// Leave out the topics that match. Repeatable.
     #[arg(long, value_name = "PATTERN")]
     exclude: Vec<Pattern>,
+    #[command(flatten)]
+    groups: GroupFlags,
     /// Leave out the ACLs, the quotas and the names of the SCRAM users.
     #[arg(long)]
     no_access: bool,
@@ -51,6 +53,7 @@ pub fn run(args: &Args, common: &Common) -> Result<(), Failure> {
     let source = Cluster::load(&args.bootstrap)?;
     let options = RunOptions {
         topics: selection(&args.topics, &args.exclude),
+        groups: args.groups.selection(),
         with_access: !args.no_access,
         interval: args.interval,
         recopy_interval: args.recopy_interval,
