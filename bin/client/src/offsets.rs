@@ -87,6 +87,10 @@ fn parse_time(text: &str) -> Option<i64> {
             .checked_sub(humantime::parse_duration(age).ok()?)
             .map(epoch_ms);
     }
+    // After a fraction of a second, the parser would ignore a time zone.
+    if text.contains('+') && !text.ends_with("+00:00") {
+        return None;
+    }
     let date_time = humantime::parse_rfc3339_weak(text)
         .or_else(|_| humantime::parse_rfc3339(&format!("{text}T00:00:00Z")));
     date_time.ok().map(epoch_ms)
@@ -265,6 +269,7 @@ mod tests {
             "é",
             "9223372036854775808",
             "@2026-01-01T00:00:00+02:00",
+            "@2026-01-01T00:00:00.5+02:00",
         ] {
             assert!(text.parse::<Position>().is_err(), "{text}");
         }

@@ -159,7 +159,11 @@ pub fn abort_in_partition(
         let topics = markers.iter().flat_map(|marker| &marker.topics);
         let result = topics.flat_map(|topic| &topic.partitions).next();
         let result = result.ok_or_else(|| Error::omitted(partition))?;
-        Error::check(result.error_code, None, &action)
+        let is_importing = result.error_code == ErrorCode::POLICY_VIOLATION;
+        let detail = is_importing.then_some(Str::from_static(
+            "the topic is being imported, and its mirror or restore ends the transaction",
+        ));
+        Error::check(result.error_code, detail.as_ref(), &action)
     })
 }
 
@@ -199,4 +203,28 @@ pub fn fence(client: &mut Client, id: &Str) -> Result<()> {
             &action,
         )
     })
+}
+
+/// The transactions that are open in `partitions`. Does not retry.
+pub fn open_in(
+    client: &mut Client,
+    partitions: &[TopicPartition],
+) -> Result<BTreeSet<OpenTransaction>> {
+    let routes = client.route(partitions.to_vec())?;
+    let mut open = BTreeSet::new();
+    for (leader, partitions) in &routes.by_leader {
+        let response = client.call(leader, &describe_producers(partitions))?;
+        for topic in &response.topics {
+            for result in &topic.partitions {
+                let partition = TopicPartition::new(&topic.name, result.partition_index);
+                Error::check(
+                    result.error_code,
+                    result.error_message.as_ref(),
+                    format_args!("describe the producers of {partition}"),
+                )?;
+            }
+        }
+        open.extend(open_transactions(&response));
+    }
+    routes.error.map_or(Ok(open), Err)
 }

@@ -97,6 +97,15 @@ fn connect(responses: &Responses, probes: &Probes) -> BTreeMap<i32, Broker> {
         }
     }
     for topic in &responses.metadata.topics {
+        // The coordinators of an imported topic are in another cluster.
+        if responses
+            .imports
+            .as_ref()
+            .zip(topic.name.as_deref())
+            .is_some_and(|(imports, name)| imports.contains_key(name))
+        {
+            continue;
+        }
         for (partition, state) in partitions_of(topic).into_iter().zip(&topic.partitions) {
             if let Some(leader) = brokers.get_mut(&state.leader_id) {
                 leader.leads.push(partition);

@@ -181,7 +181,7 @@ impl Source {
             3 => (control(Control::Commit, producer, base), true),
             4 => (control(Control::Abort, producer, base), true),
             5 => (cleaned(&plain(offsets), 1), true),
-            6 => (cleaned(&idempotent(producer, offsets), 0), true),
+            6 => (cleaned(&idempotent(producer, offsets), 0), false),
             7 => (cleaned(&plain(offsets), 0), false),
             8 => (cleaned(&control(Control::Commit, producer, base), 0), false),
             _ => (control(Control::Unknown, producer, base), false),

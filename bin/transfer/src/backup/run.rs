@@ -19,8 +19,8 @@ use crate::{Progress, Selection, now_ms, topics};
 
 /// An incomplete point is written at this many extents, which bounds the memory and an index.
 const EXTENTS_MAX: usize = 200_000;
-/// How long after its survey a point waits for the markers that make its group offsets safe.
-const MARKER_WAIT_MS: i64 = 3000;
+/// How long a point waits for the markers that make its group offsets safe.
+const MARKER_WAIT: Duration = Duration::from_secs(3);
 
 /// The settings of a backup.
 #[derive(Clone, Debug)]
@@ -72,6 +72,8 @@ struct Backup<'a> {
     /// What the last point has, and when it was written.
     progress: Progress,
     written_at: Instant,
+    /// Since when the next complete point waits only for markers.
+    ready_at: Option<Instant>,
 }
 
 impl<'a> Backup<'a> {
@@ -109,6 +111,7 @@ impl<'a> Backup<'a> {
             packer: Packer::new(store.clone()),
             store,
             written_at: Instant::now(),
+            ready_at: None,
         };
         backup.follow(survey)?;
         Ok(backup)
@@ -202,18 +205,22 @@ impl<'a> Backup<'a> {
         self.histories.point.groups_ms != self.inherited_groups_ms
     }
 
-    fn is_point_due(&self, covers_ms: i64) -> bool {
+    fn is_point_due(&mut self, covers_ms: i64) -> bool {
         let point = &self.histories.point;
-        let awaits_markers = match point.groups_ms {
-            Some(groups_ms) => groups_ms != covers_ms && now_ms() - covers_ms < MARKER_WAIT_MS,
-            None => true,
-        };
-        point.covers_ms != Some(covers_ms) && !awaits_markers && self.histories.have_every_key()
+        let has_first_groups =
+            self.has_own_groups() && self.progress.groups_ms == self.inherited_groups_ms;
+        let is_new = point.covers_ms != Some(covers_ms) || has_first_groups;
+        if !is_new || point.groups_ms.is_none() || !self.histories.have_every_key() {
+            return false;
+        }
+        let waited = self.ready_at.get_or_insert_with(Instant::now).elapsed();
+        point.groups_ms == Some(covers_ms) || waited >= MARKER_WAIT.min(self.options.interval)
     }
 
     fn write_point(&mut self, covers_ms: Option<i64>) -> Result<Summary> {
         if let Some(covers_ms) = covers_ms {
             self.histories.complete_point(covers_ms);
+            self.ready_at = None;
         }
         let point = &mut self.histories.point;
         // A search by time needs them in order, also if the clock is set back.

@@ -123,7 +123,7 @@ pub fn promote(
 /// Promotes the topics as they are, without their source.
 pub fn force_promote(mut target: Client, names: &[String]) -> Result<Promotion> {
     let imports = mirrored(&mut target, names)?;
-    let partitions = Listing::read(&mut target, &|name| imports.contains_key(name))?.partitions();
+    let partitions = await_listing(&mut target, &imports)?.partitions();
     offsets::raise_to_starts(&mut target, &partitions)?;
     let lags = imports
         .iter()

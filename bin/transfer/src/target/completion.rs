@@ -1,13 +1,16 @@
 //! Turns imported topics into ordinary ones.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use trialog_client::configs::{self, Operation};
-use trialog_client::transactions::{self, OpenTransaction};
-use trialog_client::{Client, Error, Result, TopicPartition};
+use trialog_client::transactions;
+use trialog_client::{Client, Result, TopicPartition};
 use trialog_core::metadata::import::PRODUCER_ID_MIN;
+use trialog_cursor::Run;
 
 use super::imports::{self, Imports};
+use super::writer::Writer;
 
 /// Aborts the open transactions, sets the retention, and ends the imports. It can be repeated until
 /// that last step. Returns the number of abort markers.
@@ -16,7 +19,7 @@ pub fn complete(
     imports: &Imports,
     partitions: &[TopicPartition],
 ) -> Result<usize> {
-    let aborted = abort_transactions(client, partitions)?;
+    let aborted = import_aborts(client, partitions)?;
     let retention = imports.iter().map(|(topic, import)| {
         let properties = import.retention.clone().into_iter();
         (
@@ -33,44 +36,41 @@ pub fn complete(
 }
 
 /// No coordinator knows an imported transaction, so it would block `read_committed` forever.
-fn abort_transactions(client: &mut Client, partitions: &[TopicPartition]) -> Result<usize> {
-    let mut open = client.retry(|client| open_transactions(client, partitions))?;
-    open.retain(|transaction| transaction.producer_id >= PRODUCER_ID_MIN);
-    for transaction in &open {
-        let partition = std::slice::from_ref(&transaction.partition);
-        let result = transactions::abort_in_partition(
-            client,
-            &transaction.partition,
-            transaction.start_offset,
-        );
-        // A running mirror may have imported the real marker.
-        if result.is_err() && open_transactions(client, partition)?.contains(transaction) {
-            result?;
+fn import_aborts(client: &mut Client, partitions: &[TopicPartition]) -> Result<usize> {
+    let mut writer = Writer::new(client);
+    let mut aborted = 0;
+    client.retry(|client| {
+        let mut counts: BTreeMap<TopicPartition, usize> = BTreeMap::new();
+        for transaction in transactions::open_in(client, partitions)? {
+            *counts.entry(transaction.partition).or_default() += 1;
         }
-    }
-    Ok(open.len())
+        // The markers take the offsets of a hole after the end.
+        let mut holes = BTreeMap::new();
+        for (partition, cursor) in writer.open(counts.keys().cloned().collect()) {
+            writer.note_hole(&partition);
+            let run = Run {
+                from: cursor.end(),
+                to: cursor.end() + counts[&partition] as i64,
+                batches: Bytes::new(),
+            };
+            holes.insert(partition, run);
+        }
+        aborted += writer
+            .write(holes)
+            .iter()
+            .map(|partition| counts[partition])
+            .sum::<usize>();
+        writer.take_error()
+    })?;
+    Ok(aborted)
 }
 
-/// Does not retry.
-pub fn open_transactions(
-    client: &mut Client,
-    partitions: &[TopicPartition],
-) -> Result<BTreeSet<OpenTransaction>> {
-    let routes = client.route(partitions.to_vec())?;
-    let mut open = BTreeSet::new();
-    for (leader, partitions) in &routes.by_leader {
-        let response = client.call(leader, &transactions::describe_producers(partitions))?;
-        for topic in &response.topics {
-            for result in &topic.partitions {
-                let partition = TopicPartition::new(&topic.name, result.partition_index);
-                Error::check(
-                    result.error_code,
-                    result.error_message.as_ref(),
-                    format_args!("describe the producers of {partition}"),
-                )?;
-            }
-        }
-        open.extend(transactions::open_transactions(&response));
+/// The same for topics that accept no more imports.
+fn abort_transactions(client: &mut Client, partitions: &[TopicPartition]) -> Result<usize> {
+    let mut open = client.retry(|client| transactions::open_in(client, partitions))?;
+    open.retain(|transaction| transaction.producer_id >= PRODUCER_ID_MIN);
+    for transaction in &open {
+        transactions::abort_in_partition(client, &transaction.partition, transaction.start_offset)?;
     }
-    routes.error.map_or(Ok(open), Err)
+    Ok(open.len())
 }

@@ -4,14 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use trialog_client::{Client, Connection, Error, Result, TopicPartition, by_topic};
+use trialog_client::{Client, Connection, Error, Result, TopicPartition, by_topic, transactions};
 use trialog_core::metadata::import;
 use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
 use trialog_core::wire::produce_response::PartitionProduceResponse;
 use trialog_core::wire::{ErrorCode, ProduceRequest};
 use trialog_cursor::{Abort, Cursor, Run};
 
-use super::completion::open_transactions;
 use super::imports;
 use crate::fetch;
 
@@ -85,7 +84,7 @@ impl Writer {
     fn blocks(&mut self, partition: &TopicPartition, run: &Run) -> Result<Vec<Bytes>> {
         let mut aborts = Vec::new();
         if self.holes.remove(partition) && run.from > 0 {
-            let open = open_transactions(&mut self.client, std::slice::from_ref(partition))?;
+            let open = transactions::open_in(&mut self.client, std::slice::from_ref(partition))?;
             aborts.extend(open.iter().map(|open| Abort {
                 producer_id: open.producer_id,
                 producer_epoch: i16::try_from(open.producer_epoch).unwrap_or(i16::MAX),

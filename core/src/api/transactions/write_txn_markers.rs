@@ -14,6 +14,7 @@ use trialog_base::work::ValidBatch;
 use trialog_coordinator::Coordinator;
 use trialog_group::Groups;
 use trialog_log::Origin;
+use trialog_metadata::import;
 use trialog_partition::append::{AppendRejection, append};
 use trialog_partition::{Acks, LocalLogs, Watch};
 use trialog_txn::TopicPartition;
@@ -153,8 +154,8 @@ pub fn write_marker(
     (topic, index): &TopicPartition,
 ) -> Result<(LogId, Offset), ErrorCode> {
     let log = logs.log_of(topic, PartitionIndex(*index))?;
-    if ends_nothing_in_import(cx, logs, log, marker) {
-        return Ok((log, Offset(0)));
+    if let Some(result) = result_during_import(cx, logs, log, marker) {
+        return result.map(|()| (log, Offset(0)));
     }
     let batch = batch_of(marker, cx.now.wall);
     let version = marker.transaction_version;
@@ -180,24 +181,26 @@ pub fn write_marker(
     Ok((log, end))
 }
 
-/// A producer can add a partition to its transaction, although an import rejects its batches. The
-/// marker must succeed, or the coordinator would retry it forever. But it must not take an offset.
-fn ends_nothing_in_import(
+/// No marker may take an offset of an import.
+///
+/// A producer can add the partition to its transaction, although its batches are rejected. That
+/// marker succeeds, or the coordinator would retry it forever. An imported transaction only seems to
+/// hang, so an administrator's abort is rejected.
+fn result_during_import(
     cx: &mut Cx,
     logs: &LocalLogs,
     log: LogId,
     marker: &WritableTxnMarker,
-) -> bool {
+) -> Option<Result<(), ErrorCode>> {
     if !logs.is_importing(log) {
-        return false;
+        return None;
     }
-    mutate!(cx.mutants, Mutant::AppendMarkerDuringImport => return false);
-    let is_leader = logs
-        .partitions
-        .of(log)
-        .is_some_and(|partition| partition.usable(None).is_ok());
-    let producer = logs.store.producer(log, ProducerId(marker.producer_id));
-    is_leader && producer.is_none_or(|producer| producer.transaction.is_none())
+    mutate!(cx.mutants, Mutant::AppendMarkerDuringImport => return None);
+    if marker.producer_id >= import::PRODUCER_ID_MIN {
+        return Some(Err(ErrorCode::POLICY_VIOLATION));
+    }
+    let partition = logs.partitions.of(log)?;
+    partition.usable(None).is_ok().then_some(Ok(()))
 }
 
 /// The partitions that a marker goes to, each once.

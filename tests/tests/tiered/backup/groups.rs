@@ -83,7 +83,7 @@ fn group_offsets_wait_for_an_open_transaction_and_records_do_not() {
     assert_eq!(producer.produce(12, 0, 0, "result"), ErrorCode::NONE);
     source.commit("g", "input", 2);
     source.append("input", 2..4);
-    let service = Service::start(&backup, &source.address, "--interval 4s");
+    let service = Service::start(&backup, &source.address, "--interval 200ms");
     service.await_point();
     service.await_warning("wait for the open transaction at offset 0 of output-0");
 
