@@ -11,7 +11,7 @@ needs clippy repository::tidy::clippy
 needs dpkg deployment::release::the_package
 needs fuse storage::{conformance,crashfs,disk_full,power,stalled,status_disks} tiered::lifecycle::a_cluster
 needs fuse clusters::{groups_faults::,replication::,share::kills,streams::}
-needs go clusters::chaos::go limits::production_day::
+needs go clusters::chaos::go limits::production_day:: migrations::mirror::apache_kafka::records
 needs helm deployment::helm_chart::
 needs ip nodes::joining::a_broker_joins_although_the_first_name_server_is_silent
 needs kafka oracle clients::{java::,transactions::the_transactional_message_copier}
@@ -19,6 +19,9 @@ needs kafka clusters::{cli,cluster,groups,rebalance,replication,secure_commands,
 needs kafka clusters::{chaos,share}::java migrations::{rolling::,rollback::other}
 needs kafka {storage::power,tiered::lifecycle}::apache_kafka limits::production_day::no_client
 needs kafka nodes::lost_network::producers
+needs kafka migrations::mirror::{apache_kafka::,other_software::kafka}
+needs kafka tiered::backup::apache_kafka::
+needs kcat migrations::mirror::apache_kafka::records
 needs kcat nodes::lost_network::producers
 needs kcat clients::{compaction,kcat}:: clusters::{chaos::kcat,cli::,groups::,security::} oracle::groups::
 needs kcat searches::report::a_chaos_report
@@ -28,11 +31,12 @@ needs namespaces nodes::lost_network::
 needs openssl manual::readme::the_secured_cluster
 needs packaging packaging
 needs previous migrations::{rolling::the_previous_release,rollback::}
+needs previous migrations::mirror::other_software::the_previous_release
 needs prometheus deployment::prometheus::
 needs python clients::{python::,state_limits::,transactions::kafka_python}
 needs python clusters::{chaos::python,cluster::,groups::,security::}
 needs python clusters::chaos_shapes::python
-needs seaweedfs tiered::lifecycle::a_cluster
+needs seaweedfs tiered::backup::disaster::
 needs site site
 needs tmpfs storage::journal_damage::records_get_most storage::journal_volume::a_full tiered::full_disk::
 needs upstream sample upstream
@@ -55,6 +59,8 @@ install_tools() (
 # missing_tool_of TEST: prints a tool that it lacks, if there is one.
 missing_tool_of() {
   local tool prefix
+  # At the small size, this test uses a directory.
+  [ "$mode" != all ] || needs seaweedfs tiered::lifecycle::a_cluster
   for tool in "${!missing[@]}"; do
     for prefix in ${needed_by[$tool]:-}; do
       [[ $1 != "$prefix"* ]] || { echo "$tool"; return; }
@@ -123,9 +129,9 @@ install_site() {
     missing[site]="mdbook or lychee is missing: put both on the PATH, or install micromamba, which gets them from conda-forge"
 }
 
-# The S3 server of tiered storage. Only the full sizes use it.
+# The S3 server of backups and tiered storage.
 install_seaweedfs() {
-  [ "$mode" != all ] || command -v weed || [ -x .cache/seaweedfs/bin/weed ] ||
+  command -v weed || [ -x .cache/seaweedfs/bin/weed ] ||
     { command -v micromamba && micromamba create -y -q -p "$PWD/.cache/seaweedfs" -c conda-forge seaweedfs; } ||
     missing[seaweedfs]="SeaweedFS is missing: put weed on the PATH, or install micromamba, which gets it from conda-forge"
 }

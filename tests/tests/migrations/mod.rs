@@ -1,4 +1,6 @@
-//! Clusters and log directories move between this release, the previous one and Apache Kafka.
+//! Clusters, log directories and topics move between this release, the previous one and Kafka.
 
+mod import;
+mod mirror;
 mod rollback;
 mod rolling;

@@ -1,0 +1,143 @@
+//! What a running mirror follows.
+
+use serde_json::json;
+use trialog_core::sasl::Mechanism;
+use trialog_core::sasl::scram::Hash;
+use trialog_tests::broker::{free_port, full_or_smoke};
+use trialog_tests::cluster::until;
+use trialog_tests::load::Load;
+use trialog_tests::{sasl, tls};
+
+use super::pair::Pair;
+use super::site::{Node, await_offsets, committed, consume, offsets, poll, produce};
+
+#[test]
+fn new_topics_partitions_and_log_starts_are_followed() {
+    let (source, target, pair) = Pair::start();
+    source
+        .cli
+        .text("topic create app-old app-taken app-excluded other-app-old");
+    target.cli.text("topic create app-taken");
+    produce(&source.cli, "app-taken", "foreign");
+    produce(&source.cli, "app-old -k key -H name=value -z zstd", "a b c");
+    let mut mirror = pair.run("--topics app-.* --exclude .*-excluded");
+    pair.await_copy("app-old");
+
+    source.cli.text("topic delete-records app-old --before 2");
+    source.cli.text("topic alter app-old --partitions 2");
+    produce(&source.cli, "app-old -p 1", "d");
+    source.cli.text("topic create app-new");
+    produce(&source.cli, "app-new", "e");
+    pair.await_copy("app-old");
+    pair.await_copy("app-new");
+    assert_eq!(await_offsets(&target.cli, "app-old"), [2..3, 0..1]);
+
+    for topic in ["app-excluded", "other-app-old"] {
+        assert_eq!(offsets(&target.cli, topic), None);
+    }
+    produce(&target.cli, "app-taken", "local");
+    assert_eq!(consume(&target.cli, "app-taken"), "0=local");
+    mirror.stop();
+    assert!(mirror.stderr().contains("app-taken"));
+}
+
+#[test]
+fn properties_are_followed_and_retention_waits_for_the_promotion() {
+    let (source, target, pair) = Pair::start();
+    source
+        .cli
+        .text("topic create t -X segment.ms=600000 -X flush.ms=5 -X compression.type=gzip");
+    let mirror = pair.run("--topics t --set compression.type=lz4");
+    pair.await_copy("t");
+    let properties = || target.cli.json("topic describe t")["configs"].clone();
+    assert_eq!(properties()["segment.ms"], "600000");
+
+    source
+        .cli
+        .text("topic alter t --delete-config segment.ms -X max.message.bytes=5000");
+    let mut expected = json!({
+        "compression.type": "lz4",
+        "max.message.bytes": "5000",
+        "retention.bytes": "-1",
+        "retention.ms": "-1",
+    });
+    poll("the properties have changed", || properties() == expected);
+    assert!(mirror.stderr().contains("flush.ms=5"));
+
+    pair.promote("t");
+    expected["retention.ms"] = json!("604800000");
+    assert_eq!(properties(), expected);
+}
+
+#[test]
+fn a_read_only_user_mirrors_over_tls_and_sasl() {
+    const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let address = format!("127.0.0.1:{}", free_port());
+    let jaas = sasl::jaas_line(Mechanism::Scram(Hash::Sha512), "alice");
+    let source = Node::start_with(|setup| {
+        sasl::with_scram_users(tls::with_stores(setup), &["alice"])
+            .with_listener("SECURE", "SASL_SSL", &address)
+            .with("sasl.enabled.mechanisms", "SCRAM-SHA-512")
+            .with("listener.name.secure.scram-sha-512.sasl.jaas.config", &jaas)
+            .with("authorizer.class.name", AUTHORIZER)
+            .with("super.users", "User:ANONYMOUS")
+    });
+    source
+        .cli
+        .text("acl add --principal alice --topic t --operation read,describe-configs");
+    source
+        .cli
+        .text("acl add --principal alice --group g --operation describe");
+    source.cli.text("topic create t hidden");
+    produce(&source.cli, "t", "a b c");
+    source.cli.text("consume t -g g -n 2");
+    let properties = [
+        format!("bootstrap.servers={address}"),
+        "security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512".to_owned(),
+        format!("sasl.jaas.config={jaas}"),
+        tls::client_properties(None),
+    ];
+    let file = source.home.path().join("client.properties");
+    std::fs::write(&file, properties.join("\n")).expect("a file");
+    let from = format!("--from-config {}", file.display());
+
+    let target = Node::start();
+    let _mirror = target
+        .cli
+        .spawn(&format!("mirror run {from} --topics .* --interval 300ms"));
+    Pair::new(&source.cli, &target.cli).await_copy("t");
+    poll("the group is copied", || {
+        committed(&target.cli, "g") == Some(2)
+    });
+    assert_eq!(offsets(&target.cli, "hidden"), None);
+    for subcommand in ["status", "verify", "promote t --quiet-for 100ms"] {
+        target.cli.text(&format!("mirror {subcommand} {from}"));
+    }
+    assert_eq!(consume(&target.cli, "t -g g"), "2=c");
+}
+
+#[test]
+fn two_mirrors_copy_each_record_once() {
+    let (source, target, pair) = Pair::start();
+    let load = Load::new(&mut source.broker.client(), "t", 2, &[]).expect("a topic");
+    let mirrors = [pair.run("--topics t"), pair.run("--topics t")];
+    for mirror in &mirrors {
+        until("the mirror has started", || {
+            mirror.stderr().contains("mirroring topic t")
+        });
+    }
+    for _ in 0..full_or_smoke(30, 3) {
+        let enough = load.requests() + 300;
+        load.run(&source.cli.0, || {
+            until("records are acknowledged", || load.requests() >= enough)
+        });
+        pair.await_same_offsets("t");
+    }
+    let verdict = load.check(&mut target.broker.client());
+    assert!(verdict.complaints.is_empty(), "{verdict:#?}");
+    for mut mirror in mirrors {
+        mirror.stop();
+        assert!(!mirror.stderr().contains("is stopped"));
+    }
+    assert_eq!(pair.json("status")["topics"][0]["lag"], 0);
+}
