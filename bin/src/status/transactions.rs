@@ -96,11 +96,13 @@ fn connect(responses: &Responses, probes: &Probes) -> BTreeMap<i32, Broker> {
             brokers.insert(broker.broker_id, Broker { connection, leads });
         }
     }
+    let imports = probes
+        .values()
+        .flatten()
+        .find_map(|probe| probe.imports.as_ref());
     for topic in &responses.metadata.topics {
         // The coordinators of an imported topic are in another cluster.
-        if responses
-            .imports
-            .as_ref()
+        if imports
             .zip(topic.name.as_deref())
             .is_some_and(|(imports, name)| imports.contains_key(name))
         {

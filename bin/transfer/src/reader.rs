@@ -105,13 +105,21 @@ impl Reader {
                 .with_connection(leader, |connection| send(connection, &mut request))
                 .map(|()| request)
         }));
-        for (leader, request) in by_leader.keys().zip(requests) {
+        for ((leader, partitions), request) in by_leader.iter().zip(requests) {
             let result = request.and_then(|request| {
                 let response = self
                     .client
                     .with_connection(leader, Connection::receive::<FetchRequest>)?;
                 self.take_response(&request, response, &mut readings, &mut polled)
             });
+            // A broker that returns from a snapshot of its disk can have the same leader epoch.
+            for partition in partitions.iter().filter(|_| result.is_err()) {
+                readings
+                    .get_mut(partition)
+                    .expect("it was requested")
+                    .cursor
+                    .on_leader_change();
+            }
             polled.errors.extend(result.err());
         }
         self.explain_out_of_range(&mut readings, &mut polled);
@@ -287,6 +295,10 @@ impl Reader {
     ) {
         if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE {
             return polled.out_of_range.push(partition);
+        }
+        // The epochs of a cluster that was rolled back are lower than the known ones.
+        if data.error_code == ErrorCode::UNKNOWN_LEADER_EPOCH {
+            self.routes.remove(&partition);
         }
         if let Err(error) = Error::check(
             data.error_code,
