@@ -44,7 +44,7 @@ pub fn deterministic_crate(path: &str, source: &str) -> Vec<Complaint> {
     let mut complaints = Vec::new();
     let is_root = (is_deterministic(path) && path.ends_with("src/lib.rs"))
         || path == "bin/src/main.rs"
-        || (path.starts_with("bin/") && path.ends_with("/src/lib.rs"));
+        || (path.starts_with("bin/") && path.ends_with("src/lib.rs"));
     if is_root && !code.contains("#![forbid(unsafe_code)]") {
         complaints.push(complaint(path, "must have #![forbid(unsafe_code)]"));
     }

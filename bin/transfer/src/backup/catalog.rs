@@ -149,7 +149,13 @@ impl Store {
     /// The last point that was written by `time_ms`.
     pub(super) fn last_until(&self, time_ms: i64) -> Result<Option<Point>> {
         let numbers = self.points()?;
-        let last = numbers[..self.count_until(&numbers, time_ms)?].last();
+        let (earlier, later) = numbers.split_at(self.count_until(&numbers, time_ms)?);
+        // If the next point is damaged, its time is unknown, and it may be the requested one.
+        later
+            .first()
+            .map(|number| self.point(*number))
+            .transpose()?;
+        let last = earlier.last();
         last.map(|number| self.point(*number)).transpose()
     }
 

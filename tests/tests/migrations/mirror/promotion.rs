@@ -1,12 +1,14 @@
 //! `mirror promote`: its conditions, and the transactions and groups that it leaves.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 use trialog_core::wire::ErrorCode;
 use trialog_tests::cli::Process;
 use trialog_tests::cluster::until;
 
 use super::pair::Pair;
-use super::site::{await_markers, committed, consume, poll, produce};
+use super::site::{await_markers, committed, consume, offsets, poll, produce};
 
 #[test]
 fn a_live_producer_prevents_the_promotion_of_all_topics() {
@@ -78,6 +80,109 @@ fn a_forced_promotion_aborts_open_transactions() {
     produce(&target.cli, "t", "c");
     assert_eq!(consume(&target.cli, "t --read-committed"), "0=a 3=b 6=c");
     assert_eq!(consume(&target.cli, "t"), "0=a 1=first 2=second 3=b 6=c");
+}
+
+#[test]
+fn an_imported_transaction_does_not_count_as_hanging() {
+    let (source, target, pair) = Pair::start();
+    let _mirror = start_mirror(&pair, "a");
+    let mut producer = source.begin_transaction("t", "pending");
+    pair.await_copy("t");
+    let status = target.cli.text("status");
+    assert!(
+        status.contains("being imported") && !status.contains("hanging"),
+        "{status}"
+    );
+    target
+        .cli
+        .spawn("transaction abort t --partition 0 --start-offset 1")
+        .fails(1, "being imported");
+
+    assert_eq!(producer.end(5, true), ErrorCode::NONE);
+    await_markers(&source.cli);
+    pair.await_copy("t");
+    assert_eq!(consume(&target.cli, "t --read-committed"), "0=a 1=pending");
+}
+
+#[test]
+fn a_forced_promotion_skips_no_input_whose_output_it_aborts() {
+    let (source, target, pair) = Pair::start();
+    source.cli.text("topic create input output");
+    produce(&source.cli, "input", "a b c d");
+    source.cli.text("group reset app --topic input --to 1");
+    let mirror = pair.run("--topics .* --json");
+    let await_reviews = |count| {
+        let times = || {
+            let stdout = mirror.stdout();
+            let events = stdout
+                .lines()
+                .filter_map(|line| serde_json::from_str::<Value>(line).ok());
+            BTreeSet::from_iter(events.filter_map(|event| event["covers_ms"].as_i64())).len()
+        };
+        let expected = times() + count;
+        until("the mirror has caught up", || times() >= expected);
+    };
+    await_reviews(1);
+    poll("the offset is copied", || {
+        committed(&target.cli, "app") == Some(1)
+    });
+
+    source.begin_transaction("output", "result");
+    source.cli.text("group reset app --topic input --to 4");
+    source.cli.text("topic delete-records input --before 2");
+    pair.await_copy("input");
+    await_reviews(3);
+    assert_eq!(
+        target.cli.json("mirror promote input output --force --yes")["aborted"],
+        1
+    );
+    assert_eq!(
+        committed(&target.cli, "app"),
+        Some(2),
+        "the older offset is raised to the log start"
+    );
+}
+
+#[test]
+fn a_marker_that_streams_has_purged_leaves_no_transaction_open() {
+    const TOPIC: &str = "app-words-repartition";
+    let (source, target, pair) = Pair::start();
+    source.cli.text(&format!("topic create {TOPIC}"));
+    let mut mirror = pair.run("--topics .*");
+    let mut producer = source.begin_transaction(TOPIC, "purged");
+    pair.await_copy(TOPIC);
+    mirror.stop();
+    assert_eq!(producer.end(5, true), ErrorCode::NONE);
+    await_markers(&source.cli);
+    produce(&source.cli, TOPIC, "a");
+    source
+        .cli
+        .text(&format!("topic delete-records {TOPIC} --before 2"));
+
+    let _mirror = pair.run("--topics .*");
+    pair.await_copy(TOPIC);
+    assert_eq!(
+        consume(&target.cli, &format!("{TOPIC} --read-committed")),
+        "2=a"
+    );
+}
+
+#[test]
+fn a_promoted_topic_that_is_deleted_does_not_return() {
+    let (source, target, pair) = Pair::start();
+    source.cli.text("topic create t");
+    let mirror = pair.run("--topics .*");
+    until("the topic is mirrored", || {
+        mirror.stderr().contains("mirroring topic t")
+    });
+    pair.promote("t");
+    until("the mirror has noticed", || {
+        mirror.stderr().contains("t was promoted")
+    });
+    target.cli.text("topic delete t");
+    source.cli.text("topic create younger");
+    pair.await_copy("younger");
+    assert_eq!(offsets(&target.cli, "t"), None);
 }
 
 #[test]

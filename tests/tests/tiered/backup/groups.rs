@@ -18,6 +18,9 @@ fn the_selected_groups_continue_inside_the_restored_log() {
     source
         .cli
         .text("group reset workers --share --topic t --to 3");
+    source
+        .cli
+        .text("group config workers -X share.isolation.level=read_committed");
     source.cli.text("topic delete-records t --before 2");
     backup.run_once(&source);
 
@@ -27,6 +30,12 @@ fn the_selected_groups_continue_inside_the_restored_log() {
     assert_eq!(target.committed("behind", "renamed"), Some(2));
     assert_eq!(target.committed("ahead", "renamed"), Some(5));
     assert_eq!(target.committed("excluded", "renamed"), None);
+    assert!(
+        target
+            .cli
+            .text("group config workers")
+            .contains("read_committed")
+    );
     assert_eq!(
         target.cli.text("consume renamed --share workers -n 2"),
         "<record 3>\n<record 4>\n"

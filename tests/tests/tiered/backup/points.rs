@@ -68,6 +68,7 @@ fn a_writer_stops_when_another_has_written_its_point() {
 
     backup.restore(&node, "--topic t --as winner");
     node.assert_numbered("winner", 0..4);
+    node.cli.text("topic delete winner");
     backup.run_once(&node);
     backup.expire();
     assert_eq!(
