@@ -19,7 +19,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} does not respond to scrapes."
-          description: "Start the node. If it exited on its own, the end of its log says why."
+          description: "Start the node, mirror or backup. If it exited on its own, the end of its log says why."
 
       - alert: TrialogNodeNotReady
         expr: trialog_ready == 0
@@ -223,3 +223,40 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} omits the series of {{ $value }} partitions, groups or offsets."
           description: "Consumer lag may be incomplete. Delete unused groups, or add brokers."
+
+  # These need the --metrics of `trialog backup run` and `trialog mirror run`.
+  - name: trialog-transfers
+    rules:
+      - alert: TrialogBackupOld
+        expr: trialog_backup_age_seconds > 300
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The backup of {{ $labels.instance }} lacks the last {{ $value | humanizeDuration }}."
+          description: "Its log has any error. Check the store, and `trialog status` for offline partitions. A long first copy also fires this."
+
+      # An open transaction may hold the offsets back for 15 minutes, twice in a row.
+      - alert: TrialogCopiedGroupOffsetsOld
+        expr: (trialog_backup_group_offsets_age_seconds or trialog_mirror_group_offsets_age_seconds) > 1800
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The group offsets that {{ $labels.instance }} has copied are {{ $value | humanizeDuration }} old."
+          description: "Consumers would repeat that much after a restore or a forced promotion. Check its log, and the source for open transactions."
+
+      # The lag in offsets does not grow while the source is unreachable, but the age does.
+      - alert: TrialogMirrorBehind
+        expr: trialog_mirror_age_seconds > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The mirror {{ $labels.instance }} is {{ $value | humanizeDuration }} behind."
+          description: "`trialog mirror status --from SOURCE` shows the lag and the time left. A long first copy also fires this, and so does a mirror without topics."
+
+      - alert: TrialogMirrorTopicsStopped
+        expr: trialog_mirror_stopped_topics > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The mirror {{ $labels.instance }} has stopped {{ $value }} topics."
+          description: "Its log and `trialog mirror status --from SOURCE` say why, and what to do."

@@ -16,6 +16,13 @@ struct Prometheus {
     _process: Process,
 }
 
+/// The kind of process whose metrics a group of rules reads.
+#[derive(Clone, Copy)]
+enum Exporter {
+    Node,
+    Transfer,
+}
+
 fn read(name: &str) -> String {
     fs::read_to_string(root().join("bin/deploy").join(name)).unwrap()
 }
@@ -32,7 +39,10 @@ impl Prometheus {
         .unwrap();
         fs::write(
             home.join("prometheus-rules.yaml"),
-            read("prometheus-rules.yaml").replace(" for: ", " # for: "),
+            read("prometheus-rules.yaml")
+                .replace(" for: ", " # for: ")
+                .replace("age_seconds > 300", "age_seconds > 5")
+                .replace("age_seconds) > 1800", "age_seconds) > 5"),
         )
         .unwrap();
         let address = format!("127.0.0.1:{}", free_port());
@@ -99,8 +109,13 @@ fn dashboard_queries() -> Vec<String> {
 }
 
 /// The expression of each alert, without its final comparison.
-fn alert_queries() -> Vec<String> {
-    let rules = read("prometheus-rules.yaml");
+fn alert_queries(exporter: Exporter) -> Vec<String> {
+    let text = read("prometheus-rules.yaml");
+    let (of_nodes, of_transfers) = text.split_once("- name: trialog-transfers").unwrap();
+    let rules = match exporter {
+        Exporter::Node => of_nodes,
+        Exporter::Transfer => of_transfers,
+    };
     let expressions = rules
         .lines()
         .filter_map(|line| line.trim().strip_prefix("expr: "));
@@ -154,7 +169,7 @@ fn every_query_returns_data_and_a_killed_node_fires_alerts() {
     cli.pipe("produce replicated", "d\n");
     cli.text("group reset workers --share --topic single --to start");
     cli.text("consume single --share workers -n 1");
-    let (panels, alerts) = (dashboard_queries(), alert_queries());
+    let (panels, alerts) = (dashboard_queries(), alert_queries(Exporter::Node));
     assert!(panels.len() > 25 && alerts.len() > 10);
     panels
         .iter()
@@ -222,4 +237,47 @@ fn an_only_replica_that_is_offline_on_a_live_broker_fires_an_alert() {
     fs::write(setup.data().join("t-0/00000000000000000000.log"), []).unwrap();
     let (_broker, prometheus) = (setup.start(), Prometheus::start(home.path(), &[&metrics]));
     prometheus.expect(r#"ALERTS{alertname="TrialogOfflinePartitions",alertstate="firing"}"#);
+}
+
+#[test]
+fn a_stopped_topic_and_a_lost_source_fire_the_alerts_of_transfers() {
+    let homes = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let setups = homes
+        .each_ref()
+        .map(|home| Setup::new(Kind::Trialog, home.path(), &home.path().join("data")));
+    let [mut source, target] = setups.each_ref().map(|setup| {
+        setup.format();
+        setup.start()
+    });
+    let cli = Cli(source.bootstrap());
+    cli.text("topic create kept deleted");
+    let home = homes[0].path();
+    let [backup_metrics, mirror_metrics] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+    let _backup = cli.spawn(&format!(
+        "backup run {} --interval 200ms --metrics {backup_metrics}",
+        home.join("backup").display()
+    ));
+    let _mirror = Cli(target.bootstrap()).spawn(&format!(
+        "mirror run --from {} --topics .* --interval 200ms --metrics {mirror_metrics}",
+        source.bootstrap()
+    ));
+    let prometheus = Prometheus::start(home, &[&backup_metrics, &mirror_metrics]);
+    for query in alert_queries(Exporter::Transfer) {
+        prometheus.expect(&query);
+    }
+    prometheus.expect("trialog_backup_point > 0");
+    prometheus.expect("absent(ALERTS) and on () count(trialog_mirror_lag_offsets) == 2");
+
+    let expect_firing = |alert: &str, instance: &str| {
+        prometheus.expect(&format!(
+            r#"ALERTS{{alertname="Trialog{alert}",alertstate="firing",instance="{instance}"}}"#
+        ));
+    };
+    cli.text("topic delete deleted");
+    expect_firing("MirrorTopicsStopped", &mirror_metrics);
+    source.stop();
+    expect_firing("BackupOld", &backup_metrics);
+    expect_firing("MirrorBehind", &mirror_metrics);
+    expect_firing("CopiedGroupOffsetsOld", &backup_metrics);
+    expect_firing("CopiedGroupOffsetsOld", &mirror_metrics);
 }
