@@ -139,6 +139,11 @@ fn rows_outside_the_table() -> impl Iterator<Item = String> {
             "The bytes per second that a broker fetches for its throttled followers. Only a dynamic value takes effect.",
         ),
         (
+            "trialog.import.TOPIC",
+            "unset",
+            "Marks a topic that is being mirrored or restored, and rejects writes. Those commands set and remove it, for the entire cluster.",
+        ),
+        (
             "leader.replication.throttled.rate",
             "unset",
             "The bytes per second that a broker sends for its throttled leaders. Only a dynamic value takes effect.",

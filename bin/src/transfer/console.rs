@@ -182,9 +182,17 @@ fn progress_line(progress: &Progress) -> String {
         parts.push(format!("{} offsets skipped", progress.skipped_offsets));
     }
     parts.push(format!(
-        "{} read, {} offsets left in {}",
+        "{} read, {} left in {}",
         DecimalBytes(progress.bytes),
-        progress.lag.values().copied().fold(0, i64::saturating_add),
+        counted(
+            progress
+                .lag
+                .values()
+                .copied()
+                .fold(0, i64::saturating_add)
+                .max(0) as usize,
+            "offset"
+        ),
         counted(progress.lag.len(), "topic")
     ));
     parts.extend(progress.point.map(|number| format!("point {number}")));

@@ -24,6 +24,15 @@ pub struct Location {
 impl Location {
     /// The `session` has installed the panic hook, which must come before a store.
     pub fn open(&self, access: Access, session: &Session) -> Result<Store, Failure> {
+        let port = self
+            .url
+            .rsplit_once(':')
+            .map(|(_, port)| port.parse::<u16>());
+        if matches!(port, Some(Ok(_))) && !self.url.contains('/') {
+            return Err(Failure::usage(
+                "the backup's location looks like HOST:PORT. Pass a broker with -b, and start a directory with ./",
+            ));
+        }
         let settings = by_name("--s3", &self.s3)?;
         Store::open(
             &self.url,

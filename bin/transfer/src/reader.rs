@@ -93,9 +93,11 @@ impl Reader {
         let mut polled = Polled::default();
         self.polls += 1;
         if self.refresh_at.take_if(|at| *at <= started).is_some() || self.routes.is_empty() {
-            polled
-                .errors
-                .extend(self.refresh_routes(&mut readings).err());
+            polled.errors.extend(
+                self.refresh_routes(&mut readings)
+                    .err()
+                    .map(|error| error.of("at the source,")),
+            );
         }
         let by_leader = self.by_leader(&readings, &mut polled);
         let max_bytes = (self.poll_bytes / by_leader.len().max(1)) as i32;
@@ -120,7 +122,9 @@ impl Reader {
                     .cursor
                     .on_leader_change();
             }
-            polled.errors.extend(result.err());
+            polled
+                .errors
+                .extend(result.err().map(|error| error.of("at the source,")));
         }
         self.explain_out_of_range(&mut readings, &mut polled);
         self.report_starved(&readings, &mut polled);
@@ -260,7 +264,7 @@ impl Reader {
         readings: &mut Readings,
         polled: &mut Polled,
     ) -> Result<()> {
-        Error::check(response.error_code, None, "fetch from the source")?;
+        Error::check(response.error_code, None, "fetch")?;
         polled.is_throttled |= response.throttle_time_ms > 0;
         let names = BTreeMap::from_iter(
             request

@@ -44,7 +44,7 @@ pub fn run(args: &Args, target: &Cluster, common: &Common) -> Result<(), Failure
     match report.differences().count() {
         0 => Ok(()),
         count => Err(Failure::failed(format_args!(
-            "the clusters differ in {}. If a topic is not promoted yet, delete it here, and the mirror copies it again.",
+            "the clusters differ in {}. If the source is right and the topic is not promoted yet, delete it here, and the mirror copies it again.",
             counted(count, "partition")
         ))),
     }
@@ -70,7 +70,7 @@ impl Report {
         );
         if self.differences().next().is_none() {
             text.paragraph(format_args!(
-                "Found no difference in {}.",
+                "Found no difference in the copied records of {}.",
                 counted(self.partitions.len(), "partition")
             ));
         }

@@ -87,7 +87,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     let planned = Planned::of(&plan);
     let outcome = restore::run(&store, target, plan).map_err(|error| {
         Failure::failed(format_args!(
-            "{}. The topics of an unfinished restore reject writes, and the same command continues it.",
+            "{}. Any topic that the restore has created rejects writes until you fix that and run it again.",
             plain(&error.message)
         ))
     })?;

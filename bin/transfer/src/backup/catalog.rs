@@ -126,6 +126,12 @@ impl Store {
 
     pub(crate) fn choose(&self, choice: Choice) -> Result<Point> {
         let point = match choice {
+            Choice::Number(number) if !self.points()?.contains(&number) => {
+                return Err(Error::fatal(format_args!(
+                    "{} is missing: that point has expired or was never written, unless it is lost. See `trialog backup list`",
+                    Point::key(number)
+                )));
+            }
             Choice::Number(number) => return self.point(number),
             Choice::Newest => self
                 .newest()?

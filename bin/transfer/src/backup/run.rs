@@ -113,6 +113,7 @@ impl<'a> Backup<'a> {
             written_at: Instant::now(),
             ready_at: None,
         };
+        backup.report();
         backup.follow(survey)?;
         Ok(backup)
     }
@@ -157,8 +158,10 @@ impl<'a> Backup<'a> {
             )));
         }
         if survey.listing.topics.is_empty() {
-            self.reporter
-                .warn("the cluster has no topic to back up. An ACL may hide topics");
+            // After a typo or a wiped cluster, an empty point would let all records expire.
+            let error =
+                Error::fatal("there is no topic to back up. Check --topics and the user's ACLs");
+            return self.outage.note(Err(incomplete(error)), &self.reporter);
         }
         self.histories.follow(survey.listing.topics);
         self.histories.start_successors(
@@ -166,6 +169,11 @@ impl<'a> Backup<'a> {
         );
         self.rewind_groups();
         let result = survey.rest.map(|(access, goal)| {
+            // A user who may read the ACLs sees all groups.
+            if goal.groups.is_empty() && !self.options.with_access {
+                self.reporter
+                    .warn("no group has offsets in the topics. An ACL may hide groups");
+            }
             self.histories.point.access = access;
             self.goals.push(goal);
         });

@@ -36,7 +36,7 @@ fn source_name(source: &Listing, topic: &Topic) -> String {
 fn source_topic<'a>(source: &'a Listing, name: &str, import: &Import) -> Result<&'a Topic, String> {
     if !import.source.starts_with(&cluster_prefix(source)) {
         return Err(format!(
-            "it is being imported from another source, {}",
+            "it is being imported from another source, {}. Check --from",
             import.source
         ));
     }
@@ -47,10 +47,26 @@ fn source_topic<'a>(source: &'a Listing, name: &str, import: &Import) -> Result<
             choices(name)
         )),
         None => Err(format!(
-            "it was deleted at the source, or an ACL hides it. {}",
+            "it was deleted at the source, or an ACL hides it: check that first. {}",
             choices(name)
         )),
     }
+}
+
+/// Two clusters often share the cluster id of an example, but never a topic id.
+fn require_distinct(source: &Listing, target: &Listing) -> Result<(), Error> {
+    let mut topics = source.topics.iter();
+    if topics.any(|(name, topic)| {
+        target
+            .topics
+            .get(name)
+            .is_some_and(|other| other.id == topic.id)
+    }) {
+        return Err(Error::fatal(
+            "the source and the target are the same cluster",
+        ));
+    }
+    Ok(())
 }
 
 /// The reason for a stop, and what the operator can do.

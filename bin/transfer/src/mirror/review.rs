@@ -3,11 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_client::offsets::{EARLIEST, LATEST};
-use trialog_client::{Client, Error, Offsets, Result, deletion};
+use trialog_client::{Client, Offsets, Result, deletion};
 use trialog_cursor::Stop;
 
 use super::copier::{Copier, Followed};
-use super::{RunOptions, at_source, cluster_prefix, explain_stop, source_name, source_topic};
+use super::{
+    RunOptions, at_source, cluster_prefix, explain_stop, require_distinct, source_name,
+    source_topic,
+};
 use crate::report::Reporter;
 use crate::target::imports::{self, Import, Imports};
 use crate::target::topics::{Blueprint, Purpose, await_listing};
@@ -73,17 +76,7 @@ impl<'a> Reviewer<'a> {
         let source = source
             .map_err(at_source)
             .or_else(|error| self.save(copier, 1).and(Err(error)))?;
-        // Two clusters often share the cluster id of an example, but never a topic id.
-        if source.topics.iter().any(|(name, topic)| {
-            target
-                .topics
-                .get(name)
-                .is_some_and(|other| other.id == topic.id)
-        }) {
-            return Err(Error::fatal(
-                "the source and the target are the same cluster",
-            ));
-        }
+        require_distinct(&source, &target)?;
         if source.topics.is_empty() {
             self.reporter
                 .warn("no topic of the source matches --topics. An ACL may hide topics");
@@ -131,7 +124,7 @@ impl<'a> Reviewer<'a> {
             covers_ms: topics
                 .map(|(_, topic)| topic.import.covers_ms)
                 .min()
-                .flatten(),
+                .unwrap_or_else(|| (!self.promoted.is_empty()).then(now_ms)),
             ..Progress::default()
         }
     }

@@ -5,7 +5,7 @@ use trialog_client::offsets::{EARLIEST, LATEST};
 use trialog_client::{Client, Offsets, Result, TopicPartition};
 use trialog_cursor::Stop;
 
-use super::{SOURCE_PREFIX, explain_stop, source_topic};
+use super::{SOURCE_PREFIX, explain_stop, require_distinct, source_topic};
 use crate::target::imports::{self, Import};
 use crate::topics::{self, Listing, Topic};
 use crate::{Selection, fetch, now_ms};
@@ -70,6 +70,7 @@ pub fn status(source: Result<Client>, mut target: Client, selection: &Selection)
     let ends = topics::available(&mut target, &existing.partitions(), LATEST);
     let mut source = source.and_then(|mut client| {
         let listing = Listing::read(&mut client, &is_mirrored)?;
+        require_distinct(&listing, &existing)?;
         let starts = topics::available(&mut client, &listing.partitions(), EARLIEST);
         let ends = topics::available(&mut client, &listing.partitions(), LATEST);
         Ok(Source {

@@ -1,6 +1,6 @@
 //! Compares the records of both clusters. It shares no code with the copying, and changes nothing.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -8,14 +8,14 @@ use trialog_client::offsets::Isolation;
 use trialog_client::{Client, Error, Result, TopicPartition};
 
 use super::records::{Record, Records};
-use super::{SOURCE_PREFIX, at_source};
+use super::{SOURCE_PREFIX, at_source, require_distinct};
 use crate::report::Reporter;
 use crate::target::imports;
 use crate::topics::{self, Listing};
 use crate::{Observer, Progress, Selection};
 
 /// The comparison of one partition.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub struct PartitionVerdict {
     /// The topic's name.
     pub topic: String,
@@ -47,8 +47,8 @@ pub fn verify(
     };
     let copies = Listing::read(&mut target, &is_selected)?;
     let originals = Listing::read(&mut source, &is_selected).map_err(at_source)?;
-    require_same_partitions(&originals, &copies)?;
-    let partitions = copies.partitions();
+    require_distinct(&originals, &copies)?;
+    let (partitions, mut verdicts) = match_partitions(&originals, &copies)?;
     let starts = topics::starts(&mut target, &partitions)?;
     let ends = topics::ends(&mut target, &partitions)?;
     let mut verifier = Verifier {
@@ -58,7 +58,6 @@ pub fn verify(
     for partition in &partitions {
         *verifier.lag(partition) += ends[partition] - starts[partition];
     }
-    let mut verdicts = Vec::new();
     for partition in &partitions {
         let name = partition.topic.as_str();
         let is_compacted =
@@ -85,25 +84,38 @@ pub fn verify(
         verdicts.push(verdict);
         *verifier.lag(partition) = remaining;
     }
+    verdicts.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
     Ok(verdicts)
 }
 
-fn require_same_partitions(originals: &Listing, copies: &Listing) -> Result<()> {
+/// The partitions that both sides have, and a verdict for each other one.
+fn match_partitions(
+    originals: &Listing,
+    copies: &Listing,
+) -> Result<(Vec<TopicPartition>, Vec<PartitionVerdict>)> {
     if originals.topics.is_empty() && copies.topics.is_empty() {
         return Err(Error::fatal(
             "there is no mirrored topic to verify. Name promoted topics with --topics",
         ));
     }
-    for name in originals.topics.keys().chain(copies.topics.keys()) {
-        let [there, here] = [originals, copies]
-            .map(|side| side.topics.get(name).map_or(0, |topic| topic.partitions));
-        if there != here {
-            return Err(Error::fatal(format_args!(
-                "topic {name} has {there} partitions at the source, and {here} here"
-            )));
+    let [there, here] = [originals, copies].map(|side| BTreeSet::from_iter(side.partitions()));
+    let verdicts = there.symmetric_difference(&here).map(|partition| {
+        let side = if here.contains(partition) {
+            "the source"
+        } else {
+            "this cluster"
+        };
+        PartitionVerdict {
+            topic: partition.topic.to_string(),
+            partition: partition.index,
+            difference: Some(format!("{side} has no such partition")),
+            ..PartitionVerdict::default()
         }
-    }
-    Ok(())
+    });
+    Ok((
+        there.intersection(&here).cloned().collect(),
+        verdicts.collect(),
+    ))
 }
 
 /// Until its promotion, a copy neither starts nor ends after its source.

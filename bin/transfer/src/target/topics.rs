@@ -129,21 +129,29 @@ impl Blueprint {
             timeout_ms: client.broker_timeout_ms(),
             ..Default::default()
         };
-        client.retry(|client| {
-            let result = client.call_controller(&request)?.topics.pop();
-            let result = result.ok_or_else(|| Error::omitted(name))?;
-            if result.error_code == ErrorCode::TOPIC_ALREADY_EXISTS {
-                reporter.warn(&format!(
+        client
+            .retry(|client| {
+                let result = client.call_controller(&request)?.topics.pop();
+                let result = result.ok_or_else(|| Error::omitted(name))?;
+                if result.error_code == ErrorCode::TOPIC_ALREADY_EXISTS {
+                    reporter.warn(&format!(
                     "another request has just created topic {name}. Check its replication factor"
                 ));
-                return Ok(());
-            }
-            Error::check(
-                result.error_code,
-                result.error_message.as_ref(),
-                format_args!("create topic {name}"),
-            )
-        })
+                    return Ok(());
+                }
+                Error::check(
+                    result.error_code,
+                    result.error_message.as_ref(),
+                    format_args!("create topic {name}"),
+                )
+            })
+            .map_err(|mut error| {
+                if error.code == ErrorCode::INVALID_CONFIG {
+                    error.message +=
+                        ". --set replaces a property, as in --set remote.storage.enable=false";
+                }
+                error
+            })
     }
 
     /// Gives the `existing` topic the partitions and properties that it lacks.

@@ -141,3 +141,14 @@ fn two_mirrors_copy_each_record_once() {
     }
     assert_eq!(pair.json("status")["topics"][0]["lag"], 0);
 }
+
+#[test]
+fn a_cluster_is_neither_mirrored_nor_compared_with_itself() {
+    let node = Node::start();
+    node.cli.text("topic create t");
+    for command in ["run --topics t", "verify --topics t"] {
+        Pair::new(&node.cli, &node.cli)
+            .spawn(command)
+            .fails(1, "the same cluster");
+    }
+}

@@ -1,9 +1,11 @@
 //! `mirror promote`: its conditions, and the transactions and groups that it leaves.
 
 use std::collections::BTreeSet;
+use std::process::Command;
 
 use serde_json::{Value, json};
 use trialog_core::wire::ErrorCode;
+use trialog_tests::broker::binary;
 use trialog_tests::cli::Process;
 use trialog_tests::cluster::until;
 
@@ -88,7 +90,9 @@ fn an_imported_transaction_does_not_count_as_hanging() {
     let _mirror = start_mirror(&pair, "a");
     let mut producer = source.begin_transaction("t", "pending");
     pair.await_copy("t");
-    let status = target.cli.text("status");
+    let mut status = Process::spawn(Command::new(binary()).args(["status", "-b", &target.cli.0]));
+    assert_eq!(status.wait(), 0);
+    let status = status.stdout();
     assert!(
         status.contains("being imported") && !status.contains("hanging"),
         "{status}"

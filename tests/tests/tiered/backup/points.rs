@@ -106,3 +106,18 @@ fn another_cluster_can_restore_a_backup_but_not_continue_it() {
     node.assert_numbered("t", 0..2);
     assert_eq!(backup.objects(), objects);
 }
+
+#[test]
+fn a_mistyped_pattern_writes_no_empty_point() {
+    let node = Node::start();
+    let backup = Backup::temporary();
+    node.create_numbered("orders", 2);
+    backup.run_once(&node);
+    backup
+        .spawn(&format!(
+            "backup run --once --topics ordrs -b {}",
+            node.address
+        ))
+        .fails(1, "no topic to back up");
+    assert_eq!(backup.json("backup list")["count"], 1);
+}
