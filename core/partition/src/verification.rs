@@ -105,11 +105,15 @@ impl Verification {
 
     /// Applies the change from `old` to `new`. `min_isr` is the effective `min.insync.replicas`.
     pub fn assign(&mut self, node: NodeId, old: &Assignment, new: &Assignment, min_isr: usize) {
-        // An election from the ELR makes the winner the only ISR member.
+        // An election from the ELR makes the winner the only ISR member. So can the admission that
+        // completes a reassignment, if that removes the leader.
+        let replaces_leader = old.leader != NodeId::NONE
+            && !new.replicas.contains(&old.leader)
+            && !old.elr.contains(&node);
         let is_admitted = !old.isr.contains(&node)
             && new.isr.contains(&node)
             && new.leader != NodeId::NONE
-            && (new.leader != node || new.isr.len() > 1);
+            && (new.leader != node || new.isr.len() > 1 || replaces_leader);
         let mut comparison = match std::mem::replace(self, Verification::Verified) {
             Verification::Verified => return,
             Verification::Provisional { .. } if new.leader != node => {
@@ -235,6 +239,16 @@ mod tests {
         assert!(awaited(2, &[joined, state(1, &[1], &[2])]).is_empty());
         let unclean = [state(-1, &[], &[2, 3]), state(1, &[1], &[])];
         assert!(awaited(1, &unclean).is_empty());
+    }
+
+    #[test]
+    fn the_replica_that_completes_a_reassignment_leads_at_once() {
+        let moved = Assignment {
+            replicas: vec![NodeId(2), NODE],
+            ..state(1, &[1], &[])
+        };
+        assert!(awaited(2, &[state(3, &[3], &[]), moved.clone()]).is_empty());
+        assert_eq!(awaited(2, &[state(3, &[3], &[1]), moved]), [2]);
     }
 
     #[test]
