@@ -148,7 +148,7 @@ impl BlockCache {
                 .batches
                 .partition_point(|batch| batch.last < read.from);
             for batch in &block.batches[first..] {
-                if !batch.is_empty || batch.last.next() >= read.below {
+                if !batch.is_empty || !read.skips_empty_to(batch.last.next()) {
                     return read;
                 }
                 read.from = batch.last.next();

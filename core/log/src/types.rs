@@ -202,6 +202,11 @@ pub const READ_AHEAD_FACTOR: usize = 8;
 const SEGMENTS_PER_READ: usize = 32;
 
 impl Read {
+    /// Whether it omits a leading batch without records that ends at `end`.
+    pub(crate) fn skips_empty_to(&self, end: Offset) -> bool {
+        self.skips_empty && end < self.below
+    }
+
     /// The size of the block that a read of `max_bytes` loads, unless `block_bytes_max` is lower.
     #[must_use]
     pub fn block_bytes(max_bytes: u32) -> u64 {

@@ -257,6 +257,37 @@ fn lookups_and_share_consumers_pass_wide_fillers() {
     });
 }
 
+/// kafka-go and KafkaJS do not get past a response that has only an empty batch.
+#[test]
+fn a_fetch_inside_a_gap_begins_with_the_next_record() {
+    let (_home, broker, _) = importing_node(|setup| setup);
+    let client = &mut broker.client();
+    assert_eq!(
+        import(client, &[record(0), fillers(1..9), record(9)]),
+        Ok(0)
+    );
+    let block = client.fetch("t", 0, 1).expect("a response").records;
+    let first = BatchHeader::decode(&block.expect("records")).expect("a header");
+    assert_eq!(first.base_offset.0, 9);
+}
+
+#[test]
+fn a_sparse_compacted_log_does_not_get_a_segment_for_each_batch() {
+    let (home, broker, cli) = importing_node(|setup| setup);
+    cli.text("topic alter t -X cleanup.policy=compact -X segment.ms=1 -X min.compaction.lag.ms=9000000000000");
+    let client = &mut broker.client();
+    await_metadata(client);
+    let batches =
+        (0..200).flat_map(|index| [record(index * 10), fillers(index * 10 + 1..index * 10 + 10)]);
+    assert_eq!(import(client, &Vec::from_iter(batches)), Ok(0));
+    let files = std::fs::read_dir(home.path().join("data/t-0")).expect("the log");
+    let segments = files
+        .flatten()
+        .filter(|file| file.path().extension() == Some("log".as_ref()))
+        .count();
+    assert!((2..20).contains(&segments), "{segments} segments");
+}
+
 /// A recording blanks the records of a request, but the leader reads each header of an import.
 #[test]
 fn a_recording_of_an_import_replays() {

@@ -68,6 +68,10 @@ impl Run {
                 let shifted = header.producer_id.0.checked_add(PRODUCER_ID_MIN);
                 header.producer_id.0 = shifted.ok_or(Stop::ProducerId { offset })?;
             }
+            // An empty batch at the high watermark would reach consumers alone.
+            if imports.batches == BATCHES_MAX - 1 && imports.end < offset {
+                imports.complete_block();
+            }
             imports.fill_to(offset);
             imports.push(&header, &batch.bytes[HEADER_LEN..]);
         }

@@ -21,6 +21,8 @@ pub struct Followed {
     pub import: Import,
     /// The partitions whose end in the target is known, by index.
     open: BTreeMap<i32, Open>,
+    /// The committed end of each partition before its last failed import.
+    last_ends: BTreeMap<i32, i64>,
 }
 
 struct Open {
@@ -44,6 +46,7 @@ impl Followed {
             source,
             import,
             open: BTreeMap::new(),
+            last_ends: BTreeMap::new(),
         }
     }
 
@@ -51,6 +54,10 @@ impl Followed {
     pub fn end(&self, index: i32) -> Option<i64> {
         let open = self.open.get(&index)?;
         Some(open.run.as_ref().map_or(open.cursor.end(), |run| run.from))
+    }
+
+    pub fn last_known_end(&self, index: i32) -> Option<i64> {
+        self.end(index).or(self.last_ends.get(&index).copied())
     }
 
     pub fn has_reached(&self, index: i32, offset: i64) -> bool {
@@ -104,7 +111,10 @@ impl Copier {
                 Some((topics::partition(name, *index), open.run.take()?))
             }));
         }
-        let written = Vec::from_iter(runs.keys().cloned());
+        let written = Vec::from_iter(
+            runs.iter()
+                .map(|(partition, run)| (partition.clone(), run.from)),
+        );
         let (committed, mut polled) = std::thread::scope(|scope| {
             let writing = scope.spawn(|| self.writer.write(runs));
             let readings = self
@@ -114,11 +124,13 @@ impl Copier {
             let polled = self.reader.poll(readings.collect());
             (writing.join().expect("a panic ends the process"), polled)
         });
-        for partition in written
+        for (partition, end) in written
             .iter()
-            .filter(|partition| !committed.contains(partition))
+            .filter(|(partition, _)| !committed.contains(partition))
         {
-            self.topic(partition).open.remove(&partition.index);
+            let topic = self.topic(partition);
+            topic.open.remove(&partition.index);
+            topic.last_ends.insert(partition.index, *end);
         }
         for (partition, run) in polled.runs {
             if let Some(open) = self.topic(&partition).open.get_mut(&partition.index) {

@@ -321,7 +321,7 @@ impl<'a> Reviewer<'a> {
         let lags = topic.source.partitions(name).map(|partition| {
             let is_new = topic.import.lag_ms == 0;
             let copied = topic
-                .end(partition.index)
+                .last_known_end(partition.index)
                 .or(is_new.then_some(0))?
                 .max(*self.starts.get(&partition)?);
             Some((self.ends.get(&partition)? - copied).max(0))

@@ -26,6 +26,7 @@ pub struct CachedBatch {
     pub max_timestamp: i64,
     pub epoch: LeaderEpoch,
     pub crc: u32,
+    is_empty: bool,
     pub parts: Parts,
 }
 
@@ -73,6 +74,10 @@ impl Tail {
         }
         let mut records = Records::empty(read.from);
         for batch in self.iter_from(read.from) {
+            if batch.is_empty && records.parts.is_empty() && read.skips_empty_to(batch.last.next())
+            {
+                continue;
+            }
             if !read.admits(records.parts.len(), batch.last, batch.parts.len()) {
                 break;
             }
@@ -124,6 +129,7 @@ impl Tail {
             max_timestamp: header.max_timestamp,
             epoch: header.leader_epoch,
             crc: header.crc,
+            is_empty: header.count == 0,
             parts,
         });
     }

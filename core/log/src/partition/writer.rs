@@ -254,7 +254,11 @@ impl Writer {
         };
         let (id, last, now) = (data.id(), header.last_offset(), cx.now.wall);
         let must_roll = data.segments.last().is_some_and(|active| {
-            let age_max = active.age_max_ms(&data.config, cx.rng, id);
+            let age_max = if defers_roll_by_age(data, origin) {
+                i64::MAX
+            } else {
+                active.age_max_ms(&data.config, cx.rng, id)
+            };
             active.must_roll(
                 &data.config,
                 age_max,
@@ -522,6 +526,13 @@ fn join(prefix: &[u8], body: Bytes) -> Parts {
     parts.push(Bytes::copy_from_slice(prefix));
     parts.push(body);
     parts
+}
+
+/// The surviving batches of a compacted log can be days apart. A replica or an import receives
+/// thousands at once, and would sync a segment for each, which the cleaner then merges again.
+fn defers_roll_by_age(data: &Contents, origin: Origin) -> bool {
+    const PENDING_ROLLS_MAX: usize = 8;
+    origin == Origin::Leader && data.config.compact && data.pending_rolls.len() >= PENDING_ROLLS_MAX
 }
 
 /// The offset that a batch gets. A replicated batch keeps its own, which may leave a gap.

@@ -175,6 +175,15 @@ impl Imports {
         let from = request.topics[0].partitions[0].fetch_offset;
         self.last_read = Some((reply.call.conn, records::next_offset(&block, from)));
         self.check_block(&block, Some(from), model)?;
+        // An empty batch in front could leave no space for the next, and some clients then stall.
+        let mut counts = batch::batches(&block)
+            .map_while(Result::ok)
+            .map(|batch| batch.header.count);
+        require!(
+            counts.next() != Some(0) || counts.next().is_none(),
+            Progress,
+            "a consumer's response for offset {from} begins with an empty batch"
+        );
         if request.isolation_level == Isolation::ReadCommitted as i8 {
             self.check_aborted(data, &block)?;
         }
