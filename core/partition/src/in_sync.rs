@@ -171,21 +171,6 @@ impl InSync {
         progress.is_some_and(|last| last.is_joining && last.is_continued_by(broker_epoch, offset))
     }
 
-    /// The progress after a fetch of `follower`, if that fetch ends its joining. `end` is the leader's log end.
-    pub(super) fn after_joining_ends(
-        &self,
-        follower: NodeId,
-        state: FollowerState,
-        end: Offset,
-        now: Instant,
-        lag: Duration,
-    ) -> Option<InSync> {
-        self.joining_since(follower)?;
-        let mut after = self.clone();
-        after.on_fetch(follower, state, end, now);
-        (!after.progress[&follower].is_caught_up(now, lag)).then_some(after)
-    }
-
     /// True if any part of `state` is below that of the last fetch of `follower`.
     pub(super) fn regresses(&self, follower: NodeId, state: FollowerState) -> bool {
         self.progress.get(&follower).is_some_and(|last| {

@@ -514,11 +514,13 @@ impl Partition {
             || offset >= self.high_watermark
     }
 
-    /// True if `follower` is joining, but will not be in sync once its fetch is recorded: it has lagged for too long, or has restarted. A fetch
-    /// is read before it is recorded. `lag` is `replica.lag.time.max.ms`.
+    /// True if `follower` will not be in sync once its fetch is recorded, because it or another
+    /// follower stops joining, and the high watermark passes it. A fetch is read before it is
+    /// recorded. `lag` is `replica.lag.time.max.ms`.
     #[must_use]
     pub(super) fn falls_behind(
         &self,
+        may_join: impl Fn(NodeId, i64) -> bool,
         follower: NodeId,
         state: FollowerState,
         now: Instant,
@@ -526,10 +528,18 @@ impl Partition {
         mutants: &mut Mutants,
     ) -> bool {
         let followers = &self.in_sync;
-        let Some(after) = followers.after_joining_ends(follower, state, self.written, now, lag)
-        else {
+        let isr = &self.assignment.isr;
+        if isr.contains(&follower) || !followers.has_joining() {
             return false;
-        };
+        }
+        let mut after = followers.clone();
+        after.on_fetch(follower, state, self.written, now);
+        after.update_joining(now, lag, |id, epoch| {
+            !isr.contains(&id) && may_join(id, epoch)
+        });
+        if after.joining_since(follower).is_some() {
+            return false;
+        }
         let is_behind = state.end < self.high_watermark.max(self.committable(&after));
         mutate!(mutants, Mutant::ExemptLaggingFollower
             if followers.stays_joining(follower, state.broker_epoch, state.end)

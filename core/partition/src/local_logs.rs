@@ -10,6 +10,7 @@ use trialog_metadata::Image;
 use trialog_wire::ids::{LogId, NodeId, Offset, PartitionIndex, Uuid};
 use trialog_wire::{ErrorCode, Str};
 
+use super::eligibility::Eligibility;
 use super::in_sync::FollowerState;
 use super::{Acks, Partition, Partitions};
 use crate::instrumentation::Mutant;
@@ -107,7 +108,7 @@ impl LocalLogs<'_> {
         }
     }
 
-    /// True if a joining `follower` of `log` will not be in sync once the leader has recorded its fetch.
+    /// True if `follower` of `log` will not be in sync once the leader has recorded its fetch.
     pub fn falls_behind(
         &self,
         cx: &mut Cx,
@@ -118,7 +119,8 @@ impl LocalLogs<'_> {
         let lag = replica_lag_max(self.config);
         let partition = self.partitions.of(log);
         partition.is_some_and(|partition| {
-            partition.falls_behind(follower, state, cx.now.mono, lag, cx.mutants)
+            let may_join = |id, epoch| Eligibility::of(self.image, partition).may_join(id, epoch);
+            partition.falls_behind(may_join, follower, state, cx.now.mono, lag, cx.mutants)
         })
     }
 

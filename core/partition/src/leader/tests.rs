@@ -166,14 +166,43 @@ fn a_joining_follower_loses_its_exemption_with_the_fetch_that_shows_its_lag() {
     }
     assert_eq!(partition.high_watermark(), Offset(12), "it waits");
     let falls_behind = |partition: &Partition, state, seconds| {
-        partition.falls_behind(follower, state, at(seconds), lag, &mut no_mutants())
+        partition.falls_behind(
+            |_, _| true,
+            follower,
+            state,
+            at(seconds),
+            lag,
+            &mut no_mutants(),
+        )
     };
     assert!(!falls_behind(&partition, state(15, 7), 30));
     assert!(falls_behind(&partition, state(15, 7), 31));
     assert!(!falls_behind(&partition, state(20, 7), 31), "caught up");
     assert!(falls_behind(&partition, state(15, 8), 1), "restarted");
+    for is_fenced in [false, true] {
+        let may_join = |id, _| id != follower || !is_fenced;
+        let is_passed = partition.falls_behind(
+            may_join,
+            NodeId(3),
+            state(12, 9),
+            at(1),
+            lag,
+            &mut no_mutants(),
+        );
+        assert_eq!(
+            is_passed, is_fenced,
+            "another follower is at the high watermark"
+        );
+    }
     let mut mutants = Mutants::only(Mutant::ExemptLaggingFollower);
-    assert!(!partition.falls_behind(follower, state(15, 7), at(31), lag, &mut mutants));
+    assert!(!partition.falls_behind(
+        |_, _| true,
+        follower,
+        state(15, 7),
+        at(31),
+        lag,
+        &mut mutants
+    ));
     partition.configure(2);
     assert!(
         !falls_behind(&partition, state(15, 7), 31),
