@@ -110,7 +110,7 @@ impl Write {
         let api = call.forwarded().map_or(call.api, |inner| inner.api);
         let batch = node.quorum().uncommitted().find(|batch| {
             batch.last >= from
-                && matches!(&batch.content, Content::Records(records) if records.iter().any(|record| writes(api, record)))
+                && matches!(&batch.content, Content::Records(records) if records.iter().any(|record| writes(api, record) && !is_of_own_broker(record, node)))
         })?;
         Some(Write {
             call,
@@ -171,6 +171,17 @@ fn writes(api: ApiKey, record: &Record) -> bool {
         _ => &[],
     };
     apis.contains(&api)
+}
+
+/// The node's own broker sends no frame, and may register in the step of another's request.
+fn is_of_own_broker(record: &Record, node: &Node) -> bool {
+    let id = match record {
+        Record::RegisterBroker(registration) => registration.broker_id,
+        Record::RegisterController(registration) => registration.controller_id,
+        Record::ProducerIds(block) => block.broker_id,
+        _ => return false,
+    };
+    id == node.config().node_id()
 }
 
 fn changes_only_isr(change: &PartitionChangeRecord) -> bool {

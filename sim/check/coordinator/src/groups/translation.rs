@@ -80,15 +80,10 @@ impl Translations {
     /// The coordinator, which leads `led` partitions, receives a part.
     pub(super) fn submitted(&mut self, from: &RequestContext, request: &Request, led: usize) {
         let queue = self.arriving.and_then(|conn| self.in_flight.get_mut(&conn));
-        let Some(exchange) = queue.and_then(VecDeque::front_mut) else {
-            return;
+        let arriving = queue.and_then(VecDeque::front_mut);
+        let Some(exchange) = arriving.filter(|exchange| exchange.may_have(from, request)) else {
+            return self.repeated(from, request, led);
         };
-        let header = &exchange.header;
-        if (header.api, header.version) != (classify(request).0, from.version)
-            || header.client_id.as_ref() != Some(&from.client_id)
-        {
-            return;
-        }
         // An older connection of the same client has started a request too.
         let is_other = |part: &Part| part.waiter.request != from.waiter.request;
         if exchange.parts.iter().any(is_other) {
@@ -96,12 +91,34 @@ impl Translations {
             self.arriving = None;
             return;
         }
-        exchange.led = led;
-        exchange.parts.push(Part {
-            waiter: from.waiter,
-            request: request.clone(),
-            response: None,
-        });
+        exchange.add(from, request, led);
+    }
+
+    /// A query whose response did not fit into memory runs again, under a new request id. Its
+    /// response must then be made of the parts of that run.
+    fn repeated(&mut self, from: &RequestContext, request: &Request, led: usize) {
+        let oldest = self.in_flight.values_mut().filter_map(VecDeque::front_mut);
+        for exchange in oldest.filter(|exchange| exchange.may_have(from, request)) {
+            let Some(first) = exchange.parts.first() else {
+                continue;
+            };
+            let is_query = matches!(
+                exchange.header.api,
+                ApiKey::OffsetFetch | ApiKey::ListGroups
+            );
+            let has_run = exchange.parts.iter().all(|part| part.response.is_some());
+            if is_query && first.waiter.request == from.waiter.request {
+                return exchange.add(from, request, led);
+            }
+            if is_query
+                && has_run
+                && from.waiter.part == first.waiter.part
+                && first.request == *request
+            {
+                exchange.parts.clear();
+                return exchange.add(from, request, led);
+            }
+        }
     }
 
     pub(super) fn responded(&mut self, waiter: Waiter, response: &Response) {
@@ -141,6 +158,20 @@ impl Translations {
 }
 
 impl Exchange {
+    fn may_have(&self, from: &RequestContext, part: &Request) -> bool {
+        (self.header.api, self.header.version) == (classify(part).0, from.version)
+            && self.header.client_id.as_ref() == Some(&from.client_id)
+    }
+
+    fn add(&mut self, from: &RequestContext, request: &Request, led: usize) {
+        self.led = led;
+        self.parts.push(Part {
+            waiter: from.waiter,
+            request: request.clone(),
+            response: None,
+        });
+    }
+
     fn check(&self, frame: Bytes) -> Result<(), String> {
         if self.parts.iter().any(|part| part.response.is_none()) {
             return Err("the node responded before the coordinator".to_owned());
