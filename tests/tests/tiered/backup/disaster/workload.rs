@@ -4,12 +4,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, mpsc};
 use std::thread;
 use std::time::Duration;
 
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
-use rdkafka::error::KafkaResult;
+use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::message::Message;
 use rdkafka::producer::{BaseProducer, BaseRecord, DeliveryResult, Producer, ProducerContext};
 use rdkafka::{ClientContext, Offset, TopicPartitionList};
@@ -189,13 +189,12 @@ fn produce(context: &Context) -> KafkaResult<()> {
 
 /// Consumes, transforms and produces. Every other transaction is first tried and aborted.
 fn transform(context: &Context) -> KafkaResult<()> {
-    let producer = context.producer("transactional.id", "transformer")?;
+    let producer = Arc::new(context.producer("transactional.id", "transformer")?);
     producer.init_transactions(REQUEST_TIMEOUT)?;
     let consumer = reader::consumer(&context.bootstrap, TRANSACTIONAL_GROUP, COMMITTED);
     let mut assignment = TopicPartitionList::new();
     assignment.add_partition_range(INPUT, 0, PARTITIONS - 1);
     consumer.assign(&assignment)?;
-    let group = consumer.group_metadata().expect("a group");
     let mut aborts_first = true;
     while context.is_running() {
         let inputs = poll_inputs(&consumer, TRANSACTION_RECORDS_MAX);
@@ -215,7 +214,7 @@ fn transform(context: &Context) -> KafkaResult<()> {
                 )?;
             }
             producer.flush(REQUEST_TIMEOUT)?;
-            producer.send_offsets_to_transaction(&offset_list(&offsets)?, &group, REQUEST_TIMEOUT)
+            send_offsets(&producer, &consumer, offset_list(&offsets)?)
         };
         if aborts_first {
             write(|_| ABORTED.to_owned())?;
@@ -256,6 +255,26 @@ fn consume(context: &Context) -> KafkaResult<()> {
         }
     }
     Ok(())
+}
+
+/// If the group's coordinator dies, this call can ignore its timeout and wait for that broker
+/// forever (librdkafka #5511 and #5456). The application then starts again with a new producer.
+fn send_offsets(
+    producer: &Arc<BaseProducer<Context>>,
+    consumer: &BaseConsumer,
+    offsets: TopicPartitionList,
+) -> KafkaResult<()> {
+    let (producer, group) = (
+        Arc::clone(producer),
+        consumer.group_metadata().expect("a group"),
+    );
+    let (sender, result) = mpsc::channel();
+    thread::spawn(move || {
+        drop(sender.send(producer.send_offsets_to_transaction(&offsets, &group, REQUEST_TIMEOUT)));
+    });
+    result
+        .recv_timeout(REQUEST_TIMEOUT)
+        .unwrap_or(Err(KafkaError::Canceled))
 }
 
 fn send(producer: &BaseProducer<Context>, record: BaseRecord<'_, str, str>) -> KafkaResult<()> {
