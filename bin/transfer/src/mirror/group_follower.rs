@@ -2,30 +2,70 @@
 //!
 //! A forced promotion can come at any time. So, as in a backup, an offset is copied only when the
 //! target has the records and markers that its application wrote before it committed that offset.
+//! The target's own offsets cannot show that, because the aborts of that promotion advance them too.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use trialog_client::offsets::{Isolation, LATEST, Position};
-use trialog_client::{Client, Offsets, Result, TopicPartition};
+use trialog_client::{Client, Result, TopicPartition};
 
+use super::copier::Copier;
 use super::offsets::{self, Stage};
 use super::{RunOptions, at_source, source_topic};
 use crate::groups::{self, MARKER_DELAY_MAX_MS, Pending};
 use crate::now_ms;
 use crate::report::Reporter;
-use crate::target::imports::{self, Import};
+use crate::target::imports;
 use crate::topics::{self, Listing};
 
-const POLL_DELAY_MIN: Duration = Duration::from_millis(250);
+const POLL_DELAY: Duration = Duration::from_millis(250);
+
+/// The time that each running topic covers. The first copy of a large topic takes hours, so it is
+/// absent, and does not hold back the offsets of others.
+#[derive(Clone, Default)]
+pub struct Coverage(Arc<Mutex<BTreeMap<String, i64>>>);
+
+impl Coverage {
+    pub fn update(&self, copier: &Copier) {
+        let running = copier
+            .topics
+            .iter()
+            .filter(|(_, topic)| topic.import.stop.is_none());
+        let times =
+            running.filter_map(|(name, topic)| Some((name.clone(), topic.import.covers_ms?)));
+        *self.times() = times.collect();
+    }
+
+    /// The time that all these partitions cover. `None` if one has been stopped or promoted.
+    fn of(&self, partitions: &[TopicPartition]) -> Option<i64> {
+        let times = self.times();
+        partitions.iter().try_fold(i64::MAX, |min, partition| {
+            Some(min.min(*times.get(partition.topic.as_str())?))
+        })
+    }
+
+    fn times(&self) -> MutexGuard<'_, BTreeMap<String, i64>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// How a pass over the groups ends.
+#[derive(PartialEq)]
+enum Pass {
+    Complete,
+    /// A topic has ended, and may lack outputs. The next pass reads the offsets again.
+    Abandoned,
+}
 
 pub struct GroupFollower {
     pub source: Client,
     pub target: Client,
     pub options: RunOptions,
     pub reporter: Reporter,
+    pub coverage: Coverage,
 }
 
 impl GroupFollower {
@@ -38,7 +78,8 @@ impl GroupFollower {
                 std::thread::sleep(self.options.interval);
                 let time_ms = now_ms();
                 match self.copy(time_ms) {
-                    Ok(()) => shared.store(time_ms, Ordering::Relaxed),
+                    Ok(Pass::Abandoned) => {}
+                    Ok(Pass::Complete) => shared.store(time_ms, Ordering::Relaxed),
                     Err(error) => self.reporter.warn(&format!(
                         "group offsets are not copied: {}. Retrying",
                         error.message
@@ -49,7 +90,7 @@ impl GroupFollower {
         copied_ms
     }
 
-    fn copy(&mut self, time_ms: i64) -> Result<()> {
+    fn copy(&mut self, time_ms: i64) -> Result<Pass> {
         let is_selected = |name: &str| self.options.topics.has(name);
         let groups = groups::read_all(
             &mut self.source,
@@ -59,32 +100,19 @@ impl GroupFollower {
         )
         .map_err(at_source)?;
         if groups.is_empty() {
-            return Ok(());
+            return Ok(Pass::Complete);
         }
         // The topics are read later, so that no offset belongs to a recreated one.
-        let mut listing = Listing::read(&mut self.source, &is_selected).map_err(at_source)?;
-        let source_ends =
-            topics::ends(&mut self.source, &listing.partitions()).map_err(at_source)?;
-        let mut delay = POLL_DELAY_MIN;
-        while !self.has_outputs(&listing, &source_ends, time_ms)? {
-            std::thread::sleep(delay);
-            delay = self.options.interval.min(delay * 2);
-            // A topic that the source has deleted meanwhile never gets there.
-            let present = self
-                .source
-                .retry(|source| source.metadata(None, false))
-                .map_err(at_source)?;
-            let present = BTreeMap::from_iter(
-                present
-                    .topics
-                    .iter()
-                    .map(|topic| (topic.name.as_deref(), topic.topic_id.to_string())),
-            );
-            listing
-                .topics
-                .retain(|name, topic| present.get(&Some(name.as_str())) == Some(&topic.id));
+        let listing = Listing::read(&mut self.source, &is_selected).map_err(at_source)?;
+        if self.await_outputs(&listing, time_ms).map_err(at_source)? == Pass::Abandoned {
+            return Ok(Pass::Abandoned);
         }
-        let partitions = self.mirrored(&listing, |_| true)?;
+        let mut partitions = Vec::new();
+        for (name, import) in imports::read(&mut self.target)? {
+            if let (Ok(topic), None) = (source_topic(&listing, &name, &import), import.stop) {
+                partitions.extend(topic.partitions(&name));
+            }
+        }
         let ends = topics::available(&mut self.target, &partitions, LATEST);
         offsets::copy(
             &mut self.source,
@@ -92,44 +120,32 @@ impl GroupFollower {
             groups,
             &ends,
             Stage::Mirroring,
-        )
-        .map(drop)
+        )?;
+        Ok(Pass::Complete)
     }
 
-    /// The first copy of a large topic takes hours, and does not hold back the offsets of others.
-    fn has_outputs(
-        &mut self,
-        listing: &Listing,
-        source_ends: &Offsets,
-        time_ms: i64,
-    ) -> Result<bool> {
-        let partitions = self.mirrored(listing, |import| import.covers_ms.is_some())?;
-        let isolation = if now_ms() - time_ms < MARKER_DELAY_MAX_MS {
-            Isolation::ReadCommitted
-        } else {
-            Isolation::ReadUncommitted
-        };
-        let ends = topics::list(&mut self.target, &partitions, Position::End, isolation)?;
-        Ok(ends
-            .iter()
-            .all(|(partition, end)| *end >= source_ends[partition]))
-    }
-
-    /// The partitions of the chosen topics that are neither stopped nor promoted.
-    fn mirrored(
-        &mut self,
-        listing: &Listing,
-        is_chosen: impl Fn(&Import) -> bool,
-    ) -> Result<Vec<TopicPartition>> {
-        let mut partitions = Vec::new();
-        for (name, import) in imports::read(&mut self.target)? {
-            if let Ok(topic) = source_topic(listing, &name, &import)
-                && import.stop.is_none()
-                && is_chosen(&import)
-            {
-                partitions.extend(topic.partitions(&name));
+    /// Waits until the source has ended its present transactions, and the copy covers that time.
+    fn await_outputs(&mut self, listing: &Listing, time_ms: i64) -> Result<Pass> {
+        let mut partitions = listing.partitions();
+        partitions.retain(|partition| self.coverage.times().contains_key(partition.topic.as_str()));
+        let mut unstable = topics::ends(&mut self.source, &partitions)?;
+        let mut stable_ms = time_ms;
+        while let Some(covers_ms) = self.coverage.of(&partitions) {
+            if !unstable.is_empty() && now_ms() - time_ms < MARKER_DELAY_MAX_MS {
+                let awaited = Vec::from_iter(unstable.keys().cloned());
+                let stable = topics::list(
+                    &mut self.source,
+                    &awaited,
+                    Position::End,
+                    Isolation::ReadCommitted,
+                )?;
+                unstable.retain(|partition, end| stable[partition] < *end);
+                stable_ms = now_ms();
+            } else if covers_ms > stable_ms {
+                return Ok(Pass::Complete);
             }
+            std::thread::sleep(POLL_DELAY);
         }
-        Ok(partitions)
+        Ok(Pass::Abandoned)
     }
 }

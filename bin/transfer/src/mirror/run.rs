@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use trialog_client::{Client, Result};
 
 use super::copier::Copier;
-use super::group_follower::GroupFollower;
+use super::group_follower::{Coverage, GroupFollower};
 use super::review::Reviewer;
 use crate::report::{Outage, Reporter};
 use crate::target::imports;
@@ -42,7 +42,10 @@ pub fn run(
     let mut copier = Copier::new(&source, &target);
     let mut reviewer = Reviewer::new(source.duplicate(), target.duplicate(), options, &reporter);
     reviewer.review(&mut copier)?;
+    let coverage = Coverage::default();
+    coverage.update(&copier);
     let groups_ms = GroupFollower {
+        coverage: coverage.clone(),
         source,
         target,
         options: options.clone(),
@@ -64,5 +67,6 @@ pub fn run(
         if let Err(error) = reviewer.review(&mut copier) {
             reporter.warn(&format!("{}. Retrying", error.message));
         }
+        coverage.update(&copier);
     }
 }
