@@ -23,7 +23,7 @@ mod tables;
 fn main() {
     let schema =
         PathBuf::from(env::var("CARGO_MANIFEST_DIR").expect("cargo sets it")).join("schema");
-    println!("cargo::rerun-if-changed={}", schema.display());
+    println!("cargo::rerun-if-changed=schema");
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-changed=build");
 

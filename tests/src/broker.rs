@@ -10,6 +10,7 @@ use std::io::{Read, Seek, SeekFrom};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
@@ -27,9 +28,12 @@ pub enum Kind {
 
 /// The repository's root.
 pub fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .parent()
-        .expect("tests/ is inside the repository")
+    // Cargo reuses a build in another clone, so the directory at compile time is only a fallback.
+    static PACKAGE: LazyLock<PathBuf> = LazyLock::new(|| {
+        std::env::var_os("CARGO_MANIFEST_DIR")
+            .map_or_else(|| env!("CARGO_MANIFEST_DIR").into(), PathBuf::from)
+    });
+    PACKAGE.parent().expect("the package is in the repository")
 }
 
 /// True if the tests run at full size (`tests/run --all`).
@@ -63,11 +67,15 @@ pub fn kafka_jars() -> PathBuf {
     jars
 }
 
-/// The binary that `tests/run` builds (`TRIALOG_BINARY` names another).
+/// The binary that Cargo has built for this test executable (`TRIALOG_BINARY` names another).
 pub fn binary() -> PathBuf {
-    let binary = std::env::var_os("TRIALOG_BINARY")
-        .map_or_else(|| root().join("target/debug/trialog"), PathBuf::from);
-    assert!(binary.exists(), "no {}: cargo build", binary.display());
+    let beside_the_tests = || {
+        let executable = std::env::current_exe().expect("the test executable");
+        let profile = executable.ancestors().nth(2).expect("PROFILE/deps/TEST");
+        profile.join("trialog")
+    };
+    let binary = std::env::var_os("TRIALOG_BINARY").map_or_else(beside_the_tests, PathBuf::from);
+    assert!(binary.exists(), "{} does not exist", binary.display());
     binary
 }
 

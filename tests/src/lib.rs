@@ -1,52 +1,52 @@
 //! Shared by Trialog's tests: the tidy rules, checks of committed texts, brokers and clients as processes, and the crash file system.
 //!
-//! Nothing here is deployed. Under `--cfg madsim` only the pure modules exist.
+//! Nothing here is deployed. Without the feature `processes`, only the pure modules exist.
 
-#[cfg(not(madsim))]
+#[cfg(feature = "processes")]
 pub mod authorization;
-#[cfg(not(madsim))]
+#[cfg(feature = "processes")]
 pub mod broker;
-#[cfg(not(madsim))]
+#[cfg(feature = "processes")]
 pub mod cli;
-#[cfg(not(madsim))]
+#[cfg(feature = "processes")]
 pub mod client;
-#[cfg(not(madsim))]
+#[cfg(feature = "processes")]
 pub mod cluster;
-#[cfg(not(madsim))]
+#[cfg(feature = "processes")]
 pub mod codec;
-#[cfg(not(madsim))]
+#[cfg(feature = "processes")]
 pub mod compaction;
-#[cfg(not(madsim))]
+#[cfg(feature = "processes")]
 pub mod crashfs;
-#[cfg(not(madsim))]
+#[cfg(feature = "processes")]
 pub mod differential;
-#[cfg(feature = "librdkafka")]
+#[cfg(feature = "processes")]
 pub mod fill;
 pub mod fresh;
-#[cfg(not(madsim))]
+#[cfg(feature = "processes")]
 pub mod golden;
-#[cfg(not(madsim))]
+#[cfg(feature = "processes")]
 pub mod guide;
-#[cfg(not(madsim))]
+#[cfg(feature = "processes")]
 pub mod layout;
-#[cfg(not(madsim))]
+#[cfg(feature = "processes")]
 pub mod links;
-#[cfg(not(madsim))]
+#[cfg(feature = "processes")]
 pub mod load;
 pub mod memory_disk;
-#[cfg(not(madsim))]
+#[cfg(feature = "processes")]
 pub mod metrics;
 pub mod reference;
-#[cfg(not(madsim))]
+#[cfg(feature = "processes")]
 pub mod sasl;
-#[cfg(not(madsim))]
+#[cfg(feature = "processes")]
 pub mod share;
-#[cfg(not(madsim))]
+#[cfg(feature = "processes")]
 pub mod streams;
 pub mod tidy;
-#[cfg(not(madsim))]
+#[cfg(feature = "processes")]
 pub mod tls;
-#[cfg(not(madsim))]
+#[cfg(feature = "processes")]
 pub mod tmpfs;
-#[cfg(not(madsim))]
+#[cfg(feature = "processes")]
 pub mod transactional;

@@ -1,6 +1,5 @@
 //! The integration tests. Each module is a group of `tests/run`. They share one executable, because
 //! each further one would link all packages again.
-#![cfg(not(madsim))]
 
 mod clients;
 mod clusters;
@@ -11,7 +10,6 @@ mod limits;
 mod manual;
 mod migrations;
 mod nodes;
-#[cfg(feature = "librdkafka")]
 mod oracle;
 mod repository;
 mod searches;

@@ -82,7 +82,7 @@ pub fn codecs() -> Vec<Codec> {
 /// Every message and record as `core/wire/schema/` describes it, in the order of [`codecs`].
 #[must_use]
 pub fn schemas() -> Vec<model::Message> {
-    let schema = Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/wire/schema");
+    let schema = crate::broker::root().join("core/wire/schema");
     let mut messages = Vec::new();
     for directory in ["messages", "records"] {
         let entries = std::fs::read_dir(schema.join(directory)).expect("the schemas");

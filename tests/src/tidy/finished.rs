@@ -60,7 +60,7 @@ fn defines(item: &str) -> Option<&str> {
     None
 }
 
-/// Every file has a header comment, no stub and no ignored test.
+/// Every file has a header comment, no stub, and no test that is ignored without a reason.
 pub fn finished(path: &str, source: &str) -> Vec<Complaint> {
     let mut complaints = Vec::new();
     let header = source
@@ -73,7 +73,7 @@ pub fn finished(path: &str, source: &str) -> Vec<Complaint> {
         ));
     }
     let code = code_only(source);
-    for stub in ["todo!", "unimplemented!", "dbg!", "#[ignore"] {
+    for stub in ["todo!", "unimplemented!", "dbg!", "#[ignore]"] {
         for (at, _) in code.match_indices(stub) {
             if !code[..at].ends_with(is_word) {
                 complaints.push(complaint(

@@ -134,6 +134,7 @@ fn assert_replays_without_keys(recordings: &Path) {
 }
 
 #[test]
+#[ignore = "needs kcat"]
 fn a_compacted_topic_shrinks_and_keeps_the_latest_record_of_each_key() {
     let home = tempfile::tempdir().expect("a home");
     let (data, recordings) = (home.path().join("data"), home.path().join("recordings"));

@@ -36,6 +36,7 @@ fn console_consumer(
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn verifiable_producer_and_console_consumer() {
     let (_home, broker) = Setup::serve(broker::target());
     let count = broker::full_or_smoke(100_000usize, 5_000);
@@ -116,6 +117,7 @@ fn verifiable_producer_and_console_consumer() {
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn producer_performance_with_every_codec() {
     let (_home, broker) = Setup::serve(broker::target());
     let count = broker::full_or_smoke(1_000_000usize, 20_000);
@@ -171,6 +173,7 @@ fn producer_performance_with_every_codec() {
 
 /// KIP-919: an administrator who has only a controller's address.
 #[test]
+#[ignore = "needs kafka"]
 fn admin_tools_at_a_controller() {
     let (_home, broker) = Setup::serve(broker::target());
     let controllers = broker.controllers();

@@ -24,6 +24,7 @@ fn lines(count: usize) -> (tempfile::NamedTempFile, String) {
 }
 
 #[test]
+#[ignore = "needs kcat"]
 fn lists_produces_and_consumes() {
     let (_home, broker) = Setup::serve(broker::target());
     let mut client = broker.client();
@@ -96,6 +97,7 @@ fn lists_produces_and_consumes() {
 }
 
 #[test]
+#[ignore = "needs kcat"]
 fn every_codec_comes_back() {
     let (_home, broker) = Setup::serve(broker::target());
     let mut client = broker.client();
@@ -145,6 +147,7 @@ fn every_codec_comes_back() {
 
 /// Runs the commands that `trialog dev` suggests, as printed.
 #[test]
+#[ignore = "needs kcat"]
 fn dev_suggests_commands_that_work() {
     let mut dev = Command::new(broker::binary())
         .args(["dev", "--port", "0"])

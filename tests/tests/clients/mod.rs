@@ -4,7 +4,6 @@ mod compaction;
 mod java;
 mod kcat;
 mod python;
-#[cfg(feature = "librdkafka")]
 pub mod rdkafka;
 mod state_limits;
 mod transactions;

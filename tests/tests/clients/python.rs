@@ -5,6 +5,7 @@ use std::time::Duration;
 use trialog_tests::broker::{self, Setup, root, run};
 
 #[test]
+#[ignore = "needs python"]
 fn kafka_python_round_trips() {
     let python = root().join(".cache/python/bin/python");
     assert!(

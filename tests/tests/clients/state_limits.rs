@@ -6,6 +6,7 @@ use std::time::Duration;
 use trialog_tests::broker::{Kind, Setup, root, run};
 
 #[test]
+#[ignore = "needs python"]
 fn librdkafka_reports_each_limit_to_the_application() {
     let properties = [
         "trialog.max.producer.ids",

@@ -22,7 +22,6 @@ fn serve(topics: &[&str]) -> (tempfile::TempDir, Broker) {
     (home, broker)
 }
 
-#[cfg(feature = "librdkafka")]
 #[test]
 fn librdkafka_commits_aborts_and_is_fenced() {
     use rdkafka::consumer::{BaseConsumer, Consumer};
@@ -88,6 +87,7 @@ fn librdkafka_commits_aborts_and_is_fenced() {
 }
 
 #[test]
+#[ignore = "needs python"]
 fn kafka_python_commits_aborts_and_is_fenced() {
     let (_home, broker) = serve(&["t"]);
     let mut command = Command::new(root().join(".cache/python/bin/python"));
@@ -98,6 +98,7 @@ fn kafka_python_commits_aborts_and_is_fenced() {
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn the_transactional_message_copier_copies_each_record_once() {
     let (_home, broker) = serve(&["input", "output"]);
     let cli = Cli(broker.bootstrap());

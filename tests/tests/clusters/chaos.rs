@@ -23,6 +23,7 @@ fn shell(home: &Path, text: &str) -> (Option<i32>, String) {
 }
 
 #[test]
+#[ignore = "needs kcat"]
 fn kcat_loses_records_with_acks_1_and_none_with_idempotence() {
     let readme = std::fs::read_to_string(root().join("README.md")).expect("the README");
     let command = readme
@@ -144,6 +145,7 @@ fn check_examples(language: &str, application: impl Fn(&str) -> Command + Sync) 
 }
 
 #[test]
+#[ignore = "needs python"]
 fn python_examples_pass_only_without_their_mistakes() {
     check_examples("python", |name| {
         let mut command = Command::new(root().join(".cache/python/bin/python"));
@@ -155,6 +157,7 @@ fn python_examples_pass_only_without_their_mistakes() {
 }
 
 #[test]
+#[ignore = "needs go"]
 fn go_examples_pass_only_without_their_mistakes() {
     let home = tempfile::tempdir().expect("a directory");
     let program = home.path().join("examples");
@@ -173,6 +176,7 @@ fn go_examples_pass_only_without_their_mistakes() {
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn java_examples_pass_only_without_their_mistakes() {
     let classes = tempfile::tempdir().expect("a directory");
     let class_path = format!("{}:{}/*", classes.path().display(), kafka_jars().display());

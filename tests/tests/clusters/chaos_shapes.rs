@@ -73,6 +73,7 @@ fn check_shape((shape, kind, fault): (&str, &str, &str), is_fixed: bool) {
 }
 
 #[test]
+#[ignore = "needs python"]
 fn python_shapes_pass_only_without_their_mistakes() {
     for shapes in SHAPES.chunks(full_or_smoke(1, SHAPES.len())) {
         std::thread::scope(|scope| {
@@ -190,6 +191,7 @@ END
 "#;
 
 #[test]
+#[ignore = "needs python"]
 fn python_behind_a_start_script_is_killed_and_leaves_no_process() {
     let home = tempfile::tempdir().expect("a directory");
     let run = "trialog chaos --nodes 1 --topic orders --instances 2 --faults instance-kill --duration 1s --until-covered -- sh start && flock -n lock-1 true && flock -n lock-2 true";
@@ -209,6 +211,7 @@ fn python_behind_a_start_script_is_killed_and_leaves_no_process() {
 }
 
 #[test]
+#[ignore = "needs kcat"]
 fn kcat_logs_in_or_learns_why_not() {
     let login = |users: &str, mechanism: &str| {
         format!(

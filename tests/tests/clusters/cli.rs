@@ -13,11 +13,13 @@ use trialog_tests::cli::{Cli, Process};
 use trialog_tests::cluster::{Cluster, until};
 
 #[test]
+#[ignore = "needs kafka, kcat"]
 fn commands_work_against_trialog() {
     all_commands(Kind::Trialog);
 }
 
 #[test]
+#[ignore = "needs kafka, kcat"]
 fn commands_work_against_apache_kafka() {
     all_commands(Kind::Kafka);
 }
@@ -279,6 +281,7 @@ fn recreated_topic(cli: &Cli) {
 }
 
 #[test]
+#[ignore = "needs kafka, kcat"]
 fn a_change_that_times_out_is_reported_as_undecided() {
     let mut cluster = Cluster::start(&[]);
     let bootstrap = cluster.bootstraps().remove(0);
@@ -298,6 +301,7 @@ fn a_change_that_times_out_is_reported_as_undecided() {
 
 /// Every node goes down once, so the leaders, the coordinator and the controller all move.
 #[test]
+#[ignore = "needs kafka, kcat"]
 fn commands_follow_leader_changes() {
     let mut cluster = Cluster::start(&[
         ("offsets.topic.num.partitions", "1"),
@@ -343,6 +347,7 @@ fn commands_follow_leader_changes() {
 }
 
 #[test]
+#[ignore = "needs kafka, kcat"]
 fn a_server_that_is_not_a_broker_gives_exit_code_2() {
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut command = Cli(server.local_addr().unwrap().to_string()).spawn("topic list");
@@ -354,6 +359,7 @@ fn a_server_that_is_not_a_broker_gives_exit_code_2() {
 }
 
 #[test]
+#[ignore = "needs kafka, kcat"]
 fn an_unreachable_advertised_address_is_explained() {
     let advertised = format!(
         "advertised.listeners=PLAINTEXT://127.0.0.1:{}",
@@ -370,6 +376,7 @@ fn an_unreachable_advertised_address_is_explained() {
 }
 
 #[test]
+#[ignore = "needs kafka, kcat"]
 fn bash_completes_subcommands() {
     let script = r#"source <("$0" completions bash); COMP_WORDS=(trialog group re); COMP_CWORD=2; _trialog trialog re group; echo "${COMPREPLY[@]}""#;
     let completed = broker::run(

@@ -36,6 +36,7 @@ pub fn topic_command(bootstrap: &str, arguments: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "needs kafka, python"]
 fn javas_tools_see_one_cluster_through_every_node() {
     let small = ("metadata.log.max.record.bytes.between.snapshots", "500");
     let mut cluster = Cluster::start(&[small]);
@@ -182,6 +183,7 @@ impl Drop for Deadline<'_> {
 }
 
 #[test]
+#[ignore = "needs kafka, python"]
 fn topics_are_made_while_nodes_die_and_none_is_forgotten() {
     let mut cluster = Cluster::start(&[]);
     let bootstraps = cluster.bootstraps();
@@ -225,6 +227,7 @@ fn topics_are_made_while_nodes_die_and_none_is_forgotten() {
 }
 
 #[test]
+#[ignore = "needs kafka, python"]
 fn groups_and_producers_work_on_all_nodes() {
     let cluster = Cluster::start(&[]);
     let bootstrap = cluster.bootstraps().join(",");

@@ -43,6 +43,7 @@ fn create(broker: &Broker, topic: &str, partitions: i32) {
 }
 
 #[test]
+#[ignore = "needs kafka, kcat, python"]
 fn kcat_resumes_where_it_left_off() {
     let (_home, broker) = Setup::serve_with(broker::target(), PROMPT);
     create(&broker, "t", 3);
@@ -63,6 +64,7 @@ fn kcat_resumes_where_it_left_off() {
 }
 
 #[test]
+#[ignore = "needs kafka, kcat, python"]
 fn javas_console_consumer_resumes_where_it_left_off() {
     let (_home, broker) = Setup::serve_with(broker::target(), PROMPT);
     create(&broker, "t", 3);
@@ -192,22 +194,26 @@ fn members_share(arguments: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs kafka, kcat, python"]
 fn verifiable_consumers_share_eagerly() {
     members_share(&[]);
 }
 
 #[test]
+#[ignore = "needs kafka, kcat, python"]
 fn verifiable_consumers_share_cooperatively() {
     let strategy = "org.apache.kafka.clients.consumer.CooperativeStickyAssignor";
     members_share(&["--assignment-strategy", strategy]);
 }
 
 #[test]
+#[ignore = "needs kafka, kcat, python"]
 fn verifiable_consumers_share_by_the_consumer_protocol() {
     members_share(&["--group-protocol", "consumer"]);
 }
 
 #[test]
+#[ignore = "needs kafka, kcat, python"]
 fn groups_are_listed_described_reset_and_deleted() {
     let (_home, broker) = Setup::serve_with(broker::target(), PROMPT);
     create(&broker, "t", 1);
@@ -244,6 +250,7 @@ fn groups_are_listed_described_reset_and_deleted() {
 }
 
 #[test]
+#[ignore = "needs kafka, kcat, python"]
 fn properties_change_at_once_and_survive_a_restart() {
     let home = tempfile::tempdir().expect("a home");
     let setup = Setup::new(broker::target(), home.path(), &home.path().join("data"));
@@ -275,6 +282,7 @@ fn properties_change_at_once_and_survive_a_restart() {
 }
 
 #[test]
+#[ignore = "needs kafka, kcat, python"]
 fn kafka_python_rebalances_and_resumes() {
     let (_home, broker) = Setup::serve_with(broker::target(), PROMPT);
     let mut command = Command::new(root().join(".cache/python/bin/python"));

@@ -173,6 +173,7 @@ impl Drop for End<'_> {
 }
 
 #[test]
+#[ignore = "needs fuse"]
 fn a_group_survives_kill_9() {
     let home = tempfile::tempdir().expect("a home");
     let setup = Setup::new(broker::target(), home.path(), &home.path().join("data"));
@@ -183,6 +184,7 @@ fn a_group_survives_kill_9() {
 }
 
 #[test]
+#[ignore = "needs fuse"]
 fn a_group_survives_power_cuts() {
     let home = tempfile::tempdir().expect("a home");
     let mut fs = CrashFs::mount().expect("the crash file system mounts: /dev/fuse and fusermount3");

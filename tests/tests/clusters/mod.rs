@@ -5,12 +5,10 @@ mod chaos_shapes;
 mod cli;
 mod cluster;
 mod groups;
-#[cfg(feature = "librdkafka")]
 mod groups_faults;
 mod healing;
 mod rebalance;
 mod replication;
-#[cfg(feature = "librdkafka")]
 mod scaling;
 mod secure_commands;
 mod security;

@@ -106,11 +106,13 @@ fn drain_and_rebalance(kind: Kind) {
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn an_interrupted_drain_is_resumed_and_a_rebalance_undoes_it() {
     drain_and_rebalance(broker::target());
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn apache_kafka_is_drained_and_rebalanced() {
     drain_and_rebalance(Kind::Kafka);
 }

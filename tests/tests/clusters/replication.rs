@@ -226,6 +226,7 @@ fn assert_nothing_is_lost(cluster: &Cluster, mut clients: Clients) {
 }
 
 #[test]
+#[ignore = "needs fuse, kafka"]
 fn clients_lose_nothing_under_node_faults() {
     let each = |at| FAULTS.map(|fault| (at, fault));
     let all: Vec<_> = (0..NODES).flat_map(each).collect();
@@ -237,6 +238,7 @@ fn clients_lose_nothing_under_node_faults() {
 }
 
 #[test]
+#[ignore = "needs fuse, kafka"]
 fn brokers_continue_when_a_separate_controller_dies_with_one_of_them() {
     let home = tempfile::tempdir().expect("a directory");
     let mut cluster = Cluster::start_separate(3, &QUICK);

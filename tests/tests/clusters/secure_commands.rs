@@ -97,6 +97,7 @@ fn certificate(name: Option<&str>) -> String {
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn commands_log_in_and_manage_users_and_acls() {
     let node = Node::start(broker::target());
     manage_users_and_acls(&node);
@@ -104,6 +105,7 @@ fn commands_log_in_and_manage_users_and_acls() {
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn secure_commands_work_against_apache_kafka() {
     let node = Node::start(Kind::Kafka);
     manage_users_and_acls(&node);
@@ -293,6 +295,7 @@ fn explain_failures(node: &Node) {
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn mistakes_are_reported_before_connecting() {
     let cli = Cli(format!("127.0.0.1:{}", free_port()));
     let file = tempfile::NamedTempFile::new().unwrap();

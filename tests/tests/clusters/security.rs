@@ -174,6 +174,7 @@ impl Secured {
 }
 
 #[test]
+#[ignore = "needs kafka, kcat, python"]
 fn librdkafka_and_kafka_python_use_every_mechanism() {
     let mut secured = Secured::start(Mechanism::OAuthBearer, SCRAM);
     let rights = "acl add --principal alice --producer --consumer --topic secured --group secured";
@@ -221,6 +222,7 @@ fn librdkafka_and_kafka_python_use_every_mechanism() {
 }
 
 #[test]
+#[ignore = "needs kafka, kcat, python"]
 fn javas_tools_use_every_mechanism_and_manage_rights() {
     let secured = Secured::start(SCRAM, Mechanism::Plain);
     let admin = |class, arguments: &str| {

@@ -24,6 +24,7 @@ fn numbers(text: &str) -> Vec<i64> {
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn java_consumers_divide_a_partition_and_the_tool_manages_their_group() {
     let (_home, broker) = Setup::serve_with(target(), &[ONE_PARTITION]);
     let cli = Cli(broker.bootstrap());
@@ -315,6 +316,7 @@ fn one_fetch_acquires_a_backlog_of_several_large_batches() {
 }
 
 #[test]
+#[ignore = "needs fuse"]
 fn kills_and_a_power_cut_lose_no_record_and_no_acceptance() {
     const RECORDS: i64 = 1000;
     let properties = [

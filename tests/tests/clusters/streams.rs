@@ -85,6 +85,7 @@ impl Words {
 }
 
 #[test]
+#[ignore = "needs fuse, kafka"]
 fn kafka_streams_counts_exactly_through_kills_and_a_power_cut() {
     let began = Instant::now();
     let home = tempfile::tempdir().expect("a directory");
@@ -130,6 +131,7 @@ fn kafka_streams_counts_exactly_through_kills_and_a_power_cut() {
 }
 
 #[test]
+#[ignore = "needs fuse, kafka"]
 fn a_streams_group_with_standby_tasks_counts_exactly_through_kills() {
     let home = tempfile::tempdir().expect("a directory");
     let settings = [

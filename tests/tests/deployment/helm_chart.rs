@@ -274,6 +274,7 @@ impl Release {
 }
 
 #[test]
+#[ignore = "needs helm"]
 fn a_secured_cluster_scales_up_and_restarts() {
     let mut release = Release::boot(SECURED);
     let template = release.template().clone();
@@ -311,6 +312,7 @@ fn a_secured_cluster_scales_up_and_restarts() {
 }
 
 #[test]
+#[ignore = "needs helm"]
 fn a_pod_with_an_empty_volume_never_starts_a_second_cluster() {
     let mut release = Release::boot("rack.enabled=true");
     (0..3).for_each(|pod| release.stop(pod));
@@ -350,6 +352,7 @@ fn a_pod_with_an_empty_volume_never_starts_a_second_cluster() {
 }
 
 #[test]
+#[ignore = "needs helm"]
 fn the_chart_has_the_binarys_version_and_rejects_mistakes() {
     let set = &render("replicas=1")["StatefulSet"];
     assert_eq!(
@@ -377,6 +380,7 @@ fn the_chart_has_the_binarys_version_and_rejects_mistakes() {
 }
 
 #[test]
+#[ignore = "needs helm"]
 fn the_short_timeouts_are_those_of_the_manual() {
     let expected = guide::properties("failover.md", "Every node");
     for (values, is_short) in [("shortTimeouts=true", true), ("replicas=3", false)] {
@@ -389,6 +393,7 @@ fn the_short_timeouts_are_those_of_the_manual() {
 }
 
 #[test]
+#[ignore = "needs helm"]
 fn each_kind_of_self_healing_has_a_value() {
     for (values, expected) in [
         ("replicas=3", None),
@@ -408,6 +413,7 @@ fn each_kind_of_self_healing_has_a_value() {
 }
 
 #[test]
+#[ignore = "needs helm"]
 fn a_large_number_is_exact_or_rejected() {
     let with_file = |number: &str| {
         let mut helm = helm_template_with(&chart(), "--values", "-");
@@ -424,6 +430,7 @@ fn a_large_number_is_exact_or_rejected() {
 }
 
 #[test]
+#[ignore = "needs helm"]
 fn the_recovery_pod_restores_a_lost_quorum() {
     let mut release = Release::boot(SECURED);
     release.running.clear();
@@ -451,6 +458,7 @@ fn the_recovery_pod_restores_a_lost_quorum() {
 }
 
 #[test]
+#[ignore = "needs helm"]
 fn each_pod_advertises_its_external_service() {
     let anonymous =
         format!("{EXTERNAL},external.allowAnonymous=true,external.annotations.dns=k{{ordinal}}");
@@ -489,6 +497,7 @@ fn each_pod_advertises_its_external_service() {
 }
 
 #[test]
+#[ignore = "needs helm"]
 fn a_pod_serves_external_clients_and_uploads_to_an_extra_volume() {
     let values = [
         SECURED,
@@ -539,6 +548,7 @@ fn a_pod_serves_external_clients_and_uploads_to_an_extra_volume() {
 }
 
 #[test]
+#[ignore = "needs helm"]
 fn a_single_pod_grows_into_a_quorum() {
     let mut release = Release::install("replicas=1");
     release.start(0);
@@ -567,6 +577,7 @@ fn a_single_pod_grows_into_a_quorum() {
 }
 
 #[test]
+#[ignore = "needs helm"]
 fn a_pod_keeps_its_journal_on_a_second_volume() {
     let mut release = Release::install("replicas=1,storage.journal.size=4Gi");
     let claim = &release.objects["StatefulSet"]["spec"]["volumeClaimTemplates"][1];

@@ -126,6 +126,7 @@ fn alert_queries(exporter: Exporter) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs prometheus"]
 fn every_query_returns_data_and_a_killed_node_fires_alerts() {
     let home = tempfile::tempdir().unwrap();
     let dev = |arguments: &str| {
@@ -196,6 +197,7 @@ fn every_query_returns_data_and_a_killed_node_fires_alerts() {
 }
 
 #[test]
+#[ignore = "needs prometheus"]
 fn an_outage_of_the_object_store_fires_an_alert() {
     let home = tempfile::tempdir().unwrap();
     let (store, metrics) = (
@@ -225,6 +227,7 @@ fn an_outage_of_the_object_store_fires_an_alert() {
 }
 
 #[test]
+#[ignore = "needs prometheus"]
 fn an_only_replica_that_is_offline_on_a_live_broker_fires_an_alert() {
     let home = tempfile::tempdir().unwrap();
     let metrics = format!("127.0.0.1:{}", free_port());
@@ -240,6 +243,7 @@ fn an_only_replica_that_is_offline_on_a_live_broker_fires_an_alert() {
 }
 
 #[test]
+#[ignore = "needs prometheus"]
 fn a_stopped_topic_and_a_lost_source_fire_the_alerts_of_transfers() {
     let homes = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let setups = homes

@@ -34,6 +34,7 @@ fn run(home: &Path, script: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs dpkg"]
 fn the_package_runs_the_quick_start_and_its_unit() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
@@ -133,6 +134,7 @@ fn run_unit(home: &Path) {
 }
 
 #[test]
+#[ignore = "needs buildah"]
 fn the_image_has_only_the_binary_certificates_and_licences() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();

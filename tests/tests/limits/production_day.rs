@@ -9,6 +9,7 @@ use trialog_tests::broker::{at_full_size, binary, full_or_smoke, root, run};
 const TIMEOUT: Duration = Duration::from_secs(1200);
 
 #[test]
+#[ignore = "needs go, kafka, kcat"]
 fn no_client_hurts_another() {
     let mut day = Command::new(root().join("tests/chores/bench-day"));
     day.env("TRIALOG_BINARY", binary())
@@ -29,6 +30,7 @@ fn no_client_hurts_another() {
 }
 
 #[test]
+#[ignore = "needs go"]
 fn the_relays_count_disconnections() {
     let mut go = Command::new("go");
     go.args(["test", "-vet=off", "./cluster"])

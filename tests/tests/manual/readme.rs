@@ -315,6 +315,7 @@ fn a_disk_is_replaced() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn the_secured_cluster_of_the_manual_works() {
     let (home, suffix) = (installed(), free_suffix());
     let text = blocks("docs/security.md").concat();

@@ -80,6 +80,7 @@ fn stop(broker: &mut Broker) {
 }
 
 #[test]
+#[ignore = "needs previous"]
 fn a_crash_of_the_previous_release_is_recovered() {
     let (directory, broker) = Directory::format(PREVIOUS);
     directory.end_under_load(broker, Broker::kill);
@@ -88,6 +89,7 @@ fn a_crash_of_the_previous_release_is_recovered() {
 }
 
 #[test]
+#[ignore = "needs kafka, previous"]
 fn other_software_opens_the_directory_after_a_clean_stop() {
     let (directory, mut broker) = Directory::format(CURRENT);
     for other in [PREVIOUS, KAFKA] {
@@ -99,6 +101,7 @@ fn other_software_opens_the_directory_after_a_clean_stop() {
 
 /// Apache Kafka merges the cleaner's checkpoints of all log directories, and fails on a repeated line.
 #[test]
+#[ignore = "needs previous"]
 fn kafka_compacts_the_logs_of_two_directories() {
     let home = tempfile::tempdir().expect("a directory");
     let dirs = ["one", "two"].map(|name| home.path().join(name));
@@ -131,6 +134,7 @@ fn kafka_compacts_the_logs_of_two_directories() {
 
 /// Acknowledged records may be only in the journal, which Apache Kafka cannot read.
 #[test]
+#[ignore = "needs kafka, previous"]
 fn other_software_rejects_the_directory_after_a_crash() {
     let (directory, broker) = Directory::format(CURRENT);
     directory.end_under_load(broker, Broker::kill);
@@ -153,6 +157,7 @@ fn other_software_rejects_the_directory_after_a_crash() {
 }
 
 #[test]
+#[ignore = "needs previous"]
 fn with_a_journal_volume_other_software_needs_a_clean_stop() {
     let (directory, broker) =
         Directory::format(|setup| setup.with("trialog.journal.dir", "{data}.journal"));

@@ -27,6 +27,7 @@ static KAFKA_CLUSTER: Mutex<()> = Mutex::new(());
 
 /// The short form: one node goes both ways.
 #[test]
+#[ignore = "needs kafka"]
 fn a_node_goes_to_apache_kafka_and_back_under_load() {
     let mut site = Site::start(Quorum::Static, |setup| setup.as_kind(Kind::Trialog));
     site.load("transact");
@@ -52,6 +53,7 @@ fn kafka_cluster(quorum: Quorum) -> Site {
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn a_kafka_cluster_with_a_static_quorum_is_replaced_and_restored() {
     let _lock = KAFKA_CLUSTER.lock();
     let mut site = kafka_cluster(Quorum::Static);
@@ -65,6 +67,7 @@ fn a_kafka_cluster_with_a_static_quorum_is_replaced_and_restored() {
 
 /// Node 1 is replaced in place, and the others by new machines.
 #[test]
+#[ignore = "needs kafka"]
 fn a_kafka_cluster_with_a_dynamic_quorum_is_replaced_and_restored() {
     let _lock = KAFKA_CLUSTER.lock();
     let mut site = kafka_cluster(Quorum::Dynamic);
@@ -98,6 +101,7 @@ fn a_kafka_cluster_with_a_dynamic_quorum_is_replaced_and_restored() {
 /// The cluster starts at the `transaction.version` of one that release 0.2.0 has formatted, and raises
 /// it after the upgrade. Its topic `in` is tiered, so the last read needs the uploads of every phase.
 #[test]
+#[ignore = "needs kafka, previous"]
 fn the_previous_release_is_upgraded_restored_killed_and_upgraded_again() {
     let store = tempfile::tempdir().expect("a directory");
     let url = format!("file://{}/objects", store.path().display());

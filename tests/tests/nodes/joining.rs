@@ -132,6 +132,7 @@ fn a_random_cluster_id_is_reported_by_format_and_by_both_nodes() {
 
 /// Runs itself again in private mount and network namespaces, which have their own resolver files and only a loopback interface.
 #[test]
+#[ignore = "needs namespaces"]
 fn a_broker_joins_although_the_first_name_server_is_silent() {
     const INSIDE: &str = "TRIALOG_TEST_PRIVATE_RESOLVER";
     let home = tempfile::tempdir().unwrap();
@@ -156,16 +157,10 @@ fn a_broker_joins_although_the_first_name_server_is_silent() {
             .args(["-rmn", "sh", "-c", script, "sh"]);
         command
     };
-    if !isolated()
-        .arg("true")
-        .status()
-        .is_ok_and(|status| status.success())
-    {
-        return println!("SKIPPED: the DNS test, because it needs user namespaces, unshare and ip");
-    }
     let mut test = isolated();
     test.env(INSIDE, "1").arg(std::env::current_exe().unwrap());
-    let out = broker::run(test.arg("the_first_name_server_is_silent"), 2 * TIMEOUT);
+    test.args(["--include-ignored", "the_first_name_server_is_silent"]);
+    let out = broker::run(&mut test, 2 * TIMEOUT);
     assert!(out.contains("1 passed"), "{out}");
 }
 

@@ -12,6 +12,7 @@ use trialog_tests::guide;
 use super::failover::write_to_all_partitions;
 
 #[test]
+#[ignore = "needs namespaces"]
 fn a_killed_container_is_replaced_without_a_timeout() {
     in_private_network(|| {
         let mut hosts = Hosts::start(
@@ -46,6 +47,7 @@ fn a_killed_container_is_replaced_without_a_timeout() {
 
 /// The records expire before a default timeout of either client would end a request.
 #[test]
+#[ignore = "needs kafka, kcat, namespaces"]
 fn producers_with_the_short_timeouts_leave_a_vanished_machine() {
     in_private_network(|| {
         let manual = |title| guide::properties("failover.md", title);
@@ -96,7 +98,8 @@ fn in_private_network(test: impl FnOnce()) {
     }
     let mut command = Command::new(root().join("tests/runner/three-hosts"));
     command.arg(std::env::current_exe().unwrap());
-    command.args(["--exact", std::thread::current().name().unwrap()]);
+    command.args(["--include-ignored", "--exact"]);
+    command.arg(std::thread::current().name().unwrap());
     let out = run(&mut command, 2 * TIMEOUT);
     assert!(out.contains("1 passed"), "{out}");
 }

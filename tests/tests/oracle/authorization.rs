@@ -4,6 +4,7 @@ use trialog_tests::authorization::{FULL, NONE, differences, principals, run};
 use trialog_tests::broker::{Kind, target};
 
 #[test]
+#[ignore = "needs kafka"]
 fn every_api_is_authorized_as_by_apache_kafka() {
     let [kafka, ours] =
         [Kind::Kafka, target()].map(|kind| run(kind, &principals(), &[NONE, FULL, "read-write"]));

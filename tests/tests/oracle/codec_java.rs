@@ -47,16 +47,14 @@ enum Said {
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn kafkas_classes_read_what_we_write_and_we_what_they_write() {
     let jars = kafka_jars().display().to_string();
     let (seed, rounds) = scale();
     let mut oracle = Command::new("java")
         .args(["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp"])
         .arg(format!("{jars}/*"))
-        .arg(concat!(
-            env!("CARGO_MANIFEST_DIR"),
-            "/java/CodecOracle.java"
-        ))
+        .arg(trialog_tests::broker::root().join("tests/java/CodecOracle.java"))
         .args([&jars, &seed.to_string(), &rounds.to_string()])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

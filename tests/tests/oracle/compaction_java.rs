@@ -29,6 +29,7 @@ const TRANSACTIONS: &str = "transactions";
 const NOT_FOUND: i64 = -1;
 
 #[test]
+#[ignore = "needs kafka"]
 fn log_compaction_tester_passes_with_every_codec() {
     let small = [
         ("log.segment.bytes", "1048576"),
@@ -80,11 +81,13 @@ fn log_compaction_tester_passes_with_every_codec() {
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn apache_kafka_continues_a_log_that_trialog_cleaned() {
     hand_over(broker::target(), Kind::Kafka);
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn trialog_continues_a_log_that_apache_kafka_cleaned() {
     hand_over(Kind::Kafka, broker::target());
 }

@@ -6,36 +6,43 @@ use trialog_tests::differential::{
 };
 
 #[test]
+#[ignore = "needs kafka"]
 fn versions_and_cluster() {
     compare(cluster::versions_and_cluster);
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn creating_and_deleting_topics() {
     compare(topics::creating_and_deleting_topics);
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn produce_errors_and_offsets() {
     compare(produce::produce_errors_and_offsets);
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn fetch_responses() {
     compare(fetch::fetch_responses);
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn sessions_over_topics_that_go() {
     compare(fetch::sessions_over_topics_that_go);
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn offsets_and_epochs() {
     compare(offsets::offsets_and_epochs);
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn configs_and_their_defaults() {
     let of_a_listener = [
         ("listener.name.plaintext.max.connections", "1000"),
@@ -46,11 +53,13 @@ fn configs_and_their_defaults() {
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn unknown_versions_and_keys() {
     compare(frames::unknown_versions_and_keys);
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn transactions_in_the_log() {
     compare_with(
         transactions::PROPERTIES,
@@ -59,11 +68,13 @@ fn transactions_in_the_log() {
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn group_rejections() {
     compare_with(groups::PROPERTIES, groups::group_rejections);
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn classic_group_lifecycle() {
     compare_with(groups::PROPERTIES, groups::classic_group_lifecycle);
 }
@@ -71,6 +82,7 @@ fn classic_group_lifecycle() {
 /// About one run in eight returns another epoch and assignment than Kafka's, for an unknown reason. So this shows that both can agree, not that
 /// they always do.
 #[test]
+#[ignore = "needs kafka"]
 fn migration_of_a_group() {
     let compare = || compare_with(groups::PROPERTIES, groups::migration_of_a_group);
     let is_same = (0..5).any(|_| std::panic::catch_unwind(compare).is_ok());

@@ -5,6 +5,7 @@ use trialog_tests::broker::{Kind, Setup};
 use trialog_tests::cli::Cli;
 
 #[test]
+#[ignore = "needs kafka"]
 fn a_directory_from_the_quick_start_of_apache_kafka_opens_as_it_is() {
     let home = tempfile::tempdir().expect("a home");
     let setup = Setup::new(Kind::Kafka, home.path(), &home.path().join("data"));

@@ -79,6 +79,7 @@ fn files(data: &Path, extension: &str) -> Vec<PathBuf> {
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn the_dump_tool_reads_apache_kafkas_files_and_detects_damage() {
     let Opened { home, .. } = opened("clean");
     let data = home.path().join("data");
@@ -101,6 +102,7 @@ fn the_dump_tool_reads_apache_kafkas_files_and_detects_damage() {
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn opens_what_apache_kafka_left() {
     for fixture in golden::FIXTURES {
         let Opened { home: _home, setup } = opened(fixture);
@@ -116,6 +118,7 @@ fn opens_what_apache_kafka_left() {
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn opens_what_earlier_releases_left() {
     for fixture in golden::RELEASE_FIXTURES {
         let Opened { home: _home, setup } = opened(fixture);
@@ -135,6 +138,7 @@ fn opens_what_earlier_releases_left() {
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn rebuilds_missing_and_wrong_indexes() {
     let ours = broker::target() == Kind::Trialog;
     // Apache Kafka trusts the indexes of a directory that was stopped cleanly, and those of old segments; we do not.
@@ -266,6 +270,7 @@ fn continues_producers(client: &mut Client) {
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn continues_the_producers_of_apache_kafka() {
     for fixture in golden::FIXTURES {
         let Opened { home: _home, setup } = opened(fixture);
@@ -275,6 +280,7 @@ fn continues_the_producers_of_apache_kafka() {
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn apache_kafka_opens_what_we_wrote() {
     let home = tempfile::tempdir().expect("a home");
     // With snapshots of the metadata.

@@ -57,6 +57,7 @@ fn dump(data: &Path) -> String {
 }
 
 #[test]
+#[ignore = "needs kafka, kcat"]
 fn groups_resume_on_the_other_broker() {
     let home = tempfile::tempdir().expect("a home");
     let data = home.path().join("data");

@@ -181,6 +181,7 @@ fn setup(kind: Kind, home: &tempfile::TempDir) -> Setup {
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn random_requests_get_the_same_responses() {
     let [kafka, ours] = [Kind::Kafka, Kind::Trialog].map(|kind| {
         let home = tempfile::tempdir().unwrap();
@@ -212,6 +213,7 @@ fn random_requests_get_the_same_responses() {
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn each_broker_continues_from_the_state_of_the_other() {
     let home = tempfile::tempdir().unwrap();
     let setup = setup(Kind::Kafka, &home).with("group.share.delivery.count.limit", "10");
@@ -260,6 +262,7 @@ fn each_broker_continues_from_the_state_of_the_other() {
 
 /// Node 1 is Kafka. The partition's leader has one kind, and its share coordinator and dead-letter topic have the other.
 #[test]
+#[ignore = "needs kafka"]
 fn leaders_and_share_coordinators_of_both_kinds_work_together() {
     let is_first = Cell::new(true);
     let properties = [

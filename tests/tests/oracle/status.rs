@@ -30,6 +30,7 @@ fn status_of(kind: Kind) -> Value {
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn one_node_of_either_is_the_same() {
     let kafka = status_of(Kind::Kafka);
     assert_eq!(kafka["active_controller"], 1, "{kafka}");

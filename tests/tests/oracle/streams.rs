@@ -12,6 +12,7 @@ use trialog_tests::streams::{describe, heartbeat, join, stabilize, stateful, sta
 use trialog_tests::transactional::call;
 
 #[test]
+#[ignore = "needs kafka"]
 fn streams_groups_behave_as_in_apache_kafka_and_survive_a_change_of_software() {
     let kafka = transcript(Kind::Kafka, Kind::Trialog);
     let ours = transcript(Kind::Trialog, Kind::Kafka);

@@ -120,6 +120,7 @@ fn random_requests(broker: &Broker, level: i16, seed: u64) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn random_requests_get_the_responses_of_apache_kafka() {
     std::thread::scope(|scope| {
         for level in broker::full_or_smoke(&[2, 1, 0][..], &[2]) {
@@ -195,6 +196,7 @@ fn transactions_command(broker: &Broker, arguments: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn each_coordinator_finishes_the_transactions_of_the_other() {
     let home = tempfile::tempdir().expect("a home");
     let (as_kafka, as_ours) = (

@@ -110,6 +110,7 @@ fn dump_aborted(data: &Path) -> String {
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn consumers_see_what_apache_kafka_shows_and_its_tools_end_what_hangs() {
     for killed in [false, true] {
         let home = tempfile::tempdir().expect("a home");

@@ -113,6 +113,7 @@ fn remove(broker: &Broker, id: i32) {
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn a_dynamic_quorum_passes_to_apache_kafka_and_back() {
     let home = tempfile::tempdir().expect("a home");
     let home = home.path();

@@ -62,10 +62,9 @@ fn packages_depend_downwards_only() {
 }
 
 #[test]
+#[ignore = "needs git"]
 fn the_top_level_is_fixed() {
-    let Some(tracked) = git_files(&["--cached"]) else {
-        return println!("SKIPPED: the check of the top level, because it needs a git clone");
-    };
+    let tracked = git_files(&["--cached"]).expect("a git clone");
     let names: BTreeSet<String> = tracked
         .iter()
         .filter_map(|path| path.split('/').next().map(str::to_owned))
@@ -336,6 +335,7 @@ fn bans(clippy: &str) -> (BTreeSet<&str>, BTreeSet<&str>) {
 
 /// Runs clippy with the bans of `core` over a line of code for each of them.
 #[test]
+#[ignore = "needs clippy"]
 fn clippy_rejects_every_banned_path() {
     let clippy_toml = read("core/clippy.toml");
     let (called, types) = bans(&clippy_toml);

@@ -56,6 +56,7 @@ fn operate_with(script: &str, page: &str, width: u32) -> String {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn a_passing_run_has_a_working_report() {
     let home = tempfile::tempdir().expect("a directory");
     let mut command = Command::new(binary());
@@ -73,6 +74,7 @@ fn a_passing_run_has_a_working_report() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn hostile_names_stay_text_in_a_narrow_window() {
     let mut plan = failing(const { mutant::named("IgnoreHeartbeat") }, 3, |subject| {
         matches!(subject, Subject::Group(..))
@@ -119,6 +121,7 @@ fn hostile_names_stay_text_in_a_narrow_window() {
 }
 
 #[test]
+#[ignore = "needs chromium, kcat"]
 fn a_chaos_report_opens_on_the_finding_with_the_applications_words() {
     let home = tempfile::tempdir().expect("a directory");
     let script = r#"echo "$HOSTILE"; n=0

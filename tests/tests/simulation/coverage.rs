@@ -33,7 +33,7 @@ fn collect_error_codes(path: &Path, codes: &mut BTreeSet<String>) {
 #[test]
 fn the_report_knows_every_error_code_of_the_node() {
     let mut codes = BTreeSet::new();
-    let core = Path::new(env!("CARGO_MANIFEST_DIR")).join("../core");
+    let core = trialog_tests::broker::root().join("core");
     for entry in core.read_dir().expect("a readable directory") {
         let path = entry.expect("an entry").path();
         if path.is_dir() && !path.ends_with("wire") && !path.ends_with("sasl") {

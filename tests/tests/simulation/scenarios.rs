@@ -11,7 +11,7 @@ use trialog_sim::script;
 use trialog_tests::broker::{binary, finish};
 
 pub fn scenarios() -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
+    let folder = trialog_tests::broker::root().join("tests/scenarios");
     let mut scenarios: Vec<PathBuf> = std::fs::read_dir(folder)
         .expect("the scenarios")
         .map(|entry| entry.expect("an entry").path())

@@ -127,6 +127,7 @@ impl BoundedDevice for OnCrashFs {
 }
 
 #[test]
+#[ignore = "needs fuse"]
 fn real_files_pass_the_suite_of_the_simulated_disk() {
     for (name, case) in CASES {
         println!("{name}");
@@ -144,6 +145,7 @@ fn real_files_pass_the_suite_of_the_simulated_disk() {
 }
 
 #[test]
+#[ignore = "needs fuse"]
 fn files_in_memory_pass_it_too() {
     for (name, case) in CASES {
         println!("{name}");
@@ -155,6 +157,7 @@ fn files_in_memory_pass_it_too() {
 }
 
 #[test]
+#[ignore = "needs fuse"]
 fn real_files_pass_the_suite_of_a_full_disk() {
     for (name, case) in FULL_DISK_CASES {
         println!("{name}");
@@ -165,6 +168,7 @@ fn real_files_pass_the_suite_of_a_full_disk() {
 }
 
 #[test]
+#[ignore = "needs fuse"]
 fn real_files_pass_the_suite_of_a_power_loss() {
     for (name, case) in POWER_CASES {
         println!("{name}");

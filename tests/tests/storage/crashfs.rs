@@ -21,6 +21,7 @@ fn lose(fs: &mut CrashFs) {
 }
 
 #[test]
+#[ignore = "needs fuse"]
 fn it_is_a_file_system() {
     let fs = mounted();
     let path = fs.path();
@@ -57,6 +58,7 @@ fn it_is_a_file_system() {
 }
 
 #[test]
+#[ignore = "needs fuse"]
 fn only_what_was_synced_survives() {
     let mut fs = mounted();
     let file = File::create(fs.path().join("f")).expect("create");
@@ -93,6 +95,7 @@ fn only_what_was_synced_survives() {
 }
 
 #[test]
+#[ignore = "needs fuse"]
 fn an_atomic_replace_needs_its_three_syncs() {
     let replace = |fs: &CrashFs, ignored: Option<(SyncKind, &str)>| {
         fs::write(fs.path().join("c"), b"old").expect("write");
@@ -129,6 +132,7 @@ fn an_atomic_replace_needs_its_three_syncs() {
 }
 
 #[test]
+#[ignore = "needs fuse"]
 fn shared_memory_maps_are_synced_with_their_file() {
     use std::os::fd::AsRawFd;
     let mut fs = mounted();
@@ -180,6 +184,7 @@ fn shared_memory_maps_are_synced_with_their_file() {
 }
 
 #[test]
+#[ignore = "needs fuse"]
 fn power_fails_between_two_operations() {
     for held in 1..6 {
         let mut fs = mounted();
@@ -211,6 +216,7 @@ fn power_fails_between_two_operations() {
 }
 
 #[test]
+#[ignore = "needs fuse"]
 fn drawn_power_cuts_tear_files_differently() {
     let mut seen = std::collections::BTreeSet::new();
     for seed in 0..12 {

@@ -17,11 +17,13 @@ const TOPIC: &str = "orders";
 const KAFKA_STORAGE_ERROR: i16 = 56;
 
 #[test]
+#[ignore = "needs fuse"]
 fn the_active_controller_hands_over_its_partitions_while_its_disk_is_full() {
     fill_disk_of_controller(2_000_000, Layout::Separate);
 }
 
 #[test]
+#[ignore = "needs fuse"]
 fn the_active_controller_resigns_when_it_cannot_write_metadata() {
     fill_disk_of_controller(0, Layout::Shared);
 }

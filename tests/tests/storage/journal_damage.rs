@@ -149,6 +149,7 @@ fn a_running_node_replaces_a_damaged_journal() {
 }
 
 #[test]
+#[ignore = "needs tmpfs"]
 fn records_get_most_of_a_small_mounted_volume() {
     let home = tempfile::tempdir().unwrap();
     let volume = Tmpfs::mount(home.path().join("volume"), 64);

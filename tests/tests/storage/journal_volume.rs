@@ -81,6 +81,7 @@ fn the_only_replica_is_offline_after_a_lost_volume_until_it_is_recovered() {
 }
 
 #[test]
+#[ignore = "needs tmpfs"]
 fn a_full_volume_rejects_no_write() {
     let home = tempfile::tempdir().unwrap();
     let volume = Tmpfs::mount(home.path().join("volume"), 8);

@@ -158,6 +158,7 @@ fn rounds(
 }
 
 #[test]
+#[ignore = "needs fuse"]
 fn acknowledged_records_survive_power_cuts() {
     let mut fixture = fixture(broker::target(), Layout::Shared);
     let configs: &[(&str, &str)] = if broker::target() == Kind::Kafka {
@@ -184,6 +185,7 @@ fn acknowledged_records_survive_power_cuts() {
 }
 
 #[test]
+#[ignore = "needs fuse"]
 fn acknowledged_records_survive_power_cuts_with_the_second_driver() {
     let mut fixture = fixture(Kind::Trialog, Layout::Shared);
     fixture.setup = fixture.setup.with_second_driver();
@@ -194,6 +196,7 @@ fn acknowledged_records_survive_power_cuts_with_the_second_driver() {
 }
 
 #[test]
+#[ignore = "needs fuse"]
 fn acknowledged_records_survive_power_cuts_with_a_journal_volume() {
     let mut fixture = fixture(Kind::Trialog, Layout::Separate);
     let running = fixture.setup.start();
@@ -205,6 +208,7 @@ fn acknowledged_records_survive_power_cuts_with_a_journal_volume() {
 
 /// The proof that the file system bites: Apache Kafka at its defaults acknowledges what only the page cache has.
 #[test]
+#[ignore = "needs fuse, kafka"]
 fn apache_kafka_at_its_defaults_loses_what_it_acknowledged() {
     let mut fixture = fixture(Kind::Kafka, Layout::Shared);
     let running = fixture.setup.start();
@@ -245,6 +249,7 @@ fn chosen(sync: &&Sync) -> bool {
 }
 
 #[test]
+#[ignore = "needs fuse"]
 fn every_sync_is_needed() {
     let (mut failures, mut well): (Vec<String>, Vec<usize>) = Default::default();
     let mut synced = BTreeSet::new();
@@ -298,6 +303,7 @@ fn every_sync_is_needed() {
 }
 
 #[test]
+#[ignore = "needs fuse"]
 fn a_start_repairs_what_these_syncs_protect() {
     for sync in table::REPAIRED {
         let (result, omitted, _) = play(sync.scenario, Some(sync));
@@ -307,6 +313,7 @@ fn a_start_repairs_what_these_syncs_protect() {
 
 /// Wherever the power fails while a directory is formatted: it is formatted, or can be.
 #[test]
+#[ignore = "needs fuse"]
 fn a_format_completes_or_can_be_repeated() {
     let mut completed = 0;
     for operations in (0..=24).step_by(broker::full_or_smoke(1, 6)) {

@@ -32,6 +32,7 @@ impl Drop for Mount {
 }
 
 #[test]
+#[ignore = "needs fuse, loop"]
 fn wide_sync_rounds_survive_power_loss_on_ext4() {
     for journal in ["has_journal", "^has_journal"] {
         let home = tempfile::tempdir().unwrap();

@@ -22,6 +22,7 @@ impl Drop for Stall<'_> {
 }
 
 #[test]
+#[ignore = "needs fuse"]
 fn a_stalled_directory_is_isolated() {
     std::thread::scope(|scope| {
         scope.spawn(|| stall_one_directory(|setup| setup));

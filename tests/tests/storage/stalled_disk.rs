@@ -17,6 +17,7 @@ use super::stalled_directory::Stall;
 const TOPIC: &str = "orders";
 
 #[test]
+#[ignore = "needs fuse"]
 fn the_active_controller_hands_over_everything_while_its_disk_is_stalled() {
     let home = tempfile::tempdir().unwrap();
     let disks = Vec::from_iter((0..NODES).map(|_| CrashFs::mount().unwrap()));
@@ -106,6 +107,7 @@ fn the_active_controller_hands_over_everything_while_its_disk_is_stalled() {
 }
 
 #[test]
+#[ignore = "needs fuse"]
 fn a_stalled_journal_volume_is_named_and_resumes() {
     let (home, volume) = (tempfile::tempdir().unwrap(), CrashFs::mount().unwrap());
     let setup = Setup::new(Kind::Trialog, home.path(), &home.path().join("data"))

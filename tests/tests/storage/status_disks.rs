@@ -29,6 +29,7 @@ fn status(broker: &Broker, flags: &[&str]) -> (Option<i32>, String) {
 }
 
 #[test]
+#[ignore = "needs fuse"]
 fn the_stalled_disk_of_the_only_node_is_named() {
     let (home, disk) = (tempfile::tempdir().unwrap(), CrashFs::mount().unwrap());
     let data = disk.path().join("data");
@@ -54,6 +55,7 @@ fn the_stalled_disk_of_the_only_node_is_named() {
 }
 
 #[test]
+#[ignore = "needs fuse"]
 fn a_disk_that_keeps_producers_waiting_is_a_note() {
     let (home, disk) = (tempfile::tempdir().unwrap(), CrashFs::mount().unwrap());
     let data = disk.path().join("data");
@@ -79,6 +81,7 @@ fn a_disk_that_keeps_producers_waiting_is_a_note() {
 }
 
 #[test]
+#[ignore = "needs fuse"]
 fn the_connection_limit_is_named() {
     let (_home, broker) = Setup::serve_with(Kind::Trialog, &[("max.connections.per.ip", "3")]);
     let mut held = Vec::new();

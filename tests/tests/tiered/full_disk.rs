@@ -14,6 +14,7 @@ use trialog_tests::tmpfs::Tmpfs;
 const VOLUME_MIB: u32 = 16;
 
 #[test]
+#[ignore = "needs tmpfs"]
 fn a_single_node_frees_its_full_disk_when_the_store_returns() {
     let home = tempfile::tempdir().expect("a home");
     let volume = Tmpfs::mount(home.path().join("volume"), VOLUME_MIB);
@@ -24,6 +25,7 @@ fn a_single_node_frees_its_full_disk_when_the_store_returns() {
 }
 
 #[test]
+#[ignore = "needs tmpfs"]
 fn a_cluster_frees_its_full_disks_when_the_store_returns() {
     let home = tempfile::tempdir().expect("a home");
     let mount = |id: usize| Tmpfs::mount(home.path().join(id.to_string()), VOLUME_MIB);

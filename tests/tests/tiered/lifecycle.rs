@@ -226,6 +226,7 @@ fn a_segment_that_has_lost_records_is_not_uploaded_silently() {
 }
 
 #[test]
+#[ignore = "needs kafka"]
 fn apache_kafka_and_trialog_read_each_others_segments() {
     let (home, store) = (tempfile::tempdir().expect("a home"), Store::directory());
     let plugin = home.path().join("plugin");
@@ -261,6 +262,7 @@ fn apache_kafka_and_trialog_read_each_others_segments() {
 
 /// At the full size, the store is an S3 server.
 #[test]
+#[ignore = "needs fuse"]
 fn a_cluster_loses_nothing_and_leaves_no_object() {
     let store = if broker::at_full_size() {
         Store::s3()

@@ -10,7 +10,7 @@ use std::io::IoSlice;
 
 use crate::{ConfigError, Context, Failure, Listener, Session};
 
-const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/");
+const FIXTURES: &str = "fixtures/";
 const TRUST: &str = "ssl.truststore.type=PEM;ssl.truststore.location=@ca.pem";
 
 fn fixture(name: &str) -> Vec<u8> {

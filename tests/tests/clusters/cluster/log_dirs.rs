@@ -109,6 +109,7 @@ fn has_future(dir: &std::path::Path) -> bool {
 }
 
 #[test]
+#[ignore = "needs kafka, python"]
 fn replicas_move_between_log_directories_without_a_failed_write() {
     let mut cluster = start();
     let mut producer = connect(&cluster, 0);
@@ -159,6 +160,7 @@ fn replicas_move_between_log_directories_without_a_failed_write() {
 }
 
 #[test]
+#[ignore = "needs kafka, python"]
 fn javas_tools_move_replicas_between_log_directories_and_roll_back() {
     let cluster = start();
     let (bootstrap, home) = (

@@ -46,6 +46,7 @@ fn corrupt_segments(log_dir: &Path) -> Vec<Vec<u8>> {
 }
 
 #[test]
+#[ignore = "needs kafka, python"]
 fn a_corrupt_replica_is_set_aside_and_replicated_again() {
     let mut cluster = Cluster::start_separate(1, &[]);
     let mut client = Client::connect(&cluster.bootstraps()[0]).expect("it serves");

@@ -20,6 +20,7 @@ fn column(table: &str, name: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs kafka, python"]
 fn javas_tools_find_all_replicas_alike() {
     let cluster = Cluster::start(&[]);
     let bootstraps = cluster.bootstraps();

@@ -10,11 +10,13 @@ use super::site::{Node, await_markers, consume, offsets, produce};
 use crate::migrations::import::{WIDE, end_import, import, record, sparse_log, start_import};
 
 #[test]
+#[ignore = "needs kafka"]
 fn kafka_serves_a_promoted_topic_and_rejects_imports() {
     replace_target(|setup| setup.as_kind(Kind::Kafka));
 }
 
 #[test]
+#[ignore = "needs previous"]
 fn the_previous_release_serves_a_promoted_topic_and_rejects_imports() {
     replace_target(|setup| setup.with_binary(&previous_release()));
 }

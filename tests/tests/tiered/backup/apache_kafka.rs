@@ -5,6 +5,7 @@ use trialog_tests::broker::Kind;
 use super::harness::{Backup, Node, sample};
 
 #[test]
+#[ignore = "needs kafka"]
 fn a_backup_of_kafka_is_restored_into_trialog() {
     let kafka = Node::start_adjusted(Kind::Kafka, &[], |setup| setup);
     let backup = Backup::temporary();

@@ -10,7 +10,7 @@ use super::*;
 const HOST: &str = "127.0.0.1";
 const USER: &str = "u:p";
 
-const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../net/tls/fixtures");
+const FIXTURES: &str = "../../net/tls/fixtures";
 
 /// Returns the port of a server for one connection.
 fn serve(respond: impl FnOnce(TcpStream) -> io::Result<()> + Send + 'static) -> u16 {

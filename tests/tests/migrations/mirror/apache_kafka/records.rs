@@ -29,6 +29,7 @@ const TARGET: [(&str, &str); 4] = [
 ];
 
 #[test]
+#[ignore = "needs go, kafka, kcat"]
 fn three_clients_read_the_same_records_after_kills() {
     let mut kafka = start_kafka();
     let mut cluster = Cluster::start(&[&site::PROPERTIES[..], &TARGET].concat());

@@ -21,6 +21,7 @@ const WORDS: [&str; 6] = ["one", "two", "three", "four", "five", "six"];
 const FEED: usize = 200;
 
 #[test]
+#[ignore = "needs kafka"]
 fn the_application_continues_with_exact_counts() {
     let (kafka, target) = (start_kafka(), Node::start());
     let pair = Pair::new(&kafka.cli, &target.cli);

@@ -30,6 +30,7 @@ const PROPERTIES: [(&str, &str); 9] = [
 ];
 
 #[test]
+#[ignore = "needs seaweedfs"]
 fn a_cluster_that_lost_all_disks_is_restored_to_its_last_point() {
     let store = Store::s3();
     let backup = Backup::s3(store.endpoint().expect("a server"));
