@@ -18,7 +18,7 @@ defaults:
 
 jobs:
   test:
-    uses: ./.github/workflows/tests.yml
+    uses: ./.github/workflows/full.yml
 
   build:
     strategy:
@@ -123,13 +123,11 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      - name: Install from git, with the README's command
-        working-directory: ${{ runner.temp }}
+      - name: Install with the README's command
         run: |
-          grep '^cargo install' "$GITHUB_WORKSPACE/README.md" | REPOSITORY="file://$GITHUB_WORKSPACE" bash -e
+          grep '^cargo install' README.md | bash -e
           trialog sim run --seed 1
 
   publish:

@@ -1,4 +1,4 @@
-# Runs the tests on each change. The release workflow calls it, too.
+# Runs the tests of CI on each change. The workflow `full` calls it for all tests.
 name: tests
 
 on:
@@ -6,6 +6,11 @@ on:
     branches: [main]
   pull_request:
   workflow_call:
+    inputs:
+      all:
+        description: Run tests/run --all
+        type: boolean
+        default: false
 
 permissions:
   contents: read
@@ -13,7 +18,7 @@ permissions:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: ${{ inputs.all && 360 || 90 }}
     # As root in Debian, .ci/run installs its own tools. The power loss tests need FUSE and loop devices.
     container:
       image: rust:1.95-bookworm
@@ -31,16 +36,27 @@ jobs:
         with:
           go-version: "1.26"
           cache: false
-      # It installs the tools that build the manual's site.
+      # It installs nextest, SeaweedFS, and the tools that build the manual's site.
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: .ci/run
+      # .ci/run decides what it may reuse, so any earlier entry is safe. A release starts from nothing.
+      - uses: actions/cache@v4
+        if: ${{ !inputs.all }}
+        with:
+          path: |
+            ~/.cache/trialog
+            /usr/local/cargo/registry
+          key: ci-${{ github.sha }}
+          restore-keys: ci-
+      - run: .ci/run ${{ inputs.all && '--all' || '' }}
       - uses: actions/upload-artifact@v4
         if: failure()
         with:
           name: test-logs-${{ github.run_attempt }}
-          path: target/test-logs
+          path: |
+            target/test-logs
+            target/nextest
 
   macos:
     runs-on: macos-15

@@ -140,7 +140,7 @@ enum Command {
     #[cfg(feature = "simulator")]
     #[command(subcommand)]
     Sim(sim::Command),
-    /// Not in this build. `cargo build` adds the simulator.
+    /// Not in this build. `cargo install --locked --path bin` builds the simulator.
     #[cfg(not(feature = "simulator"))]
     #[command(visible_alias = "chaos")]
     Sim {
@@ -214,10 +214,13 @@ fn run(command: Command) -> Result<(), Failure> {
         #[cfg(feature = "simulator")]
         Command::Chaos(args) => chaos::run(&args),
         #[cfg(feature = "simulator")]
-        Command::Sim(command) => sim::run(command),
+        Command::Sim(command) => {
+            profile::warn_at_terminal();
+            sim::run(command)
+        }
         #[cfg(not(feature = "simulator"))]
         Command::Sim { .. } => Err(Failure::usage(
-            "this build has no simulator. Run `cargo build` in the clone to add it.",
+            "this build has no simulator. Run `cargo install --locked --path bin` in the clone for an optimized one.",
         )),
     }
 }
@@ -238,7 +241,7 @@ mod tests {
         for line in ["trialog sim replay 1", "trialog chaos --seed 1 -- kcat -P"] {
             let cli = Cli::try_parse_from(line.split(' ')).expect("valid arguments");
             let failure = run(cli.command).expect_err("no simulator");
-            assert!(failure.message.contains("cargo build"), "{failure:?}");
+            assert!(failure.message.contains("cargo install"), "{failure:?}");
         }
     }
 }

@@ -27,7 +27,8 @@ def check(output):
 
 
 def test_the_tarball(engine):
-    install = 'cp "$1" .; HOME=$PWD PATH=$PWD/.local/bin:$PATH\n' + example("README.md", "tar ")
+    install = 'cp "$1" .; HOME=$PWD PATH=$PWD/.local/bin:$PATH\n'
+    install += example("docs/releasing.md", "tar ")
     check(engine.shell(install + with_node(".local/bin/trialog dev"), release_file("*.tar.gz")))
 
 

@@ -1,76 +1,35 @@
-# The tools beside Rust: which tests need them, and how to install them. Debian packages are
+# The tools beside Rust. A test names those that it needs: `#[ignore = "needs kafka, kcat"]`.
+# The function install_TOOL installs one, or gives the reason in missing[TOOL]. Debian packages are
 # installed only as root. Everything else goes into .cache.
 
-# For each tool, the groups or the beginnings of the names of the tests that need it. The function
-# install_TOOL installs it, or gives the reason in missing[TOOL].
-declare -A needed_by=() missing=()
-needs() { needed_by[$1]+=" ${*:2}"; }
-needs buildah deployment::release::the_image
-needs chromium searches::report::
-needs clippy repository::tidy::clippy
-needs dpkg deployment::release::the_package
-needs fuse storage::{conformance,crashfs,disk_full,power,stalled,status_disks} tiered::lifecycle::a_cluster
-needs fuse clusters::{groups_faults::,replication::,share::kills,streams::}
-needs go clusters::chaos::go limits::production_day:: migrations::mirror::apache_kafka::records
-needs helm deployment::helm_chart::
-needs ip nodes::joining::a_broker_joins_although_the_first_name_server_is_silent
-needs kafka oracle clients::{java::,transactions::the_transactional_message_copier}
-needs kafka clusters::{cli,cluster,groups,rebalance,replication,secure_commands,security,streams}::
-needs kafka clusters::{chaos,share}::java migrations::{rolling::,rollback::other}
-needs kafka {storage::power,tiered::lifecycle}::apache_kafka limits::production_day::no_client
-needs kafka nodes::lost_network::producers
-needs kafka migrations::mirror::{apache_kafka::,other_software::kafka}
-needs kafka tiered::backup::apache_kafka::
-needs kcat migrations::mirror::apache_kafka::records
-needs kcat nodes::lost_network::producers
-needs kcat clients::{compaction,kcat}:: clusters::{chaos::kcat,cli::,groups::,security::} oracle::groups::
-needs kcat searches::report::a_chaos_report
-needs kcat clusters::chaos_shapes::kcat limits::production_day::no_client
-needs loop storage::power_ext4::
-needs namespaces nodes::lost_network::
-needs openssl manual::readme::the_secured_cluster
-needs packaging packaging
-needs previous migrations::{rolling::the_previous_release,rollback::}
-needs previous migrations::mirror::other_software::the_previous_release
-needs prometheus deployment::prometheus::
-needs python clients::{python::,state_limits::,transactions::kafka_python}
-needs python clusters::{chaos::python,cluster::,groups::,security::}
-needs python clusters::chaos_shapes::python
-needs seaweedfs tiered::backup::disaster::
-needs site site
-needs tmpfs storage::journal_damage::records_get_most storage::journal_volume::a_full tiered::full_disk::
-needs upstream sample upstream
+declare -A missing=()
+for tool in go nextest site; do PATH=$PATH:$PWD/.cache/$tool/bin; done
 
-# install_tools FILE: installs the tools of the selected groups. It runs in the background, so it
-# reports the missing ones in a script.
-install_tools() (
-  ! selected tokio || groups+=("${driver_tests[@]%%::*}")
-  # Both parts of CI install at the same time.
-  exec 9>.cache/install.lock
-  flock 9
-  for tool in "${!needed_by[@]}"; do
-    read -ra prefixes <<<"${needed_by[$tool]}"
+# Prints a line for each need of each integration test: the test's name, and the tool.
+declared_needs() {
+  find tests/tests -name '*.rs' -exec awk '
+    /^#\[ignore = "needs / { split($0, parts, /needs |"\]/); count = split(parts[2], tools, ", ") }
+    count && /^fn / {
+      module = substr(FILENAME, length("tests/tests/") + 1)
+      sub(/(\/mod)?\.rs$/, "", module)
+      gsub("/", "::", module)
+      for (i = 1; i <= count; i++) print module "::" substr($2, 1, index($2, "(") - 1), tools[i]
+      count = 0
+    }' {} +
+}
+
+# install_tools TOOL…
+install_tools() {
+  local tool
+  {
+    flock 9
     # A service that a package starts must not inherit the lock.
-    if selected "${prefixes[@]%%::*}"; then "install_$tool" 9>&-; fi
-  done
-  for tool in "${!missing[@]}"; do printf 'missing[%s]=%q\n' "$tool" "${missing[$tool]}"; done >"$1"
-)
-
-# missing_tool_of TEST: prints a tool that it lacks, if there is one.
-missing_tool_of() {
-  local tool prefix
-  # At the small size, this test uses a directory.
-  [ "$mode" != all ] || needs seaweedfs tiered::lifecycle::a_cluster
-  for tool in "${!missing[@]}"; do
-    for prefix in ${needed_by[$tool]:-}; do
-      [[ $1 != "$prefix"* ]] || { echo "$tool"; return; }
-    done
-  done
+    for tool in "$@"; do "install_$tool" 9>&-; done
+  } 9>.cache/install.lock
 }
 
 install_compilers() {
   command -v cargo || { missing[cargo]="cargo is missing: install Rust 1.95 or newer, then run this again"; return 1; }
-  cargo_tool rustfmt fmt
   install_clippy
   command -v gcc && command -v g++ && command -v make || debian gcc build-essential
   command -v pkg-config || debian pkg-config pkg-config
@@ -106,34 +65,36 @@ install_python() {
     missing[python]="kafka-python did not install: it takes python3 with venv, and pip that reaches a package index"
 }
 
-# Debian has no package of Helm.
-install_helm() {
-  command -v helm || [ -x .cache/helm/bin/helm ] ||
-    { command -v micromamba && micromamba create -y -q -p "$PWD/.cache/helm" -c conda-forge kubernetes-helm; } ||
-    missing[helm]="helm is missing: put it on the PATH, or install micromamba, which gets it from conda-forge"
+# Debian has no package of these, or one that is too old.
+install_go() { command -v go || conda go go 'go-nocgo>=1.26'; }
+install_helm() { command -v helm || conda helm helm kubernetes-helm; }
+install_seaweedfs() { command -v weed || conda seaweedfs weed seaweedfs; }
+install_site() { { command -v mdbook && command -v lychee; } || conda site mdbook mdbook=0.5 lychee=0.23; }
+
+install_nextest() {
+  command -v cargo-nextest || conda nextest cargo-nextest cargo-nextest
+  [ -n "${missing[nextest]:-}" ] || cargo nextest show-config version || missing[nextest]="cargo-nextest is too old"
 }
 
-# Debian's Go is too old for the client in the examples.
-PATH=$PATH:$PWD/.cache/go/bin
-install_go() {
-  command -v go ||
-    { command -v micromamba && micromamba create -y -q -p "$PWD/.cache/go" -c conda-forge 'go-nocgo>=1.26'; } ||
-    missing[go]="go is missing: put Go 1.26 or newer on the PATH, or install micromamba, which gets it from conda-forge"
-}
+# The release that the upgrade and rollback tests use, built from the git history without
+# optimization. That commit never changes, so all clones of a user share the binary.
+previous_commit=ffe9e8b9
+previous_binary=${XDG_CACHE_HOME:-${HOME:-$PWD}/.cache}/trialog/trialog-$previous_commit
+has_previous_release() { [ -n "${TRIALOG_PREVIOUS_BINARY:-}" ] || [ -x "$previous_binary" ]; }
 
-# The generator of the manual's site, and its link checker.
-PATH=$PATH:$PWD/.cache/site/bin
-install_site() {
-  { command -v mdbook && command -v lychee; } ||
-    { command -v micromamba && micromamba create -y -q -p "$PWD/.cache/site" -c conda-forge mdbook=0.5 lychee=0.23; } ||
-    missing[site]="mdbook or lychee is missing: put both on the PATH, or install micromamba, which gets them from conda-forge"
-}
-
-# The S3 server of backups and tiered storage.
-install_seaweedfs() {
-  command -v weed || [ -x .cache/seaweedfs/bin/weed ] ||
-    { command -v micromamba && micromamba create -y -q -p "$PWD/.cache/seaweedfs" -c conda-forge seaweedfs; } ||
-    missing[seaweedfs]="SeaweedFS is missing: put weed on the PATH, or install micromamba, which gets it from conda-forge"
+install_previous() {
+  ln -sf "$previous_binary" .cache/trialog-previous
+  has_previous_release && return
+  git cat-file -e $previous_commit ||
+    { missing[previous]="commit $previous_commit is not in this clone: fetch the full history, or set TRIALOG_PREVIOUS_BINARY"; return; }
+  local source
+  source=$(mktemp -d)
+  git archive $previous_commit | tar -x -C "$source" &&
+    (cd "$source" && CARGO_TARGET_DIR=target CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=4 \
+      nice -n 19 cargo build --locked --no-default-features -p trialog) &&
+    install -D "$source/target/debug/trialog" "$previous_binary.$$" && mv "$previous_binary.$$" "$previous_binary" ||
+    missing[previous]="the previous release did not build: see target/test-logs/tools.log"
+  rm -rf "$source"
 }
 
 # What tests/packages/run needs.
@@ -174,13 +135,16 @@ install_loop() {
 }
 
 install_buildah() { command -v buildah || debian buildah buildah ca-certificates; }
+install_cargo() { cargo --version; }
 install_chromium() { command -v "${CHROMIUM:-chromium}" || debian chromium chromium; }
 install_clippy() { cargo_tool clippy clippy; }
 install_dpkg() { command -v dpkg-deb || debian dpkg dpkg; }
+install_git() { [ -e .git ] && command -v git || missing[git]="this is not a git clone"; }
 install_ip() { command -v ip || debian ip iproute2; }
 install_kcat() { command -v kcat || debian kcat kcat; }
 install_openssl() { command -v openssl || debian openssl openssl; }
 install_prometheus() { command -v prometheus || debian prometheus prometheus; }
+install_rustfmt() { cargo_tool rustfmt fmt; }
 install_tmpfs() { [ "$(id -u)" = 0 ] || missing[tmpfs]="a tmpfs cannot be mounted: run as root"; }
 
 # debian TOOL PACKAGE…: installs the packages where this may be done, and only what is missing.
@@ -196,6 +160,13 @@ debian() {
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${absent[@]}" && return
   fi
   missing[$tool]="$tool is missing: install the Debian packages ${absent[*]}"
+}
+
+# conda TOOL PROGRAM PACKAGE…: installs packages of conda-forge into .cache/TOOL.
+conda() {
+  [ -x ".cache/$1/bin/$2" ] ||
+    { command -v micromamba && micromamba create -y -q -p "$PWD/.cache/$1" -c conda-forge "${@:3}"; } ||
+    missing[$1]="$1 is missing: put ${*:3} on the PATH, or install micromamba, which gets that from conda-forge"
 }
 
 # cargo_tool COMPONENT COMMAND: a part of Rust's toolchain that not every installation has.

@@ -6,6 +6,7 @@ mod clusters;
 mod codec;
 mod commands;
 mod deployment;
+mod external;
 mod limits;
 mod manual;
 mod migrations;

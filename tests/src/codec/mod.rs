@@ -1,7 +1,7 @@
 //! Shared by the codec tests: all messages behind one interface, the schemas as the build read them, and random messages made from the schemas
 //! alone, so that the generated code is not checked against itself.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use bytes::Bytes;
 use trialog_core::wire::{DecodeError, EncodeError, Message, Parts, Reader, Writer};

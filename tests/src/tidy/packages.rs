@@ -74,7 +74,9 @@ pub fn package_direction(path: &str, manifest: &str) -> Vec<Complaint> {
         } else {
             name
         };
-        if forbidden.contains(&family)
+        // The integration tests are a target of the command's package.
+        let is_for_suite = path == "bin/Cargo.toml" && section == "[dev-dependencies]";
+        if (forbidden.contains(&family) && !is_for_suite)
             || (is_beside_log && NEED_LOG.contains(&name))
             || (is_hosting && family == "trialog-sim" && !HOSTING.contains(&name))
         {

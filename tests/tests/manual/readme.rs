@@ -117,9 +117,8 @@ fn every_block_of_the_readme_has_a_test() {
             "cargo run --no-default-features -- dev",
             "trialog topic create greetings --partitions 4",
             "tests/run",
-            // `tests/packages` runs this one, and the release workflow the next.
-            "tar -xzf trialog-*-linux-*.tar.gz",
-            "cargo install --locked --git \"$REPOSITORY\" trialog",
+            // The release workflow runs this one.
+            "cargo install --locked --path bin",
             "seq 300000 | trialog chaos --seed 1 --duration 40s -- kcat -P -b {bootstrap} -t orders -X acks=1",
             "trialog sim run --nodes 3 --seeds 1..5",
             "trialog sim replay 1 --mutant AckBeforeSync",

@@ -33,7 +33,7 @@ pub fn read(path: &str) -> String {
 }
 
 fn entries() -> Vec<&'static str> {
-    let mut entries = [TOP_LEVEL, &[".cargo", ".ci", ".github"]].concat();
+    let mut entries = [TOP_LEVEL, &[".cargo", ".ci", ".config", ".github"]].concat();
     entries.retain(|entry| root().join(entry).exists());
     entries.sort_unstable();
     entries
@@ -53,7 +53,7 @@ fn files_below(path: &str) -> Vec<String> {
 #[test]
 fn the_listing_without_git_misses_no_file() {
     let found = Vec::from_iter(entries().into_iter().flat_map(files_below));
-    assert!(found.iter().any(|path| path == file!()));
+    assert!(found.iter().any(|path| file!().ends_with(path)));
     let missed = Vec::from_iter(tree().into_iter().filter(|path| !found.contains(path)));
     assert!(missed.is_empty(), "{missed:?}");
 }

@@ -3,7 +3,6 @@
 //! Clients send frames split in odd ways, and check that every response arrives once, in order and byte for byte. Meanwhile links clog,
 //! strangers begin frames that they never finish, and the server is killed, restarted and stopped gracefully. Each seed runs in its own
 //! process: `SHELL_SEED=7 tests/chore shell one_seed` repeats one.
-#![cfg(madsim)]
 
 mod client;
 mod faults;
