@@ -3,6 +3,16 @@
 //!
 //! Classic and consumer members share groups and instance ids, lose responses, and send stale
 //! requests. The reference model of the cluster runs checks every decision.
+//!
+//! In a quarter of the seeds, most classic members rebalance cooperatively, put user data in
+//! assignments, send malformed metadata, or are Connect workers. Some of their SyncGroup requests
+//! name the wrong protocol.
+//!
+//! Here and in the transactions world, a request that adds an id or an offset must have a memory
+//! estimate above zero, so that a full coordinator can reject it. No expired timer may remain after
+//! the timers have fired.
+//!
+//! The groups world does not run the coordinator runtime, or streams and share groups.
 #![forbid(unsafe_code)]
 
 mod actions;

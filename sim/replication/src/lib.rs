@@ -7,6 +7,27 @@
 //!
 //! Some seeds then import a topic. They do that in a second cluster, so the import changes nothing
 //! about what a seed finds with ordinary writes.
+//!
+//! | When | Must hold |
+//! |---|---|
+//! | After every step | The invariants of `sim run` for replicas, ISR changes, elections, broker sessions and fencing |
+//! | A write is acknowledged, or a record is read | Its offset has had no other committed record, unless the topic permits a rollback. |
+//! | The faults pause | All replicas are in sync within 60 s, without a further write. |
+//! | At the end | Each partition accepts a write, and each replica serves all committed records that were not deleted. |
+//!
+//! One seed in four turns self-healing on, with a delay of 1 to 3 s, four to seven brokers, three
+//! or four partitions, and 12 actions. Up to two brokers die for good, also a move's target. A
+//! broker returns during its replacement, the controller fails, a target's disk fills up, or a
+//! third of the brokers crash. An operator pauses self-healing, overrides its moves and throttles,
+//! and restarts all nodes in turn, which must move nothing. If two dead replicas keep a restarted
+//! leader read-only, one of them returns.
+//!
+//! Within 60 s after the faults, each dead replica that can be replaced must be gone. The dead
+//! brokers that still have replicas then return. The moves must stop and leave no throttle. With
+//! `new-brokers`, the brokers of a rack must differ by at most one replica.
+//!
+//! The world does not run coordinators, retention or several log directories. Its `--trace` omits
+//! disk operations.
 #![forbid(unsafe_code)]
 
 mod actions;

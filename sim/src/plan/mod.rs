@@ -2,6 +2,52 @@
 //!
 //! A seed draws a plan from a [`Template`], which holds what the user has fixed. A saved plan is a template that leaves nothing to draw.
 //! Topics, clients and faults have ids, which key their random draws, so removing one does not change the others.
+//!
+//! # What default seeds draw
+//!
+//! One seed in three has **small memory budgets** for responses, of 4 to 64 kB each, and a
+//! `trialog.slow.client.timeout.ms` of at most 2.5 s. Up to 14 further consumers compete for them.
+//! Some read only 1 to 10 kB/s, leave responses unread, set a large `min_bytes`, or have no session
+//! and always list their partitions in the same order.
+//!
+//! One seed in four has **small chunks**: work that a deployed node does for hundreds of logs,
+//! partitions or records at a time takes 2 to 8 (`cluster.sizes.chunk_items` in a plan).
+//! Independently, one in four recovers, loads and copies in blocks of 4 or 16 kB (`chunk_bytes`). A
+//! third of the small worlds' seeds have lower limits still. Responses to clients and the timers of
+//! coordinators keep their deployed chunks.
+//!
+//! One cluster seed in six deletes old metadata segments within seconds of a snapshot, and most of
+//! these have a `long-absence`. In up to one in five, the transaction and share coordinators can
+//! append only while all replicas are in sync. A run with your own settings or a plan file has
+//! neither these nor small chunks, unless it states them.
+//!
+//! Each seed has a budget of 1,200 to 4,000 events for a simulated second, and half of that in
+//! phases 2 and 3. Its clients slow down while it exceeds the budget. A run with your own settings
+//! has no budget.
+//!
+//! Two cluster seeds in five have a dynamic quorum. It starts standalone, with initial controllers,
+//! or static until an upgrade; the other controllers are observers, which join by themselves in one
+//! such seed of six. An **operator** sends the voter changes of the plan to controllers or brokers,
+//! several at once, and retries them. It replaces a voter that has lost its disk, and removes no
+//! other voter meanwhile.
+//!
+//! Four seeds in five have a compacted topic with few keys, tombstones and a small key map.
+//! Cleaning passes run early and often.
+//!
+//! # Situations that a run avoids
+//!
+//! The evidence is from reading the source of Kafka 4.3.1.
+//!
+//! | Situation | What is left out | Evidence |
+//! |---|---|---|
+//! | The transaction protocol before version 2 | Late markers. After a request without a response, the producer takes a new epoch. | `ProducerAppendInfo.checkProducerEpoch`, `TransactionCoordinator.endTransactionWithTV1` |
+//! | A copier may reach a deposed group coordinator | A stale OffsetFetch: it first commits an offset at the same broker | `GroupCoordinatorService.fetchOffsets` |
+//! | Producers expire within the run | Client quotas, which could delay a retry beyond the expiry | `ProducerStateManager.isProducerExpired` |
+//! | A log without a second intact replica is corrupt | Damage to its journal too, which can lose records | `LogLoader.recoverLog` |
+//! | Another broker has lost a log directory, and has not registered since | Damage to a second broker | One damaged broker |
+//! | All ISR members of a partition are down | New disks for an ELR member: that fault waits | `ReplicationControlManager.handleBrokerShutdown` |
+//! | `log.cleaner.delete.retention.ms` is below an hour | A restored or rolled-back disk | `Cleaner.shouldRetainRecord` |
+//! | A dynamic quorum cannot spare the controller, or its voters changed after the backup | A wiped, restored or rolled-back disk | `VoterSet.isVoter`, `KRaftControlRecordStateMachine.lastVoterSet` |
 
 mod clients;
 mod clocks;

@@ -2,6 +2,24 @@
 //!
 //! It is built from a [`Plan`] alone. [`host`] has the clients and the checkers, and [`actors`] has all that
 //! happens on a schedule or in reaction to a node. A hash covers every event, input and effect.
+//!
+//! # A power loss, from plan to explanation
+//!
+//! 1. `sim/plan` draws its time and node from the seed, and `sim/env/inject` carries it out. Its
+//!    details come from a stream keyed by its id. The node's state is dropped between two steps,
+//!    and its connections reset.
+//! 2. `sim/base/disk` keeps what was synced. For every other sector and directory entry, the seed
+//!    decides whether it survives, so writes are lost, torn or reordered.
+//! 3. The node gets `Input::Start`, and recovers its logs as a real one does.
+//! 4. `sim/check/checker` passes each observation to every checker. The checkers have private
+//!    state, share only `sim/model`, and import nothing from the clients or the world. In a cluster
+//!    they do not wait for a client to notice a loss: after each step, `sim/check/cluster/replicas`
+//!    checks that the logs agree, and that every ISR member and eligible leader replica has synced
+//!    all committed records.
+//! 5. After a violation, the plan runs again under `sim/trace/tracer`, which derives typed events
+//!    from the nodes' inputs, effects and state. The explanation, the report and the replay filters
+//!    read only these events. Code that commits, deletes, truncates, skips or elects calls
+//!    `decision!`, and explanations show it with no change in `sim`.
 
 mod actors;
 mod host;

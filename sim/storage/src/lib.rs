@@ -3,6 +3,48 @@
 //! A cluster run crashes a few times, so it rarely hits a window that is one operation wide. This world hits each of them. It compares the
 //! store with a plain model through the store's public interface, and decodes Trialog's own files only to classify damage
 //! and to check that a start has understood them.
+//!
+//! A seed draws 50 actions on one or two log directories with tiny segments, caches and journal
+//! files: appends, reads, truncations, deletions, moves, restarts, a full or failing disk, and time
+//! for retention and compaction. Disk operations complete in a random order, and some stall for
+//! several actions. Half of the reads may load only tiny blocks, and are repeated if a batch is
+//! larger. After every change to the disk, the world forks, and each fork ends differently:
+//!
+//! | Ending | Must hold after recovery |
+//! |---|---|
+//! | A power loss | Every durable batch has its bytes, nothing truncated or deleted is back, and no log is offline. Leader epochs, producers, aborted transactions and timestamp lookups agree with the batches. |
+//! | A kill | The same, for every written batch |
+//! | A second crash, during recovery or soon after it | The same |
+//! | A shutdown, also on a full or failing disk | The same. On a healthy disk it is clean, and then `meta.properties` has `version=1`. |
+//! | Invalid and repeated batches and offsets out of range, then a crash | The same. Each request got its error, or the offset of the original batch. |
+//! | All logs are truncated at once, then a crash | The same. Every truncation has ended. |
+//! | A change of `index.interval.bytes`, then a crash | The same. Recovery uses the stored interval. |
+//! | A crash, then an idle store | The scrubber verifies as many bytes as the topics have. |
+//! | A crash, then a shifted base offset between two adjoining batches | A read that starts in that batch fails or returns the original, and reports no hole. |
+//! | An open, listing or read fails, in recovery or in service: an I/O error, no permission or no file descriptor | The same, at the next start |
+//! | The journal is ignored while `meta.properties` has `version=1` | The same |
+//! | A cell of the table of damage, after a crash or a shutdown; a flipped bit in one or both copies of a batch | The same for the logs outside its scope. Those within it are the same, reported, or wrong only as the table permits. |
+//!
+//! Without damage, a start must also understand its checkpoints, leader epochs and list of
+//! incarnations. No two reads in flight may have the same id.
+//!
+//! In a third of the seeds, the journal has its own volume. That fills up and loses power by
+//! itself, and is rolled back, emptied or wrongly mounted. The layout can change at a clean stop. A
+//! sixth of the seeds list directories in tiny pages, and a sixth throttle the cleaner.
+//!
+//! In half of the seeds, two producers interleave transactions. Truncations reopen them, and the
+//! cleaner removes their records and markers. The last stable offset must stay below every open
+//! transaction, and no record may outlive its marker.
+//!
+//! It does not check:
+//!
+//! - A log for which a restored `log-start-offset-checkpoint` has too high a start, if the node
+//!   crashed before its manifest rejected that version. A start cannot detect that.
+//! - A metadata log whose oldest segment was removed. The quorum then requires a snapshot that
+//!   covers it.
+//! - Corruption of a directory's last commits, or of those since its disk was full. Recovery can
+//!   take that for a torn write.
+//! - Tombstones, compressed batches, replicated gaps and repairs, which only `sim run` has.
 #![forbid(unsafe_code)]
 
 mod access_errors;

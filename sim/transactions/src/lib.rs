@@ -3,6 +3,15 @@
 //!
 //! Producers of both protocols share transactional ids, exhaust their epochs, lose responses, and
 //! send stale requests. Markers are not written: the world only reports them as committed.
+//!
+//! | When | Must hold |
+//! |---|---|
+//! | A record is written | Kafka has that transition, and a waiting request, a deadline or the committed markers call for it. |
+//! | A response is sent | The records explain it. |
+//! | A decision is written or loaded | The coordinator requests exactly its markers. |
+//! | After every call | The state equals the records. A request waits only for markers, and no timeout or expiry is overdue. |
+//!
+//! It does not run the coordinator runtime, the marker sender, the partitions or clock skew.
 #![forbid(unsafe_code)]
 
 mod actions;

@@ -2,6 +2,10 @@
 //!
 //! The storage world, the cluster simulator and the tests on real nodes all draw from it. A [`Snapshot`] of a stopped node's log directory
 //! turns a [`Cell`] of the table into [`Edit`]s, which each of them applies to its own kind of disk. This module never touches a disk.
+//!
+//! Each cell says what a lone node must do. Either nothing is affected, or the node reports the
+//! damage: it exits, or takes the log offline at startup or at the read.
+//! `docs/recovery-reference.md` lists the cases that no local check can detect.
 
 mod snapshot;
 mod table;

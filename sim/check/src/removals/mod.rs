@@ -12,6 +12,20 @@
 //! | The log is deleted or set aside | [`disposal`] |
 //!
 //! It trusts the properties of a log, which `log_properties` compares with the metadata.
+//!
+//! | Removal | Causes | Reported as |
+//! |---|---|---|
+//! | The log start advances | A DeleteRecords request to this node, entire segments past their retention, or the start of another replica | `lost` |
+//! | Share state is pruned | Each removed snapshot has a later one, or a tombstone | `share-state` |
+//! | A local segment of a tiered log | It is past its local retention, and its copy is verified | `tiered` |
+//! | Compaction removes a record | It is aborted, or its key has a later record that is committed and synced | `lost` |
+//! | Compaction removes the last tombstone of a key, or a marker | Its delete horizon has passed, and no record of its key or transaction remains | `compaction`, `undeleted`, `atomicity` |
+//! | A follower truncates | Its leader lacks the first removed record or, in a compacted log, the last | `leader-epoch` |
+//! | A log is deleted or set aside | It is unassigned or a duplicate, its disk has had a fault, or it is not electable and is compacted or being added | `assignment` |
+//!
+//! A truncation is not compared with the leader if it empties the log, or if the leader changes
+//! meanwhile. A log on a disk that has had a fault may open with any start, which counts as
+//! `damaged-replica`.
 
 mod cleaning;
 mod disposal;

@@ -1,4 +1,19 @@
 //! The deadline of each request. Only requests for the controller may be delayed by faults of other nodes.
+//!
+//! | Request | Deadline |
+//! |---|---|
+//! | Fetch | Its maximum wait, or as soon as records are available: with `read_committed`, below the last stable offset. |
+//! | Produce, `acks=all` | Its timeout, or as soon as the batch is committed |
+//! | Produce, `acks=1` | At once; 5 s for a new log |
+//! | DeleteRecords | Its timeout |
+//! | Group requests | `offsets.commit.timeout.ms`; for JoinGroup and SyncGroup, what the group model predicts |
+//! | InitProducerId | 2 s |
+//! | Requests to the transaction coordinator | `add.partitions.to.txn.retry.backoff.max.ms` plus `offsets.commit.timeout.ms`; a transactional write may wait for four of them |
+//! | Requests for the controller | 11 s of a fault-free cluster, plus 10 s after a silently dropped connection; at most 60 s if forwarded |
+//! | Any other | At once |
+//!
+//! A wait for memory restarts the deadline of a request that only reads, such as Metadata. For a
+//! fetch it excuses a late wake-up, but does not extend the deadline.
 
 use trialog_core::config::broker_key;
 use trialog_core::config::memory::Budget;

@@ -1,6 +1,9 @@
 //! Sets, changes and removes quotas of the other clients while faults are injected, and removes all of them afterwards.
 //!
 //! The other clients ignore throttle times, so the nodes have to hold them back.
+//!
+//! No request is late while its connection is throttled. A fetch need not return all the records
+//! that would fit if its node had a fetch quota for that client meanwhile.
 
 use serde::{Deserialize, Serialize};
 use trialog_core::wire::{

@@ -1,6 +1,9 @@
 //! Changes the replication throttle rates and cordons log directories while faults are injected, and removes both afterwards.
 //!
 //! The topics workload lists the throttled replicas, and moves them.
+//!
+//! A liveness deadline does not run while a throttle has no credit to spare for a lagging replica.
+//! After five such seconds, the throttles are removed.
 
 use serde::{Deserialize, Serialize};
 use trialog_core::metadata::Resource;

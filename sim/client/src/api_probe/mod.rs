@@ -2,6 +2,9 @@
 //!
 //! Unlike the other clients, a probe is built from the state of an idle node and reaches it without delay. So it can be off by exactly one
 //! epoch, and its response can be compared exactly. The group APIs have their own client.
+//!
+//! UnregisterBroker, UpdateFeatures, WriteTxnMarkers, ListTransactions and unclean elections are
+//! probed only in forms that must be rejected.
 
 mod acls;
 mod admin;

@@ -2,6 +2,11 @@
 //! readers read both with `read_committed`.
 //!
 //! All copiers of a pipeline share one transactional id, so each is a zombie to the others.
+//!
+//! Writers abort, stall past their timeout, leave a transaction open for good, and have requests
+//! arrive late. A new transactional id often starts a few epochs before the last one. The topics
+//! may be compacted, with unique keys. They may have one replica, so that transaction markers must
+//! wait for partitions without a leader.
 
 pub mod fuzzer;
 pub mod reader;

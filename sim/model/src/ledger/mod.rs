@@ -12,6 +12,44 @@
 //! has disk operations in flight for 0.1 s more. With a grace of 2 s, it is overdue after 20.1 s.
 //!
 //! No timeout bounds work whose amount depends on the load. That is a [`Backlog`], which must fall.
+//!
+//! | Owed by | Example | Grace | Stops the clock | Restarts the clock |
+//! |---|---|---|---|---|
+//! | A wake-up | A fetch whose record has arrived | 30 ms | Faults and latency of the node | |
+//! | A timer | A heartbeat, fencing, an ISR shrink | 2 s | | A pause of the node |
+//! | A node | A response, a transaction timeout | 2 s | Faults and latency of the node | Faults of what the work needs: peers, or free space |
+//! | The cluster | A metadata change, retention | 4 s | Latency of all nodes | Faults of any node or link, and of the object store if needed |
+//! | The working nodes | Phases 2 to 5 | 1 s | Latency of all nodes, also of a slow one | In phases 4 and 5, a client that gives up a connection after its broker's power loss |
+//!
+//! Free space is lacking only if another process also takes the reserve. That delays the writes of
+//! a single node's coordinators and controller (up to their timeouts), transaction timeouts, and
+//! the deletion of a tiered segment below the log start. It delays that of an uploaded one only
+//! while it keeps the node from following the metadata log. Kafka takes the directory offline
+//! instead.
+//!
+//! Latency is the time in which a disk operation, job or chunk of work is in flight. It excuses at
+//! most 100 typical latencies for each chain of operations (four chains for a wake-up), so a node
+//! that retries forever becomes overdue.
+//!
+//! No timeout bounds a backlog. Instead, each new minimum of the remaining work restarts the clock:
+//!
+//! - If followers fetch but keep trailing in phase 2 or 3, the producers and group fuzzers pause
+//!   until the phase ends, and the lag must fall.
+//! - In phases 4 and 5, the same holds for the lag of followers, and for the uploads and deletions
+//!   of tiered storage.
+//! - Retention may wait for the work of two cleaning passes in its log
+//!   (`LogCleanerManager.deletableLogs`).
+//! - The repair of a remote copy may wait for a follower of `__remote_log_metadata` whose lag
+//!   falls.
+//!
+//! A deadline is also not checked in these situations, which no report counts:
+//!
+//! | Situation | Not checked | Evidence |
+//! |---|---|---|
+//! | A segment reaches above the high watermark, as on a follower that a throttle holds | Its deletion by retention | `UnifiedLog.deletableSegments` |
+//! | `controlled.shutdown.enable` is false | Write gaps in a clean shutdown; the failover may take a broker session | `BrokerServer.shutdown` |
+//! | The leader epoch changes | That the high watermark is as high at once; the wake-up of a fetch that spans the change | `Partition.makeLeader` |
+//! | A fetch needs a remote block that is not cached | That it returns records. It may wait for `remote.fetch.max.wait.ms`. | `DelayedRemoteFetch.onComplete` |
 
 mod backlog;
 mod delays;

@@ -1,5 +1,29 @@
 //! The phases of a run that imports its topic. Until the promotion, imports replace the writes of
 //! the usual actions.
+//!
+//! After its usual run, one seed in five starts a second cluster, and imports one partition with
+//! the batch rules of mirrors and restores. Actions 1 to 10 disturb the import, and 11 to 13 follow
+//! the promotion. `--actions` applies to both clusters. The report counts `imported_batches`, and
+//! the second trace begins with `import:`.
+//!
+//! | Part | Behaviour |
+//! |---|---|
+//! | The source | It grows by plain, idempotent and transactional batches, markers, compacted batches and gaps. Its log start is usually above 0, and a third of the sources draw a gap of about 2^31 to 2^35 offsets. |
+//! | The importer | It resumes at the committed end after each error, and moves the log start. It is killed, repeats requests, and races with a second one. |
+//! | An intruder | It sends ordinary writes, markers of local producers, and imports with a local producer id, a gap or a wrong checksum. After the promotion it sends a valid import. |
+//! | Producers | After the promotion, they write with the producer ids that the source has used. |
+//!
+//! | When | Must hold |
+//! |---|---|
+//! | A batch is acknowledged, replicated or read | It equals the source's at that offset, except for the leader epoch and the shifted producer id, or it is empty and fills a gap. Only ordinary writes follow the source's end, and only after the promotion. |
+//! | An import is acknowledged | It is committed at its own offsets, so the rules of `acks=all` protect it. |
+//! | A client reads with `read_committed` | The aborted transactions are the source's, and no batch is of an open one. |
+//! | The faults end | The import completes within 60 s. |
+//! | At the end | Each replica serves all records and markers of the source that were not deleted, unless a permitted rollback has followed the promotion. |
+//!
+//! The source never truncates, and its log start stays. In a topic that permits rollbacks,
+//! DeleteRecords never moves the log start into an imported batch: a rollback could make that
+//! offset the log end, where no import can continue.
 
 mod check;
 mod importer;

@@ -5,6 +5,11 @@
 //!
 //! The load may exceed what followers can fetch. The producers then pause until the phase ends, and
 //! a goal is not overdue while the backlog falls.
+//!
+//! In each phase, the controller, leaders and ISRs must converge, and every partition must serve a
+//! write and a read, or an offset commit. Then every working broker must return a producer id, and
+//! validate a new topic with a replica on each broker, including a stopped one. Each goal may take
+//! the timeouts that can expire on its way; a violation lists them.
 
 mod goals;
 mod outage;

@@ -6,6 +6,34 @@
 //! A node may decide long before it responds. So a cause counts if it held at any step between the
 //! request and the response, as `history` has recorded it. The metadata is the node's own, which
 //! may be outdated; `replay` checks it against the log.
+//!
+//! | Rejection | Evidence |
+//! |---|---|
+//! | Produce, Fetch, ListOffsets, Metadata and other requests for a partition | The node's metadata, the batch and its topic's limits, the log's bounds, the fetch session's traffic, timeouts, and injected disk faults |
+//! | An import, or an ordinary write during one | `trialog.import.TOPIC` in the node's metadata, the log end, and the batches' offsets, checksums and producer ids |
+//! | Votes, and fetches of the metadata log or a snapshot | Epochs, the cluster and directory ids, and the snapshots on the disk |
+//! | Registrations, heartbeats, ISR changes and directory reports | The active controller's metadata, and the brokers' earlier requests |
+//! | A coordinator is unavailable, elsewhere or loading | The leader, ISR and disk of the key's internal partition, and the write timeout |
+//! | A closed connection | Its traffic and login, the configuration, a shutdown, a stalled disk, or a controller's resignation |
+//! | Errors of groups, transactions, sequences, voter changes and ACLs | The invariant that the row names |
+//!
+//! The checker takes the node's word that it is not the quorum's leader or the active controller,
+//! and that it opens, truncates, verifies or loads a log. It does not see a broker's requests to
+//! the controller in its own process, or the reason for a vote that is denied without an error.
+//!
+//! For these rejections, it checks the error code and at most a precondition:
+//!
+//! - A transactional write that fails its verification, a stale marker, an invalid transaction
+//!   request, and the limits on ids.
+//! - A read that the object store fails, and a lookup of an uncommitted maximum timestamp.
+//! - Share fetches, and the membership and offsets of share groups. This includes an unavailable
+//!   coordinator in DeleteGroups.
+//! - Admin requests for topics, properties, features and log directories, beyond what their senders
+//!   check.
+//! - A voter change that times out, an update from a node that is no voter, and a request for a
+//!   feature that the cluster lacks.
+//! - A close for a connection rate, the time of a login timeout, and why a node closes a connection
+//!   that it has opened.
 
 mod batches;
 mod case;

@@ -3,6 +3,18 @@
 //! The inputs and effects show which requests are pending and which responses are unsent. The node
 //! only states the budget of each, its reservations, and which requests wait. Every such statement
 //! must have a cause in the traffic, so a wait that excuses a late response is itself checked.
+//!
+//! | Rule | Check |
+//! |---|---|
+//! | Memory is bounded | Reservations and unsent records exceed a budget by one response at most, and each batch counts once. Of the responses without records, only Metadata counts. |
+//! | All of it returns | After each step, every reservation belongs to a pending request, and every charge to an unsent response. A budget counts nothing else. |
+//! | Requests take turns | One waits only while its budget is spent, and overtakes no other in the queue. |
+//! | Readers are isolated | Followers, consumers at the log end and consumers with a backlog use different budgets. |
+//! | Only a stalled reader is closed | It is closed exactly when a response is unread after the timeout and another connection waits for that budget. The idle timeout also applies. |
+//! | A slow reader gets small responses | A response has at most two seconds of its reader's rate, apart from one batch and the bytes that need no memory. |
+//! | No partition starves | With `n` partitions, at most `2n` short responses in a row omit the same one. |
+//! | A backlog satisfies `min_bytes` | A fetch does not wait for records if one partition had that many bytes. A violation is `late`. |
+//! | The largest batch proceeds | A response is empty despite available records only after it has waited for memory until its deadline. A violation is `late`. |
 
 mod bounds;
 mod connection;

@@ -2,6 +2,19 @@
 //!
 //! It writes to a topic of its own, so that each change meets a log with records, and deletes that
 //! topic after the faults. The checkers observe the nodes, so it reports no records.
+//!
+//! | Target | Properties | Values |
+//! |---|---|---|
+//! | A topic of its own, which it writes and no client reads | All but `remote.storage.enable` | Any valid one |
+//! | A group of its own, without members | All | Any valid one |
+//! | The other clients' consumer, share and streams groups | The numbers | One above the brokers' value |
+//! | One broker, or all | All that take effect at runtime, apart from cordons and the store's binding | Small limits, or a nearby value. The minimum ISR changes only for all brokers. |
+//!
+//! Each change gives the property another value, and the JSON field `property_changes` counts those
+//! that are committed. Some broker properties keep their value, because the checkers depend on it:
+//! compression, the cleanup policy, the minimum compaction lag, the flush interval, the timestamp
+//! type, unclean elections, transaction verification and the creation of dead-letter topics. With
+//! tiered storage, so do the local retention and the copy lag.
 
 mod owner;
 mod values;

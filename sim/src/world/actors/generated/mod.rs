@@ -2,6 +2,14 @@
 //!
 //! The requests go to a [`Fork`] of a node, which is then dropped. So they meet the cluster's real topics, groups, transactions and ACLs,
 //! and may do any harm to them without disturbing the run.
+//!
+//! A table of the rights that Kafka requires decides, for each resource, whether it must be served
+//! or denied. A denial must write and reveal nothing, and a listing must be a super user's without
+//! the hidden resources.
+//!
+//! A fork has no timers and no followers of its partitions, so a generated request that waits for
+//! either gets no response, and only its writes are checked. The same holds for changes of the
+//! metadata if the controller listener needs a login.
 
 mod deletion;
 mod fork;

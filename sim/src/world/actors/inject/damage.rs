@@ -2,6 +2,20 @@
 //!
 //! The fault stays within the guarantee for one damaged broker. It spares the partitions that have no second electable replica, and the
 //! other nodes get no further faults until the damaged replicas have caught up. If the node rejects its disk, an operator replaces it.
+//!
+//! - A run damages one broker only, and only while the others have no corrupt replica.
+//! - It damages only partitions with default flushing, a minimum ISR of at least 2 and a second
+//!   electable replica. Before it damages a journal, it copies the other partitions' batches to
+//!   their segments. In the logs of internal and transactional topics it damages only the end, or
+//!   the folder.
+//! - Until the damaged replicas have caught up, the other nodes get no further fault, and return
+//!   within 4 s of each other, sometimes 25 s late. With a verification timeout of 8 s or less,
+//!   they keep running.
+//! - If the node rejects its disk, an operator replaces it.
+//! - A quarter of the seeds set `trialog.journal.dir`. That volume may be rolled back, emptied, or
+//!   missing or another node's for one start.
+//! - It leaves out files without their length or checksum markers, producer snapshots, wrong votes,
+//!   and changed bytes of `meta.properties`.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,15 @@
 //! The operator of tiered storage: restores lost objects, and rebinds a store whose marker the
 //! brokers cannot write again.
+//!
+//! | Damage | Repair |
+//! |---|---|
+//! | An object is missing or short. A running replica has the records past their local retention, may upload, and has not verified the copy yet. | That replica must upload them again. |
+//! | Any other loss, or a flipped bit, leaves remote records without an intact copy | The operator restores that copy after the fault's duration. |
+//! | The marker is lost, the cluster has several brokers, and the store has the last copy of every partition | The brokers must write it again. |
+//! | The marker is lost otherwise, or after a rebind | The operator rebinds the store after 6 s. |
+//!
+//! Not simulated: a lone broker's wrong first store, a mount that vanishes while the store marker
+//! is missing, a move to another store, and a second cluster on the same store.
 
 use trialog_core::config::tiering::REBIND;
 use trialog_core::metadata::Resource;

@@ -3,6 +3,18 @@
 //! A batch that changes `trialog.balance.state` is entirely the controller's own. Outside such a
 //! batch it may only reorder replicas and renew its throttles. A batch is checked when it is
 //! appended, by the controller's clocks, so drift, jumps and late commits need no tolerance.
+//!
+//! | The controller | Must hold |
+//! |---|---|
+//! | Starts a move, or reorders replicas | Its kind is enabled, and there is no pause or outage. The partition has a leader, keeps its replication factor and number of racks, and gets at most one new replica, on an active broker that is neither cordoned nor excluded. |
+//! | Replaces a dead broker | This controller has seen it fenced for `trialog.balance.delay.ms` without a break. |
+//! | Fills a new broker | All replicas of the partition are in sync. |
+//! | Cancels a move | The move is its own, and the target is not electable. The target has reported the replica as lost; or, outside a pause, the source is back in sync or the target is dead, cordoned or excluded. |
+//! | Publishes its moves | It has started each, omits none that runs, and throttles each target, but no leader, in the same batch. Its throttles end with the last move, and an operator's never change. |
+//! | Elects a leader | It is not the incomplete target of its own move, even in an unclean election. |
+//!
+//! A broker that got all its replicas after it went down does not count towards an outage in these
+//! checks.
 
 mod moves;
 mod throttles;

@@ -1,5 +1,11 @@
 //! `late-request`: requests between nodes are delayed on their connections. The senders give up and continue on new connections, so each
 //! request arrives after its successors.
+//!
+//! `late-request` delays the bytes of one connection by up to 8 s. Meanwhile the sender times out,
+//! crashes, or gets a reset that the receiver does not. It picks from fetches, the requests of
+//! quorum elections, registrations, heartbeats, AlterPartition, AssignReplicasToDirs,
+//! AddPartitionsToTxn and WriteTxnMarkers, and with tiered storage from the brokers' own Produce
+//! requests. It never picks a forwarded admin request or a voter change.
 
 use trialog_core::ids::ConnId;
 use trialog_core::wire::{ApiKey, Message, Parts, Reader, RequestHeader, WriteTxnMarkersRequest};

@@ -1,6 +1,10 @@
 //! `disks-replaced`: a machine loses power, and returns with new disks if no committed data is lost with the old ones.
 //!
 //! With `force`, only the metadata must survive, and the admin recovers the partitions that are left without an electable replica.
+//!
+//! The other nodes may lag or be down when a node gets new disks. If it was a voter, a majority of
+//! the voters must still have their disks, and none may be running in an earlier quorum epoch than
+//! the lost one. Otherwise the node keeps its disks.
 
 use trialog_core::config::broker_key;
 use trialog_core::wire::Str;
