@@ -5,8 +5,11 @@
     command: text('#headline').startsWith('sh shop.sh has '),
     partition: text('#plot-title') === 'Offsets of orders-2',
     fault: text('#events [aria-selected=true]').includes('lost-response'),
+    path: text('.path').includes('lost-response') && text('.path li:last-child').includes('has it again'),
+    property: text('.properties li').startsWith('violatedretries'),
+    folded: !document.querySelector('header details[open]'),
     ids: text('.finding').includes('ids order-'),
-    output: text('.finding details[open] pre').includes('<img src=x') && !document.querySelector('img'),
+    output: text('.finding details pre').includes('<img src=x') && !document.querySelector('img'),
   };
   document.body.dataset.result = Object.keys(checks).filter(name => !checks[name]).join() || 'ok';
 })();

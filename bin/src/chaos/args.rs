@@ -26,7 +26,7 @@ const VERDICT: &str = "The verdict";
 #[command(group = clap::ArgGroup::new("application").args(["command", "start_command"]))]
 #[command(group = clap::ArgGroup::new("sink").args(["output", "processed", "processed_command"]).multiple(true))]
 #[command(group = clap::ArgGroup::new("origin").args(["input", "expected", "expected_command"]).multiple(true))]
-#[command(group = clap::ArgGroup::new("input_use").args(["output", "processed", "processed_command", "feed"]).multiple(true))]
+#[command(group = clap::ArgGroup::new("input_use").args(["output", "processed", "processed_command", "feed", "check_command"]).multiple(true))]
 #[command(group = clap::ArgGroup::new("output_use").args(["input", "expected", "expected_command", "ordered", "unique"]).multiple(true))]
 pub struct Args {
     /// The application. It gets KAFKA_BOOTSTRAP_SERVERS, which also replaces {bootstrap} in its arguments. Without one, the cluster runs until Ctrl-C.
@@ -38,7 +38,7 @@ pub struct Args {
     /// Run these seeds side by side, such as 1..8. Each has its own cluster and working folder, and its number in TRIALOG_SEED.
     #[arg(long, value_name = "FIRST..LAST", conflicts_with_all = ["seed", "port"], requires = "application")]
     pub seeds: Option<Seeds>,
-    /// How many of those run at once. Default: four for each core, or one if a command that lists ids does not use TRIALOG_SEED.
+    /// How many of those run at once. Default: four for each core, or one if a command that lists or checks ids does not use TRIALOG_SEED.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..), requires = "seeds", conflicts_with_all = ["seed", "port"])]
     pub jobs: Option<u16>,
     /// The one of --seeds that this process runs.
@@ -112,9 +112,9 @@ pub struct Args {
     /// How long the command may take until its first write or fetch.
     #[arg(long, value_name = "TIME", default_value = "2m", requires = "application", help_heading = APPLICATION)]
     pub startup: Span,
-    /// How long the application may take to catch up after the faults.
-    #[arg(long, value_name = "TIME", default_value = "90s", help_heading = APPLICATION)]
-    pub recovery: Span,
+    /// How long the application may take to catch up after the faults. Default: 90s, but only 10s for a record that all groups have committed.
+    #[arg(long, value_name = "TIME", help_heading = APPLICATION)]
+    pub recovery: Option<Span>,
     #[command(flatten)]
     pub commands: InstanceCommands,
 
@@ -136,6 +136,9 @@ pub struct Args {
     /// A shell command that prints all processed ids, one on each line, such as a database query. It runs several times.
     #[arg(long, value_name = "COMMAND", requires = "origin", conflicts_with = "processed", help_heading = VERDICT)]
     pub processed_command: Option<String>,
+    /// Your own check: a shell command that gets the ids of --input on stdin, and exits with 0 if the application's state is right, or 1 if not. It is repeated until it passes or --recovery ends.
+    #[arg(long, value_name = "COMMAND", value_parser = shell_command, help_heading = VERDICT)]
+    pub check_command: Option<String>,
     /// Every record must reach each of the outputs, not just one.
     #[arg(long, requires_all = ["origin", "output"], help_heading = VERDICT)]
     pub fan_out: bool,
@@ -157,6 +160,9 @@ pub struct Args {
     /// The id is only a part of that field: the first group of this regular expression that has matched, or else the entire match.
     #[arg(long, value_name = "REGEX", value_parser = pattern, help_heading = VERDICT)]
     id_pattern: Option<Regex>,
+    /// A result may combine several inputs: each match of --id-pattern in it is an id.
+    #[arg(long, requires_all = ["id_pattern", "output"], help_heading = VERDICT)]
+    pub several_ids: bool,
     /// Write this many records a second to the input. Their key, value and `id` header hold their number.
     #[arg(long, value_name = "RATE", value_parser = clap::value_parser!(u32).range(1..=1000), requires = "input", help_heading = VERDICT)]
     pub feed: Option<u32>,
@@ -236,6 +242,13 @@ fn bytes(text: &str) -> Result<u64, &'static str> {
     rate::bytes(text)
         .filter(|bytes| *bytes >= 10_000)
         .ok_or("expected at least 10kB, such as 20MB or 4GiB")
+}
+
+/// An empty command, as from an unset variable, would always pass.
+fn shell_command(text: &str) -> Result<String, &'static str> {
+    (!text.trim().is_empty())
+        .then(|| text.to_owned())
+        .ok_or("expected a shell command")
 }
 
 /// Values may be binary, so the pattern matches bytes.

@@ -9,12 +9,13 @@ use trialog_chaos::{Output, Run};
 use trialog_core::ids::ConnId;
 
 use super::args::Args;
+use super::check::Check;
 use super::instances::Instances;
 use super::load::Load;
 use super::processed::ProcessedFile;
 use super::query::Query;
 use super::security::{Channel, Security, Traffic};
-use super::sockets::{Change, SocketEvent};
+use super::sockets::{Change, Peer, SocketEvent};
 use crate::exit::{self, Failure};
 use crate::sim::saved_run::RunRecorder;
 
@@ -57,6 +58,8 @@ pub struct Driver<'a> {
     instances: Instances<'a>,
     processed: Option<ProcessedFile<'a>>,
     queries: Vec<Query<'a>>,
+    /// Until it has had its last run.
+    check: Option<Check<'a>>,
     security: &'a Security,
     load: Load,
     /// The reasons for which the run cannot pass. The first one ends it.
@@ -76,8 +79,12 @@ pub struct Driver<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     Running,
+    /// The application and the cluster keep running for the user's check.
+    Checking,
     Stopping,
-    Draining { until: Instant },
+    Draining {
+        until: Instant,
+    },
     Done,
 }
 
@@ -99,6 +106,7 @@ impl<'a> Driver<'a> {
             instances,
             processed,
             queries,
+            check: None,
             security,
             load,
             lacking: Vec::new(),
@@ -114,7 +122,12 @@ impl<'a> Driver<'a> {
     }
 
     /// Runs until the application has ended.
-    pub fn drive(mut self, events: &Receiver<Event>) -> Result<Observations, Failure> {
+    pub fn drive(
+        mut self,
+        events: &Receiver<Event>,
+        check: Option<Check<'a>>,
+    ) -> Result<Observations, Failure> {
+        self.check = check;
         let mut advanced = self.started;
         let mut supervised = self.started;
         while self.state != State::Done {
@@ -161,11 +174,14 @@ impl<'a> Driver<'a> {
         match change {
             Change::Opened {
                 broker,
-                process,
+                peer,
                 writer,
                 ports,
             } => {
-                let conn = self.run.on_open(broker, process);
+                let conn = match peer {
+                    Peer::Application(process) => self.run.on_open(broker, process),
+                    Peer::Check => self.run.on_open_by_check(broker),
+                };
                 self.sockets.insert(socket, conn);
                 self.run.translate_ports(conn, ports);
                 self.writers.insert(conn, (self.security.accept()?, writer));
@@ -216,9 +232,13 @@ impl<'a> Driver<'a> {
         if std::mem::replace(&mut self.is_interrupted, true) {
             return Err(Failure::failed("interrupted, without a verdict"));
         }
-        match self.run.is_waiting() || (self.args.command.is_empty() && self.sockets.is_empty()) {
-            true => self.stop(),
-            false => self.run.end_faults(),
+        if self.state == State::Checking {
+            self.stop();
+        } else if self.run.is_waiting() || (self.args.command.is_empty() && self.sockets.is_empty())
+        {
+            self.conclude();
+        } else {
+            self.run.end_faults();
         }
         exit::say("the verdict follows; press Ctrl-C again to quit without one");
         Ok(())
@@ -239,10 +259,8 @@ impl<'a> Driver<'a> {
 
     fn supervise(&mut self) -> Result<(), Failure> {
         // A command that fails before or long after the faults would only fail again.
-        for process in self
-            .instances
-            .reap(!self.run.is_waiting() && !self.run.is_complete())
-        {
+        let is_awaited = !self.run.is_complete() || self.state == State::Checking;
+        for process in self.instances.reap(!self.run.is_waiting() && is_awaited) {
             self.run.on_terminated(process);
         }
         if !self.instances.is_any_paused() {
@@ -258,7 +276,15 @@ impl<'a> Driver<'a> {
             }
         }
         match self.state {
-            State::Running if self.is_over() => self.stop(),
+            State::Running if self.is_over() => self.conclude(),
+            State::Checking if self.has_failed() => self.stop(),
+            State::Checking => {
+                if let Some(outcome) = self.check.as_mut().and_then(|check| check.poll(self.run)) {
+                    self.check = None;
+                    self.run.on_checked(outcome);
+                    self.stop();
+                }
+            }
             State::Stopping if self.args.command.is_empty() => self.state = State::Done,
             State::Stopping if self.instances.have_ended() => {
                 self.state = State::Draining {
@@ -282,15 +308,34 @@ impl<'a> Driver<'a> {
         let has_command = !self.args.command.is_empty();
         let is_late = self.run.is_waiting()
             && self.started.elapsed() > Duration::from_nanos(self.args.startup.nanos());
-        self.run.has_failed()
-            || self.instances.failure.is_some()
-            || self.instances.control_failure.is_some()
-            || !self.lacking.is_empty()
+        self.has_failed()
             || (has_command && (self.instances.have_ended() || is_late))
             || (self.run.is_complete() && (self.is_interrupted || (has_command && !self.args.wait)))
     }
 
+    fn has_failed(&self) -> bool {
+        self.run.has_failed()
+            || self.instances.failure.is_some()
+            || self.instances.control_failure.is_some()
+            || !self.lacking.is_empty()
+    }
+
+    /// Runs the user's check, if the application has done any work for it, and then stops.
+    fn conclude(&mut self) {
+        if self.check.is_none() || self.has_failed() || self.run.is_waiting() {
+            return self.stop();
+        }
+        let has_exited = !self.args.command.is_empty() && self.instances.have_ended();
+        if has_exited || !self.run.is_complete() {
+            self.run.end(has_exited);
+        }
+        self.state = State::Checking;
+    }
+
     fn stop(&mut self) {
+        if let Some(mut check) = self.check.take().filter(|_| self.state == State::Checking) {
+            self.run.on_checked(check.cancel());
+        }
         let has_exited = !self.args.command.is_empty() && self.instances.have_ended();
         if !has_exited {
             self.lacking.extend(self.load.limit(Instant::now()));

@@ -4,6 +4,7 @@
 
 mod args;
 mod capture;
+mod check;
 mod control;
 mod driver;
 mod feed;
@@ -38,6 +39,7 @@ use crate::signals;
 use crate::sim::saved_run::RunRecorder;
 use crate::sim::source::unwritable;
 pub use args::Args;
+use check::Check;
 use driver::{Driver, Event};
 use instances::{Access, Instances};
 use load::Load;
@@ -95,7 +97,8 @@ fn run_seed(args: &Args, settings: Settings) -> Result<(), Failure> {
         1
     };
     let seed = settings.seed;
-    let listeners = Listeners::bind(args.bind, args.port, settings.layout.brokers(), sets)?;
+    let (brokers, has_check) = (settings.layout.brokers(), settings.check.is_some());
+    let listeners = Listeners::bind(args.bind, args.port, brokers, sets, has_check)?;
     let host = args.advertised_host();
     let addresses = Vec::from_iter(
         listeners.ports()[0]
@@ -116,6 +119,8 @@ fn run_seed(args: &Args, settings: Settings) -> Result<(), Failure> {
         .ports()
         .iter()
         .map(|ports| Vec::from_iter(ports.iter().map(|port| format!("{host}:{port}"))).join(","));
+    let mut servers = Vec::from_iter(servers);
+    let check_servers = servers.split_off(sets);
     let processed = args
         .processed
         .as_deref()
@@ -126,12 +131,20 @@ fn run_seed(args: &Args, settings: Settings) -> Result<(), Failure> {
     let mut recorder = RunRecorder::create(&args.out, seed, args.record_payloads)?;
     let access = Access {
         seed,
-        servers: servers.collect(),
+        servers,
         ca_file: security
             .authority()
             .map(|pem| save_authority(recorder.directory(), pem))
             .transpose()?,
     };
+    let check = args.check_command.as_deref().map(|text| {
+        let access = Access {
+            seed,
+            servers: check_servers,
+            ca_file: access.ca_file.clone(),
+        };
+        Check::new(text, access.environment(1), args.record_payloads)
+    });
     let load = Load::new(args);
     let mut instances = Instances::new(args, &access);
     let capture = instances.capture.clone();
@@ -161,7 +174,7 @@ fn run_seed(args: &Args, settings: Settings) -> Result<(), Failure> {
         &security,
         load,
     )
-    .drive(&events)?;
+    .drive(&events, check)?;
     let mut report = run.finish(observed.failure);
     report.command = capture::command_name(&args.command);
     report.transcript = args.record_payloads.then(|| capture.finish());

@@ -30,6 +30,14 @@ struct Coverage {
     not_covered: Vec<String>,
     checked: Vec<String>,
     not_checked: Vec<String>,
+    properties: Vec<Property>,
+}
+
+#[derive(Deserialize)]
+struct Property {
+    text: String,
+    status: String,
+    needs: Option<String>,
 }
 
 impl Outcome {
@@ -59,7 +67,18 @@ impl Outcome {
             not_covered,
             checked,
             not_checked,
+            properties,
         } = &self.coverage;
+        let with_status = |status: &str| {
+            let properties = properties
+                .iter()
+                .filter(|property| property.status == status);
+            Vec::from_iter(properties.map(|Property { text, needs, .. }| match needs {
+                Some(needs) => format!("{text}; it needs {needs}"),
+                None => text.clone(),
+            }))
+        };
+        let not_exercised = with_status("not-exercised");
         let without = |all: &[String], properties: &[String]| {
             Vec::from_iter(
                 all.iter()
@@ -69,8 +88,10 @@ impl Outcome {
         };
         for (label, texts) in [
             ("not tested", self.lacking.as_slice()),
-            ("checked", checked),
-            ("not checked", not_checked),
+            ("violated", &with_status("violated")),
+            ("held", &with_status("held")),
+            ("not exercised", &not_exercised),
+            ("not checked", &without(not_checked, &not_exercised)),
             ("covered", &without(covered, checked)),
             ("not covered", &without(not_covered, not_checked)),
             ("report", self.report.as_slice()),

@@ -11,13 +11,11 @@ use trialog_chaos::Run;
 
 use super::args::Args;
 use super::processed::id_of;
-use super::shell::{self, Environment, Job};
+use super::shell::{self, Environment, Job, Lines};
 use crate::exit::Failure;
 
-const INTERVAL: Duration = Duration::from_secs(2);
-const TIMEOUT: Duration = Duration::from_secs(60);
-
-type Lines = Vec<Vec<u8>>;
+pub const INTERVAL: Duration = Duration::from_secs(2);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Query<'a> {
     source: Source<'a>,
@@ -105,11 +103,7 @@ impl<'a> Query<'a> {
                     .map(Some)
                     .map_err(|error| format!("cannot read {}: {error}", path.display()));
             }
-            Source::ExpectedCommand(text) => {
-                let ids = input_ids(run)
-                    .map_err(|error| format!("cannot write a temporary file: {error}"))?;
-                ("--expected-command", text, ids.into())
-            }
+            Source::ExpectedCommand(text) => ("--expected-command", text, input_ids(run)?.into()),
             Source::ProcessedCommand(text) => ("--processed-command", text, Stdio::null()),
         };
         let mut command = shell::command(text, self.environment);
@@ -148,7 +142,11 @@ fn require_no_results(text: &str, environment: &Environment) -> Result<(), Failu
 }
 
 /// A file without a name, with the id of each input record on a line.
-fn input_ids(run: &Run) -> io::Result<File> {
+pub fn input_ids(run: &Run) -> Result<File, String> {
+    write_input_ids(run).map_err(|error| format!("cannot write a temporary file: {error}"))
+}
+
+fn write_input_ids(run: &Run) -> io::Result<File> {
     let mut file = BufWriter::new(tempfile::tempfile()?);
     for id in run.input_ids() {
         file.write_all(id)?;

@@ -136,6 +136,7 @@ fn may_share_results(args: &Args) -> bool {
     args.processed_command
         .iter()
         .chain(expected)
+        .chain(&args.check_command)
         .any(|text| !text.contains("TRIALOG_SEED"))
 }
 

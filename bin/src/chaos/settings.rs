@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use trialog_chaos::Settings;
 use trialog_chaos::faults::{Disruption, Kind, Selection};
 use trialog_chaos::library::Library;
 use trialog_chaos::plan::Plan;
-use trialog_chaos::rule::{IdField, Origin, OutputChecks, Rule, Sink};
+use trialog_chaos::rule::{Check, IdField, Origin, OutputChecks, Rule, Sink};
+use trialog_chaos::{RecoveryLimits, Settings};
 use trialog_sim::clock::SECOND;
 use trialog_sim::hosted::Layout;
 use trialog_sim::hosted::Topic;
@@ -18,6 +18,10 @@ use crate::sim::Span;
 use crate::sim::source::{read_config, read_text, warn_of_ineffective_properties};
 
 const DEFAULT_DURATION: u64 = 60 * SECOND;
+const DEFAULT_RECOVERY: RecoveryLimits = RecoveryLimits {
+    timeout: 90 * SECOND,
+    after_passing: 10 * SECOND,
+};
 
 pub fn of(args: &Args) -> Result<Settings, Failure> {
     let plan = match &args.plan {
@@ -81,7 +85,15 @@ pub fn of(args: &Args) -> Result<Settings, Failure> {
         topics,
         faults,
         duration,
-        recovery: args.recovery.nanos(),
+        recovery: args
+            .recovery
+            .map_or(DEFAULT_RECOVERY, |time| RecoveryLimits {
+                timeout: time.nanos(),
+                after_passing: time.nanos(),
+            }),
+        check: args.check_command.as_ref().map(|_| Check {
+            input: args.input.clone(),
+        }),
         instances: args.instances.into(),
         id_field: args.record_id(),
         allowed: args.allow.clone(),
@@ -132,6 +144,7 @@ fn outputs(args: &Args) -> Result<OutputChecks, Failure> {
         topics: args.output.clone(),
         is_unique: args.unique,
         is_ordered: args.ordered,
+        has_several_ids: args.several_ids,
     })
 }
 

@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead, BufReader, Read};
 use std::os::unix::process::CommandExt;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -13,6 +13,8 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The variables that the application and all commands get.
 pub type Environment = Vec<(&'static str, String)>;
+
+pub type Lines = Vec<Vec<u8>>;
 
 /// A command in progress. Dropping it kills its processes.
 pub struct Job {
@@ -94,26 +96,44 @@ impl Job {
     }
 
     /// The collected lines, once the command has succeeded.
-    pub fn poll(&mut self) -> Result<Option<Vec<Vec<u8>>>, String> {
-        let option = self.option;
-        if let Some(reader) = self.reader.take_if(|reader| reader.is_finished()) {
-            let lines = reader.join().expect("the reader does not panic");
-            self.lines =
-                lines.map_err(|error| format!("cannot read the output of {option}: {error}"))?;
+    pub fn poll(&mut self) -> Result<Option<Lines>, String> {
+        self.collect()?;
+        if self.lines.len() == self.lines_max {
+            return Ok(Some(std::mem::take(&mut self.lines)));
         }
+        match self.poll_status()? {
+            Some((status, lines)) if status.success() || lines.len() == self.lines_max => {
+                Ok(Some(lines))
+            }
+            Some((status, _)) => Err(format!("{} ended with {status}", self.option)),
+            None => Ok(None),
+        }
+    }
+
+    /// The exit status and the collected lines, once the command has ended.
+    pub fn poll_status(&mut self) -> Result<Option<(ExitStatus, Lines)>, String> {
+        let option = self.option;
+        self.collect()?;
         let status = self
             .child
             .try_wait()
             .map_err(|error| format!("{option}: {error}"))?;
         match status.filter(|_| self.reader.is_none()) {
-            _ if self.lines.len() == self.lines_max => Ok(Some(std::mem::take(&mut self.lines))),
-            Some(status) if status.success() => Ok(Some(std::mem::take(&mut self.lines))),
-            Some(status) => Err(format!("{option} ended with {status}")),
+            Some(status) => Ok(Some((status, std::mem::take(&mut self.lines)))),
             None if self.started.elapsed() > self.timeout => {
                 Err(format!("{option} did not end within {:?}", self.timeout))
             }
             None => Ok(None),
         }
+    }
+
+    fn collect(&mut self) -> Result<(), String> {
+        if let Some(reader) = self.reader.take_if(|reader| reader.is_finished()) {
+            let lines = reader.join().expect("the reader does not panic");
+            self.lines = lines
+                .map_err(|error| format!("cannot read the output of {}: {error}", self.option))?;
+        }
+        Ok(())
     }
 
     pub fn wait(mut self) -> Result<Vec<Vec<u8>>, String> {

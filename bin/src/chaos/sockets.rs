@@ -26,7 +26,7 @@ pub enum Change {
     /// Dropping `writer` closes the socket after the bytes that it has taken.
     Opened {
         broker: NodeId,
-        process: Option<Process>,
+        peer: Peer,
         writer: Sender<Bytes>,
         /// The instance's port for each advertised one, if they differ.
         ports: BTreeMap<u16, u16>,
@@ -35,10 +35,18 @@ pub enum Change {
     Closed,
 }
 
+pub enum Peer {
+    /// With its process, if that is known.
+    Application(Option<Process>),
+    /// `--check-command`.
+    Check,
+}
+
 /// Sets of listeners, each with one for every broker. Either all instances share one set, or each
-/// has its own. The brokers advertise the first.
+/// has its own. The brokers advertise the first. The user's check has the last.
 pub struct Listeners {
     sockets: Vec<TcpListener>,
+    application_sets: usize,
     ports: Vec<Vec<u16>>,
 }
 
@@ -47,6 +55,7 @@ struct Shared<E> {
     owners: Owners,
     sockets: AtomicU64,
     link: Link,
+    application_sets: usize,
     ports: Vec<Vec<u16>>,
 }
 
@@ -55,10 +64,12 @@ impl Listeners {
         address: IpAddr,
         first_port: u16,
         brokers: usize,
-        sets: usize,
+        application_sets: usize,
+        has_check: bool,
     ) -> Result<Listeners, Failure> {
-        let listeners = (0..).take(brokers * sets).map(|nth| {
-            let port = if first_port == 0 {
+        let sets = application_sets + usize::from(has_check);
+        let listeners = (0..).take(brokers * sets).map(|nth: u16| {
+            let port = if first_port == 0 || usize::from(nth) >= brokers * application_sets {
                 0
             } else {
                 first_port.saturating_add(nth)
@@ -75,6 +86,7 @@ impl Listeners {
         let (sockets, ports): (_, Vec<u16>) = listeners.collect::<Result<_, Failure>>()?;
         Ok(Listeners {
             sockets,
+            application_sets,
             ports: ports.chunks(brokers).map(<[u16]>::to_vec).collect(),
         })
     }
@@ -96,6 +108,7 @@ impl Listeners {
             owners: owners.clone(),
             sockets: AtomicU64::new(0),
             link,
+            application_sets: self.application_sets,
             ports: self.ports,
         });
         for (index, listener) in self.sockets.into_iter().enumerate() {
@@ -135,9 +148,10 @@ impl<E: From<SocketEvent>> Shared<E> {
         let ports = std::iter::zip(self.ports[0].clone(), self.ports[set].clone());
         report(Change::Opened {
             broker,
-            process: match self.ports.len() {
-                1 => self.owners.of(&stream),
-                _ => self.owners.latest(set + 1),
+            peer: match self.application_sets {
+                sets if set == sets => Peer::Check,
+                1 => Peer::Application(self.owners.of(&stream)),
+                _ => Peer::Application(self.owners.latest(set + 1)),
             },
             ports: ports
                 .filter(|(advertised, port)| advertised != port)

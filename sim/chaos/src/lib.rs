@@ -22,6 +22,7 @@ mod transcript;
 pub mod verdict;
 
 pub use history::Process;
+pub use recovery::RecoveryLimits;
 pub use report::Report;
 pub use run::{Output, Run, Settings};
 pub use transcript::Transcript;

@@ -28,6 +28,8 @@ pub struct Connection {
     pub held: Option<Bytes>,
     /// The application has closed its end, but the run still needs a response.
     pub is_abandoned: bool,
+    /// It belongs to the user's check, so the history does not see it.
+    pub is_of_check: bool,
     /// Whether the last request is in `in_flight`.
     awaits_response: bool,
 }
@@ -68,6 +70,7 @@ impl Connection {
             endpoints: Endpoints::default(),
             held: None,
             is_abandoned: false,
+            is_of_check: false,
             awaits_response: false,
         }
     }
@@ -90,6 +93,9 @@ impl Connection {
         let mut body = Reader::new(frame.clone());
         let header = RequestHeader::decode(&mut body).ok()?;
         self.endpoints.on_request(&header);
+        if self.is_of_check {
+            return None;
+        }
         let client = *self.client.get_or_insert_with(|| {
             history.clients.connect(
                 header.client_id.as_deref().unwrap_or_default(),

@@ -6,23 +6,30 @@ use crate::verdict::{Backlog, Ending};
 
 /// The application runs this long without a backlog, so that late duplicates can show.
 const QUIET: u64 = 3 * SECOND;
-/// The wait for work that it has moved past. Another thread may still be on it.
-const QUIET_AFTER_PASSING: u64 = 10 * SECOND;
+
+/// How long the application may take after the faults, in nanoseconds.
+#[derive(Clone, Copy, Debug)]
+pub struct RecoveryLimits {
+    /// In all.
+    pub timeout: u64,
+    /// For work that all groups have moved past. A thread or a table may still hold it.
+    pub after_passing: u64,
+}
 
 /// The time from the recovery of the cluster on.
 #[derive(Clone, Copy, Debug)]
 pub struct Recovery {
     pub started_at: u64,
-    timeout: u64,
+    limits: RecoveryLimits,
     backlog: Backlog,
     changed_at: u64,
 }
 
 impl Recovery {
-    pub fn new(now: u64, timeout: u64) -> Recovery {
+    pub fn new(now: u64, limits: RecoveryLimits) -> Recovery {
         Recovery {
             started_at: now,
-            timeout,
+            limits,
             backlog: Backlog::default(),
             changed_at: now,
         }
@@ -34,18 +41,20 @@ impl Recovery {
             self.changed_at = now;
         }
         let unchanged_for = now - self.changed_at;
-        let is_over = now >= self.started_at + self.timeout;
+        let is_over = now >= self.started_at + self.limits.timeout;
         match backlog {
             Backlog { open: 0, passed: 0 } if unchanged_for >= QUIET || is_over => {
                 Some(Ending::CaughtUp)
             }
+            // A backlog that still shrinks at the end is being worked on.
             Backlog { open: 0, .. }
-                if unchanged_for >= QUIET_AFTER_PASSING.min(self.timeout / 2) =>
+                if unchanged_for >= self.limits.after_passing
+                    || (is_over && unchanged_for >= self.limits.timeout / 3) =>
             {
                 Some(Ending::CaughtUp)
             }
             _ if !is_over => None,
-            _ if unchanged_for >= self.timeout / 3 => Some(Ending::Stalled),
+            _ if unchanged_for >= self.limits.timeout / 3 => Some(Ending::Stalled),
             _ => Some(Ending::Slow),
         }
     }

@@ -136,6 +136,7 @@ impl Report {
                 "allowed": finding.allowed,
                 "message": finding.message,
                 "details": finding.details(),
+                "path": finding.path,
                 "partition": focus.map(|focus| &focus.partition),
                 "at": at,
                 "fault": fault.map(|fault| [fault.at_ns, fault.end()]),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-use regex::bytes::Regex;
+use regex::bytes::{Captures, Regex};
 use trialog_core::wire::batch::RecordToWrite;
 use trialog_core::work::decoded::Record;
 
@@ -44,6 +44,15 @@ pub struct OutputChecks {
     pub is_unique: bool,
     /// The results of a key must have the order of the input or, without one, of their numbers.
     pub is_ordered: bool,
+    /// Each match of the id's pattern in a result is an id, and not only the first.
+    pub has_several_ids: bool,
+}
+
+/// The user's own check of the application's state, which the driver runs.
+#[derive(Clone, Debug)]
+pub struct Check {
+    /// The topic whose ids it gets.
+    pub input: Option<String>,
 }
 
 /// The location of an application's results.
@@ -174,6 +183,18 @@ impl IdField {
         })
     }
 
+    /// The id of each match of the pattern. A field without a pattern has none.
+    pub(crate) fn matches<'a>(&self, record: &Record<'a>) -> impl Iterator<Item = &'a [u8]> {
+        let text = match self {
+            IdField::Part(field, pattern) => field.of(record).map(|text| (pattern, text)),
+            IdField::Key | IdField::Value | IdField::Header(_) => None,
+        };
+        let matches = text
+            .into_iter()
+            .flat_map(|(pattern, text)| pattern.captures_iter(text));
+        matches.filter_map(|groups| first_group(&groups))
+    }
+
     /// The name of the header that has the id.
     pub(crate) fn header(&self) -> Option<&str> {
         match self {
@@ -194,12 +215,15 @@ impl IdField {
             IdField::Value => value,
             IdField::Header(name) => header(name),
             IdField::Part(field, pattern) => {
-                let groups = pattern.captures(field.select(key, value, header)?)?;
-                // The entire match comes first.
-                Some(groups.iter().flatten().take(2).last()?.as_bytes())
+                first_group(&pattern.captures(field.select(key, value, header)?)?)
             }
         }
     }
+}
+
+/// The first group that has matched, or else the entire match, which comes before them.
+fn first_group<'a>(groups: &Captures<'a>) -> Option<&'a [u8]> {
+    Some(groups.iter().flatten().take(2).last()?.as_bytes())
 }
 
 impl FromStr for IdField {

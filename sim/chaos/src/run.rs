@@ -23,10 +23,10 @@ use crate::feed::Feeder;
 use crate::history::{Action, ClientNo, History, Id, Labeling, Process};
 use crate::library::Library;
 use crate::proxy::{Broken, Connection, with_length};
-use crate::recovery::Recovery;
+use crate::recovery::{Recovery, RecoveryLimits};
 use crate::report::{Report, Timeline, lanes};
-use crate::rule::{Feed, IdField, Origin, OutputChecks, Rule};
-use crate::verdict::{Cause, Ending, Evidence, Figures, Finding, Scope};
+use crate::rule::{Check, Feed, IdField, Origin, OutputChecks, Rule};
+use crate::verdict::{Cause, CheckOutcome, Ending, Evidence, Figures, Finding, Scope};
 
 const TICK: u64 = 100 * MILLISECOND;
 /// A leader is replaced within this time after the end of its session.
@@ -48,11 +48,13 @@ pub struct Settings {
     /// How long faults are injected. `None`: until [`Run::end_faults`].
     pub duration: Option<u64>,
     /// How long the application may take to catch up after them.
-    pub recovery: u64,
+    pub recovery: RecoveryLimits,
     /// The number of its instances.
     pub instances: usize,
     /// Its obligation.
     pub rule: Option<Rule>,
+    /// The user's check of its state.
+    pub check: Option<Check>,
     /// The checks of its results.
     pub outputs: OutputChecks,
     /// The field by which the rule matches records.
@@ -100,6 +102,7 @@ pub struct Run {
     evictions: Evictions,
     feeder: Option<Feeder>,
     timeline: Timeline,
+    check: Option<CheckOutcome>,
     /// When the cluster is repaired, if that is due.
     heal_at: Option<u64>,
     next_tick: u64,
@@ -147,6 +150,7 @@ impl Run {
         })?;
         let mut history = History {
             id_field: settings.id_field.clone(),
+            has_several_ids: settings.outputs.has_several_ids,
             ..History::default()
         };
         history.clients.has_instances = settings.instances > 1;
@@ -155,6 +159,9 @@ impl Run {
         history.expected.keeps_texts = settings.keeps_payloads;
         if let Some(Origin::List { input }) = settings.rule.as_ref().map(|rule| &rule.origin) {
             history.logs.id_texts.input.clone_from(input);
+        }
+        if let Some(check) = &settings.check {
+            history.logs.id_texts.input.clone_from(&check.input);
         }
         history.logs.labelings = match &settings.rule {
             Some(Rule {
@@ -198,6 +205,7 @@ impl Run {
             injector: Injector::default(),
             evictions: Evictions::default(),
             timeline: Timeline::default(),
+            check: None,
             outputs: Vec::new(),
         })
     }
@@ -234,6 +242,26 @@ impl Run {
         matches!(self.phase, Phase::Complete { .. })
     }
 
+    /// Until when the user's check may be repeated. `None` while the application or the cluster
+    /// has yet to recover.
+    #[must_use]
+    pub fn check_deadline(&self) -> Option<u64> {
+        let Phase::Complete { cutoff, at, ending } = self.phase else {
+            return None;
+        };
+        if ending != Ending::Exited {
+            return Some(cutoff + self.settings.recovery.timeout);
+        }
+        // An application that has ended changes nothing any longer.
+        let is_healthy = self.heal_at.is_none() && self.cluster.view().is_healthy();
+        (is_healthy || at + HEALING_TIMEOUT <= self.now()).then_some(at)
+    }
+
+    /// The user's check has had its last run.
+    pub fn on_checked(&mut self, outcome: CheckOutcome) {
+        self.check = Some(outcome);
+    }
+
     /// Whether a bug in a node has stopped the cluster.
     #[must_use]
     pub fn has_failed(&self) -> bool {
@@ -268,6 +296,15 @@ impl Run {
         let conn = self.cluster.connect(broker);
         self.connections
             .insert(conn, Connection::new(conn, broker, process, limit));
+        conn
+    }
+
+    /// The user's check has connected to a broker. Its requests are not the application's.
+    pub fn on_open_by_check(&mut self, broker: NodeId) -> ConnId {
+        let conn = self.on_open(broker, None);
+        if let Some(connection) = self.connections.get_mut(&conn) {
+            connection.is_of_check = true;
+        }
         conn
     }
 
@@ -312,7 +349,9 @@ impl Run {
 
     /// The application has listed an id as processed.
     pub fn on_processed(&mut self, id: &[u8]) {
-        self.history.processed.push(Id::of(id));
+        let (id, now) = (Id::of(id), self.now());
+        self.history.processed.push(id);
+        self.history.processed_at.entry(id).or_insert(now);
     }
 
     /// Forgets the processed ids, because a complete list follows.
@@ -331,17 +370,13 @@ impl Run {
         self.history.expected.replace(ids, recovered_at);
     }
 
-    /// The id of each input record, if the rule has a list of expected ids.
+    /// The id of each input record, if the run has a list of expected ids or a check.
     pub fn input_ids(&self) -> impl Iterator<Item = &[u8]> {
         let logs = &self.history.logs;
-        let input = logs
-            .id_texts
-            .input
-            .iter()
-            .flat_map(|topic| logs.of_topic(topic));
-        input
-            .flat_map(|(_, log)| log.visible())
-            .filter_map(|record| logs.id_texts.of_input(&record.digest))
+        let topic = logs.id_texts.input.iter();
+        topic
+            .flat_map(|topic| logs.inputs(topic))
+            .filter_map(|input| logs.id_texts.of_input(&input.record.digest))
     }
 
     /// A list of ids cannot be read, so the checks that need it are left out.
@@ -439,6 +474,23 @@ impl Run {
             ),
             None => self.evidence(cutoff, at).check(ending, &figures),
         };
+        match self
+            .check
+            .as_ref()
+            .map(|check| check.finding(&self.evidence(cutoff, at), ending))
+        {
+            Some(Ok(finding)) => {
+                scope.has_check = true;
+                findings.extend(finding);
+            }
+            Some(Err(reason)) => scope.lacking.insert(0, reason),
+            None if self.settings.check.is_some() => {
+                scope
+                    .lacking
+                    .push("the run ended before --check-command".to_owned());
+            }
+            None => {}
+        }
         let lacking = &mut scope.lacking;
         if let Some(feeder) = &self.feeder
             && lacking.is_empty()
@@ -464,8 +516,8 @@ impl Run {
             hash: view.hash(),
             events: view.events(),
             duration: self.now(),
+            coverage: self.coverage(&scope, &figures, &findings, idle_faults),
             findings,
-            coverage: self.coverage(&scope, &figures, idle_faults),
             lacking: scope.lacking,
             figures,
             faults: self.faults().to_vec(),
@@ -515,6 +567,7 @@ impl Run {
             rule: self.settings.rule.as_ref(),
             outputs: &self.settings.outputs,
             faults: self.faults(),
+            has_check: self.settings.check.is_some(),
             cutoff,
             now,
         }

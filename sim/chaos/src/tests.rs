@@ -2,7 +2,9 @@
 
 mod diagnosis;
 mod effects;
+mod properties;
 mod relays;
+mod routes;
 mod scope;
 
 use bytes::Bytes;
@@ -18,7 +20,7 @@ use crate::faults::{Kind, Selection, Target};
 use crate::plan::Plan;
 use crate::rule::{IdField, Origin, Rule, Sink};
 use crate::verdict::Cause;
-use crate::{Output, Process, Report, Run, Settings};
+use crate::{Output, Process, RecoveryLimits, Report, Run, Settings};
 
 const VERSION: i16 = 9;
 
@@ -36,7 +38,11 @@ fn settings(nodes: usize, fault: Kind) -> Settings {
             ..Selection::default()
         },
         duration: Some(10 * SECOND),
-        recovery: 6 * SECOND,
+        recovery: RecoveryLimits {
+            timeout: 6 * SECOND,
+            after_passing: 3 * SECOND,
+        },
+        check: None,
         instances: 1,
         rule: None,
         outputs: Default::default(),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use trialog_tests::broker::{binary, finish, full_or_smoke, root};
 
 /// Each example, the kind of its finding, and a fault that exposes it.
-const SHAPES: [(&str, &str, &str); 12] = [
+const SHAPES: [(&str, &str, &str); 14] = [
     ("outbox", "missing", "instance-kill"),
     ("split", "missing", "instance-kill"),
     ("filter", "missing", "instance-kill"),
@@ -19,6 +19,8 @@ const SHAPES: [(&str, &str, &str); 12] = [
     ("unique_ids", "repeated", "instance-kill"),
     ("key_order", "reordered", "lost-response"),
     ("secured", "duplicated", "lost-response"),
+    ("counter", "check-failed", "instance-kill"),
+    ("two_stages", "missing", "instance-kill"),
     ("container", "missing", "instance-kill"),
 ];
 
@@ -38,8 +40,8 @@ fn shell(home: &Path, text: &str) -> (Option<i32>, String) {
 fn check_shape((shape, kind, fault): (&str, &str, &str), is_fixed: bool) {
     let home = tempfile::tempdir().expect("a directory");
     let small = format!("--nodes 1 --duration 1s --faults {fault} --without instance-pause");
-    // A row that a relay has lost is awaited for the entire recovery.
-    let small = if shape == "outbox" && !is_fixed {
+    // A row that a relay has lost, and a check that fails, are awaited for the entire recovery.
+    let small = if ["outbox", "counter"].contains(&shape) && !is_fixed {
         small + " --recovery 9s"
     } else {
         small
@@ -151,6 +153,12 @@ fn limits_and_broken_commands_are_named() {
             64,
             "an id twice",
         ),
+        ("--check-command '' -- true", 64, "expected a shell command"),
+        (
+            "--check-command true -- true",
+            2,
+            "ended before --check-command",
+        ),
         ("--output a --ordered -- true", 64, "--match"),
         ("--output a -- true", 64, "--input"),
         ("--expected ids -- true", 64, "--output"),
@@ -199,7 +207,7 @@ fn python_behind_a_start_script_is_killed_and_leaves_no_process() {
     assert_eq!(code, Some(0), "{out}");
     for line in [
         "  covered: at a write: instance-kill",
-        "  checked: acknowledged records",
+        "  not exercised: acknowledged records",
         "  not checked: a loss before",
     ] {
         assert!(out.contains(line), "{out}");
@@ -208,6 +216,29 @@ fn python_behind_a_start_script_is_killed_and_leaves_no_process() {
     let killed = "rm started; trialog chaos --nodes 1 -- sh start > log 2>&1 & until [ -e started ]; do sleep 0.1; done; kill -9 $!; flock -w 60 lock-1 true";
     let (code, out) = shell(home.path(), killed);
     assert_eq!(code, Some(0), "{out}");
+}
+
+#[test]
+#[ignore = "needs kcat"]
+fn kcat_gets_the_verdict_of_the_users_check() {
+    let run = |check: &str| {
+        format!(
+            "--input a --match value --faults slow-disk --check-command '{check}' -- sh -c 'seq 3 | kcat -P -b $KAFKA_BOOTSTRAP_SERVERS -t a'"
+        )
+    };
+    let reads_back = "kcat -C -e -q -b $KAFKA_BOOTSTRAP_SERVERS -t a | sort >read; sort | cmp - read && wc -l <read";
+    check_all(&[
+        // The run is too short for a fault, and so for a pass.
+        (&run(reads_back), 2, "--check-command: 3\n"),
+        (&run("echo 4 of 3; false"), 1, "--check-command: 4 of 3"),
+        (&run("./absent"), 2, "cannot run --check-command"),
+        (&run("exit 3"), 2, "only the exit code 1"),
+        (
+            &run("kill -INT $PPID; sleep 1000"),
+            2,
+            "the run ended before --check-command had passed",
+        ),
+    ]);
 }
 
 #[test]

@@ -24,6 +24,33 @@ pub struct Coverage {
     pub checked: Vec<String>,
     /// Those of `not_covered`, each with the option that would check it.
     pub not_checked: Vec<String>,
+    /// The outcome for each property that the run has compared.
+    pub properties: Vec<PropertyResult>,
+}
+
+/// The outcome for one property.
+#[derive(Clone, Debug, Serialize)]
+pub struct PropertyResult {
+    /// Its stable name.
+    pub name: &'static str,
+    /// The property, in words.
+    pub text: String,
+    /// The outcome.
+    pub status: Status,
+    /// The faults that would exercise it, if none has hit.
+    pub needs: Option<&'static str>,
+}
+
+/// What a run has shown of a property.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Status {
+    /// A fault that can break it has hit, and no finding contradicts it.
+    Held,
+    /// A finding contradicts it, even if the user allows that finding.
+    Violated,
+    /// No fault that can break it has hit.
+    NotExercised,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -142,6 +169,13 @@ impl Hits {
             (Kind::LostResponse, Some(Action::Write)) => self.awaits_writes,
             (_, action) => action.is_none_or(|action| self.seen.contains(&action)),
         }
+    }
+
+    /// Whether such a fault has hit such a request.
+    pub fn has_hit(&self, is_meant: impl Fn(Kind, Action) -> bool) -> bool {
+        self.applicable().any(|((kind, action), hits)| {
+            hits > 0 && action.is_some_and(|action| is_meant(kind, action))
+        })
     }
 
     /// The applicable pairs without a hit.

@@ -8,8 +8,8 @@ mod readiness;
 mod schedule;
 mod target;
 
-pub use coverage::Coverage;
 pub(crate) use coverage::Hits;
+pub use coverage::{Coverage, PropertyResult, Status};
 pub(crate) use effects::{Effect, Effects};
 pub use inject::Injected;
 pub(crate) use inject::{Injector, Trigger};

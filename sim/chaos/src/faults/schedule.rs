@@ -1,6 +1,6 @@
 //! Decides when each fault is injected.
 //!
-//! The seed shuffles the kinds into rounds, so that a short run has each of them. A fault is postponed until the application has sent
+//! The seed shuffles the kinds into rounds, and those that have not hit yet come first. A fault is postponed until the application has sent
 //! the kind of request that it waits for. The cluster has one drawn fault at a time, and so has the application.
 
 use std::collections::BTreeSet;
@@ -76,9 +76,9 @@ pub struct Schedule {
 struct Sequence {
     kinds: Vec<Kind>,
     details: Details,
-    /// The faults that have not hit yet come first.
+    /// It continues after [`Schedule::until`] only while one of its faults has not hit.
     seeks_coverage: bool,
-    /// Their request did not come. They lose that priority, or a rare request would starve the others.
+    /// Their request did not come. They no longer come first, or a rare request would starve the others.
     timed_out: BTreeSet<Pair>,
     /// It has armed a fault that waits for a write or a commit.
     has_targeted_store: bool,
@@ -305,6 +305,16 @@ impl Planned {
         self.actions.iter().any(|action| action.stores())
     }
 
+    /// Among the faults that have not hit, those that exercise another property come first. A second
+    /// kind of failover is long and exercises none, and neither does an untargeted fault.
+    fn rank(&self, hits: &Hits) -> (bool, bool) {
+        let has_failed_over = hits.has_hit(|kind, _| kind.outlasts_session());
+        (
+            self.actions.is_empty(),
+            self.kind.outlasts_session() && has_failed_over,
+        )
+    }
+
     /// A drawn fault waits for at most one kind of request.
     fn pair(&self) -> Pair {
         (self.kind, self.actions.first().copied())
@@ -315,7 +325,7 @@ impl Sequence {
     fn take_next(&mut self, hits: &Hits) -> Option<Planned> {
         let missing = Vec::from_iter(
             hits.missing()
-                .filter(|(kind, _)| self.seeks_coverage && self.kinds.contains(kind))
+                .filter(|(kind, _)| self.kinds.contains(kind))
                 .filter(|pair| !self.timed_out.contains(pair)),
         );
         let applies = |fault: &Planned| {
@@ -328,7 +338,15 @@ impl Sequence {
             .round
             .iter()
             .position(|fault| self.is_urgent(fault, hits) && applies(fault))
-            .or_else(|| self.round.iter().position(applies))?;
+            .or_else(|| {
+                let candidates = self
+                    .round
+                    .iter()
+                    .enumerate()
+                    .filter(|(_, fault)| applies(fault));
+                let rank = |fault: &Planned| (!missing.is_empty()).then(|| fault.rank(hits));
+                Some(candidates.min_by_key(|(_, fault)| rank(fault))?.0)
+            })?;
         self.has_targeted_store |= self.round[index].waits_for_store();
         Some(self.round.remove(index))
     }

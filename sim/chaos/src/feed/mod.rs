@@ -19,7 +19,7 @@ use crate::rule::{Feed, IdField};
 use records::Records;
 
 /// Far above the ids that the cluster allocates.
-const PRODUCER: ProducerId = ProducerId(1 << 40);
+pub const PRODUCER: ProducerId = ProducerId(1 << 40);
 
 #[derive(Debug)]
 pub struct Feeder {

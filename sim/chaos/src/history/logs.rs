@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
+use trialog_core::collect::set_of;
 use trialog_core::config::LogConfig;
 use trialog_core::ids::{LeaderEpoch, ProducerId, Uuid};
 use trialog_core::metadata::Resource;
@@ -15,8 +16,10 @@ use trialog_sim_base::clock::SECOND;
 use trialog_sim_hosted::{LeaderLog, View};
 
 use super::digest::{Digest, digests};
+use super::further_ids::FurtherIds;
 use super::id_texts::IdTexts;
 use super::{Label, Labeling};
+use crate::feed;
 use crate::rule::IdField;
 
 /// A client that retries at all does so within this time.
@@ -40,6 +43,7 @@ pub struct Logs {
     /// By topic.
     pub labelings: BTreeMap<String, Labeling>,
     pub id_texts: IdTexts,
+    pub further_ids: FurtherIds,
     logs: BTreeMap<Partition, Log>,
     /// The topics in the newest metadata so far. They stay known while all nodes are down.
     ids: BTreeMap<String, Uuid>,
@@ -79,8 +83,18 @@ pub struct Stored {
     /// When it was copied.
     pub at: u64,
     pub label: Label,
+    /// The run has written it, and not the application.
+    pub is_fed: bool,
     epoch: LeaderEpoch,
     origin: Origin,
+}
+
+/// A record, and its log.
+#[derive(Clone, Copy, Debug)]
+pub struct Located<'a> {
+    pub partition: Partition,
+    pub log: &'a Log,
+    pub record: &'a Stored,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,6 +156,26 @@ impl Logs {
     pub fn of_topic(&self, name: &str) -> impl Iterator<Item = (Partition, &Log)> + use<'_> {
         let name = name.to_owned();
         self.iter().filter(move |(_, log)| log.topic == name)
+    }
+
+    /// The records of a topic that a `read_committed` consumer gets.
+    pub fn visible(&self, topic: &str) -> impl Iterator<Item = Located<'_>> + use<'_> {
+        self.of_topic(topic).flat_map(|(partition, log)| {
+            log.visible().map(move |record| Located {
+                partition,
+                log,
+                record,
+            })
+        })
+    }
+
+    /// The same, without the fed records that the application has written there again for a retry.
+    pub fn inputs(&self, topic: &str) -> impl Iterator<Item = Located<'_>> + use<'_> {
+        let fed = self.visible(topic).filter(|input| input.record.is_fed);
+        let fed = set_of(fed.filter_map(|input| input.record.digest.id));
+        self.visible(topic).filter(move |input| {
+            input.record.is_fed || input.record.digest.id.is_none_or(|id| !fed.contains(&id))
+        })
     }
 
     pub(super) fn find(
@@ -383,6 +417,7 @@ impl Log {
                 digest,
                 at: now,
                 label: labels.next().unwrap_or_default(),
+                is_fed: header.producer_id == feed::PRODUCER,
                 epoch: header.leader_epoch,
                 origin,
             });

@@ -5,6 +5,7 @@
 mod clients;
 mod digest;
 mod expected;
+mod further_ids;
 mod id_texts;
 mod labels;
 mod logs;
@@ -25,7 +26,7 @@ pub use clients::{Activity, ClientNo, Clients, Member, Process, Protocol};
 pub use digest::{Digest, Id};
 pub use expected::{Entry, Expected};
 pub use labels::{Label, Labeling};
-pub use logs::{Log, Logs, Partition, Status, Stored};
+pub use logs::{Located, Log, Logs, Partition, Status, Stored};
 pub use reads::{CommitKind, Delivery, Group, PartitionReads, Reads, ResetCause, Rewind};
 pub use sends::{Attempt, Outcome, SendNo, Sends};
 pub use shares::{ShareState, Shares};
@@ -33,6 +34,8 @@ pub use shares::{ShareState, Shares};
 #[derive(Debug, Default)]
 pub struct History {
     pub id_field: IdField,
+    /// Each match of the pattern in a result is an id, and not only the first.
+    pub has_several_ids: bool,
     pub clients: Clients,
     pub logs: Logs,
     pub sends: Sends,
@@ -40,6 +43,8 @@ pub struct History {
     pub shares: Shares,
     /// The ids that the application has listed as processed, in order.
     pub processed: Vec<Id>,
+    /// When each of them was first read.
+    pub processed_at: BTreeMap<Id, u64>,
     pub expected: Expected,
     /// A client has looked up the end of a log, as with `auto.offset.reset=latest`.
     pub has_listed_latest: bool,
@@ -103,6 +108,15 @@ impl History {
     /// Copies the records that the logs have committed since the last call.
     pub fn follow_logs(&mut self, now: u64, view: View<'_>) {
         self.logs.follow(now, view, &self.id_field);
+    }
+
+    /// The ids of a record that the application has sent.
+    pub fn ids(&self, digest: &Digest) -> impl Iterator<Item = Id> + use<'_> {
+        let further = self.logs.further_ids.of(digest).iter().copied();
+        digest
+            .id
+            .into_iter()
+            .chain(further.filter(|_| self.has_several_ids))
     }
 
     /// When the application last sent, received or committed a record.

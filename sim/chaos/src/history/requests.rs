@@ -170,6 +170,7 @@ impl History {
                     self.partition(exchange, &topic.name, topic.topic_id, data.index)?;
                 let batch = batch::batches(data.records.as_ref()?).next()?.ok()?;
                 self.logs.id_texts.note(&batch, &self.id_field);
+                self.logs.further_ids.note(&batch, &self.id_field);
                 Some(
                     self.sends.begin(Attempt {
                         client: exchange.client,

@@ -1,88 +1,231 @@
-//! Lists the properties that a run has checked, and the others with the option that checks them.
+//! States of each property whether it has held, was violated, or was not exercised, and lists the
+//! others with the option that checks them.
 //!
-//! A property is left out only if it cannot apply, as those of consumers for a pure producer.
+//! A property has held only if a fault that can break it has hit. It is left out only if it cannot
+//! apply, as those of consumers for a pure producer.
 
 use std::collections::BTreeSet;
 
 use super::Run;
-use crate::faults::Coverage;
+use crate::faults::{Coverage, Disruption, Kind, PropertyResult, Status};
+use crate::history::Action;
 use crate::report::counted;
 use crate::rule::{Rule, Sink};
-use crate::verdict::{Figures, Scope};
+use crate::verdict::{Cause, Figures, Finding, Scope};
 
-impl Run {
-    pub(super) fn list_properties(&self, scope: &Scope, figures: &Figures, list: &mut Coverage) {
-        if scope.has_wire {
-            self.list_wire(scope, figures, list);
-        }
-        let rule = self.settings.rule.as_ref();
-        match rule {
-            Some(rule) => self.list_rule(rule, scope, list),
-            None if self.history.reads.partitions.is_empty() => {}
-            None => list
-                .skip("whether the fetched records were processed; see --output and --processed"),
-        }
-        if rule.is_none() && figures.sent > 0 {
-            list.skip("a loss before a record is sent, as from an outbox or a client's queue; see --expected and --expected-command");
-        }
-        if scope.has_order {
-            list.check("the order of each key");
-        } else {
-            list.skip("the application's order of each key; see --ordered");
-        }
-        if scope.has_unique_ids {
-            list.check("unique ids");
-        } else if rule.is_none() && figures.sent > 0 {
-            list.skip("records that the application itself sends twice; see --unique");
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Property {
+    Durability,
+    Retries,
+    FailedSends,
+    Offsets,
+    Liveness,
+    Isolation,
+    Transactions,
+    Deliveries,
+    Rule,
+    Check,
+    Order,
+    UniqueIds,
+}
+
+impl Property {
+    /// Its name in JSON, and its text.
+    fn texts(self) -> (&'static str, &'static str) {
+        match self {
+            Property::Durability => (
+                "durability",
+                "acknowledged records, and those with acks=0, are in the log",
+            ),
+            Property::Retries => ("retries", "retries neither duplicate nor reorder records"),
+            Property::FailedSends => ("failed-sends", "failed sends are repeated"),
+            Property::Offsets => (
+                "offsets",
+                "commits and offset resets skip no record that a group has not received",
+            ),
+            Property::Liveness => ("liveness", "groups resume after the faults"),
+            Property::Isolation => ("isolation", "consumers receive no aborted record"),
+            Property::Transactions => ("transactions", "no transaction is left open"),
+            Property::Deliveries => ("deliveries", "share groups discard no record"),
+            Property::Rule => ("rule", "the rule"),
+            Property::Check => ("check", "the application passes --check-command"),
+            Property::Order => ("order", "the order of each key"),
+            Property::UniqueIds => ("unique-ids", "unique ids"),
         }
     }
 
-    fn list_wire(&self, scope: &Scope, figures: &Figures, list: &mut Coverage) {
+    fn is_broken_by(self, finding: &Finding) -> bool {
+        use Cause::{
+            EndlessRewind, ExpectedNotStored, IdNotUnique, NeverDelivered, NotProcessed,
+            OutputNotStored, ProcessedOutOfOrder, StartAtLatest, WrittenOutOfOrder,
+        };
+        let Finding { kind, cause, .. } = *finding;
+        let is_of_order = matches!(cause, ProcessedOutOfOrder | WrittenOutOfOrder);
+        match self {
+            Property::Durability => kind == "lost",
+            Property::Retries => matches!(kind, "duplicated" | "reordered") && !is_of_order,
+            Property::FailedSends => {
+                kind == "abandoned" || matches!(cause, OutputNotStored | ExpectedNotStored)
+            }
+            Property::Offsets => {
+                matches!(kind, "committed-ahead" | "skipped")
+                    || matches!(cause, StartAtLatest | NeverDelivered)
+            }
+            Property::Liveness => {
+                kind == "stalled" || matches!(cause, NotProcessed | EndlessRewind)
+            }
+            Property::Isolation => kind == "aborted-read",
+            Property::Transactions => kind == "open-transaction",
+            Property::Deliveries => kind == "discarded",
+            Property::Rule => {
+                (matches!(kind, "missing" | "repeated") && cause != IdNotUnique)
+                    || finding.is_of_rule
+            }
+            Property::Check => cause == Cause::CheckFailed,
+            Property::Order => is_of_order,
+            Property::UniqueIds => cause == IdNotUnique,
+        }
+    }
+
+    /// The faults that can break it: in words, and as a test of a fault and the request that it hit.
+    fn threats(self) -> (&'static str, fn(Kind, Action) -> bool) {
+        match self {
+            Property::Durability => ("leader-isolation or leader-power-cut", |kind, _| {
+                kind.outlasts_session()
+            }),
+            Property::Retries => ("lost-response at a write", |kind, action| {
+                (kind, action) == (Kind::LostResponse, Action::Write)
+            }),
+            Property::FailedSends => ("a fault of the cluster at a write", |kind, action| {
+                action == Action::Write && !matches!(kind, Kind::Instance(_))
+            }),
+            Property::Offsets | Property::Deliveries => {
+                ("forced-rebalance or a fault of an instance", |kind, _| {
+                    matches!(kind, Kind::ForcedRebalance | Kind::Instance(_))
+                })
+            }
+            Property::Liveness => (
+                "a fault at a fetch, a commit or a heartbeat",
+                |_, action| matches!(action, Action::Read | Action::Commit | Action::Heartbeat),
+            ),
+            // An aborted record is what exercises it.
+            Property::Isolation => ("a fault at a request", |_, _| true),
+            Property::Transactions => (
+                "instance-kill or a fault at the end of a transaction",
+                |kind, action| {
+                    kind == Kind::Instance(Disruption::Kill) || action == Action::EndTransaction
+                },
+            ),
+            Property::Rule | Property::Check | Property::Order | Property::UniqueIds => (
+                "forced-rebalance, a fault of an instance, or one at a write or a commit",
+                |kind, action| {
+                    action.stores() || matches!(kind, Kind::ForcedRebalance | Kind::Instance(_))
+                },
+            ),
+        }
+    }
+}
+
+impl Run {
+    pub(super) fn list_properties(
+        &self,
+        scope: &Scope,
+        figures: &Figures,
+        findings: &[Finding],
+        list: &mut Coverage,
+    ) {
+        for (property, is_compared) in self.compared(scope, figures) {
+            let (name, text) = property.texts();
+            let text = match &self.settings.rule {
+                Some(rule) if property == Property::Rule => format!("{text}: {rule}"),
+                _ => text.to_owned(),
+            };
+            let (threats, is_threat) = property.threats();
+            let (status, needs) = if findings
+                .iter()
+                .any(|finding| property.is_broken_by(finding))
+            {
+                (Status::Violated, None)
+            } else if !is_compared {
+                continue;
+            } else if self.hits.has_hit(is_threat) {
+                (Status::Held, None)
+            } else {
+                (Status::NotExercised, Some(threats))
+            };
+            list.add(PropertyResult {
+                name,
+                text,
+                status,
+                needs,
+            });
+        }
+        self.list_unchecked(scope, figures, list);
+    }
+
+    /// Each property, and whether the run had records to compare for it.
+    fn compared(&self, scope: &Scope, figures: &Figures) -> [(Property, bool); 12] {
         let history = &self.history;
-        if figures.sent > 0 {
-            list.check("acknowledged records, and those with acks=0, are in the log");
-            list.check("retries neither duplicate nor reorder records");
-        }
-        if figures.sent > 0 && scope.has_failed_sends {
-            list.check("failed sends are repeated");
-        }
+        let has_sent = scope.has_wire && figures.sent > 0;
+        let has_received = scope.has_wire && figures.delivered > 0;
+        let has_groups = !history.clients.active_groups().is_empty();
+        let mut attempts = history.sends.attempts.iter();
+        let has_transactions = attempts.any(|attempt| attempt.is_transactional);
+        [
+            (Property::Rule, scope.has_rule),
+            (Property::Check, scope.has_check),
+            (Property::Order, scope.has_order),
+            (Property::UniqueIds, scope.has_unique_ids),
+            (Property::Durability, has_sent),
+            (Property::Retries, has_sent),
+            (Property::FailedSends, has_sent && scope.has_failed_sends),
+            (Property::Offsets, has_received),
+            (
+                Property::Liveness,
+                has_received && scope.has_recovery && has_groups,
+            ),
+            (Property::Isolation, has_received && figures.aborted > 0),
+            (Property::Transactions, has_sent && has_transactions),
+            (
+                Property::Deliveries,
+                has_received && !history.shares.partitions.is_empty(),
+            ),
+        ]
+    }
+
+    fn list_unchecked(&self, scope: &Scope, figures: &Figures, list: &mut Coverage) {
         if scope.resends_with_other_headers > 0 {
             list.skip(format!(
                 "{} that the log has only with other headers; if a header is the id, see --match",
                 counted(scope.resends_with_other_headers, "failed record")
             ));
         }
-        if figures.delivered > 0 {
-            list.check("commits and offset resets skip no record that a group has not received");
+        let rule = self.settings.rule.as_ref();
+        let has_check = self.settings.check.is_some();
+        let is_unstated = rule.is_none() && !has_check;
+        if let Some(rule) = rule {
+            self.list_limits_of_rule(rule, scope, list);
         }
-        if figures.delivered > 0
-            && scope.has_recovery
-            && !history.clients.active_groups().is_empty()
-        {
-            list.check("groups resume after the faults");
+        if has_check && !list.has(Property::Check) {
+            list.skip(Property::Check.texts().1);
         }
-        if figures.delivered > 0 && figures.aborted > 0 {
-            list.check("consumers receive no aborted record");
+        if is_unstated && !self.history.reads.partitions.is_empty() {
+            list.skip("whether the fetched records were processed; see --output, --processed and --check-command");
         }
-        if history
-            .sends
-            .attempts
-            .iter()
-            .any(|attempt| attempt.is_transactional)
-        {
-            list.check("no transaction is left open");
+        if is_unstated && figures.sent > 0 {
+            list.skip("a loss before a record is sent, as from an outbox or a client's queue; see --expected and --expected-command");
         }
-        if !history.shares.partitions.is_empty() {
-            list.check("share groups discard no record");
+        if !list.has(Property::Order) {
+            list.skip("the application's order of each key; see --ordered");
+        }
+        if is_unstated && figures.sent > 0 && !list.has(Property::UniqueIds) {
+            list.skip("records that the application itself sends twice; see --unique");
         }
     }
 
-    fn list_rule(&self, rule: &Rule, scope: &Scope, list: &mut Coverage) {
-        let text = format!("the rule: {rule}");
-        if scope.has_rule {
-            list.check(text);
-        } else {
-            list.skip(text);
+    fn list_limits_of_rule(&self, rule: &Rule, scope: &Scope, list: &mut Coverage) {
+        if !list.has(Property::Rule) {
+            list.skip(format!("the rule: {rule}"));
         }
         if !rule.is_exactly_once {
             list.skip("repeated results; see --expect exactly-once");
@@ -120,13 +263,9 @@ impl Run {
 
     fn has_repeated_ids(&self, topic: &str) -> bool {
         let mut ids = BTreeSet::new();
-        let records = self
-            .history
-            .logs
-            .of_topic(topic)
-            .flat_map(|(_, log)| log.visible());
-        records
-            .filter_map(|record| record.digest.id)
+        let inputs = self.history.logs.inputs(topic);
+        inputs
+            .filter_map(|input| input.record.digest.id)
             .any(|id| !ids.insert(id))
     }
 
@@ -141,10 +280,20 @@ impl Run {
 }
 
 impl Coverage {
-    fn check(&mut self, property: impl Into<String>) {
-        let property = property.into();
-        self.covered.push(property.clone());
-        self.checked.push(property);
+    fn add(&mut self, result: PropertyResult) {
+        match result.needs {
+            Some(needs) => self.skip(format!("{}; it needs {needs}", result.text)),
+            None => {
+                self.covered.push(result.text.clone());
+                self.checked.push(result.text.clone());
+            }
+        }
+        self.properties.push(result);
+    }
+
+    fn has(&self, property: Property) -> bool {
+        let (name, _) = property.texts();
+        self.properties.iter().any(|result| result.name == name)
     }
 
     fn skip(&mut self, property: impl Into<String>) {

@@ -6,7 +6,7 @@ use super::Run;
 use crate::faults::{Coverage, Effect};
 use crate::feed::Feeder;
 use crate::report::{counted, seconds};
-use crate::verdict::{Figures, Scope};
+use crate::verdict::{Figures, Finding, Scope};
 
 /// A fault still meets a record this long after its last request, as before an automatic commit.
 const PROCESSING_TIME: u64 = 5 * SECOND;
@@ -84,10 +84,11 @@ impl Run {
         &self,
         scope: &Scope,
         figures: &Figures,
+        findings: &[Finding],
         idle_faults: usize,
     ) -> Coverage {
         let mut coverage = self.hits.coverage();
-        self.list_properties(scope, figures, &mut coverage);
+        self.list_properties(scope, figures, findings, &mut coverage);
         let not_covered = &mut coverage.not_covered;
         if idle_faults > 0 {
             not_covered.push(format!(

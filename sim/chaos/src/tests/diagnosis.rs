@@ -22,10 +22,12 @@ use crate::verdict::{Cause, Culprit};
 use crate::{Process, Report, Run, Settings};
 
 /// A client of one broker without faults. It loses responses by closing its connection.
-struct Client {
-    run: Run,
+pub(super) struct Client {
+    pub run: Run,
     id: &'static str,
     group: &'static str,
+    /// The topic that it reads.
+    input: &'static str,
     topic: &'static str,
     producer: ProducerId,
     epoch: i16,
@@ -34,7 +36,7 @@ struct Client {
     is_transactional: bool,
 }
 
-fn settings() -> Settings {
+pub(super) fn settings() -> Settings {
     let topic = |name: &str| Topic {
         name: name.to_owned(),
         partitions: Some(1),
@@ -50,11 +52,12 @@ fn settings() -> Settings {
 }
 
 impl Client {
-    fn new(settings: Settings) -> Client {
+    pub fn new(settings: Settings) -> Client {
         Client {
             run: Run::start(settings, &[], EPOCH_MS).unwrap(),
             id: "shop",
             group: "billing",
+            input: "orders",
             topic: "orders",
             producer: ProducerId(7),
             epoch: 0,
@@ -95,19 +98,40 @@ impl Client {
         });
         let mut client = Client::new(Settings { rule, ..settings() })
             .with_software("confluent-kafka-python", version);
-        client.exchange(
-            1,
-            &wire::FindCoordinatorRequest {
-                key: "billing".into(),
-                ..Default::default()
-            },
-            SECOND,
-        );
+        client.find_coordinator();
         client.send(0, "abcdef");
         client.fetch(0);
         client.fetch(6);
         client.topic = "invoices";
         client
+    }
+
+    pub fn find_coordinator(&mut self) {
+        let request = wire::FindCoordinatorRequest {
+            key: "billing".into(),
+            ..Default::default()
+        };
+        self.exchange(1, &request, SECOND);
+    }
+
+    /// Writes a record for each letter, without idempotence.
+    pub fn write(&mut self, topic: &'static str, letters: &str) {
+        self.write_values(topic, &split(letters));
+    }
+
+    pub fn write_values(&mut self, topic: &'static str, values: &[&str]) {
+        self.topic = topic;
+        self.producer = ProducerId::NONE;
+        self.epoch = -1;
+        self.call(8, &self.batch_of(-1, values));
+    }
+
+    /// Fetches all of a topic. The next commits are this group's.
+    pub fn read(&mut self, group: &'static str, topic: &'static str) {
+        self.group = group;
+        self.input = topic;
+        self.fetch_committed();
+        self.fetch(0);
     }
 
     fn exchange<R: Request>(&mut self, version: i16, request: &R, timeout: u64) {
@@ -125,16 +149,20 @@ impl Client {
 
     /// Each letter is a record.
     fn batch(&self, sequence: i32, letters: &str) -> ProduceRequest {
+        self.batch_of(sequence, &split(letters))
+    }
+
+    fn batch_of(&self, sequence: i32, values: &[&str]) -> ProduceRequest {
         let options = BatchOptions {
             attributes: i16::from(self.is_transactional) << 4,
             producer_id: self.producer,
             producer_epoch: self.epoch,
             base_sequence: sequence,
         };
-        let records = letters.bytes().map(|letter| RecordToWrite {
+        let records = values.iter().map(|value| RecordToWrite {
             timestamp: self.timestamp,
             key: Some("customer".into()),
-            value: Some(Bytes::from(vec![letter])),
+            value: Some(Bytes::copy_from_slice(value.as_bytes())),
             ..Default::default()
         });
         let data = PartitionProduceData {
@@ -163,14 +191,14 @@ impl Client {
         self.exchange(8, &self.batch(sequence, letters), 0);
     }
 
-    fn fetch(&mut self, fetch_offset: i64) {
+    pub fn fetch(&mut self, fetch_offset: i64) {
         let partitions = vec![FetchPartition {
             fetch_offset,
             partition_max_bytes: 10_000,
             ..Default::default()
         }];
         let topics = vec![FetchTopic {
-            topic: "orders".into(),
+            topic: self.input.into(),
             partitions,
             ..Default::default()
         }];
@@ -183,13 +211,13 @@ impl Client {
         );
     }
 
-    fn commit(&mut self, committed_offset: i64) {
+    pub fn commit(&mut self, committed_offset: i64) {
         let partitions = vec![OffsetCommitRequestPartition {
             committed_offset,
             ..Default::default()
         }];
         let topics = vec![OffsetCommitRequestTopic {
-            name: "orders".into(),
+            name: self.input.into(),
             partitions,
             ..Default::default()
         }];
@@ -205,7 +233,7 @@ impl Client {
 
     fn fetch_committed(&mut self) {
         let topics = Some(vec![OffsetFetchRequestTopic {
-            name: "orders".into(),
+            name: self.input.into(),
             partition_indexes: vec![0],
             ..Default::default()
         }]);
@@ -219,14 +247,18 @@ impl Client {
         );
     }
 
-    fn finish(mut self) -> Report {
+    pub fn finish(mut self) -> Report {
         self.run.advance(self.run.now() + 20 * SECOND);
         self.run.finish(None)
     }
 }
 
+fn split(letters: &str) -> Vec<&str> {
+    letters.split_inclusive(|_| true).collect()
+}
+
 /// A line of the first finding.
-fn detail(report: &Report, label: &str) -> String {
+pub(super) fn detail(report: &Report, label: &str) -> String {
     let mut details = report.findings[0].details().into_iter();
     details
         .find(|detail| detail.0 == label)
@@ -414,9 +446,9 @@ fn a_rule_that_matches_nothing_is_not_covered() {
     for (results, is_covered) in [("abcdef", true), ("xyz", false)] {
         let mut client = Client::pipeline("2.3.0", false);
         client.send(0, results);
-        let covered = client.finish().coverage.covered;
+        let properties = client.finish().coverage.properties;
         assert_eq!(
-            covered.iter().any(|line| line.starts_with("the rule")),
+            properties.iter().any(|property| property.name == "rule"),
             is_covered
         );
     }
@@ -532,27 +564,36 @@ fn no_text_has_a_java_setting_that_the_library_lacks() {
 
 #[test]
 fn a_second_group_is_not_blamed_for_the_workers_early_commit() {
-    for (commits, blamed, evidence) in [
-        (false, Some("shop"), "group billing committed"),
-        (true, None, "audit and billing"),
+    for (commits, reads_first, blamed) in [
+        (false, true, Some("billing")),
+        (true, false, Some("billing")),
+        (true, true, None),
     ] {
         let mut client = Client::pipeline("2.3.0", false);
-        client.send(0, "ab");
+        if !reads_first {
+            client.send(0, "ab");
+        }
         client.commit(6);
         client.id = "dashboard";
-        client.group = "audit";
-        client.fetch_committed();
-        client.fetch(0);
+        client.read("audit", "orders");
         if commits {
             client.commit(6);
+        }
+        if reads_first {
+            client.id = "shop";
+            client.send(0, "ab");
         }
         client.run.end_faults();
         client.run.advance(client.run.now() + 5 * SECOND);
         assert!(client.run.is_complete(), "it waits for the entire recovery");
         let report = client.finish();
         assert_eq!(causes(&report), [Cause::CommitBeforeProcessing]);
-        assert_eq!(report.findings[0].client.as_deref(), blamed);
-        assert!(detail(&report, "evidence").contains(evidence));
+        assert_eq!(report.findings[0].group.as_deref(), blamed);
+        assert_eq!(report.findings[0].client.as_deref(), blamed.map(|_| "shop"));
+        assert_eq!(
+            detail(&report, "evidence").contains("audit and billing"),
+            blamed.is_none()
+        );
     }
 }
 

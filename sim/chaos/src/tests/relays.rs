@@ -96,12 +96,12 @@ fn a_pass_without_a_list_names_what_it_has_not_checked() {
     let report =
         Producer::new(settings(1, Kind::LostResponse), -1, true).retrying(|row| row.to_string());
     assert_eq!(report.verdict(), Verdict::Passed);
-    assert!(report.coverage.checked[0].starts_with("acknowledged records"));
+    assert!(report.coverage.checked[0].starts_with("retries neither"));
     let options = report
         .coverage
         .not_checked
         .iter()
-        .map(|line| line.split_once("; see ").unwrap().1);
+        .filter_map(|line| Some(line.split_once("; see ")?.1));
     assert_eq!(
         Vec::from_iter(options),
         ["--expected and --expected-command", "--ordered", "--unique"]

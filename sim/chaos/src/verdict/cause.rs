@@ -5,7 +5,7 @@
 use serde::Serialize;
 
 /// The kinds of finding that a user can allow.
-pub const KINDS: [&str; 13] = [
+pub const KINDS: [&str; 14] = [
     "lost",
     "duplicated",
     "reordered",
@@ -19,6 +19,7 @@ pub const KINDS: [&str; 13] = [
     "discarded",
     "missing",
     "repeated",
+    "check-failed",
 ];
 
 macro_rules! causes {
@@ -223,7 +224,7 @@ causes! {
         "Remove the cause of the lost records, which has a finding of its own.";
     DroppedRecord "missing" [Application, Library]: "passed over {} without sending a result",
         "The process kept working, and did not commit early. It has filtered these records, or has skipped them after an error of its handler or of a send.",
-        "Look for errors in its output, and retry such a record or write it to a dead-letter topic. If it drops or reroutes records on purpose, see --may-drop and --output.";
+        "Look for errors in its output, and retry such a record or write it to a dead-letter topic. If it drops, reroutes or combines records on purpose, see --may-drop, --output and --several-ids.";
     ExpectedNotSent "missing" [Application, Setting]: "never wrote {} of the expected ids",
         "Their row was marked as sent, or their input was committed, while they were unprocessed or in the client's queue. Or the application has dropped them, or has stopped working.",
         "Mark a row, or commit an input, only after all of its results are stored. {await_sends}";
@@ -254,6 +255,9 @@ causes! {
     NotProcessed "missing" [Application, Library]: "has no result for {}, although the cluster has recovered",
         "The application has stopped processing or has dropped these records, or its library no longer passes them on.",
         "Look for an error in its output. Retry after an error, or exit so that the process is restarted.";
+    Untraced "missing" [Application, Setting, Library]: "has no result for {}, and the wire does not show which stage lost them",
+        "The ids reached topics of which the run could not show whether they lead to the results, or the application changes the ids on the way.",
+        "If one of these topics is a valid end, add it to --output. Keep the id in the field of --match in every topic, or test each stage with its own --input and --output.";
     RepeatedAfterRewind "repeated" [Application, Library]: "processed {} again after a rewind",
         "The consumer returned to records that it had committed. A seek and a library that loses its position look the same on the wire.",
         "Check every seek in the application and its framework. If there is none, upgrade the library, or report this run to its maintainers.";
@@ -275,6 +279,9 @@ causes! {
     OutputWrittenTwice "repeated" [Setting, Application, Library]: "has several results for {} that it received once",
         "The output was written again, by a retry or by the application.",
         "Remove the cause of any duplicated records first. Otherwise, look for code that sends an output twice.";
+    UntracedRepeat "repeated" [Application, Setting, Library]: "has several results for {}, and the wire does not show which stage repeated them",
+        "The ids passed through topics of which the run could not show whether they lead to the results, or the application changes the ids on the way.",
+        "Keep the id in the field of --match in every topic, or test each stage with its own --input and --output.";
     ExpectedRepeated "repeated" [Application, Setting]: "wrote {} of the expected ids more than once",
         "After a restart or a failed send, the application repeats the work that it has not yet marked or committed.",
         "Store the progress in the same transaction as the results, or let the readers skip repeated ids and use --expect at-least-once.";
@@ -287,6 +294,9 @@ causes! {
     WrittenOutOfOrder "reordered" [Application, Setting, Library]: "wrote {} after ones with the same key and a higher number",
         "Several threads or producers wrote the same key, or a failed record was sent again after its successors.",
         "Send all records of a key from one thread, through one producer. {idempotence}";
+    CheckFailed "check-failed" [Application, Setting, Library]: "{}",
+        "The check has rejected the application's state. The wire does not show why, unless there is another finding.",
+        "Read its output. If the application needs more time, raise --recovery. A rule can name the records; see --output and --processed-command.";
     Rewind "rewound" [Application, Library]: "fetched {} again after their commit",
         "The consumer returned to records that it had committed. A seek and a library that loses its position look the same on the wire.",
         "Check every seek in the application and its framework. If there is none, upgrade the library, or report this run to its maintainers.";

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use trialog_core::collect::set_of;
 use trialog_sim_base::clock::SECOND;
 
-use super::Workers;
+use super::route::Stage;
 use crate::history::{Attempt, History, Id, Log, Partition, Stored};
 
 /// A send may wait this long in a client's queue during a failover.
@@ -17,14 +17,14 @@ const QUEUE_TIME: u64 = 10 * SECOND;
 /// Describes a record among `missing` that a process has passed over, unless a commit came early.
 pub fn dropped_record(
     history: &History,
-    workers: &Workers<'_>,
+    stage: &Stage<'_>,
     missing: &BTreeSet<(Partition, i64)>,
     sent: &BTreeMap<Id, &Attempt>,
 ) -> Option<String> {
     let mut evidence = None;
     for partition in set_of(missing.iter().map(|(partition, _)| *partition)) {
         let log = history.logs.get(partition)?;
-        if commits_early(history, workers, partition, log, sent) {
+        if commits_early(history, stage, partition, log, sent) {
             return None;
         }
         let mut before: Option<&Attempt> = None;
@@ -64,13 +64,14 @@ fn has_outlived(history: &History, attempt: &Attempt) -> bool {
 /// Whether a process has committed a record before the output for it was acknowledged.
 fn commits_early(
     history: &History,
-    workers: &Workers<'_>,
+    stage: &Stage<'_>,
     partition: Partition,
     log: &Log,
     sent: &BTreeMap<Id, &Attempt>,
 ) -> bool {
-    workers
-        .readers(partition)
+    stage
+        .workers
+        .readers(partition, &stage.groups)
         .into_iter()
         .flatten()
         .any(|reader| {

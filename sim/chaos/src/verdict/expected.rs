@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::finding::{Findings, Occasion};
-use super::results::{Results, has_succeeded, last_sends, require_ids};
-use super::{Backlog, Cause, Ending, Evidence, Scope, Workers};
+use super::path::{self, Step};
+use super::results::{Results, has_succeeded, last_sends, require_ids, require_single_ids};
+use super::{Backlog, Cause, Ending, Evidence, Scope, Workers, workers};
 use crate::history::{Entry, Id, Partition};
 use crate::report::counted;
 use crate::rule::{Rule, Sink};
@@ -35,7 +36,11 @@ pub fn backlog(evidence: &Evidence<'_>) -> Backlog {
             .count();
     }
     // Nothing shows that a relay has moved past a row: it may return to it when a lease expires.
-    let passed = if is_input_consumed(evidence, rule, Workers::have_settled) {
+    let passed = if is_input_consumed(evidence, rule, Workers::have_settled)
+        && rule
+            .destinations()
+            .all(|sinks| workers::is_drained(evidence, sinks))
+    {
         missing
     } else {
         0
@@ -92,7 +97,10 @@ fn check_destination<'a>(
     if results.total > 0 && lines.iter().all(|(entry, _)| results.count(entry.id) == 0) {
         return Err("no result has an expected id; see --match and --id-pattern".to_owned());
     }
-    let is_consumed = is_input_consumed(evidence, rule, Workers::have_passed);
+    let missing = lines.iter().filter(|(_, state)| *state == State::Missing);
+    require_single_ids(evidence.history, sinks, missing.map(|(entry, _)| entry.id))?;
+    let is_consumed = is_input_consumed(evidence, rule, Workers::have_passed)
+        && workers::is_drained(evidence, sinks);
     let is_final = match ending {
         Ending::CaughtUp | Ending::Stalled => true,
         Ending::Exited => is_consumed || rule.input().is_none(),
@@ -126,6 +134,19 @@ fn check_destination<'a>(
             &sinks[0],
             entry,
             occasion,
+            || {
+                let sends = attempt.map(|attempt| path::of_attempt(evidence.history, attempt));
+                let results = counted(results.count(entry.id) as u64, "result");
+                let end = format!(
+                    "the id is expected, and has {results} in {}",
+                    sinks[0].describe()
+                );
+                sends
+                    .into_iter()
+                    .flatten()
+                    .chain([Step::end(end)])
+                    .collect()
+            },
         );
     }
     match count(State::Missing) {

@@ -8,9 +8,10 @@ use trialog_sim_base::clock::{MILLISECOND, SECOND};
 
 use super::cause::Diagnosis;
 use super::habits::Habits;
+use super::path::{self, Step};
 use super::{Cause, Culprit, Evidence, advice};
 use crate::faults::Injected;
-use crate::history::{ClientNo, Entry, Log, SendNo};
+use crate::history::{ClientNo, Entry, Located, Log, SendNo};
 use crate::library::{NEUTRAL, Software};
 use crate::report::counted;
 use crate::rule::Sink;
@@ -34,6 +35,8 @@ pub struct Finding {
     pub allowed: bool,
     /// The client id, with its instance if there are several.
     pub client: Option<String>,
+    /// The group that last had the records of a rule, unless several can have caused it.
+    pub group: Option<String>,
     /// One sentence.
     pub message: String,
     /// The number of affected records.
@@ -58,6 +61,10 @@ pub struct Finding {
     pub known_bug: Option<&'static str>,
     /// The ids of up to 1000 records, if the run keeps payloads.
     pub ids: Vec<String>,
+    /// What happened to the first of the records, if the check follows records.
+    pub path: Vec<Step>,
+    #[serde(skip)]
+    pub(crate) is_of_rule: bool,
     #[serde(skip)]
     pub(crate) is_library_guessed: bool,
     #[serde(skip)]
@@ -94,10 +101,21 @@ pub enum Occasion {
     Habit(u64),
 }
 
+/// The place at which an input of the rule was lost or repeated.
+#[derive(Clone, Copy)]
+pub struct Suspect<'a> {
+    pub client: Option<ClientNo>,
+    pub group: Option<&'a str>,
+    /// The record with the input's id that they had to process.
+    pub record: Located<'a>,
+    pub occasion: Occasion,
+}
+
 pub struct Findings<'a> {
     evidence: Evidence<'a>,
     habits: Habits<'a>,
-    drafts: BTreeMap<(Cause, Option<&'a str>), Draft<'a>>,
+    /// By cause, client and group.
+    drafts: BTreeMap<(Cause, Option<&'a str>, Option<&'a str>), Draft<'a>>,
 }
 
 #[derive(Clone, Copy)]
@@ -106,26 +124,33 @@ struct Affected<'a> {
     location: &'a str,
     offset: Option<i64>,
     id: Option<&'a str>,
-    subject: Subject,
+    subject: Subject<'a>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Subject {
+enum Subject<'a> {
     Stored,
     /// Different sends may have been acknowledged with the same offset.
     Send,
     ExpectedId,
+    /// The partition and offset of an input. A later topic may have several inputs in one record.
+    Input {
+        origin: (&'a str, i64),
+        group: Option<&'a str>,
+    },
 }
 
 #[derive(Default)]
 struct Draft<'a> {
     /// By partition: offsets, and the number of records without one.
     records: BTreeMap<&'a str, (BTreeSet<i64>, u64)>,
+    inputs: BTreeSet<(&'a str, i64)>,
     count: u64,
     client: Option<ClientNo>,
     focus: Option<Focus>,
     /// That of the record in focus.
     evidence: Option<String>,
+    path: Vec<Step>,
     ids: Vec<&'a str>,
     faults: BTreeSet<usize>,
 }
@@ -162,7 +187,36 @@ impl<'a> Findings<'a> {
                 subject: Subject::Stored,
             },
             occasion,
+            Vec::new,
         );
+    }
+
+    /// Adds an input of the rule. `path` is called only for a record that a finding may show.
+    pub(super) fn add_input(
+        &mut self,
+        diagnosis: Diagnosis,
+        suspect: Suspect<'a>,
+        input: Located<'a>,
+        path: impl FnOnce() -> Vec<Step>,
+    ) {
+        let Located { log, record, .. } = suspect.record;
+        let narrowed = self.habits.narrow(diagnosis.cause, log, record.offset);
+        let affected = Affected {
+            location: &log.name,
+            offset: Some(record.offset),
+            id: self
+                .evidence
+                .history
+                .logs
+                .id_texts
+                .get(&input.record.digest),
+            subject: Subject::Input {
+                origin: (&input.log.name, input.record.offset),
+                group: suspect.group,
+            },
+        };
+        let diagnosis = narrowed.unwrap_or(diagnosis);
+        self.insert(diagnosis, suspect.client, affected, suspect.occasion, path);
     }
 
     /// Adds a record that a producer has sent. The log may have another one at `offset`.
@@ -174,7 +228,9 @@ impl<'a> Findings<'a> {
         offset: Option<i64>,
         occasion: Occasion,
     ) {
-        let sends = &self.evidence.history.sends;
+        let history = self.evidence.history;
+        let sends = &history.sends;
+        let kind = diagnosis.cause.texts().kind;
         let client = sends.attempts[send.attempt].client;
         let id = self.evidence.history.logs.id_texts.get(sends.digest(send));
         self.insert(
@@ -187,6 +243,7 @@ impl<'a> Findings<'a> {
                 subject: Subject::Send,
             },
             occasion,
+            || path::of_send(history, send, kind, offset),
         );
     }
 
@@ -198,6 +255,7 @@ impl<'a> Findings<'a> {
         sink: &'a Sink,
         entry: &'a Entry,
         occasion: Occasion,
+        path: impl FnOnce() -> Vec<Step>,
     ) {
         let record = Affected {
             location: sink.describe(),
@@ -205,7 +263,7 @@ impl<'a> Findings<'a> {
             id: entry.text.as_deref(),
             subject: Subject::ExpectedId,
         };
-        self.insert(cause.into(), client, record, occasion);
+        self.insert(cause.into(), client, record, occasion, path);
     }
 
     fn insert(
@@ -214,15 +272,27 @@ impl<'a> Findings<'a> {
         client: Option<ClientNo>,
         record: Affected<'a>,
         occasion: Occasion,
+        path: impl FnOnce() -> Vec<Step>,
     ) {
         let Evidence {
             history, faults, ..
         } = self.evidence;
         let name = client.map(|client| history.clients[client].name.as_str());
-        let draft = self.drafts.entry((diagnosis.cause, name)).or_default();
+        let group = match record.subject {
+            Subject::Input { group, .. } => group,
+            Subject::Stored | Subject::Send | Subject::ExpectedId => None,
+        };
+        let draft = self
+            .drafts
+            .entry((diagnosis.cause, name, group))
+            .or_default();
         let (offsets, unwritten) = draft.records.entry(record.location).or_default();
-        let is_new = record.offset.is_none_or(|offset| offsets.insert(offset))
-            || record.subject == Subject::Send;
+        let is_new_offset = record.offset.is_none_or(|offset| offsets.insert(offset));
+        let is_new = match record.subject {
+            Subject::Input { origin, .. } => draft.inputs.insert(origin),
+            Subject::Send => true,
+            Subject::Stored | Subject::ExpectedId => is_new_offset,
+        };
         draft.count += u64::from(is_new);
         *unwritten += u64::from(record.offset.is_none());
         if is_new && draft.ids.len() < IDS_MAX {
@@ -240,6 +310,10 @@ impl<'a> Findings<'a> {
         if draft.focus.as_ref().is_none_or(|focus| at < focus.at) {
             let partition = record.location.to_owned();
             draft.client = client;
+            draft.path = path();
+            if let Some(index) = fault {
+                path::insert_fault(&mut draft.path, &faults[index]);
+            }
             draft.evidence = diagnosis
                 .evidence
                 .map(|text| format!("{partition}: {text}"));
@@ -253,13 +327,18 @@ impl<'a> Findings<'a> {
 
     pub(super) fn finish(mut self) -> Vec<Finding> {
         // A finding about the damage of a rewind says all that the rewind's own would.
-        for (cause, client) in Vec::from_iter(self.drafts.keys().copied()) {
+        for (cause, client, group) in Vec::from_iter(self.drafts.keys().copied()) {
             if cause != Cause::Rewind && Cause::REWINDS.contains(&cause) {
-                self.drafts.remove(&(Cause::Rewind, client));
+                self.drafts.remove(&(Cause::Rewind, client, None));
+            }
+            // The rule and the check of share groups both report a discarded record.
+            if cause == Cause::DeliveryLimit && group.is_some() {
+                self.drafts.remove(&(cause, client, None));
             }
         }
         let clients = &self.evidence.history.clients;
-        let findings = self.drafts.into_iter().map(|((cause, client), mut draft)| {
+        let findings = self.drafts.into_iter().map(|(key, mut draft)| {
+            let (cause, client, group) = key;
             // This puts numbers in their order.
             draft.ids.sort_by_key(|id| (id.len(), *id));
             let count = draft.count;
@@ -285,7 +364,16 @@ impl<'a> Findings<'a> {
                 |client| clients.software(client),
             );
             let terms = software.map_or(&NEUTRAL, |software| &software.library.terms);
+            let subject = match (client, group) {
+                (Some(client), Some(group)) => format!("{client} in the group {group}"),
+                (Some(client), None) => client.to_owned(),
+                (None, Some(group)) => format!("the group {group}"),
+                (None, None) => "the application".to_owned(),
+            };
             let mut finding = Finding {
+                group: group.map(str::to_owned),
+                path: draft.path,
+                is_of_rule: !draft.inputs.is_empty(),
                 advice: terms.fill(&advice::remaining(
                     self.evidence.history,
                     cause,
@@ -302,11 +390,7 @@ impl<'a> Findings<'a> {
                     .into_iter()
                     .map(|index| self.evidence.faults[index].clone())
                     .collect(),
-                ..Finding::new(
-                    cause,
-                    format!("{} {problem}", client.unwrap_or("the application")),
-                    at,
-                )
+                ..Finding::new(cause, format!("{subject} {problem}"), at)
             };
             if let Some(software) = software {
                 finding.adapt_to(software);
@@ -366,6 +450,9 @@ impl Finding {
             cause,
             allowed: cause == Cause::Rewind,
             client: None,
+            group: None,
+            path: Vec::new(),
+            is_of_rule: false,
             message,
             count: 0,
             records: BTreeMap::new(),
@@ -457,6 +544,9 @@ impl Finding {
                 .into_iter()
                 .map(|line| ("fault", line)),
         );
+        if self.is_of_rule {
+            details.extend(self.path.iter().map(|step| ("path", step.describe())));
+        }
         let diagnosis = [
             ("library", self.describe_library()),
             ("culprit", Some(self.describe_culprits())),

@@ -1,6 +1,7 @@
 //! The checks of a run, and their findings. Each check is a function of the history.
 
 mod advice;
+mod blame;
 mod cause;
 mod consumers;
 mod drops;
@@ -9,12 +10,15 @@ mod figures;
 mod finding;
 mod habits;
 mod outputs;
+mod path;
 mod producers;
 mod resends;
 mod results;
+mod route;
 mod rule;
 mod sequences;
 mod transactions;
+mod user_check;
 mod workers;
 
 use trialog_sim_hosted::View;
@@ -26,6 +30,8 @@ pub use cause::{Cause, Culprit, KINDS};
 pub use figures::Figures;
 pub use finding::Finding;
 use finding::Findings;
+pub use path::Step;
+pub use user_check::CheckOutcome;
 use workers::Workers;
 
 /// The input of the checks.
@@ -36,6 +42,8 @@ pub(crate) struct Evidence<'a> {
     pub rule: Option<&'a Rule>,
     pub outputs: &'a OutputChecks,
     pub faults: &'a [Injected],
+    /// The user's check follows, which must not see work in progress.
+    pub has_check: bool,
     /// The application must complete the work that it had up to this time. Later work may be in progress when it is stopped.
     pub cutoff: u64,
     /// The end of the observation.
@@ -80,6 +88,7 @@ pub(crate) struct Scope {
     /// The groups that read the rule's input, and are not held to it.
     pub observers: Vec<String>,
     pub has_rule: bool,
+    pub has_check: bool,
     pub has_order: bool,
     pub has_unique_ids: bool,
     /// The reasons for which the run has tested too little.
@@ -93,7 +102,10 @@ impl Evidence<'_> {
             rule::backlog(self),
             expected::backlog(self),
         ];
-        let open: usize = parts.iter().map(|part| part.open).sum();
+        let mut open: usize = parts.iter().map(|part| part.open).sum();
+        if self.has_check {
+            open += workers::uncommitted(self);
+        }
         Backlog {
             open: open + consumers::backlog(self) + transactions::backlog(self),
             passed: parts.iter().map(|part| part.passed).sum(),

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::finding::{Findings, Occasion};
 use super::{Cause, Evidence, Scope};
-use crate::history::{History, Id, Label, Log, Stored};
+use crate::history::{History, Id, Label, Located, Log, Stored};
 use crate::rule::{Rule, Sink};
 
 /// A record that must follow those of its key with a lower rank.
@@ -58,9 +58,12 @@ fn check_unique<'a>(
     let mut without_id = None;
     for (partition, log) in topics.iter().flat_map(|topic| history.logs.of_topic(topic)) {
         for record in log.visible() {
-            match record.digest.id {
-                Some(id) if ids.insert((partition.topic, id)) => {}
-                Some(_) => findings.add(
+            let are_new = history
+                .ids(&record.digest)
+                .map(|id| ids.insert((partition.topic, id)));
+            match are_new.min() {
+                Some(true) => {}
+                Some(false) => findings.add(
                     Cause::IdNotUnique,
                     None,
                     log,
@@ -118,19 +121,14 @@ fn by_number<'a>(history: &'a History, topics: &[String]) -> Vec<Vec<Ranked<'a>>
 fn by_input_offset<'a>(history: &'a History, rule: &Rule) -> Vec<Vec<Ranked<'a>>> {
     // An id that the input has twice has no rank.
     let mut inputs: BTreeMap<Id, Option<Ranked<'a>>> = BTreeMap::new();
-    for (_, log) in rule
-        .input()
-        .into_iter()
-        .flat_map(|topic| history.logs.of_topic(topic))
-    {
-        for record in log.visible() {
-            if let Some(id) = record.digest.id {
-                let rank = record.offset.unsigned_abs();
-                inputs
-                    .entry(id)
-                    .and_modify(|input| *input = None)
-                    .or_insert(Some(Ranked { log, record, rank }));
-            }
+    let topic = rule.input().unwrap_or_default();
+    for Located { log, record, .. } in history.logs.inputs(topic) {
+        if let Some(id) = record.digest.id {
+            let rank = record.offset.unsigned_abs();
+            inputs
+                .entry(id)
+                .and_modify(|input| *input = None)
+                .or_insert(Some(Ranked { log, record, rank }));
         }
     }
     let mut ranked = Vec::new();
@@ -153,11 +151,9 @@ fn by_input_offset<'a>(history: &'a History, rule: &Rule) -> Vec<Vec<Ranked<'a>>
 
 fn ids_of(history: &History, sink: &Sink) -> Vec<Vec<Id>> {
     match sink {
-        Sink::Topic(topic) => {
-            Vec::from_iter(history.logs.of_topic(topic).map(|(_, log)| {
-                Vec::from_iter(log.visible().filter_map(|record| record.digest.id))
-            }))
-        }
+        Sink::Topic(topic) => Vec::from_iter(history.logs.of_topic(topic).map(|(_, log)| {
+            Vec::from_iter(log.visible().flat_map(|record| history.ids(&record.digest)))
+        })),
         Sink::File | Sink::Command => vec![history.processed.clone()],
     }
 }

@@ -21,18 +21,16 @@ impl Results {
         let mut results = Results::default();
         for sink in sinks {
             let Some(topic) = sink.topic() else {
-                history
-                    .processed
-                    .iter()
-                    .for_each(|id| results.add(Some(*id)));
+                history.processed.iter().for_each(|id| results.add([*id]));
                 continue;
             };
             for (_, log) in history.logs.of_topic(topic) {
                 log.visible()
-                    .for_each(|record| results.add(record.digest.id));
-                results
-                    .undecided
-                    .extend(log.undecided().filter_map(|record| record.digest.id));
+                    .for_each(|record| results.add(history.ids(&record.digest)));
+                results.undecided.extend(
+                    log.undecided()
+                        .flat_map(|record| history.ids(&record.digest)),
+                );
             }
         }
         results
@@ -42,9 +40,9 @@ impl Results {
         self.counts.get(&id).copied().unwrap_or(0)
     }
 
-    fn add(&mut self, id: Option<Id>) {
+    fn add(&mut self, ids: impl IntoIterator<Item = Id>) {
         self.total += 1;
-        if let Some(id) = id {
+        for id in ids {
             *self.counts.entry(id).or_default() += 1;
         }
     }
@@ -67,7 +65,8 @@ pub fn last_sends<'a>(history: &'a History, sinks: &[Sink]) -> BTreeMap<Id, &'a 
             attempt
                 .records
                 .iter()
-                .filter_map(move |digest| Some((digest.id?, attempt)))
+                .flat_map(|digest| history.ids(digest))
+                .map(move |id| (id, attempt))
         })
         .collect()
 }
@@ -76,6 +75,23 @@ pub fn last_sends<'a>(history: &'a History, sinks: &[Sink]) -> BTreeMap<Id, &'a 
 pub fn has_succeeded(attempt: &Attempt) -> bool {
     !attempt.is_transactional
         && (attempt.acks == 0 || matches!(attempt.outcome, Outcome::Acknowledged(_)))
+}
+
+/// Ids are not missing if each of them is a further match of the pattern in some result.
+pub fn require_single_ids(
+    history: &History,
+    sinks: &[Sink],
+    missing: impl Iterator<Item = Id>,
+) -> Result<(), String> {
+    let topics = sinks.iter().filter_map(Sink::topic);
+    let results = topics.flat_map(|topic| history.logs.visible(topic));
+    let further =
+        set_of(results.flat_map(|result| history.logs.further_ids.of(&result.record.digest)));
+    let is_matched = missing.map(|id| further.contains(&id)).min();
+    if is_matched == Some(true) && !history.has_several_ids {
+        return Err("--id-pattern matches each missing id in a record that has another id first; see --several-ids".to_owned());
+    }
+    Ok(())
 }
 
 /// A list without any id more likely has a wrong path or query than an application without results.

@@ -1,27 +1,17 @@
-//! Checks a rule on an input topic, and derives the cause of each missing or repeated result from the wire.
+//! Checks a rule on an input topic: compares the ids of its records with those of the results.
 
 use std::collections::BTreeMap;
 
 use trialog_core::collect::set_of;
 
-use super::cause::Diagnosis;
-use super::drops::dropped_record;
-use super::finding::{Findings, Occasion};
-use super::results::{Results, has_succeeded, last_sends, require_ids};
-use super::{Backlog, Cause, Ending, Evidence, Workers};
-use crate::history::{
-    ClientNo, CommitKind, Delivery, Id, Label, Log, Partition, ShareState, Stored,
-};
+use super::blame::{Blame, Input};
+use super::finding::Findings;
+use super::path::Trail;
+use super::results::{Results, require_ids, require_single_ids};
+use super::route::Route;
+use super::{Backlog, Ending, Evidence, Workers, workers};
+use crate::history::{Id, Label, Located};
 use crate::rule::{Rule, Sink};
-
-#[derive(Clone, Copy)]
-struct Input<'a> {
-    partition: Partition,
-    log: &'a Log,
-    record: &'a Stored,
-    /// No result has its id.
-    is_unmatched: bool,
-}
 
 /// The inputs and the results of a rule. An id that the input has n times needs n results.
 #[derive(Default)]
@@ -36,32 +26,25 @@ struct Comparison<'a> {
     matched: usize,
 }
 
-/// The evidence on the wire about one input record.
-#[derive(Default)]
-struct Trail {
-    /// The receiver and time of its first and last delivery.
-    deliveries: Option<[(ClientNo, u64); 2]>,
-    is_redelivered: bool,
-    share_state: Option<ShareState>,
-}
-
+/// A missing result is awaited while any group has a record left, which may lead to it.
 pub fn backlog(evidence: &Evidence<'_>) -> Backlog {
     let Some((rule, topic)) = rule(evidence) else {
         return Backlog::default();
     };
+    let mut backlog = Backlog::default();
     let workers = Workers::of(evidence);
-    let missing = rule
-        .destinations()
-        .flat_map(|sinks| compare(evidence, topic, sinks, |_| true).missing);
-    let missing = Vec::from_iter(missing.filter(|input| !input.log.is_deleted()));
-    let passed = missing
-        .iter()
-        .filter(|input| workers.have_settled(input.partition, input.record.offset))
-        .count();
-    Backlog {
-        open: missing.len() - passed,
-        passed,
+    for sinks in rule.destinations() {
+        let missing = compare(evidence, topic, sinks, |_| true).missing;
+        let is_drained = missing.is_empty() || workers::is_drained(evidence, sinks);
+        for (input, _) in missing.iter().filter(|(input, _)| !input.log.is_deleted()) {
+            if is_drained && workers.have_settled(input.partition, input.record.offset) {
+                backlog.passed += 1;
+            } else {
+                backlog.open += 1;
+            }
+        }
     }
+    backlog
 }
 
 /// Returns the reasons for which the rule, or a part of the input, was not tested.
@@ -87,15 +70,16 @@ fn rule<'a>(evidence: &Evidence<'a>) -> Option<(&'a Rule, &'a str)> {
 fn check_destination<'a>(
     evidence: &Evidence<'a>,
     rule: &Rule,
-    topic: &str,
+    topic: &'a str,
     sinks: &[Sink],
     ending: Ending,
     findings: &mut Findings<'a>,
 ) -> Result<(), String> {
     let history = evidence.history;
     let workers = Workers::of(evidence);
+    let groups = workers.names(topic);
     let comparison = compare(evidence, topic, sinks, |input| {
-        Trail::of(evidence, &workers, input).deliveries.is_some()
+        Trail::of(history, &workers, &groups, *input, evidence.now).count > 0
     });
     match comparison {
         Comparison { inputs: 0, .. } => {
@@ -125,123 +109,31 @@ fn check_destination<'a>(
             return Err(format!("--may-drop matches every record of {topic}"));
         }
         _ => require_ids(sinks, comparison.results)?,
-}
-    let sent = last_sends(history, sinks);
-    let last_send = |input: &Input<'_>| sent.get(&input.record.digest.id?).copied();
-    let is_transactional = |input: &Input<'_>| Some(last_send(input)?.is_transactional);
-    let missing = set_of(
-        comparison
-            .missing
-            .iter()
-            .map(|input| (input.partition, input.record.offset)),
-    );
-    let dropped = dropped_record(history, &workers, &missing, &sent);
-    let mut unfinished = 0;
-    for input in &comparison.missing {
-        let trail = Trail::of(evidence, &workers, input);
-        let is_passed = workers.have_passed(input.partition, input.record.offset);
-        let cause = match (trail.share_state, is_transactional(input)) {
-            _ if !is_passed && (ending != Ending::Stalled || input.log.is_deleted()) => {
-                unfinished += 1;
-                continue;
-            }
-            // A repeated id may have been sent for another input record.
-            (None, Some(false))
-                if input.is_unmatched && last_send(input).is_some_and(has_succeeded) =>
-            {
-                Cause::OutputLost
-            }
-            (None, None) if trail.deliveries.is_some() && dropped.is_some() => Cause::DroppedRecord,
-            _ if !is_passed => Cause::NotProcessed,
-            _ if trail.deliveries.is_none() => Cause::NeverDelivered,
-            (Some(ShareState::Exhausted), _) => Cause::DeliveryLimit,
-            (Some(_), _) => Cause::AcknowledgeBeforeProcessing,
-            (None, Some(true)) => Cause::NoRewindAfterAbort,
-            (None, Some(false)) => Cause::OutputNotStored,
-            (None, None) => Cause::CommitBeforeProcessing,
-        };
-        let diagnosis = Diagnosis {
-            cause,
-            evidence: dropped.clone().filter(|_| cause == Cause::DroppedRecord),
-        };
-        report(
-            findings,
-            &workers,
-            diagnosis,
-            input,
-            trail.deliveries.map(|[_, last]| last),
-        );
     }
-    for input in comparison.repeated.iter().filter(|_| rule.is_exactly_once) {
-        let trail = Trail::of(evidence, &workers, input);
-        let commits = set_of(
-            workers
-                .groups(input.partition)
-                .flat_map(|(_, group)| &group.commit_kinds),
-        );
-        let cause = match is_transactional(input) {
-            None => Cause::ExternalEffect,
-            Some(false) if !trail.is_redelivered => Cause::OutputWrittenTwice,
-            Some(_) if trail.share_state.is_some() => Cause::ExternalEffect,
-            Some(false) => Cause::ReprocessedWithoutTransaction,
-            Some(true) if commits.contains(&CommitKind::Unfenced) => Cause::UnfencedZombie,
-            Some(true) if commits.contains(&CommitKind::Transactional) => {
-                Cause::RepeatedTransaction
-            }
-            Some(true) => Cause::OffsetsOutsideTransaction,
-        };
-        report(
-            findings,
-            &workers,
-            cause.into(),
-            input,
-            trail.deliveries.map(|[first, _]| first),
-        );
+    if comparison.missing.is_empty() && (comparison.repeated.is_empty() || !rule.is_exactly_once) {
+        return Ok(());
     }
-    match unfinished {
+    let missing = comparison.missing.iter();
+    require_single_ids(
+        history,
+        sinks,
+        missing.filter_map(|(input, _)| input.record.digest.id),
+    )?;
+    let route = Route::of(history, topic, sinks);
+    let blame = Blame {
+        evidence,
+        route: &route,
+        sinks,
+    };
+    if rule.is_exactly_once {
+        blame.repeated(&comparison.repeated, findings);
+    }
+    match blame.missing(&comparison.missing, ending, findings) {
         0 => Ok(()),
-        _ => Err(format!(
+        unfinished => Err(format!(
             "the application ended before it had consumed {unfinished} records of {topic}"
         )),
     }
-}
-
-fn report<'a>(
-    findings: &mut Findings<'a>,
-    workers: &Workers<'_>,
-    mut diagnosis: Diagnosis,
-    input: &Input<'a>,
-    delivery: Option<(ClientNo, u64)>,
-) {
-    let occasion = delivery.map_or(Occasion::After(input.record.at), |(_, at)| {
-        Occasion::Interrupted(at)
-    });
-    let groups = Vec::from_iter(
-        workers
-            .groups(input.partition)
-            .map(|(name, _)| name.as_str()),
-    );
-    let mut client = delivery.map(|(client, _)| client);
-    if groups.len() > 1 {
-        client = None;
-        diagnosis.evidence = Some(format!(
-            "The groups {} read it, and the wire does not show which of them owes the result.",
-            groups.join(" and ")
-        ));
-    } else if let [group] = groups[..]
-        && workers.observers().next().is_some()
-    {
-        diagnosis.evidence.get_or_insert_with(|| {
-            format!("The group {group} committed it. The other groups never commit.")
-        });
-    }
-    findings.add(
-        diagnosis,
-        client,
-        input.log,
-        Some(input.record.offset),
-        occasion,
-    );
 }
 
 /// Among inputs with the same id, the results belong first to those that were delivered.
@@ -249,26 +141,20 @@ fn compare<'a>(
     evidence: &Evidence<'a>,
     topic: &str,
     sinks: &[Sink],
-    is_delivered: impl Fn(&Input<'_>) -> bool,
+    is_delivered: impl Fn(&Located<'_>) -> bool,
 ) -> Comparison<'a> {
     let (history, mut comparison) = (evidence.history, Comparison::default());
     let results = Results::of(history, sinks);
     comparison.results = results.total;
-    let mut inputs: BTreeMap<Id, Vec<Input<'a>>> = BTreeMap::new();
-    for (partition, log) in history.logs.of_topic(topic) {
-        for record in log.visible() {
-            comparison.inputs += 1;
-            comparison.droppable += usize::from(record.label == Label::Droppable);
-            match record.digest.id {
-                Some(id) => inputs.entry(id).or_default().push(Input {
-                    partition,
-                    log,
-                    record,
-                    is_unmatched: results.count(id) == 0,
-                }),
-                None if record.label == Label::Droppable => {}
-                None => comparison.inputs_without_id += 1,
-            }
+    let mut inputs: BTreeMap<Id, Vec<Located<'a>>> = BTreeMap::new();
+    for input in history.logs.inputs(topic) {
+        let is_droppable = input.record.label == Label::Droppable;
+        comparison.inputs += 1;
+        comparison.droppable += usize::from(is_droppable);
+        match input.record.digest.id {
+            Some(id) => inputs.entry(id).or_default().push(input),
+            None if is_droppable => {}
+            None => comparison.inputs_without_id += 1,
         }
     }
     for (id, mut inputs) in inputs {
@@ -277,9 +163,10 @@ fn compare<'a>(
             inputs.sort_by_cached_key(|input| !is_delivered(input));
         }
         comparison.matched += count;
+        let repeated = inputs.iter().take(count.saturating_sub(inputs.len()));
         comparison
             .repeated
-            .extend(inputs.iter().take(count.saturating_sub(inputs.len())));
+            .extend(repeated.map(|input| (*input, count)));
         comparison.missing.extend(
             inputs
                 .into_iter()
@@ -287,45 +174,9 @@ fn compare<'a>(
                 .filter(|input| {
                     input.record.label != Label::Droppable && !results.undecided.contains(&id)
                 })
-                .skip(count),
+                .skip(count)
+                .map(|input| (input, count)),
         );
     }
     comparison
-}
-
-impl Trail {
-    fn of(evidence: &Evidence<'_>, workers: &Workers<'_>, input: &Input<'_>) -> Trail {
-        let history = evidence.history;
-        let offset = input.record.offset;
-        let shares = history.shares.partitions.get(&input.partition);
-        if let Some(record) =
-            shares.and_then(|groups| groups.values().find_map(|records| records.get(&offset)))
-        {
-            return Trail {
-                deliveries: Some(
-                    [record.first_delivered_at, record.at].map(|at| (record.client, at)),
-                ),
-                is_redelivered: record.deliveries > 1,
-                share_state: Some(record.state),
-            };
-        }
-        let reads = history.reads.partitions.get(&input.partition);
-        let readers = workers.readers(input.partition);
-        // Without a group, only its time shows a client that reads the topic back at the end.
-        let is_of_worker = |delivery: &&Delivery| match &readers {
-            Some(readers) => readers.contains(&delivery.client),
-            None => delivery.at <= evidence.now,
-        };
-        let mut deliveries = reads
-            .into_iter()
-            .flat_map(|reads| reads.deliveries_of(offset))
-            .filter(is_of_worker)
-            .map(|delivery| (delivery.client, delivery.at));
-        let (first, last) = (deliveries.next(), deliveries.next_back());
-        Trail {
-            deliveries: first.map(|first| [first, last.unwrap_or(first)]),
-            is_redelivered: last.is_some(),
-            share_state: None,
-        }
-    }
 }

@@ -1,4 +1,4 @@
-//! Distinguishes the groups that process a rule's input from those that only observe it.
+//! Distinguishes the groups that process a topic from those that only observe it.
 //!
 //! A dashboard or a cache may read the same topic and never commit. Beside a group that commits,
 //! such an *observer* owes no result, and delays the verdict only until it has read the input.
@@ -8,21 +8,58 @@ use std::collections::BTreeSet;
 use trialog_core::collect::set_of;
 
 use super::Evidence;
-use crate::history::{ClientNo, Group, History, Partition, ShareState};
-use crate::rule::Rule;
+use crate::history::{ClientNo, Group, History, Located, Partition, ShareState};
+use crate::rule::{Rule, Sink};
 
 pub struct Workers<'a> {
     history: &'a History,
     observers: BTreeSet<&'a str>,
 }
 
+/// Whether every group is done with every record outside the sinks. Until then, any of them may
+/// still lead to a result, as from a retry topic or a later stage.
+pub fn is_drained(evidence: &Evidence<'_>, sinks: &[Sink]) -> bool {
+    let is_sink = |topic: &str| sinks.iter().any(|sink| sink.topic() == Some(topic));
+    unsettled(evidence.history).all(|record| is_sink(&record.log.topic))
+}
+
+/// The number of due records that a group has yet to commit, if it commits at all.
+pub fn uncommitted(evidence: &Evidence<'_>) -> usize {
+    let history = evidence.history;
+    let commits = |partition| {
+        let reads = history.reads.partitions.get(&partition).into_iter();
+        let mut groups = reads.flat_map(|reads| reads.groups.values());
+        groups.any(|group| group.committed.is_some())
+    };
+    unsettled(history)
+        .filter(|left| left.record.at <= evidence.cutoff && commits(left.partition))
+        .count()
+}
+
+/// The records that a group of their topic may still process.
+fn unsettled(history: &History) -> impl Iterator<Item = Located<'_>> {
+    let topics = set_of(history.logs.existing().map(|(_, log)| log.topic.as_str()));
+    topics.into_iter().flat_map(move |topic| {
+        let workers = Workers::of_topic(history, topic);
+        let has_groups = !workers.names(topic).is_empty();
+        let records = history.logs.visible(topic).take_while(move |_| has_groups);
+        records.filter(move |left| {
+            !left.log.is_deleted() && !workers.have_settled(left.partition, left.record.offset)
+        })
+    })
+}
+
 impl<'a> Workers<'a> {
+    /// Those of the rule's input.
     pub fn of(evidence: &Evidence<'a>) -> Workers<'a> {
-        let history = evidence.history;
-        let input = evidence.rule.and_then(Rule::input).into_iter();
+        let input = evidence.rule.and_then(Rule::input);
+        Workers::of_topic(evidence.history, input.unwrap_or_default())
+    }
+
+    pub fn of_topic(history: &'a History, topic: &str) -> Workers<'a> {
         let mut observers = BTreeSet::new();
         let mut committers = BTreeSet::new();
-        for (partition, _) in input.flat_map(|topic| history.logs.of_topic(topic)) {
+        for (partition, _) in history.logs.of_topic(topic) {
             let reads = history.reads.partitions.get(&partition).into_iter();
             for (name, group) in reads.flat_map(|reads| &reads.groups) {
                 if group.commit_kinds.is_empty() && group.committed.is_none() {
@@ -55,11 +92,23 @@ impl<'a> Workers<'a> {
             .filter(|(name, _)| !self.observers.contains(name.as_str()))
     }
 
-    /// The clients of those groups. `None` if none of them has fetched, as when the application
+    /// The names of a topic's consumer and share groups, without the observers.
+    pub fn names(&self, topic: &str) -> Vec<&'a str> {
+        let mut names = BTreeSet::new();
+        for (partition, _) in self.history.logs.of_topic(topic) {
+            names.extend(self.groups(partition).map(|(name, _)| name.as_str()));
+            let shares = self.history.shares.partitions.get(&partition).into_iter();
+            names.extend(shares.flatten().map(|(name, _)| name.as_str()));
+        }
+        Vec::from_iter(names)
+    }
+
+    /// The clients of some groups. `None` if none of them has fetched, as when the application
     /// has no group, or commits through another client.
-    pub fn readers(&self, partition: Partition) -> Option<BTreeSet<ClientNo>> {
+    pub fn readers(&self, partition: Partition, names: &[&str]) -> Option<BTreeSet<ClientNo>> {
         let readers = set_of(
             self.groups(partition)
+                .filter(|(name, _)| names.contains(&name.as_str()))
                 .flat_map(|(_, group)| group.readers.iter().copied()),
         );
         self.history

@@ -33,12 +33,12 @@ def producer(overrides: Settings | None = None) -> Producer:
 
 
 class Orders:
-    """A consumer of the topic `orders`."""
+    """A consumer of orders."""
 
-    def __init__(self) -> None:
-        group = {"group.id": "shop", "enable.auto.commit": False, "auto.offset.reset": "earliest"}
+    def __init__(self, topic: str = "orders", name: str = "shop") -> None:
+        group = {"group.id": name, "enable.auto.commit": False, "auto.offset.reset": "earliest"}
         self._consumer = Consumer({**SETTINGS, **group})
-        self._consumer.subscribe(["orders"])
+        self._consumer.subscribe([topic])
 
     def batches(self) -> Iterator[list[Message]]:
         """Yields the records of each half second, until SIGTERM."""

@@ -41,6 +41,7 @@ impl Logs {
                     digest: *sends.digest(send),
                     at: attempt.ended_at,
                     label: log.labeling.of_unread_record(),
+                    is_fed: false,
                     epoch: LeaderEpoch(-1),
                     origin: if attempt.is_transactional {
                         Origin::UnknownTransaction

@@ -1,0 +1,203 @@
+//! The path of one record, in words: where it was stored, who received it, and where it ended.
+
+use serde::Serialize;
+use trialog_sim_base::clock::MILLISECOND;
+
+use super::Workers;
+use crate::faults::Injected;
+use crate::history::{Attempt, ClientNo, Delivery, History, Located, Outcome, SendNo, ShareState};
+use crate::report::{counted, seconds};
+
+/// One event on a record's path. These are its fields in JSON.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Step {
+    /// `stored`, `received`, `committed`, `sent`, `acknowledged`, `failed`, `fault` or `end`.
+    pub kind: &'static str,
+    /// The end has no time.
+    pub at_ms: Option<u64>,
+    /// The event, in words.
+    pub text: String,
+}
+
+/// The deliveries of one record to the groups that work on its topic.
+#[derive(Default)]
+pub struct Trail {
+    /// The receiver and time of its first and last delivery.
+    pub deliveries: Option<[(ClientNo, u64); 2]>,
+    pub count: u64,
+    pub share_state: Option<ShareState>,
+}
+
+impl Step {
+    fn new(kind: &'static str, at: u64, text: String) -> Step {
+        Step {
+            kind,
+            at_ms: Some(at / MILLISECOND),
+            text,
+        }
+    }
+
+    pub(super) fn end(text: String) -> Step {
+        Step {
+            kind: "end",
+            at_ms: None,
+            text,
+        }
+    }
+
+    pub(super) fn describe(&self) -> String {
+        match self.at_ms {
+            Some(at) => format!("{}: {}", seconds(at * MILLISECOND), self.text),
+            None => self.text.clone(),
+        }
+    }
+}
+
+/// Adds a fault to a path, before the first step that came after it.
+pub fn insert_fault(path: &mut Vec<Step>, fault: &Injected) {
+    let step = Step::new("fault", fault.at_ns, fault.description.clone());
+    let is_later = |other: &Step| other.at_ms.is_none_or(|at| Some(at) > step.at_ms);
+    if let Some(index) = path.iter().position(is_later) {
+        path.insert(index, step);
+    }
+}
+
+/// A record is stored, received and committed. `groups` are those that work on its topic.
+pub fn of_stored(
+    history: &History,
+    located: Located<'_>,
+    groups: &[&str],
+    trail: &Trail,
+) -> Vec<Step> {
+    let Located {
+        partition,
+        log,
+        record,
+    } = located;
+    // The history copies a log only now and then, so a consumer may have the record sooner.
+    let first_delivery = trail.deliveries.map_or(u64::MAX, |[(_, at), _]| at);
+    let mut steps = vec![Step::new(
+        "stored",
+        record.at.min(first_delivery),
+        format!("stored in {} at offset {}", log.name, record.offset),
+    )];
+    let Some([_, (client, at)]) = trail.deliveries else {
+        return steps;
+    };
+    let name = &history.clients[client].name;
+    let reader = match groups {
+        [] => name.clone(),
+        [group] => format!("{name} in the group {group}"),
+        _ => format!("one or more of the groups {}", groups.join(" and ")),
+    };
+    let repeats = match trail.count {
+        0 | 1 => String::new(),
+        count => format!(", in the last of {}", counted(count, "fetch response")),
+    };
+    steps.push(Step::new(
+        "received",
+        at,
+        format!("received by {reader}{repeats}"),
+    ));
+    let reads = history.reads.partitions.get(&partition).into_iter();
+    let mut commits = reads.flat_map(|reads| reads.commits_of(client));
+    if let [group] = groups
+        && let Some(commit) =
+            commits.find(|commit| commit.offset > record.offset && commit.at >= at)
+    {
+        let text = format!("the group {group} committed offset {}", commit.offset);
+        steps.push(Step::new("committed", commit.at, text));
+    }
+    steps
+}
+
+/// A batch is sent, and has its outcome.
+pub fn of_attempt(history: &History, attempt: &Attempt) -> Vec<Step> {
+    let log = history.logs.get(attempt.partition);
+    let text = format!(
+        "sent by {} to {} on node {}, {}",
+        history.clients[attempt.client].name,
+        log.map_or("a deleted topic", |log| &log.name),
+        attempt.node,
+        match attempt.acks {
+            _ if attempt.is_transactional => "in a transaction".to_owned(),
+            -1 => "with acks=all".to_owned(),
+            acks => format!("with acks={acks}"),
+        }
+    );
+    let outcome = match attempt.outcome {
+        Outcome::Pending => None,
+        Outcome::Acknowledged(_) => Some(("acknowledged", "acknowledged".to_owned())),
+        Outcome::Rejected(code) => Some(("failed", format!("rejected with {code}"))),
+        Outcome::Disconnected => Some(("failed", "its connection closed".to_owned())),
+    };
+    let outcome = outcome.map(|(kind, text)| Step::new(kind, attempt.ended_at, text));
+    let sent = Step::new("sent", attempt.sent_at, text);
+    [sent].into_iter().chain(outcome).collect()
+}
+
+/// A send, its last retry, and the damage of this kind that followed.
+pub fn of_send(history: &History, send: SendNo, kind: &str, offset: Option<i64>) -> Vec<Step> {
+    let sends = &history.sends;
+    let mut steps = of_attempt(history, &sends.attempts[send.attempt]);
+    let retry = sends.retries.iter().rfind(|(_, first)| **first == send);
+    if let Some((retry, _)) = retry {
+        steps.extend(of_attempt(history, &sends.attempts[retry.attempt]));
+    }
+    steps.push(Step::end(match (kind, offset) {
+        ("duplicated", Some(offset)) => format!("the log has it again at offset {offset}"),
+        ("reordered", Some(offset)) => {
+            format!("the log has it at offset {offset}, behind later records")
+        }
+        (_, Some(offset)) => format!("the log does not have it at its offset {offset}"),
+        (_, None) => "the log does not have it".to_owned(),
+    }));
+    steps
+}
+
+impl Trail {
+    /// `observed_until` excludes a client without a group that reads the topic back at the end.
+    pub fn of(
+        history: &History,
+        workers: &Workers<'_>,
+        groups: &[&str],
+        located: Located<'_>,
+        observed_until: u64,
+    ) -> Trail {
+        let Located { partition, .. } = located;
+        let offset = located.record.offset;
+        let shares = history.shares.partitions.get(&partition).into_iter();
+        let mut shares = shares
+            .flatten()
+            .filter(|(name, _)| groups.contains(&name.as_str()));
+        if let Some(record) = shares.find_map(|(_, records)| records.get(&offset)) {
+            return Trail {
+                deliveries: Some(
+                    [record.first_delivered_at, record.at].map(|at| (record.client, at)),
+                ),
+                count: record.deliveries,
+                share_state: Some(record.state),
+            };
+        }
+        let readers = workers.readers(partition, groups);
+        let is_of_worker = |delivery: &&Delivery| match &readers {
+            Some(readers) => readers.contains(&delivery.client),
+            None => delivery.at <= observed_until,
+        };
+        let reads = history.reads.partitions.get(&partition).into_iter();
+        let deliveries = reads.flat_map(|reads| reads.deliveries_of(offset));
+        let deliveries = Vec::from_iter(
+            deliveries
+                .filter(is_of_worker)
+                .map(|delivery| (delivery.client, delivery.at)),
+        );
+        Trail {
+            deliveries: deliveries
+                .first()
+                .zip(deliveries.last())
+                .map(|(first, last)| [*first, *last]),
+            count: deliveries.len() as u64,
+            share_state: None,
+        }
+    }
+}
