@@ -4,7 +4,6 @@
 //! that the broker served. With the arguments `VERSION BINARY`, that release of Trialog writes the directories instead.
 
 use trialog_tests::broker::{Kind, Setup};
-use trialog_tests::cli::Cli;
 use trialog_tests::{fill, golden};
 
 fn main() {
@@ -27,7 +26,9 @@ fn main() {
         let mut broker = setup.start();
         fill::fill(&broker);
         if golden::has_group(fixture) {
-            Cli(broker.bootstrap()).text("consume librdkafka --group golden --exit --json");
+            broker
+                .cli()
+                .text("consume librdkafka --group golden --exit --json");
         }
         if *ending == "clean" {
             let text = golden::content(&mut broker.client()).expect("the content");

@@ -1,14 +1,16 @@
-//! Runs the client commands against a cluster that the test started, and other programs in the background.
+//! Runs the commands of `trialog`, most of them against a cluster that the test has started.
 
-use std::io::Write;
-use std::process::{Child, Command, Stdio};
+use std::ffi::OsStr;
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
 
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use tempfile::NamedTempFile;
 
-use crate::broker::binary;
-use crate::cluster::until;
+use crate::process::run;
+use crate::tools::binary;
+use crate::wait::{TIMEOUT, Wait};
+
+pub use crate::process::{Outcome, Process};
 
 /// The bootstrap servers for every command. Arguments are separated by single spaces.
 pub struct Cli(pub String);
@@ -41,103 +43,80 @@ impl Cli {
     pub fn json(&self, arguments: &str) -> Value {
         serde_json::from_str(&self.text(&format!("{arguments} --json"))).expect("JSON")
     }
-}
 
-/// A process whose output goes to files. Dropping it kills it, and prints its stderr if the test is failing.
-pub struct Process {
-    child: Child,
-    stdout: NamedTempFile,
-    stderr: NamedTempFile,
-}
-
-impl Process {
-    /// Starts `command` with a pipe as stdin.
-    pub fn spawn(command: &mut Command) -> Process {
-        let [stdout, stderr] = [(); 2].map(|()| NamedTempFile::new().expect("a temporary file"));
-        command.stdin(Stdio::piped());
-        command.stdout(stdout.reopen().expect("the stdout file"));
-        command.stderr(stderr.reopen().expect("the stderr file"));
-        let child = command
-            .spawn()
-            .unwrap_or_else(|error| panic!("{command:?}: {error}"));
-        Process {
-            child,
-            stdout,
-            stderr,
-        }
+    /// Runs `trialog status`, which has no `--timeout`. Its exit code says whether the cluster is healthy.
+    pub fn status(&self, flags: &[&str]) -> Outcome {
+        trialog(&[&["status", "-b", &self.0], flags].concat())
     }
 
-    /// Writes to stdin.
-    pub fn write(&mut self, input: impl AsRef<[u8]>) {
-        let stdin = self.child.stdin.as_mut().expect("stdin is open");
-        stdin
-            .write_all(input.as_ref())
-            .expect("the process reads stdin");
+    /// Returns the first status for which `holds` is true. A timeout shows the last one.
+    #[track_caller]
+    pub fn await_status(
+        &self,
+        flags: &[&str],
+        what: &str,
+        mut holds: impl FnMut(&Outcome) -> bool,
+    ) -> Outcome {
+        Wait::within(TIMEOUT).every_ms(50).until_ok(what, || {
+            let status = self.status(flags);
+            if holds(&status) {
+                Ok(status)
+            } else {
+                Err(status)
+            }
+        })
     }
 
-    /// Closes stdin, and waits for the exit code.
-    pub fn wait(&mut self) -> i32 {
-        self.child.stdin = None;
-        until("the process exits", || {
-            self.child.try_wait().expect("a child").is_some()
-        });
-        self.child
-            .wait()
-            .expect("a child")
-            .code()
-            .expect("an exit code")
-    }
-
-    /// Sends SIGTERM, and expects a clean exit.
-    pub fn stop(&mut self) {
-        assert_eq!(self.terminate(), 0);
-    }
-
-    /// Sends SIGTERM, and returns the exit code.
-    pub fn terminate(&mut self) -> i32 {
-        kill_process(Pid::from_child(&self.child), Signal::TERM).expect("a child");
-        self.wait()
-    }
-
-    /// Freezes the process while `action` runs.
-    pub fn pause_during(&self, action: impl FnOnce()) {
-        kill_process(Pid::from_child(&self.child), Signal::STOP).expect("a child");
-        action();
-        kill_process(Pid::from_child(&self.child), Signal::CONT).expect("a child");
-    }
-
-    /// Sends SIGINT, as Ctrl-C does.
-    pub fn interrupt(&self) {
-        kill_process(Pid::from_child(&self.child), Signal::INT).expect("a child");
-    }
-
-    /// Expects the process to exit with `code`, and with `message` on stderr.
-    pub fn fails(&mut self, code: i32, message: &str) {
-        assert_eq!(self.wait(), code, "expected: {message}");
-        assert!(self.stderr().contains(message), "expected: {message}");
-    }
-
-    /// Stdout so far.
-    pub fn stdout(&self) -> String {
-        read(&self.stdout)
-    }
-
-    /// Stderr so far.
-    pub fn stderr(&self) -> String {
-        read(&self.stderr)
+    /// Waits until `trialog status` succeeds.
+    #[track_caller]
+    pub fn await_health(&self) {
+        self.await_status(&[], "the cluster is healthy", |status| status.code == 0);
     }
 }
 
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        if std::thread::panicking() {
-            eprintln!("{}", self.stderr());
-        }
-    }
+/// Runs `trialog` to its end.
+pub fn trialog(arguments: &[&str]) -> Outcome {
+    Outcome::of(Command::new(binary()).args(arguments))
 }
 
-fn read(file: &NamedTempFile) -> String {
-    String::from_utf8_lossy(&std::fs::read(file).expect("the output file")).into_owned()
+/// Replays the recordings of a node, which must succeed.
+pub fn replay(recordings: impl AsRef<OsStr>) {
+    run(
+        Command::new(binary())
+            .args(["sim", "replay"])
+            .arg(recordings),
+        TIMEOUT,
+    );
+}
+
+/// The first two lines that `trialog dev` prints.
+pub struct Greeting {
+    /// The addresses of the nodes, separated by commas.
+    pub bootstrap: String,
+    /// The directory of their data.
+    pub data: String,
+}
+
+/// Starts a `trialog dev` command, and returns the moment that it has greeted. Its stdout is closed then.
+pub fn start_dev(command: &mut Command) -> (Process, Greeting) {
+    start_dev_with(command, None)
+}
+
+/// The same with another stderr than the file of the [`Process`].
+pub fn start_dev_with(command: &mut Command, stderr: Option<Stdio>) -> (Process, Greeting) {
+    let (process, stdout) = Process::spawn_piped(command, stderr);
+    let mut lines = BufReader::new(stdout).lines();
+    let mut field = |prefix: &str| {
+        let line = lines.next().expect("a line").expect("text");
+        let rest = line.strip_prefix(prefix);
+        rest.unwrap_or_else(|| panic!("no {prefix} in {line}"))
+            .to_owned()
+    };
+    let bootstrap = field("bootstrap.servers=");
+    let data = field("Data: ")
+        .split(' ')
+        .next()
+        .expect("a path")
+        .to_owned();
+    (process, Greeting { bootstrap, data })
 }

@@ -18,9 +18,10 @@ use kafka_protocol::records::{
 };
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::tls::Socket;
+use crate::wait::Wait;
 
 /// Versions that the tests speak where the version does not matter: the last ones that name topics by name.
 pub const PRODUCE: i16 = 12;
@@ -63,13 +64,9 @@ impl Client {
 
     /// Connects as soon as the broker listens, for up to `timeout`.
     pub fn connect_within(bootstrap: &str, timeout: Duration) -> io::Result<Client> {
-        let until = Instant::now() + timeout;
-        loop {
-            match Client::connect(bootstrap) {
-                Err(_) if Instant::now() < until => std::thread::sleep(Duration::from_millis(10)),
-                result => return result,
-            }
-        }
+        Wait::within(timeout)
+            .every_ms(10)
+            .retry(|| Client::connect(bootstrap))
     }
 
     /// How long a read waits.
@@ -216,30 +213,28 @@ impl Client {
                 )));
             }
         }
-        let until = Instant::now() + Duration::from_secs(30);
-        loop {
-            let metadata = self.metadata()?;
-            let topic = metadata
-                .topics
-                .iter()
-                .find(|t| t.name.as_ref().is_some_and(|n| n.0.as_str() == name));
-            let led = topic.map_or(0, |t| {
-                t.partitions
-                    .iter()
-                    .filter(|p| p.error_code == 0 && p.leader_id.0 >= 0)
-                    .count()
+        // An error of the connection ends the wait.
+        let outcome =
+            Wait::within(Duration::from_secs(30)).poll(|| match self.is_led(name, partitions) {
+                Ok(false) => None,
+                result => Some(result.map(drop)),
             });
-            // A broker may report a leader a moment before it has opened the log.
-            if led == partitions as usize && self.all_open(name, partitions)? {
-                return Ok(());
-            }
-            if Instant::now() > until {
-                return Err(malformed(format!(
-                    "{led} of {partitions} partitions of {name} have a leader"
-                )));
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        outcome.unwrap_or_else(|| Err(malformed(format!("a partition of {name} has no leader"))))
+    }
+
+    fn is_led(&mut self, name: &str, partitions: i32) -> io::Result<bool> {
+        let topics = self.metadata()?.topics.into_iter();
+        let named = topics.filter(|topic| {
+            topic
+                .name
+                .as_ref()
+                .is_some_and(|found| found.as_str() == name)
+        });
+        let led = named
+            .flat_map(|topic| topic.partitions)
+            .filter(|partition| partition.error_code == 0 && partition.leader_id.0 >= 0);
+        // A broker may report a leader a moment before it has opened the log.
+        Ok(led.count() == partitions as usize && self.all_open(name, partitions)?)
     }
 
     fn all_open(&mut self, topic: &str, partitions: i32) -> io::Result<bool> {
@@ -256,18 +251,16 @@ impl Client {
         let body = InitProducerIdRequest::default()
             .with_transactional_id(None)
             .with_transaction_timeout_ms(60_000);
-        let until = Instant::now() + Duration::from_secs(10);
-        loop {
-            let response = self.call(4, &body)?;
-            match response.error_code {
-                0 => return Ok((response.producer_id.0, response.producer_epoch)),
-                14 if Instant::now() < until => std::thread::sleep(Duration::from_millis(20)),
-                error => {
-                    return Err(malformed(format!(
-                        "InitProducerId was answered with error {error}"
-                    )));
-                }
-            }
+        let result = Wait::within(Duration::from_secs(10)).retry(|| match self.call(4, &body) {
+            Ok(response) if response.error_code == 14 => Err(response),
+            result => Ok(result),
+        });
+        let response = result.unwrap_or_else(Ok)?;
+        match response.error_code {
+            0 => Ok((response.producer_id.0, response.producer_epoch)),
+            error => Err(malformed(format!(
+                "InitProducerId was answered with error {error}"
+            ))),
         }
     }
 
@@ -456,7 +449,7 @@ pub const PLAIN: Producer = Producer {
 
 /// One batch of values, without keys.
 pub fn batch(values: &[Vec<u8>], producer: Producer, compression: Compression) -> Bytes {
-    encoded(values, now(), producer, false, compression)
+    encoded(values, now_ms(), producer, false, compression)
 }
 
 /// The same with a timestamp of its own, not compressed.
@@ -466,10 +459,11 @@ pub fn batch_at(timestamp: i64, values: &[Vec<u8>], producer: Producer) -> Bytes
 
 /// The same as a part of a transaction, not compressed.
 pub fn transactional_batch(values: &[Vec<u8>], producer: Producer) -> Bytes {
-    encoded(values, now(), producer, true, Compression::None)
+    encoded(values, now_ms(), producer, true, Compression::None)
 }
 
-fn now() -> i64 {
+/// The clock that the nodes use too, in ms since the epoch.
+pub fn now_ms() -> i64 {
     std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
         .expect("after 1970")

@@ -3,17 +3,16 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::thread;
-use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 
-use crate::broker::{self, Broker, Kind, Setup, free_port};
+use crate::broker::{self, Broker, Kind, Setup, free_address};
+use crate::cli::Cli;
 use crate::client::Client;
 use crate::links::Links;
 
-/// The slowest machine does anything within it.
-pub const TIMEOUT: Duration = Duration::from_secs(120);
+pub use crate::wait::{TIMEOUT, until};
+
 /// All clusters here start with so many brokers.
 pub const NODES: usize = 3;
 
@@ -123,7 +122,7 @@ impl Cluster {
         let mut voters = Vec::new();
         let linked = setups.into_iter().zip(1..).map(|(setup, node)| {
             let (clients, controllers) = (setup.bootstrap(), setup.controllers());
-            let brokers = format!("127.0.0.1:{}", free_port());
+            let brokers = free_address();
             voters.push(link(node, &controllers));
             let listeners =
                 format!("PLAINTEXT://{clients},BROKERS://{brokers},CONTROLLER://{controllers}");
@@ -174,18 +173,7 @@ impl Cluster {
 
     /// Starts these nodes together. Returns those that have exited or do not serve, each with the end of its log.
     pub fn try_start(&mut self, nodes: &[usize]) -> Vec<(usize, String)> {
-        let setups = &self.setups;
-        let results = thread::scope(|scope| {
-            let starts = nodes
-                .iter()
-                .map(|at| scope.spawn(|| setups[*at].try_start(TIMEOUT)));
-            let starts = Vec::from_iter(starts);
-            Vec::from_iter(
-                starts
-                    .into_iter()
-                    .map(|start| start.join().expect("no panic")),
-            )
-        });
+        let results = broker::try_start_together(nodes.iter().map(|at| &self.setups[*at]));
         let mut failures = Vec::new();
         for (at, result) in nodes.iter().zip(results) {
             match result {
@@ -217,16 +205,13 @@ impl Cluster {
 
     /// As an operator stops it.
     pub fn stop(&mut self, at: usize) {
-        let (status, _) = self.running(at).stop();
-        assert!(status.success(), "node {at}: {status}");
+        self.running(at).stop_cleanly();
         self.brokers[at] = None;
     }
 
     /// SIGSTOP or SIGCONT.
     pub fn signal(&mut self, at: usize, signal: Signal) {
-        let pid = i32::try_from(self.running(at).pid()).expect("a process id");
-        let pid = Pid::from_raw(pid).expect("a process id");
-        kill_process(pid, signal).expect("it runs");
+        self.running(at).signal(signal);
     }
 
     /// The processes of all running nodes.
@@ -256,6 +241,11 @@ impl Cluster {
     /// Where clients connect to each node.
     pub fn bootstraps(&self) -> Vec<String> {
         self.setups[..NODES].iter().map(Setup::bootstrap).collect()
+    }
+
+    /// The client commands for all nodes.
+    pub fn cli(&self) -> Cli {
+        Cli(self.bootstraps().join(","))
     }
 
     fn brokers_seen_by(&self, at: usize) -> usize {
@@ -304,23 +294,5 @@ fn setups(kind: Kind, home: &Path, data: &Path, properties: &[(&str, &str)]) -> 
 fn setup(kind: Kind, home: &Path, data: &Path, properties: &[(&str, &str)], id: usize) -> Setup {
     let id = id.to_string();
     let setup = Setup::new(kind, &home.join(&id), &data.join(&id));
-    let with = |setup: Setup, (name, value): &(&str, &str)| setup.with(name, value);
-    properties.iter().fold(setup.with("node.id", &id), with)
-}
-
-/// Waits until it `holds`; panics after [`TIMEOUT`].
-pub fn until(what: &str, holds: impl FnMut() -> bool) {
-    until_within(TIMEOUT, what, holds);
-}
-
-/// Like [`until`], with another timeout.
-pub fn until_within(timeout: Duration, what: &str, mut holds: impl FnMut() -> bool) {
-    let end = Instant::now() + timeout;
-    while !holds() {
-        assert!(
-            Instant::now() < end,
-            "timed out after {timeout:?} waiting until {what}"
-        );
-        thread::sleep(Duration::from_millis(20));
-    }
+    setup.with("node.id", &id).with_all(properties)
 }

@@ -12,7 +12,7 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
 };
 
 use crate::client::{Client, text};
-use crate::cluster::until;
+use crate::wait::until;
 
 /// Broker properties with which the cleaner starts on any dirty segment within 50 ms.
 pub const EAGER_CLEANER: [(&str, &str); 2] = [

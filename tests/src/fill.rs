@@ -5,6 +5,7 @@
 
 use crate::broker::{Broker, java};
 use crate::client::{Client, PLAIN, Producer, batch, batch_at, text};
+use crate::process::Process;
 use bytes::Bytes;
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::delete_records_request::{
@@ -15,7 +16,6 @@ use kafka_protocol::records::Compression;
 use rdkafka::config::ClientConfig;
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
-use std::process::Stdio;
 use std::time::Duration;
 
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
@@ -89,7 +89,7 @@ fn console_producer(broker: &Broker, client: &mut Client, codec: &str) {
     ] {
         command.args(["--reader-property", property]);
     }
-    let mut child = command.stdin(Stdio::piped()).spawn().expect("java runs");
+    let mut child = Process::spawn(&mut command);
     let lines: String = (0..30)
         .map(|n| {
             format!(
@@ -103,9 +103,8 @@ fn console_producer(broker: &Broker, client: &mut Client, codec: &str) {
             )
         })
         .collect();
-    std::io::Write::write_all(&mut child.stdin.take().expect("a pipe"), lines.as_bytes())
-        .expect("lines for the producer");
-    assert!(child.wait().expect("java ends").success());
+    child.write(lines);
+    assert_eq!(child.wait(), 0);
 }
 
 fn key(n: usize) -> String {

@@ -29,6 +29,7 @@ pub mod golden;
 pub mod guide;
 #[cfg(feature = "processes")]
 pub mod layout;
+pub mod ledger;
 #[cfg(feature = "processes")]
 pub mod links;
 #[cfg(feature = "processes")]
@@ -36,6 +37,10 @@ pub mod load;
 pub mod memory_disk;
 #[cfg(feature = "processes")]
 pub mod metrics;
+#[cfg(feature = "processes")]
+pub mod ports;
+#[cfg(feature = "processes")]
+pub mod process;
 pub mod reference;
 #[cfg(feature = "processes")]
 pub mod sasl;
@@ -49,4 +54,7 @@ pub mod tls;
 #[cfg(feature = "processes")]
 pub mod tmpfs;
 #[cfg(feature = "processes")]
+pub mod tools;
+#[cfg(feature = "processes")]
 pub mod transactional;
+pub mod wait;

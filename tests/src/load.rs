@@ -5,6 +5,8 @@
 //! acknowledged.
 
 use crate::client::{Client, PLAIN, PRODUCE, Producer, batch, produce_request};
+use crate::ledger::{Ledger, Records, Verdict};
+use crate::wait::{TIMEOUT, Wait};
 use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::records::Compression;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -18,9 +20,6 @@ const IN_FLIGHT: usize = 4;
 /// Kafka's error codes that an idempotent writer meets.
 const DUPLICATE_SEQUENCE_NUMBER: i16 = 46;
 
-/// Where a value is: partition and offset.
-pub type Position = (i32, i64);
-
 /// One writer of one partition.
 #[derive(Clone, Debug)]
 struct Writer {
@@ -32,38 +31,15 @@ struct Writer {
     pending: VecDeque<(u64, u64)>,
 }
 
-/// The values that were acknowledged or read.
-#[derive(Clone, Debug, Default)]
-struct Ledger {
-    /// Acknowledged values, by position. A duplicate that was acknowledged without an offset is not here.
-    acknowledged: BTreeMap<Position, String>,
-    acknowledged_somewhere: BTreeSet<String>,
-    seen: BTreeMap<Position, String>,
-    complaints: Vec<String>,
-}
-
 /// A topic under load.
 pub struct Load {
     topic: String,
     partitions: i32,
     writers: Vec<Mutex<Writer>>,
-    ledger: Mutex<Ledger>,
+    ledger: Mutex<Ledger<String>>,
     acknowledged: AtomicU64,
     requests: AtomicU64,
     stop: AtomicBool,
-}
-
-/// The verdict over everything so far.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Verdict {
-    /// Values whose acknowledgement was received.
-    pub acknowledged: usize,
-    /// Records found.
-    pub found: usize,
-    /// Acknowledged values that were not found where they were promised to be.
-    pub lost: usize,
-    /// Everything that must not be, in words (lost values too; at most a few of a kind).
-    pub complaints: Vec<String>,
 }
 
 fn value(writer: usize, n: u64) -> Vec<u8> {
@@ -125,6 +101,13 @@ impl Load {
     /// Acknowledged values so far.
     pub fn acknowledged(&self) -> u64 {
         self.acknowledged.load(Ordering::Relaxed)
+    }
+
+    /// Waits until more than `before` values are acknowledged. It returns after the timeout too,
+    /// because a panic within [`Load::run`] would leave the writers running: check the count afterwards.
+    pub fn await_acknowledgement(&self, before: u64) {
+        let wait = Wait::within(TIMEOUT).every_ms(1);
+        wait.poll(|| (self.acknowledged() > before).then_some(()));
     }
 
     /// Requests whose values were acknowledged so far.
@@ -237,35 +220,23 @@ impl Load {
         let mut ledger = self.ledger.lock().expect("the ledger");
         for n in 0..count {
             let name = name_of(&value(writer.number, first + n));
-            if let Some(offset) = offset {
-                ledger
-                    .acknowledged
-                    .insert((writer.partition, offset + n as i64), name.clone());
+            match offset {
+                Some(offset) => ledger.acknowledge((writer.partition, offset + n as i64), name),
+                None => ledger.acknowledge_somewhere(name),
             }
-            ledger.acknowledged_somewhere.insert(name);
         }
         self.acknowledged.fetch_add(count, Ordering::Relaxed);
         self.requests.fetch_add(1, Ordering::Relaxed);
     }
 
     fn complain(&self, what: String) {
-        self.ledger
-            .lock()
-            .expect("the ledger")
-            .complaints
-            .push(what);
+        self.ledger.lock().expect("the ledger").complain(what);
     }
 
     fn saw(&self, partition: i32, records: &[(i64, String)]) {
         let mut ledger = self.ledger.lock().expect("the ledger");
         for (offset, name) in records {
-            let before = ledger.seen.insert((partition, *offset), name.clone());
-            if let Some(before) = before.filter(|before| before != name) {
-                ledger.complaints.push(format!(
-                    "{}-{partition} at {offset}: a reader saw {before}, and later {name}",
-                    self.topic
-                ));
-            }
+            ledger.deliver((partition, *offset), name.clone());
         }
     }
 
@@ -316,7 +287,7 @@ impl Load {
 
     /// Reads everything, and compares it with the values that were acknowledged or read.
     pub fn check(&self, client: &mut Client) -> Verdict {
-        let mut found: BTreeMap<Position, String> = BTreeMap::new();
+        let mut found: Records<String> = BTreeMap::new();
         let mut complaints = Vec::new();
         for partition in 0..self.partitions {
             match client.read_all(&self.topic, partition) {
@@ -339,7 +310,6 @@ impl Load {
             }
         }
         let ledger = self.ledger.lock().expect("the ledger");
-        complaints.extend(ledger.complaints.iter().cloned());
         let idempotent: BTreeSet<usize> = self
             .writers
             .iter()
@@ -418,54 +388,13 @@ impl Loads {
     }
 }
 
-/// The checker's rules, as a pure function of the ledger and the records found.
+/// The ledger's verdict, and the rules for the order of each writer's values.
 fn compare(
-    ledger: &Ledger,
-    found: &BTreeMap<Position, String>,
+    ledger: &Ledger<String>,
+    found: &Records<String>,
     idempotent: &BTreeSet<usize>,
 ) -> Verdict {
-    let mut verdict = Verdict {
-        acknowledged: ledger.acknowledged_somewhere.len(),
-        found: found.len(),
-        ..Verdict::default()
-    };
-    let values: BTreeSet<&String> = found.values().collect();
-    let mut lost: BTreeSet<&String> = ledger
-        .acknowledged_somewhere
-        .iter()
-        .filter(|name| !values.contains(name))
-        .collect();
-    let mut moved = Vec::new();
-    for (position, name) in &ledger.acknowledged {
-        match found.get(position) {
-            Some(there) if there == name => {}
-            Some(there) => {
-                lost.insert(name);
-                moved.push(format!(
-                    "{position:?} was promised to {name} and holds {there}"
-                ));
-            }
-            None => drop(lost.insert(name)),
-        }
-    }
-    verdict.lost = lost.len();
-    if !lost.is_empty() {
-        let some: Vec<&&String> = lost.iter().take(5).collect();
-        verdict.complaints.push(format!(
-            "{} of {} acknowledged values are lost: {some:?} …",
-            lost.len(),
-            verdict.acknowledged
-        ));
-    }
-    verdict.complaints.extend(moved.into_iter().take(5));
-    let gone = ledger
-        .seen
-        .iter()
-        .filter(|(position, _)| !found.contains_key(position));
-    verdict.complaints.extend(
-        gone.take(5)
-            .map(|((p, o), name)| format!("a reader saw {name} at {p}/{o}, and it is gone")),
-    );
+    let mut verdict = ledger.check(found);
     let mut last: BTreeMap<usize, u64> = BTreeMap::new();
     let mut ends: BTreeMap<i32, i64> = BTreeMap::new();
     let mut wrong = Vec::new();
@@ -501,7 +430,7 @@ fn compare(
 mod tests {
     use super::*;
 
-    fn positions(names: &[&str]) -> BTreeMap<Position, String> {
+    fn positions(names: &[&str]) -> Records<String> {
         names
             .iter()
             .enumerate()
@@ -509,15 +438,15 @@ mod tests {
             .collect()
     }
 
-    fn ledger_of(names: &[&str]) -> Ledger {
-        Ledger {
-            acknowledged: positions(names),
-            acknowledged_somewhere: names.iter().map(|n| (*n).to_owned()).collect(),
-            ..Ledger::default()
+    fn ledger_of(names: &[&str]) -> Ledger<String> {
+        let mut ledger = Ledger::default();
+        for (position, name) in positions(names) {
+            ledger.acknowledge(position, name);
         }
+        ledger
     }
 
-    fn complaints(ledger: &Ledger, found: &[&str], idempotent: &[usize]) -> Vec<String> {
+    fn complaints(ledger: &Ledger<String>, found: &[&str], idempotent: &[usize]) -> Vec<String> {
         compare(
             ledger,
             &positions(found),
@@ -584,10 +513,10 @@ mod tests {
 
     #[test]
     fn what_a_reader_saw_must_stay() {
-        let ledger = Ledger {
-            seen: positions(&["0-0", "0-1"]),
-            ..Ledger::default()
-        };
+        let mut ledger = Ledger::default();
+        for (position, name) in positions(&["0-0", "0-1"]) {
+            ledger.deliver(position, name);
+        }
         assert_eq!(complaints(&ledger, &["0-0"], &[]).len(), 1);
         assert_eq!(
             complaints(&ledger, &["0-0", "0-1"], &[]),

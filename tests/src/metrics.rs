@@ -4,9 +4,9 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use crate::broker::{Broker, Kind, Setup, free_port};
-use crate::cli::Cli;
+use crate::broker::{Broker, Kind, Setup};
 use crate::reference::UPDATE_COMMAND;
+use crate::wait::until;
 
 /// Sends a GET request. Returns the status and body, or `None` if the server does not respond.
 pub fn get(address: &str, path: &str) -> Option<(u16, String)> {
@@ -28,43 +28,42 @@ pub fn status(address: &str, path: &str) -> Option<u16> {
     get(address, path).map(|(status, _)| status)
 }
 
-/// A single node with a metrics endpoint.
-pub struct MonitoredNode {
-    /// The process.
-    pub broker: Broker,
-    /// The endpoint's address.
-    pub address: String,
-    _home: tempfile::TempDir,
+/// The body of `/metrics`.
+pub fn scrape(address: &str) -> String {
+    let (status, body) = get(address, "/metrics").expect("a response");
+    assert_eq!(status, 200, "{body}");
+    body
 }
 
-impl MonitoredNode {
-    /// Formats and starts the node.
-    pub fn start() -> MonitoredNode {
-        let home = tempfile::tempdir().expect("a directory");
-        let address = format!("127.0.0.1:{}", free_port());
-        let setup = Setup::new(Kind::Trialog, home.path(), &home.path().join("data"))
-            .with("offsets.topic.num.partitions", "2")
-            .with_arguments(&["--metrics", &address]);
-        setup.format();
-        MonitoredNode {
-            broker: setup.start(),
-            address,
-            _home: home,
-        }
-    }
+/// The value of a series in a scrape. `series` includes the labels.
+pub fn value(scrape: &str, series: &str) -> Option<f64> {
+    let mut lines = scrape.lines();
+    lines.find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
+}
 
-    /// The body of `/metrics`.
-    pub fn scrape(&self) -> String {
-        let (status, body) = get(&self.address, "/metrics").expect("a response");
-        assert_eq!(status, 200, "{body}");
-        body
-    }
+/// The present value of a series, if the endpoint responds and has it.
+pub fn read(address: &str, series: &str) -> Option<f64> {
+    value(&get(address, "/metrics")?.1, series)
+}
+
+/// Waits until a series has this value.
+#[track_caller]
+pub fn await_value(address: &str, series: &str, expected: f64) {
+    until(&format!("{series} is {expected}"), || {
+        read(address, series) == Some(expected)
+    });
+}
+
+/// Formats and starts a single node with a metrics endpoint.
+pub fn start_monitored_node() -> Broker {
+    let setup = Setup::temporary(Kind::Trialog).with("offsets.topic.num.partitions", "2");
+    setup.with_metrics().format_and_start()
 }
 
 /// The text of `docs/metrics.md`, from a scrape of a node that has a topic and a group.
 pub fn reference() -> String {
-    let node = MonitoredNode::start();
-    let cli = Cli(node.broker.bootstrap());
+    let node = start_monitored_node();
+    let cli = node.cli();
     cli.pipe("produce t", "record");
     cli.text("consume t -g g -e");
     cli.text("group reset s --share --topic t --to start");

@@ -7,8 +7,8 @@ use trialog_core::wire::{self, ErrorCode, Request};
 
 use crate::authorization::message;
 use crate::client::Client;
-use crate::cluster::until;
 use crate::transactional::call;
+use crate::wait::until;
 
 /// The acknowledgement of a processed record.
 pub const ACCEPT: i8 = 1;

@@ -10,8 +10,8 @@ use trialog_core::wire::{
 };
 
 use crate::client::Client;
-use crate::cluster::until;
 use crate::transactional::call;
+use crate::wait::until;
 
 /// A topology that only reads `source`.
 pub fn stateless(source: &'static str) -> Topology {

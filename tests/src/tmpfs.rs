@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::broker;
-use crate::cluster::TIMEOUT;
+use crate::wait::TIMEOUT;
 
 /// A mounted tmpfs. Drop it after the nodes that use it.
 pub struct Tmpfs(PathBuf);

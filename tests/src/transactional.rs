@@ -10,7 +10,7 @@ use trialog_core::wire::batch::{
 use trialog_core::wire::{self, ErrorCode, Request, Str};
 
 use crate::client::Client;
-use crate::cluster::until;
+use crate::wait::until_some;
 
 macro_rules! message {
     ($($path:ident)::+ { $($field:ident $(: $value:expr)?),* $(,)? }) => {
@@ -48,14 +48,11 @@ fn settle<R: Request>(
     request: &R,
     error_of: impl Fn(&R::Response) -> ErrorCode,
 ) -> (ErrorCode, R::Response) {
-    let mut last = None;
-    until(&format!("{:?} has a lasting result", R::API), || {
+    until_some(&format!("{:?} has a lasting result", R::API), || {
         let response = call(client, version, request);
         let error = error_of(&response);
-        last = Some((error, response));
-        !TRANSIENT.contains(&error)
-    });
-    last.expect("a response")
+        (!TRANSIENT.contains(&error)).then_some((error, response))
+    })
 }
 
 /// Connects to the coordinator of a group (0) or of a transactional id (1).

@@ -15,6 +15,7 @@ use kafka_protocol::messages::{
 };
 use trialog_tests::broker::{Kind, Setup};
 use trialog_tests::client::{Client, text};
+use trialog_tests::wait::until;
 
 use crate::Line;
 
@@ -65,11 +66,10 @@ fn await_coordinator(client: &mut Client, group: &GroupId) {
     let find = FindCoordinatorRequest::default().with_key(group.0.clone());
     let beat = HeartbeatRequest::default().with_group_id(group.clone());
     // 25: it knows that there is no such member.
-    while client.call(3, &find).expect("an answer").error_code != 0
-        || client.call(3, &beat).expect("an answer").error_code != 25
-    {
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    until("the coordinator serves", || {
+        client.call(3, &find).expect("a response").error_code == 0
+            && client.call(3, &beat).expect("a response").error_code == 25
+    });
 }
 
 fn connect(bootstrap: &str) -> Vec<Client> {

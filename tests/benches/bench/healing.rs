@@ -21,7 +21,7 @@ use trialog_core::wire::incremental_alter_configs_request::{
 use trialog_core::wire::{self, BrokerHeartbeatRequest, ErrorCode, Request};
 use trialog_tests::broker::{Broker, CLUSTER_ID, Kind, Setup};
 use trialog_tests::client::Client;
-use trialog_tests::cluster::until;
+use trialog_tests::wait::until;
 
 use crate::Line;
 use crate::metrics::quantile;

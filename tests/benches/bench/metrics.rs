@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use kafka_protocol::records::Compression;
 use trialog_tests::broker::{Broker, Kind, Setup};
 use trialog_tests::client::{Client, PLAIN, PRODUCE, batch, produce_request};
-use trialog_tests::metrics::MonitoredNode;
+use trialog_tests::metrics::start_monitored_node;
 
 use crate::Line;
 
@@ -17,8 +17,8 @@ const SCRAPES: u32 = 20;
 
 /// Takes about 40 s.
 pub fn measure() -> Vec<Line> {
-    let node = MonitoredNode::start();
-    let mut lines = counting(&node.broker);
+    let node = start_monitored_node();
+    let mut lines = counting(&node);
     lines.extend(scraping(&node));
     lines
 }
@@ -88,8 +88,8 @@ pub fn precise_cpu_seconds(broker: &Broker) -> f64 {
     nanoseconds.sum::<f64>() / 1e9
 }
 
-fn scraping(node: &MonitoredNode) -> Vec<Line> {
-    let mut client = node.broker.client();
+fn scraping(node: &Broker) -> Vec<Line> {
+    let mut client = node.client();
     for topic in 0..10 {
         client
             .create_topic(&format!("wide-{topic}"), 1000, &[])
@@ -98,9 +98,9 @@ fn scraping(node: &MonitoredNode) -> Vec<Line> {
     let idle = latencies_during(&mut client, || std::thread::sleep(Duration::from_secs(2)));
     let scrape_all = || (0..SCRAPES).for_each(|_| drop(node.scrape()));
     let scraped = latencies_during(&mut client, scrape_all);
-    let cpu = node.broker.cpu_seconds();
+    let cpu = node.cpu_seconds();
     scrape_all();
-    let cpu_ms = (node.broker.cpu_seconds() - cpu) * 1e3 / f64::from(SCRAPES);
+    let cpu_ms = (node.cpu_seconds() - cpu) * 1e3 / f64::from(SCRAPES);
     let mut lines = vec![
         Line::new("scrape of 10,000 partitions", "CPU ms", cpu_ms),
         Line::new(

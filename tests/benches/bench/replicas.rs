@@ -12,7 +12,8 @@ use kafka_protocol::messages::{
 use kafka_protocol::records::Compression;
 use trialog_tests::broker::Kind;
 use trialog_tests::client::{Client, PLAIN, batch, text};
-use trialog_tests::cluster::{Cluster, NODES, until};
+use trialog_tests::cluster::{Cluster, NODES};
+use trialog_tests::wait::until;
 
 use crate::Line;
 

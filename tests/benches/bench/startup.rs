@@ -1,11 +1,11 @@
 //! How long a broker takes to start, to stop and to recover, with nothing and with many partitions.
 
-use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use kafka_protocol::records::Compression;
 use trialog_tests::broker::{Kind, Setup, binary};
+use trialog_tests::cli::start_dev;
 use trialog_tests::client::{Client, PLAIN, batch};
 
 use crate::Line;
@@ -49,21 +49,14 @@ pub fn measure() -> Vec<Line> {
 fn first_produce() -> f64 {
     let began = Instant::now();
     let mut command = Command::new(binary());
-    command.args(["dev", "--port", "0"]).stderr(Stdio::null());
-    let mut dev = command.stdout(Stdio::piped()).spawn().expect("it starts");
-    let mut out = BufReader::new(dev.stdout.take().expect("a pipe"));
-    let mut line = String::new();
-    out.read_line(&mut line).expect("text");
-    let address = line.trim_end().strip_prefix("bootstrap.servers=");
-    let mut client = Client::connect(address.expect("the address first")).expect("it listens");
+    let (mut dev, greeting) = start_dev(command.args(["dev", "--port", "0"]));
+    let mut client = Client::connect(&greeting.bootstrap).expect("it listens");
     client.create_topic("first", 1, &[]).expect("a topic");
     let record = batch(&[b"hello".to_vec()], PLAIN, Compression::None);
     let produced = client.produce("first", 0, -1, record);
     assert_eq!(produced.expect("an answer"), (0, 0));
     let took = began.elapsed().as_secs_f64();
-    let pid = rustix::process::Pid::from_child(&dev);
-    rustix::process::kill_process(pid, rustix::process::Signal::INT).expect("our child");
-    dev.wait().expect("it ends");
+    dev.stop();
     took
 }
 

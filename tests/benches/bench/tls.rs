@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use kafka_protocol::records::Compression;
 use rustix::event::{Timespec, epoll};
-use trialog_tests::broker::{Broker, Kind, Setup, free_port};
+use trialog_tests::broker::{Broker, Kind, Setup, free_address};
 use trialog_tests::client::{Client, PLAIN, batch, text};
-use trialog_tests::cluster::until;
 use trialog_tests::tls;
+use trialog_tests::wait::{Wait, until};
 use trialog_tls::Context;
 
 use crate::Line;
@@ -147,10 +147,7 @@ fn start(
     protocol: &str,
     properties: &[(&str, &str)],
 ) -> (tempfile::TempDir, Broker, String) {
-    let (home, address) = (
-        tempfile::tempdir().expect("a home"),
-        format!("127.0.0.1:{}", free_port()),
-    );
+    let (home, address) = (tempfile::tempdir().expect("a home"), free_address());
     let setup = Setup::new(kind, home.path(), &home.path().join("data")).measured();
     let setup = tls::with_stores(setup).with_listener("SECURE", protocol, &address);
     let setup = properties
@@ -273,9 +270,9 @@ fn under_load(
         done.store(true, Ordering::Relaxed);
         (latencies, rate, files as f64)
     });
-    while open_files() > IDLE_SOCKETS / 10 {
-        thread::sleep(Duration::from_millis(100));
-    }
+    Wait::SLOW.until("the broker has closed the sockets", || {
+        open_files() <= IDLE_SOCKETS / 10
+    });
     result
 }
 

@@ -8,9 +8,9 @@ use trialog_core::wire::{self, ErrorCode, Request, Str};
 use super::principals::{self, code::ANY};
 use super::{admin, groups, records, share};
 use crate::client::Client;
-use crate::cluster::until;
 use crate::streams;
 use crate::transactional::call;
+use crate::wait::until;
 
 /// Topics, groups and transactional ids: with and without rights, existing and missing.
 pub const NAMES: [&str; 4] = ["ok-present", "no-present", "ok-missing", "no-missing"];

@@ -2,6 +2,7 @@
 
 use super::{Pair, Side};
 use crate::client::text;
+use crate::wait::until;
 use kafka_protocol::messages::describe_configs_request::{
     DescribeConfigsRequest, DescribeConfigsResource,
 };
@@ -174,16 +175,13 @@ fn resources(pair: &mut Pair) {
     pair.both(|side| {
         side.client().call(1, &alter)?;
         // Kafka's broker learns of the change after its controller has responded.
-        for _ in 0..1000 {
+        until("all resources are listed", || {
             let all = side
                 .client()
-                .call(1, &ListConfigResourcesRequest::default())?;
-            if all.config_resources.len() >= 5 {
-                return Ok(());
-            }
-            std::thread::sleep(std::time::Duration::from_millis(20));
-        }
-        Err(std::io::Error::other("a resource is never listed"))
+                .call(1, &ListConfigResourcesRequest::default());
+            all.expect("a response").config_resources.len() >= 5
+        });
+        Ok(())
     });
     for types in [&[][..], &[2], &[4, 32, 4], &[8, 16], &[2, 99], &[0]] {
         pair.every_version(&format!("ListConfigResources {types:?}"), |_, version| {

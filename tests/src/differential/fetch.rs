@@ -1,6 +1,7 @@
 //! Fetch, with and without sessions.
 
 use super::{Pair, Side, four_batches, name, records};
+use crate::wait::until;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{BrokerId, DeleteTopicsRequest, FetchRequest, FetchResponse};
 use kafka_protocol::protocol::VersionRange;
@@ -378,14 +379,9 @@ fn delete(side: &mut Side) -> std::io::Result<()> {
     let response = side.client().call(5, &request)?;
     assert_eq!(response.responses[0].error_code, 0);
     // The partitions may still be served until the metadata shows the deletion.
-    while side
-        .client()
-        .metadata()?
-        .topics
-        .iter()
-        .any(|topic| topic.name.as_ref().is_some_and(|name| name.as_str() == "t"))
-    {
-        std::thread::sleep(std::time::Duration::from_millis(20));
-    }
+    until("the topic is gone", || {
+        let topics = side.client().metadata().expect("a response").topics;
+        topics.iter().all(|topic| topic.name != Some(name("t")))
+    });
     Ok(())
 }

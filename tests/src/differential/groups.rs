@@ -2,6 +2,7 @@
 
 use super::{Pair, Side, comparable, name};
 use crate::client::text;
+use crate::wait::until;
 use bytes::Bytes;
 use kafka_protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
@@ -18,7 +19,6 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::Request;
 use std::fmt::Debug;
 use std::io;
-use std::time::{Duration, Instant};
 
 /// Groups are tried without the wait for further members.
 pub const PROPERTIES: &[(&str, &str)] = &[
@@ -41,17 +41,13 @@ fn group(name: &str) -> GroupId {
 /// Waits until groups are served.
 fn prepare(side: &mut Side) -> io::Result<()> {
     side.client().create_topic("t", 3, &[])?;
-    let started = Instant::now();
-    while started.elapsed() < Duration::from_secs(60) {
-        let find = FindCoordinatorRequest::default().with_coordinator_keys(vec![text("g")]);
-        side.client().call(4, &find)?;
-        let beat = heartbeat("nobody", "x", 1);
-        if side.client().call(4, &beat)?.error_code == UNKNOWN_MEMBER_ID {
-            return Ok(());
-        }
-        std::thread::sleep(Duration::from_millis(100));
-    }
-    Err(io::Error::other("groups are not served"))
+    let find = FindCoordinatorRequest::default().with_coordinator_keys(vec![text("g")]);
+    let beat = heartbeat("nobody", "x", 1);
+    until("groups are served", || {
+        side.client().call(4, &find).expect("a response");
+        side.client().call(4, &beat).expect("a response").error_code == UNKNOWN_MEMBER_ID
+    });
+    Ok(())
 }
 
 fn join(of: &str, member: &str, protocols: &[&str]) -> JoinGroupRequest {

@@ -7,13 +7,13 @@ use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use serde_json::Value;
-use trialog_tests::broker::{Broker, Kind, Setup, binary, free_port, run};
-use trialog_tests::cli::Process;
-use trialog_tests::cluster::{TIMEOUT, until};
+use trialog_tests::broker::{Broker, Kind, Setup, free_address, run};
+use trialog_tests::cli::{self, Process};
 use trialog_tests::compaction::{
     self, EAGER_CLEANER, closed_bytes, closed_segments, survivors, wait_until_clean,
 };
 use trialog_tests::metrics;
+use trialog_tests::wait::{TIMEOUT, until};
 
 const TOPIC: &str = "prices";
 const KEY_PREFIX: &str = "private-key-";
@@ -89,13 +89,11 @@ fn assert_times_are_kept(data: &Path, times: &BTreeMap<i64, SystemTime>) {
 }
 
 fn metric(address: &str, name: &str) -> f64 {
-    let (_, body) = metrics::get(address, "/metrics").expect("a response");
-    let value = |line: &str| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok();
-    body.lines().find_map(value).expect(name)
+    metrics::value(&metrics::scrape(address), name).expect(name)
 }
 
 fn log_event(node: &Broker, name: &str) -> Option<Value> {
-    let log = fs::read_to_string(node.log_path()).expect("the log");
+    let log = node.log();
     let mut events = log.lines().flat_map(serde_json::from_str::<Value>);
     events.find(|event| event["event"] == name)
 }
@@ -123,8 +121,7 @@ fn assert_pass_is_reported(node: &Broker, address: &str, clean_end: i64, sizes: 
 }
 
 fn assert_replays_without_keys(recordings: &Path) {
-    let mut replay = Command::new(binary());
-    run(replay.args(["sim", "replay"]).arg(recordings), TIMEOUT);
+    cli::replay(recordings);
     for entry in fs::read_dir(recordings).expect("the recordings") {
         let path = entry.expect("an entry").path();
         let recording = fs::read(&path).expect("a recording");
@@ -138,7 +135,7 @@ fn assert_replays_without_keys(recordings: &Path) {
 fn a_compacted_topic_shrinks_and_keeps_the_latest_record_of_each_key() {
     let home = tempfile::tempdir().expect("a home");
     let (data, recordings) = (home.path().join("data"), home.path().join("recordings"));
-    let address = format!("127.0.0.1:{}", free_port());
+    let address = free_address();
     let setup = Setup::new(Kind::Trialog, home.path(), &data)
         .with_variable("TRIALOG_LOG_FORMAT", "json")
         .with_arguments(&["--metrics", &address]);

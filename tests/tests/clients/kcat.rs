@@ -1,9 +1,10 @@
 //! kcat, and with it Debian's librdkafka, against the broker under test.
 
 use std::io::{BufRead, BufReader, Write};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 use trialog_tests::broker::{self, Broker, Setup, run};
+use trialog_tests::cli::Process;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -149,14 +150,11 @@ fn every_codec_comes_back() {
 #[test]
 #[ignore = "needs kcat"]
 fn dev_suggests_commands_that_work() {
-    let mut dev = Command::new(broker::binary())
-        .args(["dev", "--port", "0"])
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .spawn()
-        .expect("it starts");
-    let out = BufReader::new(dev.stdout.take().expect("a pipe"));
-    let lines = out.lines().map(|line| line.expect("text"));
+    let mut command = Command::new(broker::binary());
+    let (mut dev, stdout) = Process::spawn_piped(command.args(["dev", "--port", "0"]), None);
+    let lines = BufReader::new(stdout)
+        .lines()
+        .map(|line| line.expect("text"));
     let suggested = lines.skip_while(|line| !line.ends_with("Try:")).skip(1);
     let seen: Vec<String> = suggested
         .take(2)
@@ -164,8 +162,7 @@ fn dev_suggests_commands_that_work() {
         .map(|line| line.trim().replace(" consume ", " consume -n 1 "))
         .map(|line| run(Command::new("sh").args(["-c", &line]), TIMEOUT))
         .collect();
-    let pid = rustix::process::Pid::from_child(&dev);
-    rustix::process::kill_process(pid, rustix::process::Signal::INT).expect("our child");
-    assert!(dev.wait().expect("it ends").success());
+    dev.interrupt();
+    assert_eq!(dev.wait(), 0);
     assert_eq!(seen, ["Produced 1 record to greetings.\n", "hello\n"]);
 }

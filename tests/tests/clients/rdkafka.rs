@@ -8,8 +8,9 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::types::RDKafkaErrorCode;
 use rdkafka::{Offset, TopicPartitionList};
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use trialog_tests::broker::{self, Setup};
+use trialog_tests::wait::Wait;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -179,19 +180,20 @@ fn members_share_a_topic() {
             seen.len()
         };
         let (first, second) = (member(), member());
-        let until = Instant::now() + TIMEOUT;
-        while (has(&first), has(&second)) != (2, 2) {
-            assert!(Instant::now() < until, "{protocol}: nobody shares");
+        // A poll waits by itself.
+        let wait = Wait::within(TIMEOUT).every_ms(0);
+        wait.until(&format!("each {protocol} member has a half"), || {
             read(&first);
             read(&second);
-        }
+            (has(&first), has(&second)) == (2, 2)
+        });
         drop(first);
-        while read(&second) < 400 || has(&second) < 4 {
-            let (seen, assigned) = (read(&second), has(&second));
-            assert!(
-                Instant::now() < until,
-                "{protocol}: {seen} records, {assigned} partitions"
-            );
-        }
+        wait.until_ok(&format!("one {protocol} member has everything"), || match (
+            read(&second),
+            has(&second),
+        ) {
+            (400.., 4..) => Ok(()),
+            (seen, assigned) => Err(format!("{seen} records, {assigned} partitions")),
+        });
     }
 }

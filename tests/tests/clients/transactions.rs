@@ -3,8 +3,8 @@
 use std::process::Command;
 
 use trialog_tests::broker::{self, Broker, Setup, java, root, run};
-use trialog_tests::cli::{Cli, Process};
-use trialog_tests::cluster::TIMEOUT;
+use trialog_tests::cli::Process;
+use trialog_tests::wait::TIMEOUT;
 
 const SMALL: [(&str, &str); 2] = [
     ("offsets.topic.num.partitions", "3"),
@@ -82,7 +82,7 @@ fn librdkafka_commits_aborts_and_is_fenced() {
     write(&successor, "last", 4);
     successor.commit_transaction(TIMEOUT).expect("committed");
     assert_eq!(committed(), Offset::Offset(4));
-    let read = Cli(broker.bootstrap()).text("consume t --read-committed --count 2");
+    let read = broker.cli().text("consume t --read-committed --count 2");
     assert_eq!(read, "committed\nlast\n");
 }
 
@@ -101,7 +101,7 @@ fn kafka_python_commits_aborts_and_is_fenced() {
 #[ignore = "needs kafka"]
 fn the_transactional_message_copier_copies_each_record_once() {
     let (_home, broker) = serve(&["input", "output"]);
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
     let input = String::from_iter((0..2000).map(|n| format!("{n}\n")));
     cli.pipe("produce input", &input);
     let mut copier = java("org.apache.kafka.tools.TransactionalMessageCopier");

@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use serde_json::json;
 use trialog_tests::broker::{self, Kind, Setup, binary};
-use trialog_tests::cli::{Cli, Process};
-use trialog_tests::cluster::{Cluster, until};
+use trialog_tests::cli::{Cli, Process, start_dev};
+use trialog_tests::cluster::Cluster;
+use trialog_tests::wait::until;
 
 #[test]
-#[ignore = "needs kafka, kcat"]
+#[ignore = "needs kcat"]
 fn commands_work_against_trialog() {
     all_commands(Kind::Trialog);
 }
@@ -30,7 +31,7 @@ fn all_commands(kind: Kind) {
         ("offsets.topic.num.partitions", "2"),
     ];
     let (_home, broker) = Setup::serve_with(kind, &properties);
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
     topics(&cli);
     positions_and_formats(&cli);
     group_offsets(&cli);
@@ -281,7 +282,6 @@ fn recreated_topic(cli: &Cli) {
 }
 
 #[test]
-#[ignore = "needs kafka, kcat"]
 fn a_change_that_times_out_is_reported_as_undecided() {
     let mut cluster = Cluster::start(&[]);
     let bootstrap = cluster.bootstraps().remove(0);
@@ -301,14 +301,13 @@ fn a_change_that_times_out_is_reported_as_undecided() {
 
 /// Every node goes down once, so the leaders, the coordinator and the controller all move.
 #[test]
-#[ignore = "needs kafka, kcat"]
 fn commands_follow_leader_changes() {
     let mut cluster = Cluster::start(&[
         ("offsets.topic.num.partitions", "1"),
         ("offsets.topic.replication.factor", "3"),
         ("min.insync.replicas", "2"),
     ]);
-    let cli = Cli(cluster.bootstraps().join(","));
+    let cli = cluster.cli();
     cli.text("topic create t -p 3 -r 3");
     let mut producer = cli.spawn("produce t -K :");
     let mut consumers = [cli.spawn("consume t"), cli.spawn("consume t -g g")];
@@ -316,9 +315,7 @@ fn commands_follow_leader_changes() {
         consumers[1].stderr().contains("assigned")
     });
     for node in 0..3 {
-        until("all replicas are in sync", || {
-            Process::spawn(Command::new(binary()).args(["status", "-b", &cli.0])).wait() == 0
-        });
+        cli.await_health();
         let first = node * 2000;
         producer.write(keyed(first..first + 1000));
         // The first node crashes, and the others shut down cleanly.
@@ -347,7 +344,6 @@ fn commands_follow_leader_changes() {
 }
 
 #[test]
-#[ignore = "needs kafka, kcat"]
 fn a_server_that_is_not_a_broker_gives_exit_code_2() {
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut command = Cli(server.local_addr().unwrap().to_string()).spawn("topic list");
@@ -359,24 +355,26 @@ fn a_server_that_is_not_a_broker_gives_exit_code_2() {
 }
 
 #[test]
-#[ignore = "needs kafka, kcat"]
 fn an_unreachable_advertised_address_is_explained() {
     let advertised = format!(
         "advertised.listeners=PLAINTEXT://127.0.0.1:{}",
         broker::free_port()
     );
-    let mut node =
-        Process::spawn(Command::new(binary()).args(["dev", "--port", "0", "-X", &advertised]));
-    until("the node is ready", || node.stdout().contains('\n'));
-    let greeting = node.stdout();
-    let bootstrap = greeting.split(['=', '\n']).nth(1).unwrap();
-    let arguments = ["group", "list", "--timeout", "3s", "-b", bootstrap];
+    let (mut node, greeting) =
+        start_dev(Command::new(binary()).args(["dev", "--port", "0", "-X", &advertised]));
+    let arguments = [
+        "group",
+        "list",
+        "--timeout",
+        "3s",
+        "-b",
+        &greeting.bootstrap,
+    ];
     Process::spawn(Command::new(binary()).args(arguments)).fails(1, "advertised.listeners");
     node.stop();
 }
 
 #[test]
-#[ignore = "needs kafka, kcat"]
 fn bash_completes_subcommands() {
     let script = r#"source <("$0" completions bash); COMP_WORDS=(trialog group re); COMP_CWORD=2; _trialog trialog re group; echo "${COMPREPLY[@]}""#;
     let completed = broker::run(

@@ -13,14 +13,14 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest, TopicName};
 use trialog_tests::broker::{self, java, root, run};
 use trialog_tests::client::{Client, text};
-use trialog_tests::cluster::{Cluster, NODES, TIMEOUT, until};
+use trialog_tests::cluster::{Cluster, NODES};
+use trialog_tests::wait::{TIMEOUT, until, until_ok};
 
 fn tool(class: &str, to: &[&str], arguments: &[&str]) -> String {
     let mut command = java(&format!("org.apache.kafka.tools.{class}"));
@@ -36,7 +36,7 @@ pub fn topic_command(bootstrap: &str, arguments: &[&str]) -> String {
 }
 
 #[test]
-#[ignore = "needs kafka, python"]
+#[ignore = "needs kafka"]
 fn javas_tools_see_one_cluster_through_every_node() {
     let small = ("metadata.log.max.record.bytes.between.snapshots", "500");
     let mut cluster = Cluster::start(&[small]);
@@ -154,18 +154,17 @@ impl Author<'_> {
 
     /// Tries one node after the other until one succeeds, or returns the code `done`, which means that an earlier attempt did.
     fn insist(&self, first: usize, done: i16, attempt: impl Fn(&mut Client) -> io::Result<i16>) {
-        let end = Instant::now() + TIMEOUT;
-        for node in self.bootstraps.iter().cycle().skip(first % NODES) {
-            let code = Client::connect(node).and_then(|mut client| attempt(&mut client));
-            if code.as_ref().is_ok_and(|code| [0, done].contains(code)) {
-                return;
+        let mut nodes = self.bootstraps.iter().cycle().skip(first % NODES);
+        until_ok("a node makes the change", || {
+            let client = Client::connect(nodes.next().expect("a cycle"));
+            match client.and_then(|mut client| attempt(&mut client)) {
+                Ok(code) if [0, done].contains(&code) => Ok(()),
+                failure => Err(failure),
             }
-            assert!(Instant::now() < end, "no node changes it: {code:?}");
-            thread::sleep(Duration::from_millis(20));
-        }
+        });
     }
 
-    fn wait_for_more(&self) {
+    fn await_progress(&self) {
         let now = self.done.load(Ordering::Relaxed);
         until("topics are created", || {
             self.done.load(Ordering::Relaxed) >= now + 3
@@ -183,7 +182,7 @@ impl Drop for Deadline<'_> {
 }
 
 #[test]
-#[ignore = "needs kafka, python"]
+#[ignore = "needs kafka"]
 fn topics_are_made_while_nodes_die_and_none_is_forgotten() {
     let mut cluster = Cluster::start(&[]);
     let bootstraps = cluster.bootstraps();
@@ -195,17 +194,17 @@ fn topics_are_made_while_nodes_die_and_none_is_forgotten() {
     thread::scope(|scope| {
         let deadline = Deadline(&author.stops);
         scope.spawn(|| author.work());
-        author.wait_for_more();
+        author.await_progress();
         for at in 0..NODES {
             cluster.kill(at);
-            author.wait_for_more();
+            author.await_progress();
             let name = format!("java-{at}");
             topic_command(&bootstraps.join(","), &["--create", "--topic", &name]);
             cluster.restart(at);
         }
         cluster.kill_all();
         cluster.start_all();
-        author.wait_for_more();
+        author.await_progress();
         drop(deadline);
     });
     let made = (0..author.done.into_inner()).map(|nth| (Author::name(nth), 3));
@@ -227,7 +226,7 @@ fn topics_are_made_while_nodes_die_and_none_is_forgotten() {
 }
 
 #[test]
-#[ignore = "needs kafka, python"]
+#[ignore = "needs python"]
 fn groups_and_producers_work_on_all_nodes() {
     let cluster = Cluster::start(&[]);
     let bootstrap = cluster.bootstraps().join(",");

@@ -1,15 +1,12 @@
 //! Subscribed consumers share a topic and resume from their commits: every client family, and the group tools.
 
 use std::collections::BTreeSet;
-use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::process::Command;
 
 use serde_json::Value;
 use trialog_tests::broker::{self, Broker, Setup, java, root, run};
-
-const TIMEOUT: Duration = Duration::from_secs(120);
+use trialog_tests::cli::Process;
+use trialog_tests::wait::{TIMEOUT, until};
 
 /// Members join one after the other, so the first rebalance need not wait for more.
 const PROMPT: &[(&str, &str)] = &[("group.initial.rebalance.delay.ms", "0")];
@@ -43,7 +40,7 @@ fn create(broker: &Broker, topic: &str, partitions: i32) {
 }
 
 #[test]
-#[ignore = "needs kafka, kcat, python"]
+#[ignore = "needs kcat"]
 fn kcat_resumes_where_it_left_off() {
     let (_home, broker) = Setup::serve_with(broker::target(), PROMPT);
     create(&broker, "t", 3);
@@ -64,7 +61,7 @@ fn kcat_resumes_where_it_left_off() {
 }
 
 #[test]
-#[ignore = "needs kafka, kcat, python"]
+#[ignore = "needs kafka, kcat"]
 fn javas_console_consumer_resumes_where_it_left_off() {
     let (_home, broker) = Setup::serve_with(broker::target(), PROMPT);
     create(&broker, "t", 3);
@@ -86,43 +83,29 @@ fn javas_console_consumer_resumes_where_it_left_off() {
 }
 
 /// A `VerifiableConsumer`, which reports its events as lines of JSON.
-struct Member {
-    child: Child,
-    events: Arc<Mutex<Vec<Value>>>,
-}
+struct Member(Process);
 
 impl Member {
     fn start(broker: &Broker, group: &str, arguments: &[&str]) -> Member {
         let mut command = java("org.apache.kafka.tools.VerifiableConsumer");
         command.args(["--bootstrap-server", &broker.bootstrap(), "--topic", "t"]);
         command.args(["--group-id", group, "--reset-policy", "earliest"]);
-        command.args(arguments).stdout(Stdio::piped());
-        let mut child = command
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("Java is there");
-        let out = BufReader::new(child.stdout.take().expect("a pipe"));
-        let events = Arc::new(Mutex::new(Vec::new()));
-        let received = Arc::clone(&events);
-        std::thread::spawn(move || {
-            let lines = out.lines().map_while(Result::ok);
-            for event in lines.filter_map(|line| serde_json::from_str(&line).ok()) {
-                received.lock().expect("no panic").push(event);
-            }
-        });
-        Member { child, events }
+        Member(Process::spawn(command.args(arguments)))
     }
 
-    fn events(&self, name: &str) -> Vec<Value> {
-        let events = self.events.lock().expect("no panic");
-        let named = events.iter().filter(|event| event["name"] == name);
-        named.cloned().collect()
+    /// Java's log goes to stdout too.
+    fn events(&self) -> Vec<Value> {
+        self.0
+            .stdout()
+            .lines()
+            .flat_map(serde_json::from_str)
+            .collect()
     }
 
     /// The partitions that it has.
     fn partitions(&self) -> BTreeSet<u64> {
         let mut owned = BTreeSet::new();
-        for event in self.events.lock().expect("no panic").iter() {
+        for event in self.events() {
             let named = event["partitions"].as_array().into_iter().flatten();
             let named: Vec<_> = named.filter_map(|p| p["partition"].as_u64()).collect();
             match event["name"].as_str() {
@@ -135,30 +118,16 @@ impl Member {
     }
 
     fn consumed(&self) -> u64 {
-        let events = self.events("records_consumed");
-        events.iter().filter_map(|e| e["count"].as_u64()).sum()
+        let events = self.events().into_iter();
+        events
+            .filter(|event| event["name"] == "records_consumed")
+            .filter_map(|e| e["count"].as_u64())
+            .sum()
     }
 
     /// Makes it leave the group, and waits until it has.
     fn leave(&mut self) {
-        let pid = rustix::process::Pid::from_child(&self.child);
-        rustix::process::kill_process(pid, rustix::process::Signal::TERM).expect("it runs");
-        self.child.wait().expect("it is ours");
-    }
-}
-
-impl Drop for Member {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-fn until(what: &str, holds: impl Fn() -> bool) {
-    let end = Instant::now() + TIMEOUT;
-    while !holds() {
-        assert!(Instant::now() < end, "it never came that {what}");
-        std::thread::sleep(Duration::from_millis(20));
+        self.0.terminate();
     }
 }
 
@@ -194,26 +163,26 @@ fn members_share(arguments: &[&str]) {
 }
 
 #[test]
-#[ignore = "needs kafka, kcat, python"]
+#[ignore = "needs kafka, kcat"]
 fn verifiable_consumers_share_eagerly() {
     members_share(&[]);
 }
 
 #[test]
-#[ignore = "needs kafka, kcat, python"]
+#[ignore = "needs kafka, kcat"]
 fn verifiable_consumers_share_cooperatively() {
     let strategy = "org.apache.kafka.clients.consumer.CooperativeStickyAssignor";
     members_share(&["--assignment-strategy", strategy]);
 }
 
 #[test]
-#[ignore = "needs kafka, kcat, python"]
+#[ignore = "needs kafka, kcat"]
 fn verifiable_consumers_share_by_the_consumer_protocol() {
     members_share(&["--group-protocol", "consumer"]);
 }
 
 #[test]
-#[ignore = "needs kafka, kcat, python"]
+#[ignore = "needs kafka, kcat"]
 fn groups_are_listed_described_reset_and_deleted() {
     let (_home, broker) = Setup::serve_with(broker::target(), PROMPT);
     create(&broker, "t", 1);
@@ -250,7 +219,7 @@ fn groups_are_listed_described_reset_and_deleted() {
 }
 
 #[test]
-#[ignore = "needs kafka, kcat, python"]
+#[ignore = "needs kafka"]
 fn properties_change_at_once_and_survive_a_restart() {
     let home = tempfile::tempdir().expect("a home");
     let setup = Setup::new(broker::target(), home.path(), &home.path().join("data"));
@@ -282,7 +251,7 @@ fn properties_change_at_once_and_survive_a_restart() {
 }
 
 #[test]
-#[ignore = "needs kafka, kcat, python"]
+#[ignore = "needs python"]
 fn kafka_python_rebalances_and_resumes() {
     let (_home, broker) = Setup::serve_with(broker::target(), PROMPT);
     let mut command = Command::new(root().join(".cache/python/bin/python"));

@@ -1,7 +1,6 @@
 //! Kills and power cuts of the node while members of a group come, go and commit: no commit that was acknowledged is taken back, and
 //! no record is skipped.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -10,7 +9,10 @@ use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::message::Message;
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 use trialog_tests::broker::{self, Broker, Setup};
+use trialog_tests::client::now_ms;
 use trialog_tests::crashfs::{CrashFs, Plan};
+use trialog_tests::ledger::{Commits, Ledger};
+use trialog_tests::wait::{Wait, until_ok};
 
 use crate::clients::rdkafka::produce;
 
@@ -23,12 +25,9 @@ const COMMIT_PAUSE: Duration = Duration::from_millis(40);
 
 /// The records that the members read, and their acknowledged commits.
 #[derive(Default)]
-struct Ledger {
-    /// The partition and offset of each record that a member read.
-    seen: BTreeSet<(i32, i64)>,
-    /// The greatest commit of each partition that was acknowledged.
-    committed: [i64; PARTITIONS],
-    commits: usize,
+struct Group {
+    ledger: Ledger<()>,
+    commits: Commits,
     /// The faults are over: the members stay in the group until they have read everything.
     is_draining: bool,
 }
@@ -61,14 +60,14 @@ fn offset_list(partition: i32, offset: i64) -> TopicPartitionList {
 }
 
 /// Joins, reads and commits for a while, leaves, and comes again.
-fn member(bootstrap: &str, nth: u64, ledger: &Mutex<Ledger>, over: &AtomicBool) {
+fn member(bootstrap: &str, nth: u64, group: &Mutex<Group>, over: &AtomicBool) {
     for incarnation in 0.. {
         let consumer = consumer(bootstrap);
         consumer.subscribe(&["t"]).expect("a subscription");
         let end =
             Instant::now() + Duration::from_millis(1_500 + (nth * 7 + incarnation * 5) % 11 * 150);
         let mut unsaved = 0;
-        while Instant::now() < end || ledger.lock().expect("no panic").is_draining {
+        while Instant::now() < end || group.lock().expect("no panic").is_draining {
             if over.load(Relaxed) {
                 return;
             }
@@ -77,7 +76,7 @@ fn member(bootstrap: &str, nth: u64, ledger: &Mutex<Ledger>, over: &AtomicBool) 
             };
             let (partition, next) = (record.partition(), record.offset() + 1);
             let read = (partition, record.offset());
-            ledger.lock().expect("no panic").seen.insert(read);
+            group.lock().expect("no panic").ledger.deliver(read, ());
             unsaved += 1;
             if unsaved < 20 {
                 continue;
@@ -88,29 +87,27 @@ fn member(bootstrap: &str, nth: u64, ledger: &Mutex<Ledger>, over: &AtomicBool) 
                 .commit(&offset_list(partition, next), CommitMode::Sync)
                 .is_ok()
             {
-                let mut ledger = ledger.lock().expect("no panic");
-                let committed = &mut ledger.committed[partition as usize];
-                *committed = next.max(*committed);
-                ledger.commits += 1;
+                let commits = &mut group.lock().expect("no panic").commits;
+                commits.acknowledge(now_ms(), [(partition, next)]);
             }
             std::thread::sleep(COMMIT_PAUSE);
         }
     }
 }
 
-fn check_commits(broker: &Broker, ledger: &Ledger, round: usize) {
+fn check_commits(broker: &Broker, commits: &Commits, round: usize) {
     let mut requested = TopicPartitionList::new();
     for partition in 0..PARTITIONS {
         requested.add_partition("t", partition as i32);
     }
     let response = consumer(&broker.bootstrap()).committed_offsets(requested, TIMEOUT);
     for element in response.expect("committed offsets").elements() {
-        let partition = element.partition() as usize;
+        let partition = element.partition();
         let kept = match element.offset() {
             Offset::Offset(offset) => offset,
             _ => 0,
         };
-        let acknowledged = ledger.committed[partition];
+        let acknowledged = commits.highest(partition);
         assert!(
             kept >= acknowledged,
             "round {round}: {acknowledged} was committed in partition {partition}, {kept} is left"
@@ -123,45 +120,43 @@ fn rounds(setup: &Setup, rounds: usize, mut crash: impl FnMut(usize, &mut Broker
     let mut running = setup.start();
     let created = running.client().create_topic("t", PARTITIONS as i32, &[]);
     created.expect("a topic");
-    let shared = Arc::new((Mutex::new(Ledger::default()), AtomicBool::new(false)));
+    let shared = Arc::new((Mutex::new(Group::default()), AtomicBool::new(false)));
     for nth in 0..3 {
         let (bootstrap, shared) = (setup.bootstrap(), shared.clone());
         // The threads are not joined: a commit to a dead node may block forever.
         std::thread::spawn(move || member(&bootstrap, nth, &shared.0, &shared.1));
     }
-    let (ledger, over) = &*shared;
+    let (group, over) = &*shared;
     // They also end when a check panics.
     let _end = End(over);
-    let seen = || ledger.lock().expect("no panic").seen.len();
+    let seen = || group.lock().expect("no panic").ledger.delivered().len();
+    let progress = |produced: usize| format!("{} of {produced} records were read", seen());
     let mut produced = 0;
     for round in 0..rounds {
         // Members commit only what they read, so each round needs unread records.
         let count = (seen() + BACKLOG).saturating_sub(produced);
         produce(&setup.bootstrap(), "t", PARTITIONS, count, &[]);
         produced += count;
-        let before = ledger.lock().expect("no panic").commits;
-        let until = Instant::now() + TIMEOUT;
-        while ledger.lock().expect("no panic").commits < before + 5 {
-            assert!(
-                Instant::now() < until,
-                "round {round}: timed out waiting for commits; {} of {produced} records were read",
-                seen()
-            );
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        let commits = || group.lock().expect("no panic").commits.count();
+        let enough = commits() + 5;
+        let wait = Wait::within(TIMEOUT).every_ms(5);
+        wait.until_ok(&format!("the group commits in round {round}"), || {
+            (commits() >= enough)
+                .then_some(())
+                .ok_or_else(|| progress(produced))
+        });
         std::thread::sleep(Duration::from_millis(round as u64 * 271 % 900));
         crash(round, &mut running);
         // No acknowledgement of the dead node is still in flight once the new one responds.
         running = setup.start();
-        let ledger = ledger.lock().expect("no panic");
-        check_commits(&running, &ledger, round);
+        check_commits(&running, &group.lock().expect("no panic").commits, round);
     }
-    ledger.lock().expect("no panic").is_draining = true;
-    let until = Instant::now() + 2 * TIMEOUT;
-    while seen() < produced {
-        assert!(Instant::now() < until, "{} of {produced} were read", seen());
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    group.lock().expect("no panic").is_draining = true;
+    until_ok("the group has read everything", || {
+        (seen() >= produced)
+            .then_some(())
+            .ok_or_else(|| progress(produced))
+    });
 }
 
 struct End<'a>(&'a AtomicBool);
@@ -173,7 +168,6 @@ impl Drop for End<'_> {
 }
 
 #[test]
-#[ignore = "needs fuse"]
 fn a_group_survives_kill_9() {
     let home = tempfile::tempdir().expect("a home");
     let setup = Setup::new(broker::target(), home.path(), &home.path().join("data"));

@@ -3,7 +3,7 @@
 //! At most one node is down at a time: two would count as an outage, or cost the quorum its majority.
 
 mod fixture;
-mod ledger;
+mod producer;
 
 use serde_json::{Value, json};
 

@@ -3,7 +3,8 @@
 use serde_json::{Value, json};
 use trialog_tests::broker::{self, Kind};
 use trialog_tests::cli::{Cli, Process};
-use trialog_tests::cluster::{Cluster, until};
+use trialog_tests::cluster::Cluster;
+use trialog_tests::wait::until;
 
 const LEADER_RATE: &str = "leader.replication.throttled.rate";
 const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
@@ -106,7 +107,6 @@ fn drain_and_rebalance(kind: Kind) {
 }
 
 #[test]
-#[ignore = "needs kafka"]
 fn an_interrupted_drain_is_resumed_and_a_rebalance_undoes_it() {
     drain_and_rebalance(broker::target());
 }

@@ -4,19 +4,20 @@
 
 mod verifiable;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
-use trialog_tests::broker::{binary, finish, full_or_smoke};
+use trialog_tests::broker::full_or_smoke;
 use trialog_tests::client::Client;
-use trialog_tests::cluster::{Cluster, NODES, TIMEOUT, until};
+use trialog_tests::cluster::{Cluster, NODES};
 use trialog_tests::crashfs::{CrashFs, Plan};
+use trialog_tests::ledger::{Ledger, Records};
 use trialog_tests::links::Links;
+use trialog_tests::wait::until;
 
-use self::verifiable::{Group, Member, Position, Producer};
+use self::verifiable::{Group, Member, Producer};
 use super::cluster::topic_command;
 
 const PARTITIONS: i32 = 3;
@@ -49,6 +50,7 @@ struct Clients {
     producer: Producer,
     members: Vec<Member>,
     group: Group,
+    ledger: Ledger<u64>,
 }
 
 impl Clients {
@@ -65,15 +67,16 @@ impl Clients {
             producer: Producer::start(&bootstrap, home),
             members: vec![member("one"), member("another")],
             group: Group::default(),
+            ledger: Ledger::default(),
         };
         clients.await_progress();
         clients
     }
 
     fn listen(&mut self) {
-        self.producer.listen();
+        self.producer.listen(&mut self.ledger);
         for member in &mut self.members {
-            member.listen(&mut self.group);
+            member.listen(&mut self.group, &mut self.ledger);
         }
     }
 
@@ -81,36 +84,28 @@ impl Clients {
     fn await_writes(&mut self) -> Vec<i64> {
         const MORE: i64 = 100;
         self.listen();
-        let before = ends(&self.producer.acknowledged);
-        for (partition, end) in before.into_iter().enumerate() {
+        for (partition, end) in (0..).zip(self.acknowledged_ends()) {
             until(&format!("t-{partition} acknowledges writes"), || {
                 self.listen();
-                ends(&self.producer.acknowledged)[partition] >= end + MORE
+                self.ledger.acknowledged_end(partition) >= end + MORE
             });
         }
-        ends(&self.producer.acknowledged)
+        self.acknowledged_ends()
+    }
+
+    fn acknowledged_ends(&self) -> Vec<i64> {
+        Vec::from_iter((0..PARTITIONS).map(|partition| self.ledger.acknowledged_end(partition)))
     }
 
     /// Waits until new records are acknowledged and delivered in every partition.
     fn await_progress(&mut self) {
-        for (partition, end) in self.await_writes().into_iter().enumerate() {
+        for (partition, end) in (0..).zip(self.await_writes()) {
             until(&format!("the group reads t-{partition} to {end}"), || {
                 self.listen();
-                ends(&self.group.delivered)[partition] >= end
+                self.ledger.delivered_end(partition) >= end
             });
         }
     }
-}
-
-/// One past the last offset of each partition.
-fn ends(records: &BTreeMap<Position, u64>) -> Vec<i64> {
-    let end = |partition| {
-        let last = records
-            .range((partition, 0)..(partition + 1, 0))
-            .next_back();
-        last.map_or(0, |((_, offset), _)| offset + 1)
-    };
-    (0..PARTITIONS).map(end).collect()
 }
 
 /// Whether every node reports all replicas of the topic as in sync.
@@ -133,8 +128,8 @@ fn is_fully_replicated(cluster: &Cluster) -> bool {
 }
 
 /// Every record of the topic, from the leaders.
-fn everything(cluster: &Cluster) -> BTreeMap<Position, u64> {
-    let mut found = BTreeMap::new();
+fn everything(cluster: &Cluster) -> Records<u64> {
+    let mut found = Records::new();
     let leaders = cluster.topics(0)["t"].clone();
     for (partition, leader) in (0..).zip(leaders) {
         let node = usize::try_from(leader - 1).expect("led");
@@ -198,15 +193,13 @@ fn run_under_faults(protocol: &str, faults: &[(usize, Fault)]) {
 }
 
 fn assert_nothing_is_lost(cluster: &Cluster, mut clients: Clients) {
-    clients.producer.stop();
+    clients.producer.stop(&mut clients.ledger);
     until("every replica is in sync at the end", || {
         is_fully_replicated(cluster)
     });
 
     let found = everything(cluster);
-    for (position, value) in &clients.producer.acknowledged {
-        assert_eq!(found.get(position), Some(value), "{position:?}");
-    }
+    clients.ledger.assert_kept(&found);
     let values: BTreeSet<u64> = found.values().copied().collect();
     assert_eq!(values.len(), found.len(), "a record stands twice");
     for partition in 0..PARTITIONS {
@@ -216,12 +209,13 @@ fn assert_nothing_is_lost(cluster: &Cluster, mut clients: Clients) {
     }
     until("the group has read everything", || {
         clients.listen();
-        clients.group.delivered.len() >= found.len()
+        clients.ledger.delivered().len() >= found.len()
     });
     for member in &mut clients.members {
-        member.stop(&mut clients.group);
+        member.stop(&mut clients.group, &mut clients.ledger);
     }
-    assert_eq!(clients.group.delivered, found);
+    clients.ledger.assert_kept(&found);
+    assert_eq!(*clients.ledger.delivered(), found);
     clients.group.assert_commits_were_kept();
 }
 
@@ -238,20 +232,12 @@ fn clients_lose_nothing_under_node_faults() {
 }
 
 #[test]
-#[ignore = "needs fuse, kafka"]
+#[ignore = "needs kafka"]
 fn brokers_continue_when_a_separate_controller_dies_with_one_of_them() {
     let home = tempfile::tempdir().expect("a directory");
     let mut cluster = Cluster::start_separate(3, &QUICK);
     let mut clients = Clients::start(&cluster, home.path(), "consumer");
-    let mut status = Command::new(binary());
-    status.args([
-        "status",
-        "--json",
-        "--bootstrap-server",
-        &cluster.bootstraps()[0],
-    ]);
-    let (_, status, _) = finish(&mut status, TIMEOUT);
-    let status: serde_json::Value = serde_json::from_str(&status).expect("an object");
+    let status = cluster.running(0).cli().status(&["--json"]).json();
     for at in 0..NODES + 3 {
         let node = &status["nodes"][at];
         assert_eq!(node["is_broker"], at < NODES, "{status}");

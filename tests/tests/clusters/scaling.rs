@@ -1,6 +1,5 @@
 //! A cluster grows from one node to five and shrinks to three, voters included, while librdkafka produces and consumes in a group.
 
-use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
@@ -10,10 +9,11 @@ use rdkafka::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::Message;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
-use serde_json::{Value, json};
+use serde_json::json;
 use trialog_tests::broker::{self, Broker, Setup, full_or_smoke};
 use trialog_tests::cli::Cli;
-use trialog_tests::cluster::{TIMEOUT, until};
+use trialog_tests::ledger::{Ledger, Records};
+use trialog_tests::wait::{TIMEOUT, until};
 
 const PARTITIONS: usize = 6;
 
@@ -22,8 +22,8 @@ struct Load {
     config: ClientConfig,
     stop_producer: AtomicBool,
     stop_consumers: AtomicBool,
-    /// The record that the group received at each offset and partition.
-    received: Mutex<BTreeMap<(usize, usize), usize>>,
+    /// The records that the group has received.
+    ledger: Mutex<Ledger<usize>>,
 }
 
 impl Load {
@@ -36,7 +36,7 @@ impl Load {
             config,
             stop_producer: AtomicBool::new(false),
             stop_consumers: AtomicBool::new(false),
-            received: Mutex::default(),
+            ledger: Mutex::default(),
         }
     }
 
@@ -73,15 +73,14 @@ impl Load {
             if let Some(Ok(record)) = consumer.poll(Duration::from_millis(20)) {
                 let value = String::from_utf8_lossy(record.payload().unwrap_or_default());
                 let number = value.parse().expect("a number");
-                let position = (record.offset() as usize, record.partition() as usize);
-                let earlier = self.received.lock().unwrap().insert(position, number);
-                assert!(earlier.is_none_or(|earlier| earlier == number));
+                let position = (record.partition(), record.offset());
+                self.ledger.lock().unwrap().deliver(position, number);
             }
         }
     }
 
     fn received(&self) -> usize {
-        self.received.lock().unwrap().len()
+        self.ledger.lock().unwrap().delivered().len()
     }
 
     fn await_progress(&self) {
@@ -116,21 +115,12 @@ fn setups(home: &std::path::Path) -> Vec<Setup> {
         .collect()
 }
 
-fn start(setup: &Setup) -> Broker {
-    setup.format();
-    setup.start()
-}
-
 /// Waits until the cluster is healthy and consists of `ids`. Asserts that all vote, and hold an even share of three replicas of each partition.
 fn assert_members(cli: &Cli, ids: &[u64]) {
-    let mut status = Value::Null;
-    until("the cluster is healthy", || {
-        let mut command = std::process::Command::new(broker::binary());
-        let (exit, out, _) =
-            broker::finish(command.args(["status", "--json", "-b", &cli.0]), TIMEOUT);
-        status = serde_json::from_str(&out).unwrap_or_default();
-        exit.success() && status["nodes"].as_array().map(Vec::len) == Some(ids.len())
+    let status = cli.await_status(&["--json"], "the cluster is healthy", |status| {
+        status.code == 0 && status.json()["nodes"].as_array().map(Vec::len) == Some(ids.len())
     });
+    let status = status.json();
     let replicas = 3 * (PARTITIONS + full_or_smoke(50, 4));
     for (index, id) in ids.iter().enumerate() {
         let node = &status["nodes"][index];
@@ -142,7 +132,7 @@ fn assert_members(cli: &Cli, ids: &[u64]) {
 }
 
 fn grow(cli: &Cli, load: &Load, setups: &[Setup]) -> Vec<Broker> {
-    let nodes = Vec::from_iter(setups.iter().map(start));
+    let nodes = Vec::from_iter(setups.iter().map(Setup::format_and_start));
     for id in 2..=4 {
         cli.text(&format!("cluster add-controller {id}"));
         load.await_progress();
@@ -164,7 +154,7 @@ fn grow(cli: &Cli, load: &Load, setups: &[Setup]) -> Vec<Broker> {
 fn a_cluster_grows_from_one_node_to_five_and_shrinks_to_three_under_load() {
     let home = tempfile::tempdir().expect("a home");
     let setups = setups(home.path());
-    let mut nodes = vec![start(&setups[0])];
+    let mut nodes = vec![setups[0].format_and_start()];
     // The clients know only the first node, which leaves the cluster.
     let (first, load) = (Cli(nodes[0].bootstrap()), Load::new(&nodes[0].bootstrap()));
     let cli = Cli(setups[1].bootstrap());
@@ -201,13 +191,18 @@ fn a_cluster_grows_from_one_node_to_five_and_shrinks_to_three_under_load() {
         count
     });
 
-    let expected = |n: usize| ((n / PARTITIONS, n % PARTITIONS), n);
-    let expected = BTreeMap::from_iter((0..count).map(expected));
-    assert!(*load.received.lock().unwrap() == expected, "the group");
-    let stored = cli.text(r"consume t --exit --format %o:%p:%v\n");
-    let stored = stored.lines().map(|line| {
-        let fields = Vec::from_iter(line.split(':').map(|field| field.parse().unwrap()));
-        ((fields[0], fields[1]), fields[2])
-    });
-    assert!(BTreeMap::from_iter(stored) == expected, "the log");
+    let expected = |n: usize| (((n % PARTITIONS) as i32, (n / PARTITIONS) as i64), n);
+    let expected = Records::from_iter((0..count).map(expected));
+    let stored = cli.text(r"consume t --exit --format %p:%o:%v\n");
+    let stored = Records::from_iter(stored.lines().map(|line| {
+        let fields: Vec<usize> = line
+            .split(':')
+            .map(|field| field.parse().unwrap())
+            .collect();
+        ((fields[0] as i32, fields[1] as i64), fields[2])
+    }));
+    let ledger = load.ledger.lock().unwrap();
+    ledger.assert_kept(&stored);
+    assert!(*ledger.delivered() == expected, "the group");
+    assert!(stored == expected, "the log");
 }

@@ -3,19 +3,18 @@
 use std::process::Command;
 
 use serde_json::json;
-use trialog_tests::broker::{self, Broker, Kind, Setup, binary, free_port};
+use trialog_tests::broker::{self, Broker, Kind, Setup, binary, free_address};
 use trialog_tests::cli::{Cli, Process};
-use trialog_tests::cluster::until;
 use trialog_tests::tls;
+use trialog_tests::wait::until;
 
 const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 
-/// A node with an authorizer. The anonymous user of its plaintext listeners is a super user.
-struct Node {
+/// The secured listeners of a node with an authorizer. The anonymous user of its plaintext ones is a super user.
+struct Listeners {
     broker: Broker,
     sasl: String,
     ssl: String,
-    home: tempfile::TempDir,
 }
 
 /// Runs commands with one `--command-config`.
@@ -24,11 +23,10 @@ struct User {
     file: String,
 }
 
-impl Node {
-    fn start(kind: Kind) -> Node {
-        let home = tempfile::tempdir().unwrap();
-        let [sasl, ssl] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
-        let setup = tls::with_stores(Setup::new(kind, home.path(), &home.path().join("data")))
+impl Listeners {
+    fn start(kind: Kind) -> Listeners {
+        let [sasl, ssl] = [(); 2].map(|()| free_address());
+        let setup = tls::with_stores(Setup::temporary(kind))
             .with_listener("LOGIN", "SASL_SSL", &sasl)
             .with_listener("MUTUAL", "SSL", &ssl)
             .with("listener.name.mutual.ssl.client.auth", "required")
@@ -48,17 +46,15 @@ impl Node {
             )
             .with("super.users", "User:ANONYMOUS")
             .with("offsets.topic.num.partitions", "1");
-        setup.format();
-        Node {
-            broker: setup.start(),
+        Listeners {
+            broker: setup.format_and_start(),
             sasl,
             ssl,
-            home,
         }
     }
 
     fn user(&self, address: &str, properties: &str) -> User {
-        let (_, path) = tempfile::NamedTempFile::new_in(&self.home)
+        let (_, path) = tempfile::NamedTempFile::new_in(self.broker.home())
             .unwrap()
             .keep()
             .unwrap();
@@ -97,9 +93,8 @@ fn certificate(name: Option<&str>) -> String {
 }
 
 #[test]
-#[ignore = "needs kafka"]
 fn commands_log_in_and_manage_users_and_acls() {
-    let node = Node::start(broker::target());
+    let node = Listeners::start(broker::target());
     manage_users_and_acls(&node);
     explain_failures(&node);
 }
@@ -107,12 +102,12 @@ fn commands_log_in_and_manage_users_and_acls() {
 #[test]
 #[ignore = "needs kafka"]
 fn secure_commands_work_against_apache_kafka() {
-    let node = Node::start(Kind::Kafka);
+    let node = Listeners::start(Kind::Kafka);
     manage_users_and_acls(&node);
     explain_failures(&node);
 }
 
-fn manage_users_and_acls(node: &Node) {
+fn manage_users_and_acls(node: &Listeners) {
     let admin = Cli(node.broker.bootstrap());
     let alice = node.user(&node.sasl, &scram("pass word"));
     admin.text("topic create orders");
@@ -122,7 +117,7 @@ fn manage_users_and_acls(node: &Node) {
         set,
         "Set the password of user alice for SCRAM-SHA-256 and SCRAM-SHA-512.\n"
     );
-    let file = node.home.path().join("password");
+    let file = node.broker.home().join("password");
     std::fs::write(&file, "other").unwrap();
     admin.text(&format!(
         "user set bob --mechanism scram-sha-256 --iterations 5000 --password-file {}",
@@ -235,7 +230,7 @@ fn manage_users_and_acls(node: &Node) {
     );
 }
 
-fn explain_failures(node: &Node) {
+fn explain_failures(node: &Listeners) {
     let foreign_authority = format!(
         "ssl.truststore.location={}\n",
         tls::fixture("foreign-ca.pem")
@@ -295,9 +290,8 @@ fn explain_failures(node: &Node) {
 }
 
 #[test]
-#[ignore = "needs kafka"]
 fn mistakes_are_reported_before_connecting() {
-    let cli = Cli(format!("127.0.0.1:{}", free_port()));
+    let cli = Cli(free_address());
     let file = tempfile::NamedTempFile::new().unwrap();
     for (properties, code, message) in [
         ("security.protocol=TLS", 78, "security.protocol=TLS is not"),

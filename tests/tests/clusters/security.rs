@@ -8,10 +8,12 @@ use std::time::Duration;
 use trialog_core::sasl::Mechanism;
 use trialog_core::sasl::scram::Hash;
 use trialog_net::recorder::recordings;
-use trialog_tests::broker::{Kind, Setup, binary, finish, free_port, java, root, run};
-use trialog_tests::cluster::{Cluster, until};
+use trialog_tests::broker::{Kind, Setup, binary, finish, free_address, java, root, run};
+use trialog_tests::cli::replay;
+use trialog_tests::cluster::Cluster;
 use trialog_tests::sasl::{self, Issuer, PASSWORD};
 use trialog_tests::tls::{self, fixture};
+use trialog_tests::wait::until;
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 const SCRAM: Mechanism = Mechanism::Scram(Hash::Sha512);
@@ -31,7 +33,7 @@ impl Secured {
         let addresses = std::cell::RefCell::new(Vec::new());
         let record = home.path().join("recordings");
         let secure = |setup: Setup| {
-            let [sasl, ssl] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+            let [sasl, ssl] = [(); 2].map(|()| free_address());
             // The harness waits for the node on PLAINTEXT, where it has no right.
             let setup = setup
                 .with_listener("SASL", "SASL_SSL", &sasl)
@@ -174,7 +176,7 @@ impl Secured {
 }
 
 #[test]
-#[ignore = "needs kafka, kcat, python"]
+#[ignore = "needs kcat, python"]
 fn librdkafka_and_kafka_python_use_every_mechanism() {
     let mut secured = Secured::start(Mechanism::OAuthBearer, SCRAM);
     let rights = "acl add --principal alice --producer --consumer --topic secured --group secured";
@@ -215,14 +217,11 @@ fn librdkafka_and_kafka_python_use_every_mechanism() {
             assert!(!content.contains(secret), "{secret}");
         }
     }
-    run(
-        Command::new(binary()).args(["sim", "replay"]).arg(record),
-        TIMEOUT,
-    );
+    replay(record);
 }
 
 #[test]
-#[ignore = "needs kafka, kcat, python"]
+#[ignore = "needs kafka, kcat"]
 fn javas_tools_use_every_mechanism_and_manage_rights() {
     let secured = Secured::start(SCRAM, Mechanism::Plain);
     let admin = |class, arguments: &str| {
@@ -299,7 +298,7 @@ fn javas_tools_use_every_mechanism_and_manage_rights() {
             .success()
     });
     for node in secured.cluster.all_running() {
-        let log = fs::read_to_string(node.log_path()).unwrap();
+        let log = node.log();
         assert!(
             !log.contains("session has expired") && !log.contains(PASSWORD),
             "{log}"

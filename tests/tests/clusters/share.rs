@@ -6,12 +6,13 @@ use std::io;
 use trialog_core::ids::Uuid;
 use trialog_core::wire::ErrorCode;
 use trialog_tests::broker::{Kind, Setup, java, run, target};
-use trialog_tests::cli::{Cli, Process};
+use trialog_tests::cli::Process;
 use trialog_tests::client::Client;
-use trialog_tests::cluster::{Cluster, TIMEOUT, until};
+use trialog_tests::cluster::Cluster;
 use trialog_tests::crashfs::{CrashFs, Plan};
 use trialog_tests::links::Links;
 use trialog_tests::share::{ACCEPT, REJECT, RELEASE, Session, start_at};
+use trialog_tests::wait::{TIMEOUT, until, until_some};
 
 const ONE_PARTITION: (&str, &str) = ("offsets.topic.num.partitions", "1");
 
@@ -27,7 +28,7 @@ fn numbers(text: &str) -> Vec<i64> {
 #[ignore = "needs kafka"]
 fn java_consumers_divide_a_partition_and_the_tool_manages_their_group() {
     let (_home, broker) = Setup::serve_with(target(), &[ONE_PARTITION]);
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
     let tool = |class: &str, arguments: &str| {
         let mut command = java(&format!("org.apache.kafka.tools.consumer.{class}"));
         command
@@ -96,7 +97,7 @@ fn the_commands_consume_reset_and_delete_after_a_feature_upgrade() {
         .with_feature("share.version=0");
     setup.format();
     let broker = setup.start();
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
     cli.pipe("produce jobs", lines(0..10));
     let consume = "consume jobs --share workers --count 3";
     cli.spawn(consume).fails(1, "share groups are off");
@@ -135,7 +136,7 @@ fn a_group_consumes_and_copies_records_that_are_only_remote() {
         ("log.initial.task.delay.ms", "0"),
     ];
     let (_home, broker) = Setup::serve_with(Kind::Trialog, &properties);
-    let (cli, client) = (Cli(broker.bootstrap()), &mut broker.client());
+    let (cli, client) = (broker.cli(), &mut broker.client());
     cli.text("topic create jobs -p 1 -X remote.storage.enable=true -X local.retention.ms=1 -X segment.ms=1");
     cli.text("topic create dlq.jobs -X errors.deadletterqueue.group.enable=true");
     for first in [0, 5, 10] {
@@ -231,7 +232,7 @@ fn reject(broker: &trialog_tests::broker::Broker, offset: i64, count: i64) {
 #[test]
 fn late_and_oversized_dead_letters_neither_block_nor_skip_records() {
     let (_home, broker) = Setup::serve_with(target(), &[ONE_PARTITION]);
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
     let create = |topic| {
         cli.text(&format!("topic create {topic} -X errors.deadletterqueue.group.enable=true -X max.message.bytes=1000"))
     };
@@ -264,7 +265,7 @@ fn a_restarted_leader_writes_pending_dead_letters_without_a_fetch() {
         .with(ONE_PARTITION.0, ONE_PARTITION.1);
     setup.format();
     let mut broker = setup.start();
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
     // The search takes several chunks, and passes a group without state.
     cli.text("topic create wide --partitions 200");
     cli.pipe("produce jobs", lines(0..2));
@@ -281,7 +282,7 @@ fn a_restarted_leader_writes_pending_dead_letters_without_a_fetch() {
 #[test]
 fn a_recreated_group_gets_no_acknowledgement_of_its_predecessor() {
     let (_home, broker) = Setup::serve_with(Kind::Trialog, &[ONE_PARTITION]);
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
     cli.pipe("produce jobs", lines(0..2));
     let topic = start_at(&mut broker.client(), "g", "jobs", 0);
     let mut session = Session::new(broker.client(), "g", 0, topic);
@@ -300,17 +301,15 @@ fn a_recreated_group_gets_no_acknowledgement_of_its_predecessor() {
 #[test]
 fn one_fetch_acquires_a_backlog_of_several_large_batches() {
     let (_home, broker) = Setup::serve_with(Kind::Trialog, &[ONE_PARTITION]);
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
     // Together they exceed the smallest read of a share partition.
     for _ in 0..4 {
         cli.pipe("produce jobs", format!("{}\n", "x".repeat(50_000)));
     }
     let topic = start_at(&mut broker.client(), "g", "jobs", 0);
     let mut session = Session::new(broker.client(), "g", 0, topic);
-    let mut acquired = 0;
-    until("records are acquired", || {
-        acquired = session.fetch(500, false).unwrap().1.len();
-        acquired > 0
+    let acquired = until_some("records are acquired", || {
+        Some(session.fetch(500, false).unwrap().1.len()).filter(|count| *count > 0)
     });
     assert_eq!(acquired, 4);
 }
@@ -332,7 +331,7 @@ fn kills_and_a_power_cut_lose_no_record_and_no_acceptance() {
     ];
     let (mut disk, mut links) = (CrashFs::mount().expect("a mount"), Links::default());
     let mut cluster = Cluster::start_apart(&disk.path(), &mut links, &properties);
-    let cli = Cli(cluster.bootstraps().join(","));
+    let cli = cluster.cli();
     cli.pipe("produce jobs", lines(0..RECORDS));
     let topic = Uuid(
         *cluster.running(0).client().metadata().unwrap().topics[0]

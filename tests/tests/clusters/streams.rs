@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 
 use trialog_tests::broker::{java, root};
 use trialog_tests::cli::{Cli, Process};
-use trialog_tests::cluster::{Cluster, NODES, until};
+use trialog_tests::cluster::{Cluster, NODES};
 use trialog_tests::crashfs::{CrashFs, Plan};
 use trialog_tests::guide;
 use trialog_tests::links::Links;
+use trialog_tests::wait::{Wait, until};
 
 const PROPERTIES: [(&str, &str); 11] = [
     ("broker.session.timeout.ms", "3000"),
@@ -34,7 +35,7 @@ struct Words {
 
 impl Words {
     fn create(cluster: &Cluster) -> Words {
-        let cli = Cli(cluster.bootstraps().join(","));
+        let cli = cluster.cli();
         for topic in ["lines", "counts"] {
             cli.text(&format!("topic create {topic} --partitions 3"));
         }
@@ -77,10 +78,9 @@ impl Words {
     }
 
     fn await_exact_counts(&self) {
-        until("the counts are exact", || {
-            std::thread::sleep(Duration::from_millis(500));
-            self.counted() == self.fed
-        });
+        Wait::SLOW
+            .every_ms(500)
+            .until("the counts are exact", || self.counted() == self.fed);
     }
 }
 
@@ -131,7 +131,7 @@ fn kafka_streams_counts_exactly_through_kills_and_a_power_cut() {
 }
 
 #[test]
-#[ignore = "needs fuse, kafka"]
+#[ignore = "needs kafka"]
 fn a_streams_group_with_standby_tasks_counts_exactly_through_kills() {
     let home = tempfile::tempdir().expect("a directory");
     let settings = [
@@ -208,8 +208,7 @@ fn a_streams_group_with_standby_tasks_counts_exactly_through_kills() {
 
 /// Waits until each task is active once, and each stateful task has a standby.
 fn await_tasks(cli: &Cli, instances: usize) {
-    until("the tasks are assigned", || {
-        std::thread::sleep(Duration::from_millis(200));
+    Wait::SLOW.until("the tasks are assigned", || {
         let group = cli.json("group describe word-count");
         let members = group["members"].as_array().expect("a list");
         let tasks = |role: &str| {

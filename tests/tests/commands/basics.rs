@@ -1,13 +1,15 @@
 //! The commands as people use them: what they print, how they end, and what they say when something is wrong.
 
-use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use kafka_protocol::records::Compression;
+use rustix::process::Signal;
 use trialog_tests::broker::{Kind, Setup, binary, finish, root};
+use trialog_tests::cli::{Process, start_dev_with};
 use trialog_tests::client::{Client, PLAIN, batch};
+use trialog_tests::wait::until;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -27,36 +29,20 @@ fn config(home: &Path, port: u16) {
     std::fs::write(home.join("server.properties"), text).expect("written");
 }
 
-/// `trialog dev` until it greets: the process, and the address that it printed.
-fn dev(arguments: &[&str]) -> (Child, String, String) {
-    dev_as(Command::new(binary()).stderr(Stdio::null()), arguments)
+/// `trialog dev` until it greets: the process, the address that it printed, and its data directory.
+fn dev(arguments: &[&str]) -> (Process, String, String) {
+    dev_as(&mut Command::new(binary()), None, arguments)
 }
 
 /// The same, where `trialog` is what is to be run, up to its first argument.
-fn dev_as(trialog: &mut Command, arguments: &[&str]) -> (Child, String, String) {
-    let mut child = trialog
-        .args(["dev", "--port", "0"])
-        .args(arguments)
-        .stdout(Stdio::piped())
-        .spawn()
-        .expect("it starts");
-    let mut lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
-    let mut line = || lines.next().expect("a line").expect("text");
-    let address = line();
-    let address = address
-        .strip_prefix("bootstrap.servers=")
-        .expect("the address first");
-    let data = line();
-    let data = data
-        .strip_prefix("Data: ")
-        .and_then(|rest| rest.split(' ').next());
-    let data = data.expect("the data's place").to_owned();
-    (child, address.to_owned(), data)
-}
-
-fn signal(child: &Child, signal: rustix::process::Signal) {
-    let pid = rustix::process::Pid::from_child(child);
-    rustix::process::kill_process(pid, signal).expect("our child");
+fn dev_as(
+    trialog: &mut Command,
+    stderr: Option<Stdio>,
+    arguments: &[&str],
+) -> (Process, String, String) {
+    let (process, greeting) =
+        start_dev_with(trialog.args(["dev", "--port", "0"]).args(arguments), stderr);
+    (process, greeting.bootstrap, greeting.data)
 }
 
 #[test]
@@ -69,27 +55,26 @@ fn dev_serves_at_once_and_leaves_nothing() {
     let produced = client.produce("first", 0, -1, batch);
     assert_eq!(produced.expect("an answer"), (0, 0));
     assert!(Path::new(&data).join("first-0").is_dir());
-    signal(&child, rustix::process::Signal::INT);
-    assert_eq!(child.wait().expect("it ends").code(), Some(0));
+    child.signal(Signal::INT);
+    assert_eq!(child.wait(), 0);
     assert!(!Path::new(&data).exists(), "its data is gone");
 }
 
 #[test]
 fn two_signals_at_once_are_one() {
     let (mut child, _, _) = dev(&[]);
-    signal(&child, rustix::process::Signal::TERM);
-    signal(&child, rustix::process::Signal::INT);
-    let status = child.wait().expect("reaped");
-    assert_eq!(status.code(), Some(0), "it stopped gracefully");
+    child.signal(Signal::TERM);
+    child.signal(Signal::INT);
+    assert_eq!(child.wait(), 0, "it stopped gracefully");
 }
 
 /// Whatever this test was itself started with.
 #[test]
 fn the_end_of_the_terminal_is_a_stop() {
     let mut env = Command::new("env");
-    let (mut child, _, data) = dev_as(env.arg("--default-signal=HUP").arg(binary()), &[]);
-    signal(&child, rustix::process::Signal::HUP);
-    assert_eq!(child.wait().expect("it ends").code(), Some(0));
+    let (mut child, _, data) = dev_as(env.arg("--default-signal=HUP").arg(binary()), None, &[]);
+    child.signal(Signal::HUP);
+    assert_eq!(child.wait(), 0);
     assert!(!Path::new(&data).exists(), "its data is gone");
 }
 
@@ -98,14 +83,14 @@ fn the_end_of_the_terminal_is_a_stop() {
 fn a_node_under_nohup_outlives_its_terminal() {
     let mut shell = Command::new("sh");
     shell.args(["-c", "trap '' HUP; exec \"$@\"", "sh"]);
-    let (mut child, address, _) = dev_as(shell.arg(binary()).stderr(Stdio::null()), &[]);
-    signal(&child, rustix::process::Signal::HUP);
+    let (mut child, address, _) = dev_as(shell.arg(binary()), None, &[]);
+    child.signal(Signal::HUP);
     let mut client = Client::connect(&address).expect("it listens");
     for topic in ["one", "two", "three"] {
         client.create_topic(topic, 1, &[]).expect("it goes on");
     }
-    signal(&child, rustix::process::Signal::TERM);
-    assert_eq!(child.wait().expect("it ends").code(), Some(0));
+    child.signal(Signal::TERM);
+    assert_eq!(child.wait(), 0);
 }
 
 /// `2>&1 | tee`, and tee is gone; or `2>> file` on a full disk.
@@ -116,15 +101,15 @@ fn a_node_runs_without_a_reader_of_its_output() {
     drop(reader);
     for stderr in [Stdio::from(closed), full().expect("a device").into()] {
         let mut trialog = Command::new(binary());
-        let talkative = trialog.env("TRIALOG_LOG", "debug").stderr(stderr);
-        let (mut child, address, _) = dev_as(talkative, &[]);
+        let talkative = trialog.env("TRIALOG_LOG", "debug");
+        let (mut child, address, _) = dev_as(talkative, Some(stderr), &[]);
         let mut client = Client::connect(&address).expect("it listens");
         client.create_topic("unheard", 1, &[]).expect("a topic");
         let batch = batch(&[b"hello".to_vec()], PLAIN, Compression::None);
         let produced = client.produce("unheard", 0, -1, batch);
         assert_eq!(produced.expect("an answer"), (0, 0));
-        signal(&child, rustix::process::Signal::TERM);
-        assert_eq!(child.wait().expect("it ends").code(), Some(0));
+        child.signal(Signal::TERM);
+        assert_eq!(child.wait(), 0);
     }
     let mut rejected = Command::new(binary());
     rejected.args(["start", "missing"]);
@@ -138,8 +123,8 @@ fn dev_is_a_quorum_of_itself_whatever_its_number() {
     Client::connect(&address).expect("it listens");
     let meta = std::fs::read_to_string(Path::new(&data).join("meta.properties")).expect("text");
     assert!(meta.contains("node.id=5\n"), "{meta}");
-    signal(&child, rustix::process::Signal::TERM);
-    assert_eq!(child.wait().expect("it ends").code(), Some(0));
+    child.signal(Signal::TERM);
+    assert_eq!(child.wait(), 0);
 }
 
 #[test]
@@ -153,8 +138,8 @@ fn dev_keeps_an_explicit_data_directory() {
     for _ in 0..2 {
         let (mut child, _, data) = dev(&["--data", data_path]);
         assert_eq!(data, data_path);
-        signal(&child, rustix::process::Signal::TERM);
-        assert_eq!(child.wait().expect("it ends").code(), Some(0));
+        child.signal(Signal::TERM);
+        assert_eq!(child.wait(), 0);
         let now = formatted();
         assert_eq!(
             before.get_or_insert_with(|| now.clone()),
@@ -184,7 +169,7 @@ fn flags_of_dev_beat_the_environment_and_it_says_where_the_data_is() {
         let trialog = trialog.env("KAFKA_LOG_DIRS", &other);
         let trialog = trialog.env("KAFKA_LISTENERS", "PLAINTEXT://127.0.0.1:1,CONTROLLER://:0");
         let trialog = trialog.env("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://127.0.0.1:1");
-        let (mut child, address, data) = dev_as(trialog.stderr(Stdio::null()), flags);
+        let (mut child, address, data) = dev_as(trialog, None, flags);
         assert_eq!(&data, want, "{flags:?}");
         let mut client = Client::connect(&address).expect("it listens where --port said");
         let advertised = client.metadata().expect("an answer").brokers.remove(0);
@@ -192,8 +177,8 @@ fn flags_of_dev_beat_the_environment_and_it_says_where_the_data_is() {
             format!("{}:{}", &*advertised.host, advertised.port),
             address
         );
-        signal(&child, rustix::process::Signal::TERM);
-        assert_eq!(child.wait().expect("it ends").code(), Some(0));
+        child.signal(Signal::TERM);
+        assert_eq!(child.wait(), 0);
         assert!(
             Path::new(want).join("meta.properties").exists(),
             "it is kept"
@@ -221,29 +206,18 @@ fn a_node_is_formatted_once_and_runs_once() {
         "{err}"
     );
 
-    let mut first = Command::new(binary())
-        .args(["start", "server.properties"])
-        .current_dir(home)
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("it starts");
-    let mut log = BufReader::new(first.stderr.take().expect("a pipe"));
-    let mut line = String::new();
-    while !line.contains("Ready") {
-        line.clear();
-        assert!(
-            log.read_line(&mut line).expect("text") > 0,
-            "it ended instead of serving"
-        );
-    }
+    let mut start = Command::new(binary());
+    let mut first = Process::spawn(start.args(["start", "server.properties"]).current_dir(home));
+    until("the node is ready", || {
+        assert_eq!(first.exit_status(), None, "it ended instead of serving");
+        first.stderr().contains("Ready")
+    });
     let (code, _, err) = trialog(home, &["start", "server.properties"]);
     assert_eq!(code, 1);
     assert!(err.contains("in use by another broker"), "{err}");
-    signal(&first, rustix::process::Signal::TERM);
-    assert_eq!(first.wait().expect("it ends").code(), Some(0));
-    let mut rest = String::new();
-    log.read_to_string(&mut rest).expect("text");
-    assert!(rest.contains("Stopped: everything is synced."), "{rest}");
+    first.stop();
+    let log = first.stderr();
+    assert!(log.contains("Stopped: everything is synced."), "{log}");
     assert!(
         home.join("data/.kafka_cleanshutdown").exists(),
         "the marker that Kafka looks for"

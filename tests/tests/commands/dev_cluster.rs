@@ -1,58 +1,42 @@
 //! `trialog dev -n 3` as people use it: one command, three processes, and commands from other terminals.
 
-use std::fs::File;
-use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
 use kafka_protocol::records::Compression;
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use trialog_tests::broker::{binary, finish};
+use trialog_tests::broker::binary;
+use trialog_tests::cli::{Outcome, Process, start_dev};
 use trialog_tests::client::{Client, PLAIN, batch, text};
-
-const TIMEOUT: Duration = Duration::from_secs(60);
+use trialog_tests::wait::{until, until_ok};
 
 /// A cluster that runs in a directory of its own.
-struct Cluster {
-    process: Child,
+struct DevCluster {
+    process: Process,
     /// Of the nodes, in the order of their numbers.
     addresses: Vec<String>,
     data: String,
     home: tempfile::TempDir,
 }
 
-impl Cluster {
+impl DevCluster {
     /// Starts it, and waits until it greets.
-    fn start() -> Cluster {
-        Cluster::start_with(&["-n", "3"])
+    fn start() -> DevCluster {
+        DevCluster::start_with(&["-n", "3"])
     }
 
-    fn start_with(arguments: &[&str]) -> Cluster {
+    fn start_with(arguments: &[&str]) -> DevCluster {
         let home = tempfile::tempdir().expect("a home");
-        let said = File::create(home.path().join("said")).expect("a file");
         let mut command = Command::new(binary());
         command.args(["dev", "--port", "0"]).args(arguments);
-        command.current_dir(home.path());
-        command.stdout(Stdio::piped()).stderr(said);
-        let mut process = command.spawn().expect("it starts");
-        let mut lines = BufReader::new(process.stdout.take().expect("a pipe")).lines();
-        let mut next_line = |what: &str| {
-            let line = lines.next().expect("a line").expect("text");
-            let suffix = line.strip_prefix(what);
-            suffix
-                .unwrap_or_else(|| panic!("no {what} in {line}"))
-                .to_owned()
-        };
-        let addresses = next_line("bootstrap.servers=");
-        let data = next_line("Data: ").split(' ').next().map(str::to_owned);
-        Cluster {
+        let (process, greeting) = start_dev(command.current_dir(home.path()));
+        DevCluster {
             process,
-            addresses: addresses.split(',').map(str::to_owned).collect(),
-            data: data.expect("a place"),
+            addresses: greeting.bootstrap.split(',').map(str::to_owned).collect(),
+            data: greeting.data,
             home,
         }
     }
@@ -71,13 +55,16 @@ impl Cluster {
 
     /// The output of `status`, once it exits with `code` and satisfies `condition`.
     fn status_when(&self, code: i32, condition: impl Fn(&Value) -> bool) -> Value {
-        let mut last = Value::Null;
-        until("the status is as it should be", || {
+        until_ok("the status is as expected", || {
             let (ended, out, err) = self.trialog(&["status", "--json"]);
-            last = serde_json::from_str(&out).unwrap_or_else(|_| panic!("{ended}: {out}{err}"));
-            ended == code && condition(&last)
-        });
-        last
+            let status: Value =
+                serde_json::from_str(&out).unwrap_or_else(|_| panic!("{ended}: {out}{err}"));
+            if ended == code && condition(&status) {
+                Ok(status)
+            } else {
+                Err(out)
+            }
+        })
     }
 
     /// Whether a node responds within half a second.
@@ -86,17 +73,6 @@ impl Cluster {
             client.timeout(Duration::from_millis(500));
             client.metadata().is_ok()
         })
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-        if std::thread::panicking() {
-            let said = std::fs::read_to_string(self.home.path().join("said"));
-            eprintln!("{}", said.unwrap_or_default());
-        }
     }
 }
 
@@ -113,24 +89,16 @@ fn create_topic(client: &mut Client) {
     assert_eq!(response.topics[0].error_code, 0);
 }
 
-fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let end = Instant::now() + TIMEOUT;
-    while !holds() {
-        assert!(Instant::now() < end, "it never came that {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
 fn trialog(home: &Path, arguments: &[&str]) -> (i32, String, String) {
     let mut command = Command::new(binary());
     command.args(arguments).current_dir(home);
-    let (status, out, err) = finish(&mut command, TIMEOUT);
-    (status.code().expect("no signal ended it"), out, err)
+    let outcome = Outcome::of(&mut command);
+    (outcome.code, outcome.stdout, outcome.stderr)
 }
 
 #[test]
 fn one_command_is_a_cluster_until_it_is_stopped() {
-    let mut cluster = Cluster::start();
+    let mut cluster = DevCluster::start();
     let mut clients: Vec<Client> = cluster
         .addresses
         .iter()
@@ -151,23 +119,22 @@ fn one_command_is_a_cluster_until_it_is_stopped() {
     let (code, _, err) = cluster.trialog(&["dev", "-n", "1", "--port", "0"]);
     assert!(code == 1 && err.contains("already"), "{code}: {err}");
 
-    let pid = Pid::from_child(&cluster.process);
-    kill_process(pid, Signal::INT).expect("our child");
-    assert_eq!(cluster.process.wait().expect("it ends").code(), Some(0));
+    cluster.process.interrupt();
+    assert_eq!(cluster.process.wait(), 0);
     assert!(!Path::new(&cluster.data).exists(), "its data is gone");
-    let said = std::fs::read_to_string(cluster.home.path().join("said")).expect("text");
+    let log = cluster.process.stderr();
     for node in 1..=3 {
         assert!(!cluster.responds(node), "{node} is gone");
         let last = format!("node {node}: ");
-        let mut node_lines = said.lines().filter(|line| line.starts_with(&last));
+        let mut node_lines = log.lines().filter(|line| line.starts_with(&last));
         let last = node_lines.next_back().expect("it speaks");
-        assert!(last.ends_with("Stopped: everything is synced."), "{said}");
+        assert!(last.ends_with("Stopped: everything is synced."), "{log}");
     }
 }
 
 #[test]
 fn nodes_are_killed_paused_and_started_again_from_another_terminal() {
-    let cluster = Cluster::start();
+    let cluster = DevCluster::start();
     let assert_rejected = |arguments: &[&str], why: &str| {
         let (code, out, err) = cluster.trialog(arguments);
         assert_eq!((code, out.as_str()), (1, ""), "{err}");
@@ -200,21 +167,21 @@ fn nodes_are_killed_paused_and_started_again_from_another_terminal() {
 fn an_added_broker_gets_replicas_and_is_remembered() {
     let data = tempfile::tempdir().expect("a directory");
     let arguments = ["-n", "1", "--data", data.path().to_str().expect("UTF-8")];
-    let succeeds = |cluster: &Cluster, line: &str| {
+    let succeeds = |cluster: &DevCluster, line: &str| {
         let (code, out, err) = cluster.trialog(&Vec::from_iter(line.split(' ')));
         assert_eq!(code, 0, "{line}: {out}{err}");
         out
     };
-    let mut cluster = Cluster::start_with(&arguments);
+    let mut cluster = DevCluster::start_with(&arguments);
     succeeds(&cluster, "topic create t -p 4");
     assert!(succeeds(&cluster, "dev add").starts_with("node 2 serves clients at "));
     cluster.status_when(0, |all| all["nodes"][1]["state"] == "up");
     let plan = succeeds(&cluster, "cluster rebalance --yes");
     assert!(plan.contains("2 moves with 2 new replicas"), "{plan}");
-    kill_process(Pid::from_child(&cluster.process), Signal::INT).expect("our child");
-    assert_eq!(cluster.process.wait().expect("it ends").code(), Some(0));
+    cluster.process.interrupt();
+    assert_eq!(cluster.process.wait(), 0);
 
-    let cluster = Cluster::start_with(&arguments);
+    let cluster = DevCluster::start_with(&arguments);
     assert_eq!(cluster.addresses.len(), 2);
     let all = cluster.status_when(0, |all| all["nodes"][1]["leads"] == 2);
     assert_eq!(all["nodes"][1]["is_controller"], false);
@@ -223,7 +190,7 @@ fn an_added_broker_gets_replicas_and_is_remembered() {
 
 #[test]
 fn status_reports_problems_and_remedies() {
-    let cluster = Cluster::start();
+    let cluster = DevCluster::start();
     let mut client = Client::connect(&cluster.addresses[0]).expect("it listens");
     create_topic(&mut client);
     // The first node to respond may be the last to learn of the topic.

@@ -12,8 +12,8 @@ use trialog_core::wire::batch::{self, BatchOptions, RecordToWrite};
 use trialog_core::wire::{ConfigRecord, ErrorCode, MetadataRecord, message_set};
 use trialog_tests::broker::{Broker, Kind, Setup, binary, finish};
 use trialog_tests::cli::Cli;
-use trialog_tests::cluster::TIMEOUT;
 use trialog_tests::transactional::Transactional;
+use trialog_tests::wait::TIMEOUT;
 use trialog_tests::{compaction, golden};
 
 const SEGMENT: &str = "00000000000000000000.log";
@@ -98,7 +98,7 @@ fn node(properties: &[(&str, &str)]) -> (TempDir, Setup, Broker, Cli) {
         .fold(setup, |setup, (name, value)| setup.with(name, value));
     setup.format();
     let broker = setup.start();
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
     cli.text("topic create orders --partitions 1");
     (home, setup, broker, cli)
 }

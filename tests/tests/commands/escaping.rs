@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 use trialog_core::escape;
-use trialog_tests::broker::{Kind, Setup, binary, free_port, run};
-use trialog_tests::cli::Cli;
-use trialog_tests::cluster::until;
+use trialog_tests::broker::{Kind, Setup, binary, free_address, run};
 use trialog_tests::metrics;
+use trialog_tests::wait::until;
 
 /// CSI, a right-to-left override, an isolate, a zero-width space, a line separator, DEL, a Hangul filler and a tag.
 const INVISIBLE: &str = "\u{9b}\u{202e}\u{2066}\u{200b}\u{2028}\u{7f}\u{3164}\u{e0041}";
@@ -45,7 +44,7 @@ fn escaped_json_decodes_to_the_same_string_for_every_character() {
 fn invisible_characters_are_escaped_in_commands_logs_metrics_and_replays() {
     let home = tempfile::tempdir().unwrap();
     let recording = home.path().join("recording").display().to_string();
-    let endpoint = format!("127.0.0.1:{}", free_port());
+    let endpoint = free_address();
     let url = format!("http://{endpoint}");
     let setup = Setup::new(Kind::Trialog, home.path(), &home.path().join("data"))
         .with("offsets.topic.num.partitions", "1")
@@ -53,7 +52,7 @@ fn invisible_characters_are_escaped_in_commands_logs_metrics_and_replays() {
         .with_arguments(&["--record", &recording, "--metrics", &url]);
     setup.format();
     let mut broker = setup.start();
-    let (cli, group) = (Cli(broker.bootstrap()), format!("é{INVISIBLE}z"));
+    let (cli, group) = (broker.cli(), format!("é{INVISIBLE}z"));
 
     cli.pipe("produce t", &group);
     let record = cli.text(&format!("consume t -e -g {group} --json"));
@@ -76,7 +75,7 @@ fn invisible_characters_are_escaped_in_commands_logs_metrics_and_replays() {
     assert_escaped(&scrape);
 
     assert!(broker.stop().0.success());
-    assert_decodes(&std::fs::read_to_string(broker.log_path()).unwrap(), &group);
+    assert_decodes(&broker.log(), &group);
     let replay = |flags: &[&str]| {
         let mut command = Command::new(binary());
         command.args(["sim", "replay", &recording]).args(flags);

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use trialog_tests::broker::{Setup, binary, target};
 use trialog_tests::cli::{Cli, Process};
 use trialog_tests::client::Client;
-use trialog_tests::cluster::until;
+use trialog_tests::wait::until;
 
 const PROPERTIES: &[(&str, &str)] = &[
     ("offsets.topic.num.partitions", "1"),
@@ -45,16 +45,14 @@ fn run_in(home: &Path, arguments: &str) -> String {
 
 fn start_dev(home: &Path, flags: &str) -> Process {
     let process = spawn_in(home, &format!("dev --port 0 {flags}"));
-    until("`dev` prints its greeting", || {
-        process.stdout().contains("Try:")
-    });
+    process.await_stdout("Try:");
     process
 }
 
 #[test]
 fn produce_copies_the_json_of_consume_without_loss() {
     let (_home, broker) = Setup::serve_with(target(), PROPERTIES);
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
     cli.text("topic create a b c -p 3 -X retention.ms=-1");
     let headers = json!([
         {"key": "h", "value": null},
@@ -93,7 +91,7 @@ fn produce_copies_the_json_of_consume_without_loss() {
 #[test]
 fn produce_stops_at_the_first_invalid_json_record() {
     let (_home, broker) = Setup::serve_with(target(), PROPERTIES);
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
     let cases = [
         ("text", "expected a JSON object"),
         (r#"{"key":"k"}"#, "missing field `value`"),
@@ -116,7 +114,7 @@ fn produce_stops_at_the_first_invalid_json_record() {
 #[test]
 fn groups_are_reset_by_partition_and_by_a_shift() {
     let (_home, broker) = Setup::serve_with(target(), PROPERTIES);
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
     cli.text("topic create t -p 3");
     for partition in 0..3 {
         cli.pipe(&format!("produce t -p {partition}"), "v\n".repeat(10));
@@ -170,7 +168,7 @@ fn groups_are_reset_by_partition_and_by_a_shift() {
 #[test]
 fn no_client_property_is_ignored_and_x_still_sets_topic_and_broker_properties() {
     let (_home, broker) = Setup::serve_with(target(), PROPERTIES);
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
     cli.text("topic create t -X retention.ms=77000 --command-property client.id=a");
     cli.text("topic alter t -X retention.bytes=88000");
     let configs = &cli.json("topic describe t -X client.id=a")["configs"];

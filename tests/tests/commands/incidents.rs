@@ -4,8 +4,9 @@ use serde_json::{Value, json};
 use trialog_core::wire::ErrorCode;
 use trialog_tests::broker::{Setup, target};
 use trialog_tests::cli::Cli;
-use trialog_tests::cluster::{Cluster, until};
+use trialog_tests::cluster::Cluster;
 use trialog_tests::transactional::Transactional;
+use trialog_tests::wait::until;
 
 const SMALL: [(&str, &str); 2] = [
     ("offsets.topic.num.partitions", "1"),
@@ -31,7 +32,7 @@ fn await_isr(cli: &Cli, size: usize) {
 #[test]
 fn topic_commands_take_several_topics() {
     let (_home, broker) = Setup::serve(target());
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
     let names = || column(&cli.json("topic list"), "name");
     assert_eq!(cli.json("topic create a")["name"], "a");
     cli.spawn("topic create b a")
@@ -54,7 +55,7 @@ fn topic_commands_take_several_topics() {
 #[test]
 fn records_are_deleted_up_to_a_position() {
     let (_home, broker) = Setup::serve(target());
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
     cli.text("topic create t -p 2");
     for partition in 0..2 {
         cli.pipe(
@@ -86,7 +87,7 @@ fn records_are_deleted_up_to_a_position() {
 #[test]
 fn quotas_are_set_listed_and_deleted() {
     let (_home, broker) = Setup::serve(target());
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
     cli.text("quota set --user User:alice producer_byte_rate=1MiB request_percentage=12.5");
     cli.text("quota set --user alice --default-client-id consumer_byte_rate=500kB");
     cli.text("quota set --ip 10.0.0.7 connection_creation_rate=20");
@@ -116,7 +117,7 @@ fn quotas_are_set_listed_and_deleted() {
 #[test]
 fn feature_levels_are_lowered_and_raised() {
     let (_home, broker) = Setup::serve(target());
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
     let level = || {
         let features = cli.json("cluster features");
         let mut features = features.as_array().expect("an array").iter();
@@ -154,7 +155,7 @@ fn feature_levels_are_lowered_and_raised() {
 #[test]
 fn transactions_are_listed_with_their_partitions() {
     let (_home, broker) = Setup::serve_with(target(), &SMALL);
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
     cli.text("topic create t");
     assert_eq!(cli.json("transaction list"), json!([]));
     let [mut busy, mut idle] = ["busy", "idle"].map(|id| Transactional::connect(&cli.0, id, "t"));
@@ -188,7 +189,7 @@ fn a_replica_moves_to_another_log_directory() {
     let setup = Setup::new(target(), home.path(), a.as_ref()).with("log.dirs", &format!("{a},{b}"));
     setup.format();
     let broker = setup.start();
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
     cli.text("topic create t other");
     cli.pipe("produce t", "kept\n");
     for (index, path) in [&a, &b].into_iter().enumerate() {

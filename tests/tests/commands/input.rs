@@ -1,7 +1,7 @@
 //! Positions, addresses and names as people type them on the command line.
 
 use serde_json::json;
-use trialog_tests::broker::{Kind, Setup, free_port};
+use trialog_tests::broker::{Kind, Setup, free_address};
 use trialog_tests::cli::Cli;
 
 const PROPERTIES: &[(&str, &str)] = &[("offsets.topic.num.partitions", "1")];
@@ -9,7 +9,7 @@ const PROPERTIES: &[(&str, &str)] = &[("offsets.topic.num.partitions", "1")];
 #[test]
 fn a_relative_position_moves_ahead_and_a_time_in_seconds_is_rejected() {
     let (_home, broker) = Setup::serve_with(Kind::Trialog, PROPERTIES);
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
     cli.pipe(
         "produce t",
         String::from_iter((0..50).map(|n| format!("{n}\n"))),
@@ -61,7 +61,7 @@ fn produce_reports_the_topic_that_it_creates() {
 #[test]
 fn an_acl_with_a_shell_pattern_suggests_a_prefix() {
     // No broker listens, so exit code 2 shows that the command went on to connect.
-    let cli = Cli(format!("127.0.0.1:{}", free_port()));
+    let cli = Cli(free_address());
     for (flags, code, message) in [
         ("add --topic orders*", 64, "--topic 'orders' --prefixed"),
         ("add --topic orders* --prefixed", 64, "--topic 'orders' "),

@@ -3,7 +3,8 @@
 use serde_json::{Value, json};
 use trialog_tests::broker::{Kind, Setup, binary, target};
 use trialog_tests::cli::Cli;
-use trialog_tests::cluster::{Cluster, until};
+use trialog_tests::cluster::Cluster;
+use trialog_tests::wait::until;
 
 const PROPERTIES: &[(&str, &str)] = &[("offsets.topic.num.partitions", "1")];
 /// 100 batches of one record, which take 1,070 bytes each.
@@ -22,7 +23,7 @@ fn assert_nothing_is_left(cli: &Cli) {
 #[test]
 fn a_cluster_is_measured_on_a_temporary_topic() {
     let cluster = Cluster::start(PROPERTIES);
-    let cli = Cli(cluster.bootstraps().join(","));
+    let cli = cluster.cli();
     let report = cli.json(&format!(
         "perf -p 7 -r 3 --fetchers 2 --rate 214kB {HUNDRED}"
     ));
@@ -53,10 +54,10 @@ fn start_and_perf_warn_unless_they_are_a_release_build() {
     const WARNING: &str = "not a release build";
     let is_debug = binary().parent().is_some_and(|dir| dir.ends_with("debug"));
     let (_home, broker) = Setup::serve_with(Kind::Trialog, PROPERTIES);
-    let mut perf = Cli(broker.bootstrap()).spawn(&format!("perf -p 1 {HUNDRED}"));
+    let mut perf = broker.cli().spawn(&format!("perf -p 1 {HUNDRED}"));
     assert_eq!(perf.wait(), 0, "{}", perf.stderr());
     assert_eq!(perf.stderr().contains(WARNING), is_debug);
-    let log = std::fs::read_to_string(broker.log_path()).unwrap();
+    let log = broker.log();
     assert_eq!(log.contains(WARNING), is_debug);
 }
 
@@ -68,7 +69,7 @@ fn an_existing_topic_is_neither_created_nor_deleted() {
         ("max.incremental.fetch.session.cache.slots", "0"),
     ];
     let (_home, broker) = Setup::serve_with(target(), &properties);
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
     cli.spawn("perf --existing-topic t")
         .fails(1, "does not exist");
     cli.spawn("perf --existing-topic t -p 3")
@@ -95,7 +96,7 @@ fn an_existing_topic_is_neither_created_nor_deleted() {
 #[test]
 fn compressed_events_are_counted_as_stored_and_have_no_latency() {
     let (_home, broker) = Setup::serve_with(target(), PROPERTIES);
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
     cli.text("topic create t -p 1");
     let report = cli.json("perf --existing-topic t -z zstd --producers 1 --size 1 --warm-up 0s");
     assert_records(&report, 16);

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::Command;
 
 use trialog_tests::broker::binary;
-use trialog_tests::cli::Process;
-use trialog_tests::cluster::until;
+use trialog_tests::cli::{Process, start_dev};
+use trialog_tests::wait::until;
 
 fn command(home: &Path, arguments: &str) -> Command {
     let mut command = Command::new(binary());
@@ -23,11 +23,8 @@ fn run(home: &Path, arguments: &str) -> String {
 
 /// Starts a supervised node, and returns its supervisor and its address.
 fn start(home: &Path) -> (Process, String) {
-    let dev = Process::spawn(&mut command(home, "dev -n 1 --port 0 --data data"));
-    until("it prints its address", || dev.stdout().contains('\n'));
-    let banner = dev.stdout();
-    let (_, address) = banner.lines().next().unwrap().split_once('=').unwrap();
-    (dev, address.to_owned())
+    let (dev, greeting) = start_dev(&mut command(home, "dev -n 1 --port 0 --data data"));
+    (dev, greeting.bootstrap)
 }
 
 #[test]

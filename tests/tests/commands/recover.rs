@@ -5,12 +5,11 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
-use std::time::Duration;
 
-use serde_json::{Value, json};
-use trialog_tests::broker::{Broker, Kind, Setup, binary, finish};
-use trialog_tests::cli::{Cli, Process};
-use trialog_tests::cluster::{TIMEOUT, until};
+use serde_json::json;
+use trialog_tests::broker::{Kind, Setup, binary, start_together};
+use trialog_tests::cli::{Cli, Outcome, Process, trialog};
+use trialog_tests::wait::until;
 
 const METADATA_LOG: &str = "__cluster_metadata-0";
 const JOINING: &str = "--no-initial-controllers";
@@ -51,22 +50,9 @@ fn dynamic_quorum(home: &Path) -> [Setup; 3] {
     with_flag(&nodes, JOINING)
 }
 
-fn start<const N: usize>(nodes: [&Setup; N]) -> [Broker; N] {
-    thread::scope(|scope| {
-        let starts = nodes.map(|node| scope.spawn(move || node.try_start(TIMEOUT)));
-        starts.map(|start| start.join().unwrap().unwrap_or_else(|why| panic!("{why}")))
-    })
-}
-
 fn replace_disk(node: &Setup) {
     fs::remove_dir_all(node.data()).unwrap();
     node.format();
-}
-
-/// The exit code and the output of a command.
-fn trialog(arguments: &[&str]) -> (i32, String) {
-    let (status, out, err) = finish(Command::new(binary()).args(arguments), TIMEOUT);
-    (status.code().expect("an exit code"), out + &err)
 }
 
 fn properties(node: &Setup) -> String {
@@ -79,7 +65,8 @@ fn properties(node: &Setup) -> String {
 /// Runs `trialog recover`, which must exit with `code` and print `message`.
 #[track_caller]
 fn recover(node: &Setup, flags: &[&str], code: i32, message: &str) -> String {
-    let (actual, output) = trialog(&[&["recover", "-c", &properties(node)], flags].concat());
+    let outcome = trialog(&[&["recover", "-c", &properties(node)], flags].concat());
+    let (actual, output) = (outcome.code, outcome.text());
     assert!(
         actual == code && output.contains(message),
         "{actual}: {output}"
@@ -89,20 +76,9 @@ fn recover(node: &Setup, flags: &[&str], code: i32, message: &str) -> String {
 
 /// Waits until `trialog status` exits with `code` and prints `message`.
 fn await_status(node: &Setup, code: i32, message: &str) -> String {
-    let mut last = (0, String::new());
-    until(
-        &format!("status exits with {code} and prints: {message}"),
-        || {
-            let current = trialog(&["status", "-b", &node.bootstrap()]);
-            if current != last {
-                println!("{}", current.1);
-            }
-            last = current;
-            thread::sleep(Duration::from_millis(200));
-            last.0 == code && last.1.contains(message)
-        },
-    );
-    last.1
+    let what = format!("status exits with {code} and prints: {message}");
+    let holds = |status: &Outcome| status.code == code && status.text().contains(message);
+    Cli(node.bootstrap()).await_status(&[], &what, holds).text()
 }
 
 fn await_health(node: &Setup) {
@@ -157,7 +133,7 @@ fn a_survivor_recovers_after_two_disks_are_lost() {
     let home = tempfile::tempdir().unwrap();
     let nodes = dynamic_quorum(home.path());
     let [one, two, three] = &nodes;
-    let [survivor, lost @ ..] = start([one, two, three]);
+    let [survivor, lost @ ..] = start_together([one, two, three]);
     write_before(&nodes);
     let cli = Cli(one.bootstrap());
     cli.text("topic create pairs --partitions 3 --replication-factor 2");
@@ -189,9 +165,9 @@ fn a_survivor_recovers_after_two_disks_are_lost() {
     recover(one, &["--yes"], 0, "What may be lost");
     assert_eq!(first_segment(&backups(one)[0]), old_log);
 
-    let [survivor] = start([one]);
+    let [survivor] = start_together([one]);
     assert_eq!(cli.text("consume t --offset start --count 1"), "before\n");
-    let _replaced = start([two, three]);
+    let _replaced = start_together([two, three]);
     add_voters_2_and_3(&cli);
     cli.text("topic alter pairs -X unclean.leader.election.enable=true");
     await_health(one);
@@ -205,7 +181,7 @@ fn old_static_voters_keep_their_newer_metadata_until_they_are_made_to_join() {
     let nodes = with_static_voters([1, 2, 3].map(|id| node(home.path(), id)));
     nodes.iter().for_each(Setup::format);
     let [one, two, three] = &nodes;
-    let [survivor, others @ ..] = start([one, two, three]);
+    let [survivor, others @ ..] = start_together([one, two, three]);
     write_before(&nodes);
     drop(survivor);
     await_status(two, 1, "Node 1 is down");
@@ -217,13 +193,14 @@ fn old_static_voters_keep_their_newer_metadata_until_they_are_made_to_join() {
 
     recover(two, &["--dry-run"], 0, "Topics:       2");
     recover(one, &["--yes"], 0, "The quorum becomes dynamic");
-    let _survivor = start([one]);
+    let _survivor = start_together([one]);
     // Together they are a majority of the old voters.
     thread::scope(|scope| {
         for old in [two, three] {
             scope.spawn(move || {
                 for _ in 0..2 {
-                    let (code, log) = trialog(&["start", &properties(old)]);
+                    let outcome = trialog(&["start", &properties(old)]);
+                    let (code, log) = (outcome.code, outcome.text());
                     assert!(code != 0 && log.contains("trialog recover --join"), "{log}");
                 }
             });
@@ -233,7 +210,7 @@ fn old_static_voters_keep_their_newer_metadata_until_they_are_made_to_join() {
         recover(old, &["--join", "--yes"], 0, "Topics:       2");
         assert_eq!(backups(old).len(), 1);
     }
-    let _joined = start([two, three]);
+    let _joined = start_together([two, three]);
     let cli = Cli(one.bootstrap());
     add_voters_2_and_3(&cli);
     await_health(one);
@@ -248,13 +225,13 @@ fn old_static_voters_keep_their_newer_metadata_until_they_are_made_to_join() {
 fn a_quorum_recovers_after_all_addresses_change() {
     let home = tempfile::tempdir().unwrap();
     let nodes = dynamic_quorum(home.path());
-    let running = start(nodes.each_ref());
+    let running = start_together(nodes.each_ref());
     write_before(&nodes);
     drop(running);
 
     // With all disks intact, `controller.quorum.voters` can supply the new addresses.
     let nodes = with_static_voters([1, 2, 3].map(|id| node(home.path(), id)));
-    let running = start(nodes.each_ref());
+    let running = start_together(nodes.each_ref());
     await_health(&nodes[0]);
     drop(running);
 
@@ -265,7 +242,7 @@ fn a_quorum_recovers_after_all_addresses_change() {
     for other in [two, three] {
         recover(other, &["--join", "--yes"], 0, "can join");
     }
-    let _running = start([one, two, three]);
+    let _running = start_together([one, two, three]);
     let cli = Cli(one.bootstrap());
     add_voters_2_and_3(&cli);
     await_health(one);
@@ -281,7 +258,7 @@ fn a_wiped_controller_recovers_from_a_broker() {
         .only_broker()
         .with("controller.quorum.voters", &voters);
     [&controller, &broker].into_iter().for_each(Setup::format);
-    let running = start([&controller, &broker]);
+    let running = start_together([&controller, &broker]);
     let cli = Cli(broker.bootstrap());
     cli.text("topic create t --partitions 1");
     cli.pipe("produce t", "before\n");
@@ -304,7 +281,7 @@ fn a_wiped_controller_recovers_from_a_broker() {
         "The quorum stays static",
     );
     recover(&broker, &["--join", "--yes"], 0, "can join");
-    let _running = start([&controller, &broker]);
+    let _running = start_together([&controller, &broker]);
     write_and_read_after(&cli);
     await_health(&broker);
 }
@@ -317,7 +294,7 @@ fn a_second_recovery_from_an_old_copy_repeats_no_producer_id() {
     only.format();
     let cli = Cli(only.bootstrap());
     let run = |record: &str| {
-        let [mut running] = start([&only]);
+        let [mut running] = start_together([&only]);
         cli.text("topic create t --partitions 1 --if-not-exists");
         cli.pipe("produce t", record);
         assert!(running.stop().0.success());
@@ -341,7 +318,7 @@ fn a_second_recovery_from_an_old_copy_repeats_no_producer_id() {
         "Recovered",
     );
     run("c\n");
-    let _running = start([&only]);
+    let _running = start_together([&only]);
     assert_eq!(
         cli.text("consume t --offset start --until end"),
         "a\nb\nc\n"
@@ -353,7 +330,7 @@ fn a_recovery_drops_a_torn_tail_and_can_be_repeated() {
     let home = tempfile::tempdir().unwrap();
     let only = node(home.path(), 1);
     only.format();
-    let [mut running] = start([&only]);
+    let [mut running] = start_together([&only]);
     let cli = Cli(only.bootstrap());
     cli.text("topic create t --partitions 1");
     cli.pipe("produce t", "before\n");
@@ -369,8 +346,8 @@ fn a_recovery_drops_a_torn_tail_and_can_be_repeated() {
     recover(&only, &["--yes"], 0, "Warning: the log is torn or corrupt");
     recover(&only, &["--yes"], 0, "offset 999999999999");
     assert_eq!(backups(&only).len(), 3);
-    drop(start([&only]));
-    let _running = start([&only]);
+    drop(start_together([&only]));
+    let _running = start_together([&only]);
     write_and_read_after(&cli);
 }
 
@@ -378,17 +355,15 @@ fn a_recovery_drops_a_torn_tail_and_can_be_repeated() {
 fn status_is_healthy_as_soon_as_a_voters_disk_is_replaced() {
     let home = tempfile::tempdir().unwrap();
     let nodes = dynamic_quorum(home.path());
-    let mut running = start(nodes.each_ref()).map(Some);
+    let mut running = start_together(nodes.each_ref()).map(Some);
     await_health(&nodes[0]);
-    let (_, status) = trialog(&["status", "--json", "-b", &nodes[0].bootstrap()]);
-    let leader = serde_json::from_str::<Value>(&status).unwrap()["active_controller"]
-        .as_u64()
-        .unwrap() as usize;
+    let status = Cli(nodes[0].bootstrap()).status(&["--json"]).json();
+    let leader = status["active_controller"].as_u64().unwrap() as usize;
     // Only a leader that stays remembers the previous disk.
     let (kept, id) = (&nodes[leader - 1], leader % 3 + 1);
     running[id - 1] = None;
     replace_disk(&nodes[id - 1]);
-    let _replaced = start([&nodes[id - 1]]);
+    let _replaced = start_together([&nodes[id - 1]]);
     await_status(kept, 1, "has a new metadata directory");
     let cli = Cli(kept.bootstrap());
     cli.text(&format!("cluster remove-controller {id}"));

@@ -15,43 +15,34 @@ use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use kafka_protocol::records::Compression;
 use serde_json::Value;
 use trialog_core::wire::batch::batches;
-use trialog_tests::broker::{Broker, Kind, Setup, binary, finish, free_port, run};
-use trialog_tests::cli::Cli;
+use trialog_tests::broker::{Broker, Kind, Setup, run};
+use trialog_tests::cli::{self, Cli};
 use trialog_tests::client::{Client, PLAIN, batch, text};
-use trialog_tests::cluster::{Cluster, TIMEOUT, until};
-use trialog_tests::metrics;
+use trialog_tests::cluster::Cluster;
+use trialog_tests::wait::{TIMEOUT, until};
 
 const COMMAND: &str = "trialog recover --partitions";
 const FIRST_SEGMENT: &str = "00000000000000000000.log";
 const METADATA_LOG: &str = "__cluster_metadata-0";
 const UNDAMAGED: &str = "No partition is damaged";
 
-/// A single node with the topic `t`. Each record's value names its partition and offset.
-struct Node {
+/// The files of a single node with the topic `t`. Each record's value names its partition and offset.
+struct Files {
     setup: Setup,
-    metrics: String,
-    home: tempfile::TempDir,
 }
 
-impl Node {
-    fn new() -> Node {
-        let home = tempfile::tempdir().unwrap();
-        let metrics = format!("127.0.0.1:{}", free_port());
-        let setup = Setup::new(Kind::Trialog, home.path(), &home.path().join("data"))
+impl Files {
+    fn new() -> Files {
+        let setup = Setup::temporary(Kind::Trialog)
             .with("log.retention.check.interval.ms", "50")
             .with("log.initial.task.delay.ms", "0")
             .with("log.segment.delete.delay.ms", "0")
-            .with_arguments(&["--metrics", &metrics]);
-        Node {
-            setup,
-            metrics,
-            home,
-        }
+            .with_metrics();
+        Files { setup }
     }
 
     fn create(&self, partitions: i32, configs: &[(&str, &str)]) -> Broker {
-        self.setup.format();
-        let broker = self.setup.start();
+        let broker = self.setup.format_and_start();
         broker
             .client()
             .create_topic("t", partitions, configs)
@@ -64,7 +55,7 @@ impl Node {
     }
 
     fn recover(&self, flags: &str) -> (i32, String) {
-        recover(&self.home.path().join("server.properties"), flags)
+        recover(&self.setup.home().join("server.properties"), flags)
     }
 
     /// Recovers, and checks that nothing is left to do. Returns the output of the first run.
@@ -88,7 +79,7 @@ impl Node {
             let line = text.lines().find(|line| line.starts_with(&start));
             assert_has(line.unwrap_or(&text), cause);
         }
-        let (_, scrape) = metrics::get(&self.metrics, "/metrics").unwrap();
+        let scrape = broker.scrape();
         assert_has(
             &scrape,
             &format!("_offlinepartitionscount {}\n", causes.len()),
@@ -99,8 +90,8 @@ impl Node {
 }
 
 fn trialog(arguments: &[&str]) -> (i32, String) {
-    let (status, out, err) = finish(Command::new(binary()).args(arguments), TIMEOUT);
-    (status.code().unwrap(), out + &err)
+    let outcome = cli::trialog(arguments);
+    (outcome.code, outcome.text())
 }
 
 fn recover(config: &Path, flags: &str) -> (i32, String) {
@@ -136,10 +127,7 @@ fn write(client: &mut Client, partition: i32, offsets: Range<i64>) {
 /// The offsets that a consumer receives from each partition.
 fn read(broker: &Broker) -> BTreeMap<i32, Vec<i64>> {
     let mut offsets: BTreeMap<i32, Vec<i64>> = BTreeMap::new();
-    for line in Cli(broker.bootstrap())
-        .text("consume t -e -o start --json")
-        .lines()
-    {
+    for line in broker.cli().text("consume t -e -o start --json").lines() {
         let record: Value = serde_json::from_str(line).unwrap();
         let partition = record["partition"].as_i64().unwrap() as i32;
         let offset = record["offset"].as_i64().unwrap();
@@ -223,7 +211,7 @@ fn checksums(data: &Path) -> String {
 #[test]
 fn only_the_damaged_offsets_of_a_stopped_node_are_lost() {
     const END: i64 = 20;
-    let node = Node::new();
+    let node = Files::new();
     let mut broker = node.create(7, &[("internal.segment.bytes", "1100")]);
     (0..7).for_each(|partition| write(&mut broker.client(), partition, 0..END));
     assert_has(&node.recover("--yes").1, "a running node holds the lock");
@@ -311,7 +299,7 @@ fn a_damaged_journal_gives_up_the_records_that_it_still_has() {
         fs::write(file, content).unwrap();
     };
     for (damage, min_kept) in [(delete, 1), (empty, 1), (zero_a_record, END - 4)] {
-        let node = Node::new();
+        let node = Files::new();
         let mut broker = node.create(2, &[]);
         write(&mut broker.client(), 0, 0..END);
         broker.kill();
@@ -338,10 +326,10 @@ fn a_damaged_journal_gives_up_the_records_that_it_still_has() {
 
 #[test]
 fn a_moved_partition_gets_its_records_from_the_former_journal() {
-    let mut node = Node::new();
+    let mut node = Files::new();
     let (data, former) = (
         node.setup.data().to_owned(),
-        node.home.path().join("former"),
+        node.setup.home().join("former"),
     );
     // The first directory gets t-0.
     let both = format!("{},{}", former.display(), data.display());
@@ -368,13 +356,13 @@ fn a_moved_partition_gets_its_records_from_the_former_journal() {
 #[test]
 fn a_slow_tar_of_a_running_node_is_restored() {
     const PARTITIONS: i32 = 12;
-    let node = Node::new();
+    let node = Files::new();
     let configs = [
         ("internal.segment.bytes", "4000"),
         ("retention.bytes", "8000"),
     ];
     let mut broker = node.create(PARTITIONS, &configs);
-    let archive = node.home.path().join("backup.tar");
+    let archive = node.setup.home().join("backup.tar");
     let (written, is_done) = (AtomicI64::new(0), AtomicBool::new(false));
     let mut client = broker.client();
     thread::scope(|scope| {
@@ -458,7 +446,7 @@ fn a_slow_tar_of_a_running_node_is_restored() {
 
 #[test]
 fn a_single_node_accepts_a_short_metadata_log() {
-    let node = Node::new();
+    let node = Files::new();
     let mut broker = node.create(1, &[]);
     write(&mut broker.client(), 0, 0..3);
     let segment = node.setup.data().join(METADATA_LOG).join(FIRST_SEGMENT);
@@ -479,7 +467,7 @@ fn a_single_node_accepts_a_short_metadata_log() {
 #[test]
 fn a_single_node_does_not_start_without_its_metadata_log() {
     for is_dynamic in [false, true] {
-        let mut node = Node::new();
+        let mut node = Files::new();
         if is_dynamic {
             let servers = node.setup.controllers();
             node.setup = node.setup.with_dynamic_quorum("--standalone", &servers);
@@ -487,7 +475,7 @@ fn a_single_node_does_not_start_without_its_metadata_log() {
         let mut broker = node.create(1, &[]);
         write(&mut broker.client(), 0, 0..3);
         broker.stop();
-        let (data, backup) = (node.setup.data(), node.home.path().join("backup"));
+        let (data, backup) = (node.setup.data(), node.setup.home().join("backup"));
         let log = data.join(METADATA_LOG);
         let assert_rejected = |cause: &str| {
             let before = checksums(data);
@@ -503,7 +491,7 @@ fn a_single_node_does_not_start_without_its_metadata_log() {
         fs::create_dir(&log).unwrap();
         assert_rejected("holds the partition t-0");
         // Without partitions, the users and ACLs would still be lost.
-        let partition = node.home.path().join("t-0");
+        let partition = node.setup.home().join("t-0");
         fs::rename(node.log(0), &partition).unwrap();
         assert_rejected("-0 is empty, but it was synced up to offset");
 
@@ -515,13 +503,13 @@ fn a_single_node_does_not_start_without_its_metadata_log() {
 
 #[test]
 fn damaged_metadata_does_not_hide_a_broker_that_joined_later() {
-    let node = Node::new();
+    let node = Files::new();
     let mut first = node.create(1, &[]);
     write(&mut first.client(), 0, 0..3);
     let segment = node.setup.data().join(METADATA_LOG).join(FIRST_SEGMENT);
     let alone = batches(&fs::read(&segment).unwrap().into()).count();
     first.client().create_topic("later", 1, &[]).unwrap();
-    let home = node.home.path().join("2");
+    let home = node.setup.home().join("2");
     let voters = format!("1@{}", node.setup.controllers());
     let second = Setup::new(Kind::Trialog, &home, &home.join("data"))
         .only_broker()
@@ -544,8 +532,8 @@ fn damaged_metadata_does_not_hide_a_broker_that_joined_later() {
 fn a_tiered_partition_keeps_the_records_in_the_object_store() {
     const END: i64 = 20;
     const REMOTE_METADATA: &str = "__remote_log_metadata-0";
-    let mut node = Node::new();
-    let store = node.home.path().join("store");
+    let mut node = Files::new();
+    let store = node.setup.home().join("store");
     node.setup = (node.setup)
         .with("remote.log.storage.system.enable", "true")
         .with("remote.log.manager.task.interval.ms", "50")
@@ -577,7 +565,7 @@ fn a_tiered_partition_keeps_the_records_in_the_object_store() {
     flip(&segments(2)[bases.len() - 1], 0, 80);
 
     // In a cluster, other brokers may have the list of remote segments.
-    let (data, other) = (node.setup.data(), node.home.path().join("other"));
+    let (data, other) = (node.setup.data(), node.setup.home().join("other"));
     fs::create_dir(&other).unwrap();
     fs::copy(data.join("meta.properties"), other.join("meta.properties")).unwrap();
     fs::rename(data.join(REMOTE_METADATA), other.join(REMOTE_METADATA)).unwrap();
@@ -605,7 +593,7 @@ fn a_tiered_partition_keeps_the_records_in_the_object_store() {
 #[test]
 fn an_intact_partition_of_a_recovered_broker_waits_for_an_eligible_replica() {
     let mut cluster = Cluster::start_separate(1, &[]);
-    let cli = Cli(cluster.bootstraps().join(","));
+    let cli = cluster.cli();
     cli.text("topic create t -p 1 -r 3 -X min.insync.replicas=2");
     cli.text("topic create single -p 3 -r 1");
     cli.pipe("produce t", value(0, 0));
@@ -628,7 +616,7 @@ fn an_intact_partition_of_a_recovered_broker_waits_for_an_eligible_replica() {
 #[test]
 fn a_replicated_partition_is_left_to_its_other_replicas_unless_they_are_lost() {
     let mut cluster = Cluster::start_separate(1, &[]);
-    let cli = Cli(cluster.bootstraps().join(","));
+    let cli = cluster.cli();
     cli.text("topic create t -p 1 -r 3 -X min.insync.replicas=1");
     for offset in 0..3 {
         cli.pipe("produce t", value(0, offset));

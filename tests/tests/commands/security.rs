@@ -3,46 +3,42 @@
 use std::net::TcpStream;
 use std::process::Command;
 
-use trialog_tests::broker::{Broker, Kind, Setup, binary, free_port};
+use trialog_tests::broker::{Broker, Kind, Setup, binary, free_address};
 use trialog_tests::cli::{Cli, Process};
 use trialog_tests::client::Client;
-use trialog_tests::cluster::until;
 use trialog_tests::sasl::{self, Issuer, PASSWORD};
 use trialog_tests::tls::{self, fixture};
+use trialog_tests::wait::until;
 
-/// A node with a plaintext, an SSL and a SASL_SSL listener.
-struct Node {
+/// A node's plaintext, SSL and SASL_SSL listeners, and the client files for them.
+struct Listeners {
     broker: Broker,
     ssl: String,
     sasl: String,
     issuer: Issuer,
-    home: tempfile::TempDir,
 }
 
-impl Node {
-    fn start(adjust: impl FnOnce(Setup) -> Setup) -> Node {
-        let (home, issuer) = (tempfile::tempdir().unwrap(), Issuer::start());
-        let [ssl, sasl] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
-        let setup = Setup::new(Kind::Trialog, home.path(), &home.path().join("data"));
+impl Listeners {
+    fn start(adjust: impl FnOnce(Setup) -> Setup) -> Listeners {
+        let issuer = Issuer::start();
+        let [ssl, sasl] = [(); 2].map(|()| free_address());
+        let setup = Setup::temporary(Kind::Trialog);
         let setup = sasl::with_all_mechanisms(tls::with_stores(setup), "login", &issuer)
             .with_listener("LOGIN", "SASL_SSL", &sasl)
             .with_listener("MUTUAL", "SSL", &ssl)
             .with("listener.name.mutual.ssl.client.auth", "required")
             .with("offsets.topic.num.partitions", "1");
-        let setup = adjust(setup);
-        setup.format();
-        Node {
-            broker: setup.start(),
+        Listeners {
+            broker: adjust(setup).format_and_start(),
             ssl,
             sasl,
             issuer,
-            home,
         }
     }
 
     /// Starts a command with `properties` as its `--command-config`.
     fn spawn(&self, properties: &str, arguments: &str) -> Process {
-        let file = tempfile::NamedTempFile::new_in(&self.home).unwrap();
+        let file = tempfile::NamedTempFile::new_in(self.broker.home()).unwrap();
         let (_, path) = file.keep().unwrap();
         std::fs::write(&path, properties).unwrap();
         let mut command = Command::new(binary());
@@ -63,7 +59,7 @@ impl Node {
     fn certificate_file(&self) -> String {
         let pem = std::fs::read_to_string(fixture("alice.pem")).unwrap();
         let (key, certificate) = pem.split_at(pem.find("-----BEGIN CERTIFICATE").unwrap());
-        let key_path = self.home.path().join("alice.key");
+        let key_path = self.broker.home().join("alice.key");
         std::fs::write(&key_path, key).unwrap();
         format!(
             "bootstrap.servers=SSL://{}\nssl.ca.location={}\nssl.key.location={}\nssl.certificate.pem={}\nssl.endpoint.identification.algorithm=none\nenable.ssl.certificate.verification=true\n",
@@ -88,7 +84,7 @@ impl Node {
 
 #[test]
 fn the_files_of_kcat_work_and_a_prefix_never_falls_back_to_clear_text() {
-    let node = Node::start(|setup| setup);
+    let node = Listeners::start(|setup| setup);
     let plaintext = node.broker.bootstrap();
     let odd = r#"a\user"; #=\"#;
     Cli(plaintext.clone()).pipe("user set carol", odd);
@@ -136,7 +132,7 @@ fn the_files_of_kcat_work_and_a_prefix_never_falls_back_to_clear_text() {
 
 #[test]
 fn a_denial_names_the_user_and_the_operation() {
-    let node = Node::start(|setup| {
+    let node = Listeners::start(|setup| {
         let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
         setup
             .with("authorizer.class.name", authorizer)
@@ -180,7 +176,7 @@ fn a_denial_names_the_user_and_the_operation() {
 }
 
 /// Expects `status` and another command to name the connection limit, with and without TLS.
-fn assert_limit_is_named(node: &Node, limit: &str) {
+fn assert_limit_is_named(node: &Listeners, limit: &str) {
     let plaintext = format!("bootstrap.servers={}", node.broker.bootstrap());
     let files = [plaintext, node.certificate_file()];
     let commands = files.map(|file| {
@@ -194,7 +190,7 @@ fn assert_limit_is_named(node: &Node, limit: &str) {
 
 #[test]
 fn the_limit_of_an_address_is_not_mistaken_for_tls() {
-    let node = Node::start(|setup| setup);
+    let node = Listeners::start(|setup| setup);
     let cli = Cli(node.broker.bootstrap());
     let _idle = node.broker.client();
     cli.text("cluster config -X max.connections.per.ip=1");
@@ -204,7 +200,7 @@ fn the_limit_of_an_address_is_not_mistaken_for_tls() {
 
 #[test]
 fn the_limit_of_a_broker_is_not_mistaken_for_tls() {
-    let node = Node::start(|setup| setup.with("max.connections", "8"));
+    let node = Listeners::start(|setup| setup.with("max.connections", "8"));
     let connect = |_| TcpStream::connect(node.broker.bootstrap()).unwrap();
     let _idle = Vec::from_iter((0..12).map(connect));
     assert_limit_is_named(&node, "connection limit (max.connections");
@@ -212,8 +208,7 @@ fn the_limit_of_a_broker_is_not_mistaken_for_tls() {
 
 #[test]
 fn the_open_file_limit_is_not_mistaken_for_tls() {
-    let home = tempfile::tempdir().unwrap();
-    let setup = Setup::new(Kind::Trialog, home.path(), &home.path().join("data"));
+    let setup = Setup::temporary(Kind::Trialog);
     let setup = setup.with_open_files(256);
     setup.format();
     let broker = setup.start();
@@ -232,7 +227,7 @@ fn the_open_file_limit_is_not_mistaken_for_tls() {
 
 #[test]
 fn client_properties_on_the_command_line_log_in_and_override_the_file() {
-    let node = Node::start(|setup| setup);
+    let node = Listeners::start(|setup| setup);
     let file = node.password_file("PLAIN", "alice", PASSWORD);
     let succeeds = |file: &str, arguments: &str| {
         let mut command = node.spawn(file, arguments);

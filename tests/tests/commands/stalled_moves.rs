@@ -4,7 +4,8 @@ use std::process::Command;
 
 use trialog_tests::broker::binary;
 use trialog_tests::cli::{Cli, Process};
-use trialog_tests::cluster::{Cluster, until};
+use trialog_tests::cluster::Cluster;
+use trialog_tests::wait::until;
 
 const PROPERTIES: &[(&str, &str)] = &[
     // A fetch returns one batch, so that a move cannot end before its throttle applies.
@@ -39,7 +40,7 @@ fn await_progress(command: &Process) {
 #[test]
 fn a_move_that_loses_its_source_or_target_names_the_partition_and_fails() {
     let mut cluster = Cluster::start_separate(1, PROPERTIES);
-    let cli = &Cli(cluster.bootstraps().join(","));
+    let cli = &cluster.cli();
     cli.text("topic create t -p 1 -r 1");
     for _ in 0..10 {
         cli.pipe("produce t", "x".repeat(1000));

@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 use trialog_tests::broker::{binary, free_port, root};
 use trialog_tests::cli::Process;
 use trialog_tests::client::{Client, text};
-use trialog_tests::cluster::until;
 use trialog_tests::guide;
 use trialog_tests::metrics::status;
 use trialog_tests::tls::fixture;
+use trialog_tests::wait::until;
 
 const DOMAIN: &str = "trialog-nodes.logs.svc.cluster.local";
 const SECURED: &str = "tls.secretName=tls,scram.secretName=admin";

@@ -3,13 +3,12 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use serde_json::Value;
-use trialog_tests::broker::{Kind, Setup, binary, free_port, root};
+use trialog_tests::broker::{Kind, Setup, binary, free_address, root};
 use trialog_tests::cli::{Cli, Process};
-use trialog_tests::cluster::until;
 use trialog_tests::metrics::get;
+use trialog_tests::wait::Wait;
 
 struct Prometheus {
     address: String,
@@ -45,7 +44,7 @@ impl Prometheus {
                 .replace("age_seconds) > 1800", "age_seconds) > 5"),
         )
         .unwrap();
-        let address = format!("127.0.0.1:{}", free_port());
+        let address = free_address();
         let arguments = [
             "--config.file=prometheus.yml",
             "--storage.tsdb.path=tsdb",
@@ -62,17 +61,12 @@ impl Prometheus {
     /// Waits until `query` returns a number.
     fn expect(&self, query: &str) {
         let encoded: String = query.bytes().map(|byte| format!("%{byte:02x}")).collect();
-        until(&format!("`{query}` returns data"), || {
+        Wait::SLOW.until(&format!("`{query}` returns data"), || {
             let (status, body) =
                 get(&self.address, &format!("/api/v1/query?query={encoded}")).unwrap_or_default();
             assert!(![400, 422].contains(&status), "{query}: {body}");
             let response: Value = serde_json::from_str(&body).unwrap_or_default();
-            let found =
-                items(&response["data"]["result"]).any(|series| series["value"][1] != "NaN");
-            if !found {
-                std::thread::sleep(Duration::from_millis(200));
-            }
-            found
+            items(&response["data"]["result"]).any(|series| series["value"][1] != "NaN")
         });
     }
 }
@@ -140,10 +134,7 @@ fn every_query_returns_data_and_a_killed_node_fires_alerts() {
     let cluster = dev(
         "-n 3 --port 0 --metrics 127.0.0.1:0 --data data -X offsets.topic.num.partitions=1 -X share.coordinator.state.topic.num.partitions=1",
     );
-    until("the cluster has started", || {
-        cluster.stdout().contains("dev restart")
-    });
-    let greeting = cluster.stdout();
+    let greeting = cluster.await_stdout("dev restart");
     let field = |prefix| {
         greeting
             .lines()
@@ -200,10 +191,7 @@ fn every_query_returns_data_and_a_killed_node_fires_alerts() {
 #[ignore = "needs prometheus"]
 fn an_outage_of_the_object_store_fires_an_alert() {
     let home = tempfile::tempdir().unwrap();
-    let (store, metrics) = (
-        home.path().join("store"),
-        format!("127.0.0.1:{}", free_port()),
-    );
+    let (store, metrics) = (home.path().join("store"), free_address());
     let setup = Setup::new(Kind::Trialog, home.path(), &home.path().join("data"))
         .with("remote.log.storage.system.enable", "true")
         .with("remote.log.manager.task.interval.ms", "200")
@@ -211,7 +199,7 @@ fn an_outage_of_the_object_store_fires_an_alert() {
         .with_arguments(&["--metrics", &metrics]);
     setup.format();
     let (broker, prometheus) = (setup.start(), Prometheus::start(home.path(), &[&metrics]));
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
     fs::remove_dir(&store).unwrap();
     cli.text("topic create t -p 1 -X remote.storage.enable=true -X segment.ms=1");
     cli.pipe("produce t", "a\n");
@@ -230,12 +218,12 @@ fn an_outage_of_the_object_store_fires_an_alert() {
 #[ignore = "needs prometheus"]
 fn an_only_replica_that_is_offline_on_a_live_broker_fires_an_alert() {
     let home = tempfile::tempdir().unwrap();
-    let metrics = format!("127.0.0.1:{}", free_port());
+    let metrics = free_address();
     let setup = Setup::new(Kind::Trialog, home.path(), &home.path().join("data"))
         .with_arguments(&["--metrics", &metrics]);
     setup.format();
     let mut broker = setup.start();
-    Cli(broker.bootstrap()).pipe("produce t", "a\n");
+    broker.cli().pipe("produce t", "a\n");
     broker.stop();
     fs::write(setup.data().join("t-0/00000000000000000000.log"), []).unwrap();
     let (_broker, prometheus) = (setup.start(), Prometheus::start(home.path(), &[&metrics]));
@@ -256,7 +244,7 @@ fn a_stopped_topic_and_a_lost_source_fire_the_alerts_of_transfers() {
     let cli = Cli(source.bootstrap());
     cli.text("topic create kept deleted");
     let home = homes[0].path();
-    let [backup_metrics, mirror_metrics] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+    let [backup_metrics, mirror_metrics] = [(); 2].map(|()| free_address());
     let _backup = cli.spawn(&format!(
         "backup run {} --interval 200ms --metrics {backup_metrics}",
         home.join("backup").display()

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use trialog_tests::broker::{binary, finish, free_port, root};
-use trialog_tests::cli::Process;
-use trialog_tests::cluster::until;
+use trialog_tests::cli::{Process, start_dev};
+use trialog_tests::wait::until;
 
 const TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -65,12 +65,8 @@ fn run_quick_start(home: &Path) {
     let mut blocks = readme.split("```sh\n").skip(1);
     let block = blocks.find(|block| block.starts_with("trialog topic create"));
     let (commands, _) = block.unwrap().split_once("```").unwrap();
-    let mut node = Process::spawn(&mut shell(home, "exec trialog dev --port 0"));
-    until("the node prints its address", || {
-        node.stdout().contains('\n')
-    });
-    let banner = node.stdout();
-    let (_, address) = banner.lines().next().unwrap().split_once('=').unwrap();
+    let (mut node, greeting) = start_dev(&mut shell(home, "exec trialog dev --port 0"));
+    let address = greeting.bootstrap;
     let printed = run(
         home,
         &format!("export TRIALOG_BOOTSTRAP_SERVER={address}\n{commands}"),

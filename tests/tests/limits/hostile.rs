@@ -4,8 +4,8 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -15,6 +15,7 @@ use trialog_tests::client::{Client, PLAIN, batch};
 use trialog_tests::codec;
 use trialog_tests::codec::model::Message;
 use trialog_tests::codec::random::{self, Random};
+use trialog_tests::wait::{TIMEOUT, Wait};
 
 const MIB: u64 = 1 << 20;
 /// A crowd has taken effect at this size. Slow senders get only half of the 256 MiB for frames.
@@ -25,26 +26,14 @@ const SERVED: [i16; 29] = [
     57, 60, 68, 69,
 ];
 
-/// Each of these tests measures: one at a time.
-static ALONE: Mutex<()> = Mutex::new(());
-
-/// The resources of a broker during a test: its home directory, and the lock on the machine.
-type Home = (tempfile::TempDir, MutexGuard<'static, ()>);
-
-fn broker(properties: &[(&str, &str)]) -> (Home, Broker) {
-    let alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
-    let home = tempfile::tempdir().expect("a home");
-    let setup = properties.iter().fold(
+fn broker(properties: &[(&str, &str)]) -> Broker {
+    Setup::temporary(Kind::Trialog)
         // The allocator keeps freed memory for a while, so the RSS would depend on how fast connections are replaced.
-        Setup::new(Kind::Trialog, home.path(), &home.path().join("data"))
-            .with_variable("MIMALLOC_PURGE_DELAY", "0")
-            // Otherwise glibc serves blocks of up to 32 MiB from its heap once it has freed one, and fragmentation adds up to a third.
-            .with_variable("MALLOC_MMAP_THRESHOLD_", "2097152"),
-        |setup, (name, value)| setup.with(name, value),
-    );
-    setup.format();
-    let broker = setup.start();
-    ((home, alone), broker)
+        .with_variable("MIMALLOC_PURGE_DELAY", "0")
+        // Otherwise glibc serves blocks of up to 32 MiB from its heap once it has freed one, and fragmentation adds up to a third.
+        .with_variable("MALLOC_MMAP_THRESHOLD_", "2097152")
+        .with_all(properties)
+        .format_and_start()
 }
 
 fn stranger(broker: &Broker) -> TcpStream {
@@ -126,7 +115,7 @@ fn ended(stream: &mut TcpStream) -> bool {
 /// Checks the service to well-behaved clients beside `strangers` that declare `declared` bytes each.
 fn beside_a_crowd(strangers: usize, declared: usize) {
     let limit = declared.max(1 << 20).to_string();
-    let (_home, broker) = broker(&[
+    let broker = broker(&[
         ("socket.request.max.bytes", &limit),
         ("trialog.memory.bytes", "4294967296"),
         ("trialog.slow.client.timeout.ms", "1500"),
@@ -137,16 +126,17 @@ fn beside_a_crowd(strangers: usize, declared: usize) {
     let crowd = Crowd::come(&broker, strangers, declared);
     let taken_now = || broker.resident_bytes().saturating_sub(before);
     let mut taken = 0;
-    // Until they have filled most of it, and a moment longer.
-    let mut until = Instant::now() + Duration::from_secs(60);
-    while Instant::now() < until {
-        let is_most = taken >= FILLED_BYTES;
+    let mut filled_at = None;
+    // On a busy machine, the crowd may need longer than the broker's timeout to arrive and to see a close.
+    let wait = Wait::within(TIMEOUT).every_ms(10);
+    wait.poll(|| {
         taken = taken.max(taken_now());
-        if !is_most && taken >= FILLED_BYTES {
-            until = Instant::now() + Duration::from_secs(2);
+        if taken >= FILLED_BYTES {
+            filled_at.get_or_insert_with(Instant::now);
         }
-        std::thread::sleep(Duration::from_millis(10));
-    }
+        let has_stayed = filled_at?.elapsed() >= Duration::from_secs(2);
+        (has_stayed && crowd.closed.load(Ordering::Relaxed) > 0).then_some(())
+    });
     client.timeout(Duration::from_secs(60));
     let mut slowest = [Duration::ZERO; 2];
     for _ in 0..5 {
@@ -201,7 +191,7 @@ fn the_largest_frames_that_never_end_do_not_shut_others_out() {
 /// A frame of any length is read, also where it is just as long as what needs no place in memory.
 #[test]
 fn no_length_of_a_frame_is_a_trap() {
-    let (_home, broker) = broker(&[]);
+    let broker = broker(&[]);
     for around in [trialog_net::frame_memory::FREE, 64 << 10, 128 << 10] {
         for length in around - 6..around + 6 {
             // Metadata, version 1, of topics whose names fill it.
@@ -232,7 +222,7 @@ fn no_length_of_a_frame_is_a_trap() {
 
 #[test]
 fn unread_responses_are_bounded() {
-    let (_home, broker) = broker(&[]);
+    let broker = broker(&[]);
     let mut client = broker.client();
     for n in 0..40 {
         let name = format!("topic-{n:050}");
@@ -257,7 +247,7 @@ fn unread_responses_are_bounded() {
 
 #[test]
 fn bytes_without_sense_end_the_connection_and_nothing_else() {
-    let ((home, _alone), mut broker) = broker(&[]);
+    let mut broker = broker(&[]);
     let mut random = Random::new(7);
     let rounds = broker::full_or_smoke(20_000, 600);
     let (mut served, mut closed) = (0, 0);
@@ -312,7 +302,7 @@ fn bytes_without_sense_end_the_connection_and_nothing_else() {
     Client::metadata(&mut broker.client()).expect("an honest client is served");
     let (status, _) = broker.stop();
     assert!(status.success(), "{status}");
-    let log = std::fs::read_to_string(home.path().join("broker.log")).expect("the log");
+    let log = broker.log();
     let logged = log.matches("Closed connection").count();
     assert!(
         (1..closed / 2).contains(&logged),

@@ -15,10 +15,10 @@ use trialog_core::wire::{
 };
 use trialog_tests::broker::{Broker, Kind, Setup, at_full_size};
 use trialog_tests::client::{Client, text};
-use trialog_tests::cluster::until;
 use trialog_tests::codec;
 use trialog_tests::codec::model::{self, Field, Message, Type};
 use trialog_tests::codec::random::varint;
+use trialog_tests::wait::until;
 
 const AUTHORIZER: (&str, &str) = (
     "authorizer.class.name",
@@ -391,7 +391,7 @@ fn every_list_is_rejected_just_above_its_limit_before_it_is_decoded() {
         used / MIB,
         largest / MIB
     );
-    let log = std::fs::read_to_string(node.log_path()).expect("the log");
+    let log = node.log();
     assert!(log.contains("exceeds the limit of 500000 entries"), "{log}");
 }
 

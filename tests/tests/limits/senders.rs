@@ -1,21 +1,20 @@
 //! Many producers of large requests on a node with little memory: all are served, and none is closed.
 
 use std::io::Write;
-use std::process::Command;
 use std::thread;
 
 use kafka_protocol::records::Compression;
 use rustix::process::Signal;
-use serde_json::Value;
 use trialog_core::api::memory_report::{self, BudgetReport};
 use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
 use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
 use trialog_core::wire::{FetchRequest, ProduceRequest, Request, request_frame};
-use trialog_tests::broker::{self, Broker, Kind, Setup, binary};
-use trialog_tests::cli::Cli;
+use trialog_tests::broker::{Broker, Kind, Setup};
+use trialog_tests::cli::{Cli, Outcome};
 use trialog_tests::client::{Client, PLAIN, PRODUCE, batch};
-use trialog_tests::cluster::{Cluster, NODES, TIMEOUT, until};
+use trialog_tests::cluster::{Cluster, NODES};
 use trialog_tests::transactional::call;
+use trialog_tests::wait::{TIMEOUT, until};
 
 const MIB: u64 = 1 << 20;
 const HOUR_MS: &str = "3600000";
@@ -44,10 +43,12 @@ fn slow_producers_are_all_served_and_delay_no_fast_one() {
         finish(&mut fast, &request);
     }
     until("status names the budget", || {
-        let (code, text) = status(&broker, &[]);
+        let Outcome {
+            code, stdout: text, ..
+        } = broker.cli().status(&[]);
         code == 1 && text.contains("`frames` (32 MiB) of broker 1 keeps 184 connections waiting")
     });
-    let report: Value = serde_json::from_str(&status(&broker, &["--json"]).1).unwrap();
+    let report = broker.cli().status(&["--json"]).json();
     let budgets = report["nodes"][0]["memory_budgets"].as_array().unwrap();
     let frames = budgets.iter().find(|row| row["name"] == "frames").unwrap();
     assert_eq!(frames["waiting"], 184);
@@ -63,7 +64,7 @@ fn slow_producers_are_all_served_and_delay_no_fast_one() {
     until("the memory is returned", || {
         budget(&broker, 1, "frames").used_bytes == 0
     });
-    until("the cluster is healthy", || status(&broker, &[]).0 == 0);
+    broker.cli().await_health();
 }
 
 #[test]
@@ -194,14 +195,4 @@ fn budget(broker: &Broker, id: i32, name: &str) -> BudgetReport {
     let response = call(&mut broker.client(), 4, &memory_report::request(id));
     let mut budgets = memory_report::read(&response).into_iter();
     budgets.find(|budget| budget.name == name).unwrap()
-}
-
-/// The exit code and the output of `trialog status`.
-fn status(broker: &Broker, flags: &[&str]) -> (i32, String) {
-    let mut command = Command::new(binary());
-    command
-        .args(["status", "-b", &broker.bootstrap()])
-        .args(flags);
-    let (status, stdout, _) = broker::finish(&mut command, TIMEOUT);
-    (status.code().unwrap(), stdout)
 }

@@ -1,19 +1,18 @@
 //! The import on the wire, with batches that no mirror has prepared.
 
 use std::ops::Range;
-use std::process::Command;
 
 use kafka_protocol::messages::{AlterConfigsRequest, IncrementalAlterConfigsRequest};
 use kafka_protocol::messages::{alter_configs_request, incremental_alter_configs_request};
-use tempfile::TempDir;
 use trialog_core::wire::batch::{self, BatchHeader, BatchOptions, RecordToWrite};
 use trialog_core::wire::{ErrorCode, message_set};
 use trialog_tests::authorization::{FULL, login, secure};
-use trialog_tests::broker::{Broker, Kind, Setup, binary, free_port, run};
-use trialog_tests::cli::Cli;
+use trialog_tests::broker::{Broker, Kind, Setup, free_port};
+use trialog_tests::cli::{Cli, replay};
 use trialog_tests::client::{Client, PRODUCE, produce_request, text};
-use trialog_tests::cluster::{Cluster, NODES, TIMEOUT, until};
+use trialog_tests::cluster::{Cluster, NODES};
 use trialog_tests::transactional::Transactional;
+use trialog_tests::wait::{TIMEOUT, until};
 
 /// The distance between two records, beyond what 32 bits and two batches can span.
 pub const WIDE: i64 = 5 << 30;
@@ -28,7 +27,7 @@ type Rejection = (ErrorCode, String);
 
 #[test]
 fn a_repeated_import_appends_nothing() {
-    let (_home, broker, cli) = importing_node(|setup| setup);
+    let (broker, cli) = importing_node(|setup| setup);
     let client = &mut broker.client();
     let batches = [record(0), fillers(1..5), record(5)];
     assert_eq!(import(client, &[]), Ok(0));
@@ -45,7 +44,7 @@ fn a_repeated_import_appends_nothing() {
 #[test]
 fn one_invalid_batch_rejects_the_entire_import() {
     const MARKER: i16 = batch::ATTRIBUTE_TRANSACTIONAL | batch::ATTRIBUTE_CONTROL;
-    let (_home, broker, _) = importing_node(|setup| setup);
+    let (broker, _) = importing_node(|setup| setup);
     let client = &mut broker.client();
     let second = |change: fn(&mut BatchHeader)| with_header(&record(1), change);
     let false_marker = second(|header| {
@@ -99,7 +98,7 @@ fn one_invalid_batch_rejects_the_entire_import() {
 
 #[test]
 fn a_topic_accepts_either_imports_or_ordinary_writes() {
-    let (_home, broker, _) = importing_node(|setup| setup);
+    let (broker, _) = importing_node(|setup| setup);
     let client = &mut broker.client();
     assert_eq!(import(client, &[record(0)]), Ok(0));
     for acks in [1, -1] {
@@ -115,7 +114,7 @@ fn a_topic_accepts_either_imports_or_ordinary_writes() {
 #[test]
 fn an_import_needs_cluster_action_and_write() {
     let addresses = [free_port(), free_port()].map(|port| format!("127.0.0.1:{port}"));
-    let (_home, broker, cli) = importing_node(|setup| secure(setup, &addresses));
+    let (broker, cli) = importing_node(|setup| secure(setup, &addresses));
     for (operation, resource) in [("write", "--topic t"), ("cluster-action", "--cluster")] {
         let users = format!("--principal {operation} --principal {FULL}");
         cli.text(&format!(
@@ -135,7 +134,7 @@ fn an_import_needs_cluster_action_and_write() {
 
 #[test]
 fn the_property_cannot_take_over_a_topic() {
-    let (_home, broker, cli) = importing_node(|setup| setup);
+    let (broker, cli) = importing_node(|setup| setup);
     let client = &mut broker.client();
     cli.text("topic create ordinary");
     for (broker_id, topic, why) in [
@@ -158,7 +157,7 @@ fn the_property_cannot_take_over_a_topic() {
 
 #[test]
 fn deleting_the_topic_ends_its_import() {
-    let (_home, broker, cli) = importing_node(|setup| setup);
+    let (broker, cli) = importing_node(|setup| setup);
     let client = &mut broker.client();
     assert_eq!(import(client, &[record(0)]), Ok(0));
     cli.text("topic delete t");
@@ -171,7 +170,7 @@ fn deleting_the_topic_ends_its_import() {
 
 #[test]
 fn alter_configs_keeps_an_import_that_it_omits() {
-    let (_home, broker, _) = importing_node(|setup| setup);
+    let (broker, _) = importing_node(|setup| setup);
     let client = &mut broker.client();
     let config = alter_configs_request::AlterableConfig::default()
         .with_name(text("min.insync.replicas"))
@@ -188,7 +187,7 @@ fn alter_configs_keeps_an_import_that_it_omits() {
 
 #[test]
 fn the_marker_of_a_local_transaction_takes_no_offset() {
-    let (_home, broker, cli) = importing_node(|setup| setup);
+    let (broker, cli) = importing_node(|setup| setup);
     let mut producer = Transactional::connect(&broker.bootstrap(), "local", "t");
     assert_eq!(producer.init(4, false), ErrorCode::NONE);
     for (offset, commits, state) in [(0, true, "CompleteCommit"), (1, false, "CompleteAbort")] {
@@ -211,7 +210,7 @@ fn large_offsets_survive_failovers_and_restarts() {
         ("broker.heartbeat.interval.ms", "500"),
         ("min.insync.replicas", "2"),
     ]);
-    let cli = Cli(cluster.bootstraps().join(","));
+    let cli = cluster.cli();
     set_property(&mut cluster.running(0).client(), "", "t", Some("source")).expect("an import");
     cli.text("topic create t -r 3 -X retention.ms=-1");
     let mut offsets = Vec::new();
@@ -242,7 +241,7 @@ fn large_offsets_survive_failovers_and_restarts() {
 
 #[test]
 fn lookups_and_share_consumers_pass_wide_fillers() {
-    let (_home, broker, cli) = importing_node(|setup| setup);
+    let (broker, cli) = importing_node(|setup| setup);
     let client = &mut broker.client();
     assert_eq!(import(client, &sparse_log()), Ok(0));
     for (offset, next) in [(0, 0), (1, WIDE), (WIDE / 2, WIDE), (WIDE + 1, 2 * WIDE)] {
@@ -260,7 +259,7 @@ fn lookups_and_share_consumers_pass_wide_fillers() {
 /// kafka-go and KafkaJS do not get past a response that has only an empty batch.
 #[test]
 fn a_fetch_inside_a_gap_begins_with_the_next_record() {
-    let (_home, broker, _) = importing_node(|setup| setup);
+    let (broker, _) = importing_node(|setup| setup);
     let client = &mut broker.client();
     assert_eq!(
         import(client, &[record(0), fillers(1..9), record(9)]),
@@ -273,14 +272,14 @@ fn a_fetch_inside_a_gap_begins_with_the_next_record() {
 
 #[test]
 fn a_sparse_compacted_log_does_not_get_a_segment_for_each_batch() {
-    let (home, broker, cli) = importing_node(|setup| setup);
+    let (broker, cli) = importing_node(|setup| setup);
     cli.text("topic alter t -X cleanup.policy=compact -X segment.ms=1 -X min.compaction.lag.ms=9000000000000");
     let client = &mut broker.client();
     await_metadata(client);
     let batches =
         (0..200).flat_map(|index| [record(index * 10), fillers(index * 10 + 1..index * 10 + 10)]);
     assert_eq!(import(client, &Vec::from_iter(batches)), Ok(0));
-    let files = std::fs::read_dir(home.path().join("data/t-0")).expect("the log");
+    let files = std::fs::read_dir(broker.data().join("t-0")).expect("the log");
     let segments = files
         .flatten()
         .filter(|file| file.path().extension() == Some("log".as_ref()))
@@ -293,7 +292,7 @@ fn a_sparse_compacted_log_does_not_get_a_segment_for_each_batch() {
 fn a_recording_of_an_import_replays() {
     let home = tempfile::tempdir().expect("a directory");
     let recordings = home.path().join("recordings").display().to_string();
-    let (_home, mut broker, cli) =
+    let (mut broker, cli) =
         importing_node(|setup| setup.with_arguments(&["--record", &recordings]));
     let client = &mut broker.client();
     let result = import(client, &[record(0), old_message(1)]);
@@ -301,10 +300,7 @@ fn a_recording_of_an_import_replays() {
     assert_eq!(import(client, &sparse_log()), Ok(0));
     assert_eq!(consume(&cli, "-e"), [0, WIDE, 2 * WIDE]);
     assert!(broker.stop().0.success());
-    run(
-        Command::new(binary()).args(["sim", "replay", &recordings]),
-        TIMEOUT,
-    );
+    replay(recordings);
 }
 
 /// Creates topic `t` on a single node, as one that is being imported.
@@ -380,16 +376,14 @@ fn with_header(encoded: &[u8], change: impl FnOnce(&mut BatchHeader)) -> Vec<u8>
     batch::header_and_body(&mut header, &encoded[batch::HEADER_LEN..]).to_vec()
 }
 
-fn importing_node(adjust: impl FnOnce(Setup) -> Setup) -> (TempDir, Broker, Cli) {
-    let home = tempfile::tempdir().expect("a directory");
-    let setup = Setup::new(Kind::Trialog, home.path(), &home.path().join("data"))
+fn importing_node(adjust: impl FnOnce(Setup) -> Setup) -> (Broker, Cli) {
+    let setup = Setup::temporary(Kind::Trialog)
         .with("offsets.topic.num.partitions", "1")
         .with("transaction.state.log.num.partitions", "1");
-    let setup = adjust(setup);
-    setup.format();
-    let broker = setup.start();
+    let broker = adjust(setup).format_and_start();
     start_import(&mut broker.client());
-    (home, broker, Cli(setup.bootstrap()))
+    let cli = broker.cli();
+    (broker, cli)
 }
 
 /// A broker that serves a new topic has applied all earlier changes. Call it once for a node.

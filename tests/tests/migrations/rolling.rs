@@ -3,8 +3,6 @@
 
 mod site;
 
-use std::sync::Mutex;
-
 use trialog_tests::broker::{Kind, Setup, previous_release};
 use trialog_tests::cli::Cli;
 use trialog_tests::guide;
@@ -21,9 +19,6 @@ const TIERING: [(&str, &str); 6] = [
     ("log.initial.task.delay.ms", "0"),
     ("log.segment.delete.delay.ms", "0"),
 ];
-
-/// Two loaded Kafka clusters on two cores starve each other, and the tests beside them.
-static KAFKA_CLUSTER: Mutex<()> = Mutex::new(());
 
 /// The short form: one node goes both ways.
 #[test]
@@ -55,7 +50,6 @@ fn kafka_cluster(quorum: Quorum) -> Site {
 #[test]
 #[ignore = "needs kafka"]
 fn a_kafka_cluster_with_a_static_quorum_is_replaced_and_restored() {
-    let _lock = KAFKA_CLUSTER.lock();
     let mut site = kafka_cluster(Quorum::Static);
     for kind in [Kind::Trialog, Kind::Kafka] {
         for id in NODES {
@@ -69,7 +63,6 @@ fn a_kafka_cluster_with_a_static_quorum_is_replaced_and_restored() {
 #[test]
 #[ignore = "needs kafka"]
 fn a_kafka_cluster_with_a_dynamic_quorum_is_replaced_and_restored() {
-    let _lock = KAFKA_CLUSTER.lock();
     let mut site = kafka_cluster(Quorum::Dynamic);
     for (old, new) in [(2, 4), (3, 5)] {
         // In the manual, node 4 replaces node 3.
@@ -107,12 +100,10 @@ fn the_previous_release_is_upgraded_restored_killed_and_upgraded_again() {
     let url = format!("file://{}/objects", store.path().display());
     let previous = |setup: Setup| setup.with_binary(&previous_release());
     let mut site = Site::start(Quorum::Static, |setup| {
-        let setup = previous(setup)
+        previous(setup)
             .with_feature("transaction.version=0")
-            .with("trialog.remote.url", &url);
-        TIERING
-            .iter()
-            .fold(setup, |setup, (name, value)| setup.with(name, value))
+            .with("trialog.remote.url", &url)
+            .with_all(&TIERING)
     });
     site.load("transact");
     Cli(site.bootstrap()).text(

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
@@ -19,11 +18,11 @@ use serde_json::json;
 use trialog_core::config::authorizer::STANDARD;
 use trialog_core::sasl::Mechanism;
 use trialog_net::recorder::recordings;
-use trialog_tests::broker::{self, Broker, Kind, Setup, binary, free_port};
+use trialog_tests::broker::{self, Broker, Kind, Setup, free_address};
 use trialog_tests::client::{Client, FETCH, text};
-use trialog_tests::cluster::until;
 use trialog_tests::sasl::{self, Issuer, PASSWORD};
-use trialog_tests::tls;
+use trialog_tests::wait::until;
+use trialog_tests::{cli, tls};
 
 const INVALID_REQUEST: i16 = 42;
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
@@ -32,7 +31,7 @@ const KERBEROS: &str = "sasl.kerberos.min.time.before.relogin";
 
 /// A node with the additional listener `SECURE`, and that listener's address.
 fn setup(home: &Path, protocol: &str) -> (Setup, String) {
-    let address = format!("127.0.0.1:{}", free_port());
+    let address = free_address();
     let setup = Setup::new(Kind::Trialog, home, &home.join("data"));
     (setup.with_listener("SECURE", protocol, &address), address)
 }
@@ -42,24 +41,10 @@ fn setup_with_tokens(home: &Path, issuer: &Issuer) -> (Setup, String) {
     (sasl::with_all_mechanisms(setup, "secure", issuer), address)
 }
 
-fn start(setup: &Setup) -> Broker {
-    setup.format();
-    setup.start()
-}
-
 fn log_in(address: &str, token: &str) -> std::io::Result<Client> {
     let mut client = Client::connect(address)?;
     sasl::log_in(&mut client, Mechanism::OAuthBearer, "", token)?;
     Ok(client)
-}
-
-#[track_caller]
-fn await_log(node: &Broker, parts: &[&str]) {
-    until(parts[0], || {
-        let log = fs::read_to_string(node.log_path()).unwrap();
-        log.lines()
-            .any(|line| parts.iter().all(|part| line.contains(part)))
-    });
 }
 
 fn creation(topic: &str) -> CreateTopicsRequest {
@@ -107,12 +92,11 @@ fn a_unicode_space_is_part_of_a_name() {
     let (home, issuer) = (tempfile::tempdir().unwrap(), Issuer::start());
     let (setup, address) = setup_with_tokens(home.path(), &issuer);
     let users = r"User:ANONYMOUS; User:admin ;User:\ud83d\ude00;User:root\u00a0";
-    let node = start(
-        &setup
-            .with("authorizer.class.name", STANDARD)
-            .with("super.users", users),
-    );
-    await_log(&node, &["Unicode space", "User:root"]);
+    let node = setup
+        .with("authorizer.class.name", STANDARD)
+        .with("super.users", users)
+        .format_and_start();
+    node.await_log_line(&["Unicode space", "User:root"]);
     for (subject, is_super_user) in [
         ("admin", true),
         (" admin\t", true),
@@ -173,7 +157,7 @@ fn code_that_reads_names_trims_only_ascii() {
 fn a_pipelined_request_does_not_start_after_the_token_has_expired() {
     let (home, issuer) = (tempfile::tempdir().unwrap(), Issuer::start());
     let (setup, address) = setup_with_tokens(home.path(), &issuer);
-    let node = start(&setup);
+    let node = setup.format_and_start();
     node.client().create_topic("t", 1, &[]).unwrap();
     let partition = FetchPartition::default().with_partition_max_bytes(1024);
     let topic = FetchTopic::default()
@@ -207,14 +191,14 @@ fn an_empty_key_set_withdraws_every_key() {
     let (home, issuer) = (tempfile::tempdir().unwrap(), Issuer::start());
     let (setup, address) = setup_with_tokens(home.path(), &issuer);
     let setup = setup.with("sasl.oauthbearer.jwks.endpoint.refresh.ms", "100");
-    let mut node = start(&setup);
+    let mut node = setup.format_and_start();
     let token = issuer.token("alice", |_| {});
     assert!(log_in(&address, &token).is_ok());
     issuer.withdraw(true);
     until("the token is rejected", || {
         log_in(&address, &token).is_err_and(|error| error.to_string().contains("no key"))
     });
-    await_log(&node, &["jwks_empty"]);
+    node.await_log_line(&["jwks_empty"]);
 
     node.stop();
     let _node = setup.start();
@@ -242,7 +226,7 @@ fn a_password_in_a_url_is_neither_recorded_nor_shown() {
         .with_variable("TRIALOG_LOG", "trace")
         .with_arguments(&["--record", record.to_str().unwrap()]);
     issuer.withdraw(true);
-    let mut node = start(&setup);
+    let mut node = setup.format_and_start();
     assert_eq!(alter(&node.bootstrap(), "1", PREFIXED, Some(&with_user)), 0);
     for name in [TOKEN_URL, PREFIXED, "sasl.oauthbearer.jwks.endpoint.url"] {
         assert_eq!(describe(&node, name).0, None, "{name}");
@@ -263,11 +247,7 @@ fn a_password_in_a_url_is_neither_recorded_nor_shown() {
             path.display()
         );
     }
-    let mut replay = Command::new(binary());
-    broker::run(
-        replay.args(["sim", "replay"]).arg(record),
-        Duration::from_secs(60),
-    );
+    cli::replay(record);
 
     let malformed = setup.with(TOKEN_URL, &format!(r"{with_user}\users"));
     let log = malformed.try_start(Duration::from_secs(60)).err().unwrap();
@@ -287,7 +267,7 @@ fn a_client_certificate_needs_the_right_key_usages() {
         .with("ssl.truststore.type", "PEM")
         .with("ssl.truststore.location", &tls::fixture("usage-ca.pem"))
         .with("ssl.client.auth", "required");
-    let node = start(&setup);
+    let node = setup.format_and_start();
     let is_served = |name| {
         let client = Client::connect_tls(&address, &tls::context(Some(name)));
         client.and_then(|mut client| client.metadata()).is_ok()
@@ -299,14 +279,14 @@ fn a_client_certificate_needs_the_right_key_usages() {
         ("by-directory-ca", "directory-name constraint"),
     ] {
         assert!(!is_served(name), "{name}");
-        await_log(&node, &[reason]);
+        node.await_log_line(&[reason]);
     }
 }
 
 #[test]
 fn a_controller_listener_rejects_what_a_broker_listener_rejects() {
     let home = tempfile::tempdir().unwrap();
-    let controller = start(&tls::with_stores(setup(home.path(), "SSL").0));
+    let controller = tls::with_stores(setup(home.path(), "SSL").0).format_and_start();
     let other_home = tempfile::tempdir().unwrap();
     let other = Setup::new(
         Kind::Trialog,
@@ -315,13 +295,13 @@ fn a_controller_listener_rejects_what_a_broker_listener_rejects() {
     );
     let other = tls::with_stores(other)
         .only_broker()
-        .with_listener("SECURE", "SSL", &format!("127.0.0.1:{}", free_port()))
+        .with_listener("SECURE", "SSL", &free_address())
         .with("node.id", "2")
         .with(
             "controller.quorum.voters",
             &format!("1@{}", controller.controllers()),
         );
-    let other = start(&other);
+    let other = other.format_and_start();
     for (id, node) in [("1", &controller), ("2", &other), ("", &other)] {
         for address in [node.bootstrap(), controller.controllers()] {
             for (name, value) in [
@@ -352,9 +332,9 @@ fn a_controller_listener_rejects_what_a_broker_listener_rejects() {
 fn a_kerberos_property_is_stored_and_reported_as_ignored() {
     let (home, issuer) = (tempfile::tempdir().unwrap(), Issuer::start());
     let setup = setup_with_tokens(home.path(), &issuer).0;
-    let mut node = start(&setup);
+    let mut node = setup.format_and_start();
     assert_eq!(alter(&node.bootstrap(), "1", KERBEROS, Some("58000")), 0);
-    await_log(&node, &["has no effect", KERBEROS]);
+    node.await_log_line(&["has no effect", KERBEROS]);
     node.stop();
     assert_eq!(
         describe(&setup.start(), KERBEROS),
@@ -371,13 +351,13 @@ fn a_stored_key_store_path_does_not_stop_the_start_and_can_be_deleted() {
         ["old.pem", "new.pem"].map(|name| home.path().join(name).display().to_string());
     fs::copy(tls::fixture("node.pem"), &old).unwrap();
     let setup = setup.with("ssl.keystore.type", "PEM").with(LOCATION, &old);
-    let mut node = start(&setup);
+    let mut node = setup.format_and_start();
     assert_eq!(alter(&node.bootstrap(), "1", LOCATION, Some(&old)), 0);
     node.stop();
 
     fs::rename(&old, &new).unwrap();
     let node = setup.with(LOCATION, &new).start();
-    await_log(&node, &["--delete-config", LOCATION]);
+    node.await_log_line(&["--delete-config", LOCATION]);
     let mut client = Client::connect_tls(&address, &tls::context(None)).unwrap();
     client.metadata().unwrap();
     assert_eq!(describe(&node, LOCATION), (Some(old), true));
@@ -390,7 +370,7 @@ fn a_stored_demand_for_client_certificates_is_not_dropped_silently() {
     let home = tempfile::tempdir().unwrap();
     let open = tls::with_stores(setup(home.path(), "SSL").0);
     let strict = open.clone().with(CLIENT_AUTH, "required");
-    let mut node = start(&strict);
+    let mut node = strict.format_and_start();
     assert_eq!(
         alter(&node.bootstrap(), "1", CLIENT_AUTH, Some("required")),
         0

@@ -8,10 +8,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use trialog_tests::broker::{binary, free_port, root};
-use trialog_tests::cli::{Cli, Process};
+use trialog_tests::cli::{Cli, Process, start_dev};
 use trialog_tests::client::Client;
-use trialog_tests::cluster::until;
 use trialog_tests::metrics::{get, status};
+use trialog_tests::wait::until;
 
 const NODES: [usize; 3] = [1, 2, 3];
 
@@ -159,11 +159,8 @@ fn dev_in_the_image_is_reachable_through_a_published_port() {
         command
             .args(["dev", "--port=0"])
             .args(flags.split_whitespace());
-        let mut dev = Process::spawn(command.envs(variables).current_dir(&compose.home));
-        until("it prints its address", || dev.stdout().contains('\n'));
-        let banner = dev.stdout();
-        let first = banner.lines().next().unwrap();
-        let port = first.strip_prefix("bootstrap.servers=127.0.0.1:").unwrap();
+        let (mut dev, greeting) = start_dev(command.envs(variables).current_dir(&compose.home));
+        let port = greeting.bootstrap.strip_prefix("127.0.0.1:").unwrap();
         let advertised = Client::connect(&format!("127.0.0.2:{port}"))
             .ok()
             .map(|mut client| {

@@ -2,7 +2,7 @@
 
 use kafka_protocol::messages::DescribeLogDirsRequest;
 use trialog_tests::broker::{Kind, Setup};
-use trialog_tests::cluster::until;
+use trialog_tests::wait::until;
 
 #[test]
 fn log_directories_have_the_space_of_their_file_system() {

@@ -6,7 +6,8 @@ use kafka_protocol::records::Compression;
 use serde_json::json;
 use trialog_tests::broker::{Kind, binary, run};
 use trialog_tests::client::{Client, PLAIN, batch};
-use trialog_tests::cluster::{Cluster, NODES, TIMEOUT, until};
+use trialog_tests::cluster::{Cluster, NODES};
+use trialog_tests::wait::{TIMEOUT, until};
 
 use super::logs::{await_line, lines};
 

@@ -14,10 +14,10 @@ use kafka_protocol::messages::{
     TopicName,
 };
 use kafka_protocol::records::Compression;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use trialog_tests::broker::{Broker, Kind, Setup, run};
 use trialog_tests::client::{PLAIN, batch, text};
-use trialog_tests::cluster::until;
+use trialog_tests::wait::until;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -63,25 +63,13 @@ impl Site {
     }
 }
 
-fn format_and_start(setup: &Setup) -> Broker {
-    setup.format();
-    setup.start()
-}
-
-fn signal(broker: &Broker, signal: Signal) {
-    let pid = Pid::from_raw(broker.pid().cast_signed()).expect("a process id");
-    kill_process(pid, signal).expect("the broker runs");
-}
-
 fn copy(from: &Path, to: &Path) {
     run(Command::new("cp").arg("-r").arg(from).arg(to), TIMEOUT);
 }
 
 /// Pauses the broker meanwhile, so that no file disappears under `cp`.
 fn copy_running(broker: &Broker, from: &Path, to: &Path) {
-    signal(broker, Signal::STOP);
-    copy(from, to);
-    signal(broker, Signal::CONT);
+    broker.pause_during(|| copy(from, to));
 }
 
 fn create(broker: &Broker, replicas: &[i32]) {
@@ -98,7 +86,7 @@ fn create(broker: &Broker, replicas: &[i32]) {
     assert_eq!(response.topics[0].error_code, 0);
 }
 
-fn wait_for_end(leader: &Broker, end: i64) {
+fn await_end(leader: &Broker, end: i64) {
     until(&format!("t-0 ends at offset {end}"), || {
         leader.client().offset_of("t", 0, -1).expect("a response") == (0, end)
     });
@@ -106,7 +94,7 @@ fn wait_for_end(leader: &Broker, end: i64) {
 
 fn produce(leader: &Broker, offsets: std::ops::Range<i64>) {
     let start = offsets.start;
-    wait_for_end(leader, start);
+    await_end(leader, start);
     let values: Vec<_> = offsets
         .map(|offset| offset.to_string().into_bytes())
         .collect();
@@ -116,13 +104,7 @@ fn produce(leader: &Broker, offsets: std::ops::Range<i64>) {
     assert_eq!(response.expect("a response"), (0, start));
 }
 
-fn wait_for_log(broker: &Broker, line: &str) {
-    until(&format!("the broker logs '{line}'"), || {
-        broker.log_tail().contains(line)
-    });
-}
-
-fn wait_for_isr(broker: &Broker, size: usize) {
+fn await_isr(broker: &Broker, size: usize) {
     until(&format!("the ISR has {size} members"), || {
         let metadata = broker.client().metadata().expect("a response");
         metadata.topics[0].partitions[0].isr_nodes.len() == size
@@ -133,14 +115,14 @@ fn wait_for_isr(broker: &Broker, size: usize) {
 /// Returns the intact broker and the restored one.
 fn restore_follower(site: &Site, as_snapshot: bool) -> (Broker, Broker) {
     let setups = [site.broker(2, "leader"), site.broker(3, "follower")];
-    let [mut leader, mut follower] = setups.each_ref().map(format_and_start);
+    let [mut leader, mut follower] = setups.each_ref().map(Setup::format_and_start);
     let (data, backup) = (site.path("follower"), site.path("backup"));
     create(&leader, &[2, 3]);
     produce(&leader, 0..10);
     copy_running(&follower, &data, &backup);
     produce(&leader, 10..100);
     follower.kill();
-    wait_for_isr(&leader, 1);
+    await_isr(&leader, 1);
     leader.stop();
     if as_snapshot {
         // A block-level snapshot preserves the inode from which the fingerprint is taken.
@@ -156,9 +138,9 @@ fn restore_follower(site: &Site, as_snapshot: bool) -> (Broker, Broker) {
 fn a_broker_restored_from_a_copy_catches_up_instead_of_leading() {
     let site = Site::new("3000");
     let (intact, restored) = restore_follower(&site, false);
-    wait_for_log(&restored, "is a copy");
-    wait_for_isr(&intact, 2);
-    wait_for_end(&intact, 100);
+    restored.await_log("is a copy");
+    await_isr(&intact, 2);
+    await_end(&intact, 100);
     assert_eq!(
         intact.client().read_all("t", 0).expect("records").len(),
         100
@@ -169,10 +151,10 @@ fn a_broker_restored_from_a_copy_catches_up_instead_of_leading() {
 fn a_rolled_back_leader_fetches_the_committed_records_that_it_lacks() {
     let site = Site::new("3000");
     let (intact, mut restored) = restore_follower(&site, true);
-    wait_for_log(&restored, "fetched the offsets 10 to 99 before leading");
-    wait_for_isr(&intact, 2);
+    restored.await_log("fetched the offsets 10 to 99 before leading");
+    await_isr(&intact, 2);
     restored.stop();
-    wait_for_end(&intact, 100);
+    await_end(&intact, 100);
     assert_eq!(
         intact.client().read_all("t", 0).expect("records").len(),
         100
@@ -183,16 +165,13 @@ fn a_rolled_back_leader_fetches_the_committed_records_that_it_lacks() {
 fn the_only_replica_of_a_wiped_broker_restarts_empty() {
     let site = Site::new("9000");
     let setup = site.broker(2, "data");
-    let mut broker = format_and_start(&setup);
+    let mut broker = setup.format_and_start();
     create(&broker, &[2]);
     produce(&broker, 0..10);
     broker.stop();
     fs::remove_dir_all(setup.data()).expect("wiped");
-    let broker = format_and_start(&setup);
-    wait_for_log(
-        &broker,
-        "t-0 has no log on this broker and no other replica",
-    );
+    let broker = setup.format_and_start();
+    broker.await_log("t-0 has no log on this broker and no other replica");
     produce(&broker, 0..5);
 }
 
@@ -202,7 +181,7 @@ fn an_unclean_election_gives_up_a_log_directory_that_was_removed() {
     let only_a = site.broker(2, "a");
     let log_dirs = format!("{},{}", site.path("a").display(), site.path("b").display());
     let both = only_a.clone().with("log.dirs", &log_dirs);
-    let mut broker = format_and_start(&both);
+    let mut broker = both.format_and_start();
     create(&broker, &[2]);
     produce(&broker, 0..10);
     broker.stop();
@@ -211,10 +190,7 @@ fn an_unclean_election_gives_up_a_log_directory_that_was_removed() {
         both.start().stop();
     }
     let broker = only_a.start();
-    wait_for_log(
-        &broker,
-        "give up its records with an unclean leader election",
-    );
+    broker.await_log("give up its records with an unclean leader election");
     let request = ElectLeadersRequest::default()
         .with_election_type(1)
         .with_topic_partitions(None);
@@ -225,7 +201,7 @@ fn an_unclean_election_gives_up_a_log_directory_that_was_removed() {
 #[test]
 fn a_clone_of_a_running_broker_stays_out_and_says_why() {
     let site = Site::new("60000");
-    let original = format_and_start(&site.broker(2, "original"));
+    let original = site.broker(2, "original").format_and_start();
     create(&original, &[2]);
     produce(&original, 0..10);
     copy_running(&original, &site.path("original"), &site.path("clone"));
@@ -256,12 +232,12 @@ fn a_clone_of_a_running_broker_stays_out_and_says_why() {
 #[test]
 fn a_broker_that_was_replaced_while_paused_stops() {
     let site = Site::new("2000");
-    let original = format_and_start(&site.broker(2, "original"));
-    signal(&original, Signal::STOP);
+    let original = site.broker(2, "original").format_and_start();
+    original.signal(Signal::STOP);
     copy(&site.path("original"), &site.path("clone"));
     let _clone = site.broker(2, "clone").start();
-    signal(&original, Signal::CONT);
-    wait_for_log(&original, "has replaced this process");
+    original.signal(Signal::CONT);
+    original.await_log("has replaced this process");
 }
 
 #[test]
@@ -269,7 +245,7 @@ fn the_metadata_decides_between_two_logs_of_a_partition() {
     let site = Site::new("9000");
     let log_dirs = format!("{},{}", site.path("a").display(), site.path("b").display());
     let setup = site.broker(2, "a").with("log.dirs", &log_dirs);
-    let mut broker = format_and_start(&setup);
+    let mut broker = setup.format_and_start();
     create(&broker, &[2]);
     produce(&broker, 0..10);
     let mut logs = [site.path("a/t-0"), site.path("b/t-0")];
@@ -285,7 +261,7 @@ fn the_metadata_decides_between_two_logs_of_a_partition() {
         broker.stop();
         fs::rename(site.path("backup"), old).expect("duplicated");
         broker = setup.start();
-        wait_for_end(&broker, end + 10);
+        await_end(&broker, end + 10);
         until("the duplicate is set aside", || !old.exists());
     }
 
@@ -299,7 +275,7 @@ fn the_metadata_decides_between_two_logs_of_a_partition() {
     fs::rename(named, other).expect("moved");
     fs::rename(site.path("backup"), named).expect("duplicated");
     let broker = setup.try_start(TIMEOUT).expect("it starts");
-    wait_for_log(&broker, "does not show which one is current");
+    broker.await_log("does not show which one is current");
     assert!(other.exists() && named.exists());
 }
 
@@ -308,7 +284,7 @@ fn a_log_without_records_can_be_the_newer_of_two() {
     let site = Site::new("9000");
     let log_dirs = format!("{},{}", site.path("a").display(), site.path("b").display());
     let setup = site.broker(2, "a").with("log.dirs", &log_dirs);
-    let mut broker = format_and_start(&setup);
+    let mut broker = setup.format_and_start();
     create(&broker, &[2]);
     produce(&broker, 0..10);
     let mut logs = [site.path("a/t-0"), site.path("b/t-0")];
@@ -335,7 +311,7 @@ fn a_log_without_records_can_be_the_newer_of_two() {
 fn an_unreadable_log_does_not_block_a_later_topic_of_its_name() {
     let site = Site::new("9000");
     let setups = [site.broker(2, "damaged"), site.broker(3, "other")];
-    let [mut damaged, other] = setups.each_ref().map(format_and_start);
+    let [mut damaged, other] = setups.each_ref().map(Setup::format_and_start);
     create(&other, &[3, 2]);
     produce(&other, 0..10);
     damaged.stop();
@@ -347,6 +323,6 @@ fn an_unreadable_log_does_not_block_a_later_topic_of_its_name() {
     assert_eq!(response.responses[0].error_code, 0);
     create(&other, &[3, 2]);
     let _damaged = setups[0].start();
-    wait_for_isr(&other, 2);
+    await_isr(&other, 2);
     produce(&other, 0..5);
 }

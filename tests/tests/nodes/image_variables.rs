@@ -4,10 +4,10 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use trialog_tests::broker::{binary, free_port};
+use trialog_tests::broker::{binary, free_address};
 use trialog_tests::cli::{Cli, Process};
-use trialog_tests::cluster::until;
 use trialog_tests::tls::{STORE_PASSWORD, client_properties, fixture};
+use trialog_tests::wait::until;
 
 /// A node with a dynamic quorum, and the addresses of its two listeners.
 fn node(home: &Path, id: usize, protocol: &str, [client, controller]: &[String; 2]) -> Command {
@@ -32,7 +32,7 @@ fn node(home: &Path, id: usize, protocol: &str, [client, controller]: &[String; 
 }
 
 fn addresses() -> [String; 2] {
-    [(); 2].map(|()| format!("127.0.0.1:{}", free_port()))
+    [(); 2].map(|()| free_address())
 }
 
 #[test]
@@ -62,10 +62,8 @@ fn storage_format_args_start_a_dynamic_quorum() {
     let flags = format!("--initial-controllers {}", voters.join(","));
     let mut nodes = [0, 1, 2].map(|id| start(id, &flags));
     let cli = Cli(all[0][0].clone());
-    until("three voters", || {
-        let mut status =
-            Process::spawn(Command::new(binary()).args(["status", "--json", "-b", &cli.0]));
-        status.wait() == 0 && status.stdout().matches(r#""is_controller":true"#).count() == 3
+    cli.await_status(&["--json"], "three voters", |status| {
+        status.code == 0 && status.stdout.matches(r#""is_controller":true"#).count() == 3
     });
     nodes[0].stop();
     let restarted = start(0, &flags);

@@ -1,17 +1,18 @@
 //! Obstacles to a node joining its cluster: idle clients, a wrong cluster id, and a silent name server.
 
-use std::fs::{self, File};
+use std::fs;
 use std::net::{TcpStream, UdpSocket};
 use std::path::Path;
-use std::process::{Child, Command};
+use std::process::Command;
 use std::time::Duration;
 
 use kafka_protocol::messages::CreateTopicsRequest;
 use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use kafka_protocol::records::Compression;
-use trialog_tests::broker::{self, Kind, Setup, binary, free_port};
+use trialog_tests::broker::{self, Kind, Setup, binary, free_address};
+use trialog_tests::cli::Process;
 use trialog_tests::client::{Client, PLAIN, batch, text};
-use trialog_tests::cluster::until;
+use trialog_tests::wait::until;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -69,15 +70,6 @@ fn a_broker_joins_and_replicates_while_idle_clients_hold_all_descriptors() {
     until("clients are served again", is_served);
 }
 
-struct KillOnDrop(Child);
-
-impl Drop for KillOnDrop {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 #[test]
 fn a_random_cluster_id_is_reported_by_format_and_by_both_nodes() {
     let home = tempfile::tempdir().unwrap();
@@ -89,7 +81,7 @@ fn a_random_cluster_id_is_reported_by_format_and_by_both_nodes() {
             .args(arguments);
         command
     };
-    let addresses = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
+    let addresses = [(); 3].map(|()| free_address());
     let [one, two, three] = &addresses;
     for (id, address) in (1..).zip(&addresses) {
         let properties = format!(
@@ -115,14 +107,10 @@ fn a_random_cluster_id_is_reported_by_format_and_by_both_nodes() {
         assert!(warning.contains(hint), "{warning}");
     }
 
-    let log = |node: &str| home.path().join(format!("{node}.log"));
-    let _nodes = ["1", "2"].map(|node| {
-        let log = File::create(log(node)).unwrap();
-        KillOnDrop(trialog(&["start", node]).stderr(log).spawn().unwrap())
-    });
-    for (node, other) in [("1", 2), ("2", 1)] {
+    let nodes = ["1", "2"].map(|node| Process::spawn(&mut trialog(&["start", node])));
+    for (node, other) in nodes.iter().zip([2, 1]) {
         until("the node logs the mismatch in both directions", || {
-            let log = fs::read_to_string(log(node)).unwrap();
+            let log = node.stderr();
             log.contains(id)
                 && log.contains(&format!("mismatch: rejected a request from node {other}"))
                 && log.contains(&format!("mismatch: controller {other}"))
@@ -132,7 +120,7 @@ fn a_random_cluster_id_is_reported_by_format_and_by_both_nodes() {
 
 /// Runs itself again in private mount and network namespaces, which have their own resolver files and only a loopback interface.
 #[test]
-#[ignore = "needs namespaces"]
+#[ignore = "needs ip, namespaces"]
 fn a_broker_joins_although_the_first_name_server_is_silent() {
     const INSIDE: &str = "TRIALOG_TEST_PRIVATE_RESOLVER";
     let home = tempfile::tempdir().unwrap();

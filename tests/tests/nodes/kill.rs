@@ -1,10 +1,10 @@
 //! kill -9 of the real broker under acks=all load, again and again, and at last a clean stop under the same load: nothing that was
 //! acknowledged or read may be lost or change.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use trialog_tests::broker::{self, Kind, Setup};
 use trialog_tests::layout::Layout;
-use trialog_tests::load::{Load, Loads};
+use trialog_tests::load::Loads;
 
 #[test]
 fn acknowledged_records_survive_kill_9() {
@@ -30,14 +30,6 @@ fn acknowledged_records_survive_kill_9_with_a_journal_volume() {
     );
 }
 
-/// Waits until the load has more than `before` acknowledged records, for at most a minute.
-fn await_acknowledgement(load: &Load, before: u64) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while load.acknowledged() == before && Instant::now() < deadline {
-        std::thread::sleep(Duration::from_millis(1));
-    }
-}
-
 fn kill_repeatedly(with_driver: fn(Setup) -> Setup, rounds: u64) {
     let home = tempfile::tempdir().expect("a home");
     let setup = Setup::new(broker::target(), home.path(), &home.path().join("data"))
@@ -50,7 +42,7 @@ fn kill_repeatedly(with_driver: fn(Setup) -> Setup, rounds: u64) {
         let load = loads.next(&mut running.client()).expect("a topic");
         let before = load.acknowledged();
         load.run(&setup.bootstrap(), || {
-            await_acknowledgement(load, before);
+            load.await_acknowledgement(before);
             std::thread::sleep(Duration::from_millis(300 + round * 137 % 900));
             running.kill();
         });
@@ -71,7 +63,7 @@ fn kill_repeatedly(with_driver: fn(Setup) -> Setup, rounds: u64) {
     let load = loads.next(&mut running.client()).expect("a topic");
     let before = load.acknowledged();
     let (status, _) = load.run(&setup.bootstrap(), || {
-        await_acknowledgement(load, before);
+        load.await_acknowledgement(before);
         std::thread::sleep(Duration::from_millis(500));
         running.stop()
     });

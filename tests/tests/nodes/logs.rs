@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use trialog_tests::broker::{Kind, binary, run};
-use trialog_tests::cli::{Cli, Process};
-use trialog_tests::cluster::{Cluster, until};
+use trialog_tests::cli::{Cli, start_dev};
+use trialog_tests::cluster::Cluster;
+use trialog_tests::wait::until;
 
 /// The complete lines of these logs. Each must be JSON.
 pub fn lines(logs: &[PathBuf]) -> Vec<Value> {
@@ -102,18 +103,10 @@ fn the_log_explains_a_rebalance_and_a_failover() {
 
 /// Runs a node with `TRIALOG_LOG=setting`, calls `action` with its address, and returns its log.
 fn log_with(setting: &str, action: impl FnOnce(Cli)) -> String {
-    let mut node = Process::spawn(
-        Command::new(binary())
-            .args(["dev", "--port", "0"])
-            .env("TRIALOG_LOG", setting),
-    );
-    until("the node is ready", || node.stdout().contains('\n'));
-    let greeting = node.stdout();
-    action(Cli(greeting
-        .split(['=', '\n'])
-        .nth(1)
-        .expect("an address")
-        .to_owned()));
+    let mut command = Command::new(binary());
+    command.args(["dev", "--port", "0"]);
+    let (mut node, greeting) = start_dev(command.env("TRIALOG_LOG", setting));
+    action(Cli(greeting.bootstrap));
     node.stop();
     node.stderr()
 }

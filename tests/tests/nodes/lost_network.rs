@@ -6,13 +6,13 @@ use std::process::Command;
 use serde_json::Value;
 use trialog_tests::broker::{binary, java, root, run};
 use trialog_tests::cli::{Cli, Process};
-use trialog_tests::cluster::{TIMEOUT, until};
 use trialog_tests::guide;
+use trialog_tests::wait::{TIMEOUT, until};
 
 use super::failover::write_to_all_partitions;
 
 #[test]
-#[ignore = "needs namespaces"]
+#[ignore = "needs ip, namespaces"]
 fn a_killed_container_is_replaced_without_a_timeout() {
     in_private_network(|| {
         let mut hosts = Hosts::start(
@@ -47,7 +47,7 @@ fn a_killed_container_is_replaced_without_a_timeout() {
 
 /// The records expire before a default timeout of either client would end a request.
 #[test]
-#[ignore = "needs kafka, kcat, namespaces"]
+#[ignore = "needs ip, kafka, kcat, namespaces"]
 fn producers_with_the_short_timeouts_leave_a_vanished_machine() {
     in_private_network(|| {
         let manual = |title| guide::properties("failover.md", title);
@@ -168,9 +168,7 @@ impl Hosts {
 
     /// Waits until the cluster is healthy, so that it can lose this node.
     fn controller(&self) -> u64 {
-        let mut status = Command::new(binary());
-        status.args(["status", "-b", &self.addresses().join(",")]);
-        until("it is healthy", || Process::spawn(&mut status).wait() == 0);
+        Cli(self.addresses().join(",")).await_health();
         let elections = self.events("controller_elected");
         let latest = elections.iter().max_by_key(|line| line["epoch"].as_u64());
         latest.unwrap()["leader"].as_u64().unwrap()

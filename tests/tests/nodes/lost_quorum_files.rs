@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use trialog_tests::broker::{Broker, Kind, Setup};
 use trialog_tests::cli::Cli;
-use trialog_tests::cluster::until;
+use trialog_tests::wait::until;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 const REJECTION: &str = "lacks records that were committed";

@@ -4,16 +4,15 @@ use trialog_core::api::memory_report;
 use trialog_core::config::memory::Budget;
 use trialog_net::machine;
 use trialog_tests::broker::{Kind, Setup};
-use trialog_tests::cluster::until;
-use trialog_tests::metrics::MonitoredNode;
+use trialog_tests::metrics::start_monitored_node;
 use trialog_tests::transactional::call;
 
 #[test]
 fn the_detected_memory_sizes_every_budget_and_is_not_listed() {
-    let node = MonitoredNode::start();
+    let node = start_monitored_node();
     let mut request = memory_report::request(1);
     request.resources[0].configuration_keys = None;
-    let response = call(&mut node.broker.client(), 4, &request);
+    let response = call(&mut node.client(), 4, &request);
     let configs = &response.results[0].configs;
     assert!(configs.len() > 100);
     assert!(
@@ -44,10 +43,6 @@ fn the_start_warns_of_memory_that_the_node_does_not_have() {
         "but the machine or cgroup allows only",
         "(in MiB): requests ",
     ] {
-        until(text, || {
-            std::fs::read_to_string(broker.log_path())
-                .unwrap()
-                .contains(text)
-        });
+        broker.await_log(text);
     }
 }

@@ -5,23 +5,17 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use trialog_tests::broker::full_or_smoke;
-use trialog_tests::cli::Cli;
-use trialog_tests::metrics::{MonitoredNode, status};
+use trialog_tests::metrics::{self, start_monitored_node, status};
 
 fn value(scrape: &str, series: &str) -> f64 {
-    let line = scrape
-        .lines()
-        .find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
-    line.unwrap_or_else(|| panic!("no series {series}"))
-        .parse()
-        .unwrap()
+    metrics::value(scrape, series).unwrap_or_else(|| panic!("no series {series}"))
 }
 
 #[test]
 fn metrics_match_the_traffic() {
-    let node = MonitoredNode::start();
-    let _idle_client = TcpStream::connect(&node.address).unwrap();
-    let cli = Cli(node.broker.bootstrap());
+    let node = start_monitored_node();
+    let _idle_client = TcpStream::connect(node.setup().metrics()).unwrap();
+    let cli = node.cli();
     cli.text("topic create t -p 1 -X max.message.bytes=200");
     cli.pipe("produce t", "a\nb\nc\n");
     let mut oversized = cli.spawn("produce t");
@@ -80,14 +74,14 @@ fn metrics_match_the_traffic() {
     assert!(value(&scrape, "trialog_sync_duration_seconds_sum") > 0.0);
     cli.text("topic delete t");
     assert!(!node.scrape().contains(r#"{topic="t""#));
-    assert_eq!(status(&node.address, "/other"), Some(404));
+    assert_eq!(status(node.setup().metrics(), "/other"), Some(404));
 }
 
 #[test]
 fn a_chunked_scan_reports_every_partition_and_offset_once() {
     let partitions = full_or_smoke(10_000, 300);
-    let node = MonitoredNode::start();
-    let cli = Cli(node.broker.bootstrap());
+    let node = start_monitored_node();
+    let cli = node.cli();
     for topic in ["wide1", "wide2"] {
         cli.text(&format!("topic create {topic} -p {}", partitions / 2));
     }

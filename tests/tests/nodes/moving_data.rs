@@ -11,9 +11,9 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::records::Compression;
 use trialog_tests::broker::{self, Setup};
-use trialog_tests::cli::Cli;
 use trialog_tests::client::{Client, PLAIN, batch, text};
-use trialog_tests::cluster::{Cluster, until};
+use trialog_tests::cluster::Cluster;
+use trialog_tests::wait::until;
 
 const SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 const THROTTLED: &str =
@@ -28,7 +28,7 @@ fn a_move_avoids_a_cordon_waits_for_its_throttle_and_attracts_the_consumers_of_i
         nodes.set(nodes.get() + 1);
         setup.with("broker.rack", &format!("rack-{}", nodes.get()))
     });
-    let cli = Cli(cluster.bootstraps().join(","));
+    let cli = cluster.cli();
     let mut leader = cluster.running(0).client();
     cli.text(&format!("topic create t -p 1 -r 3 {THROTTLED}"));
     assert_eq!(reassign(&mut leader, &[1]), 0);
@@ -84,7 +84,7 @@ fn a_move_avoids_a_cordon_waits_for_its_throttle_and_attracts_the_consumers_of_i
 #[test]
 fn a_single_node_creates_no_topic_while_it_is_cordoned() {
     let (_home, broker) = Setup::serve_with(broker::target(), &[("cordoned.log.dirs", "*")]);
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
     let error = broker.client().create_topic("t", 1, &[]);
     assert!(error.is_err(), "{error:?}");
     cli.text("cluster config --broker 1 -X cordoned.log.dirs=");

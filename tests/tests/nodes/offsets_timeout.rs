@@ -9,8 +9,9 @@ use kafka_protocol::messages::{
     OffsetFetchRequest, TopicName,
 };
 use trialog_tests::client::{Client, text};
-use trialog_tests::cluster::{Cluster, until};
+use trialog_tests::cluster::Cluster;
 use trialog_tests::links::Links;
+use trialog_tests::wait::until;
 
 const COORDINATOR_NOT_AVAILABLE: i16 = 15;
 const NOT_COORDINATOR: i16 = 16;

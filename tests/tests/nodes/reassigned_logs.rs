@@ -1,7 +1,8 @@
 //! A broker whose replicas were reassigned while it was down reports them in one line.
 
 use trialog_tests::cli::Cli;
-use trialog_tests::cluster::{Cluster, until};
+use trialog_tests::cluster::Cluster;
+use trialog_tests::wait::until;
 
 #[test]
 fn a_broker_that_was_drained_while_down_logs_one_line() {
@@ -21,11 +22,9 @@ fn a_broker_that_was_drained_while_down_logs_one_line() {
     cluster.restart(2);
 
     until("the logs are renamed", || count(&cluster, true) == 8);
-    let path = cluster.running(2).log_path().to_owned();
-    let log = || std::fs::read_to_string(&path).unwrap();
-    until("the line is logged", || {
-        log().contains("8 replicas were reassigned")
-    });
-    assert_eq!(log().matches("-stray directory").count(), 1, "{}", log());
-    assert!(!log().contains("belongs to no topic"), "{}", log());
+    let node = cluster.running(2);
+    node.await_log("8 replicas were reassigned");
+    let log = node.log();
+    assert_eq!(log.matches("-stray directory").count(), 1, "{log}");
+    assert!(!log.contains("belongs to no topic"), "{log}");
 }

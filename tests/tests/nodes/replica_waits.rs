@@ -16,8 +16,9 @@ use kafka_protocol::records::Compression;
 use rustix::process::Signal;
 use trialog_tests::broker::{self, Setup};
 use trialog_tests::client::{Client, PLAIN, batch, text};
-use trialog_tests::cluster::{Cluster, until};
+use trialog_tests::cluster::Cluster;
 use trialog_tests::links::Links;
+use trialog_tests::wait::until;
 
 const TOPIC: &str = "t";
 const LATEST: i64 = -1;

@@ -4,7 +4,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use trialog_tests::broker::{Kind, Setup};
 use trialog_tests::client::{PLAIN, batch_at};
-use trialog_tests::cluster::until;
+use trialog_tests::wait::until;
 
 const DAY_MS: i64 = 86_400_000;
 

@@ -5,7 +5,7 @@ use std::fs;
 use kafka_protocol::records::Compression;
 use trialog_tests::broker::{Broker, Kind, Setup};
 use trialog_tests::client::{PLAIN, batch};
-use trialog_tests::cluster::until;
+use trialog_tests::wait::until;
 
 const BATCHES: usize = 40;
 const RECORD_BYTES: usize = 300_000;

@@ -3,7 +3,6 @@
 use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use kafka_protocol::messages::alter_user_scram_credentials_request::{
@@ -19,10 +18,11 @@ use trialog_core::sasl::jwt::{self, KeySet};
 use trialog_core::sasl::scram::{self, Hash};
 use trialog_core::sasl::{Lookup, Mechanism, Outcome, Secret, Server, Step, jaas};
 use trialog_net::recorder::recordings;
-use trialog_tests::broker::{self, Kind, Setup, binary, free_port};
+use trialog_tests::broker::{Kind, Setup, free_address};
+use trialog_tests::cli;
 use trialog_tests::client::{Client, PLAIN, batch, text};
-use trialog_tests::cluster::until;
 use trialog_tests::sasl::{self, Issuer, PASSWORD, log_in};
+use trialog_tests::wait::until;
 
 const SCRAM: Mechanism = Mechanism::Scram(Hash::Sha256);
 const OAUTH: Mechanism = Mechanism::OAuthBearer;
@@ -30,7 +30,7 @@ const OAUTH: Mechanism = Mechanism::OAuthBearer;
 /// A node with the additional listener `SASL`, and that listener's address.
 fn setup(home: &Path) -> (Setup, String) {
     let setup = Setup::new(Kind::Trialog, home, &home.join("data"));
-    let address = format!("127.0.0.1:{}", free_port());
+    let address = free_address();
     let setup = setup
         .with_listener("SASL", "SASL_PLAINTEXT", &address)
         .with("connection.failed.authentication.delay.ms", "1");
@@ -224,10 +224,7 @@ fn logins_succeed_or_fail_clearly_and_leave_no_secret_behind() {
             secret.escape_ascii()
         );
     }
-    broker::run(
-        Command::new(binary()).args(["sim", "replay"]).arg(record),
-        Duration::from_secs(60),
-    );
+    cli::replay(record);
 }
 
 #[test]

@@ -9,81 +9,51 @@ use trialog_core::wire::{
     ConsumerGroupHeartbeatRequest, DeleteGroupsRequest, ErrorCode, JoinGroupRequest,
     OffsetCommitRequest,
 };
-use trialog_tests::broker::{Broker, Kind, Setup, free_port};
+use trialog_tests::broker::{Broker, Kind, Setup};
 use trialog_tests::client::{Client, PLAIN, Producer, batch};
-use trialog_tests::cluster::until;
-use trialog_tests::metrics;
 use trialog_tests::transactional::{Transactional, call};
 
 const OK: ErrorCode = ErrorCode::NONE;
 const REJECTED: ErrorCode = ErrorCode::POLICY_VIOLATION;
 
 /// A node with the topic `t` of three partitions.
-struct Node {
-    broker: Broker,
-    setup: Setup,
-    metrics: String,
-    _home: tempfile::TempDir,
+fn start(limits: &[(&str, &str)]) -> Broker {
+    let node = Setup::temporary(Kind::Trialog)
+        .with("offsets.topic.num.partitions", "1")
+        .with("transaction.state.log.num.partitions", "1")
+        .with_all(limits)
+        .with_metrics()
+        .format_and_start();
+    node.client().create_topic("t", 3, &[]).unwrap();
+    node
 }
 
-impl Node {
-    fn start(limits: &[(&str, &str)]) -> Node {
-        let home = tempfile::tempdir().unwrap();
-        let metrics = format!("127.0.0.1:{}", free_port());
-        let setup = Setup::new(Kind::Trialog, home.path(), &home.path().join("data"))
-            .with("offsets.topic.num.partitions", "1")
-            .with("transaction.state.log.num.partitions", "1")
-            .with_arguments(&["--metrics", &metrics]);
-        let setup = limits
-            .iter()
-            .fold(setup, |setup, (name, value)| setup.with(name, value));
-        setup.format();
-        let broker = setup.start();
-        broker.client().create_topic("t", 3, &[]).unwrap();
-        Node {
-            broker,
-            setup,
-            metrics,
-            _home: home,
-        }
+/// Checks the metrics of a limit, and that the log names it.
+fn expect_reported(node: &Broker, property: &str, [used, capacity, rejections]: [u32; 3]) {
+    let page = node.scrape();
+    for (metric, value) in [
+        ("used", used),
+        ("capacity", capacity),
+        ("rejections_total", rejections),
+    ] {
+        let line = format!("trialog_limit_{metric}{{property=\"{property}\"}} {value}");
+        let series = page
+            .lines()
+            .filter(|line| line.starts_with("trialog_limit"));
+        let series = Vec::from_iter(series);
+        assert!(series.contains(&line.as_str()), "no {line} in {series:#?}");
     }
+    node.await_log_line(&["limit_reached", property]);
+}
 
-    fn restart_with(&mut self, name: &str, value: &str) {
-        self.broker.kill();
-        self.broker = self.setup.clone().with(name, value).start();
-    }
+fn transactional(node: &Broker, id: &str) -> Transactional {
+    Transactional::connect(&node.bootstrap(), id, "t")
+}
 
-    /// Checks the metrics of a limit, and that the log names it.
-    fn expect_reported(&self, property: &str, [used, capacity, rejections]: [u32; 3]) {
-        let (_, page) = metrics::get(&self.metrics, "/metrics").unwrap();
-        for (metric, value) in [
-            ("used", used),
-            ("capacity", capacity),
-            ("rejections_total", rejections),
-        ] {
-            let line = format!("trialog_limit_{metric}{{property=\"{property}\"}} {value}");
-            let series = page
-                .lines()
-                .filter(|line| line.starts_with("trialog_limit"));
-            let series = Vec::from_iter(series);
-            assert!(series.contains(&line.as_str()), "no {line} in {series:#?}");
-        }
-        until("the log names the limit", || {
-            let log = std::fs::read_to_string(self.broker.log_path()).unwrap();
-            log.lines()
-                .any(|line| line.contains("limit_reached") && line.contains(property))
-        });
-    }
-
-    fn transactional(&self, id: &str) -> Transactional {
-        Transactional::connect(&self.broker.bootstrap(), id, "t")
-    }
-
-    /// A client of the group coordinator, once that has loaded.
-    fn group_client(&self) -> Client {
-        self.transactional("unused").stable_offset().unwrap();
-        self.broker.client()
-    }
+/// A client of the group coordinator, once that has loaded.
+fn group_client(node: &Broker) -> Client {
+    transactional(node, "unused").stable_offset().unwrap();
+    node.client()
 }
 
 fn produce(client: &mut Client, partition: i32, id: i64, sequence: i32) -> (ErrorCode, i64) {
@@ -156,20 +126,20 @@ fn delete(client: &mut Client, group: &str) {
 fn new_producer_ids_are_rejected_at_the_limits_and_known_ones_continue() {
     const BROKER: &str = "trialog.max.producer.ids";
     const PARTITION: &str = "trialog.max.producer.ids.per.partition";
-    let mut node = Node::start(&[(PARTITION, "2"), (BROKER, "3")]);
-    let client = &mut node.broker.client();
+    let mut node = start(&[(PARTITION, "2"), (BROKER, "3")]);
+    let client = &mut node.client();
     assert_eq!(produce(client, 0, 101, 0), (OK, 0));
     assert_eq!(produce(client, 0, 102, 0), (OK, 1));
     assert_eq!(produce(client, 0, 103, 0), (REJECTED, -1));
     assert_eq!(produce(client, 1, 103, 0), (OK, 0));
     assert_eq!(produce(client, 2, 104, 0), (REJECTED, -1));
     assert_eq!(produce(client, 0, -1, 0), (OK, 2));
-    node.expect_reported(PARTITION, [2, 2, 1]);
-    node.expect_reported(BROKER, [3, 3, 1]);
+    expect_reported(&node, PARTITION, [2, 2, 1]);
+    expect_reported(&node, BROKER, [3, 3, 1]);
 
     // Recovery keeps all producers, although they exceed the lower limit.
-    node.restart_with(PARTITION, "1");
-    let client = &mut node.broker.client();
+    node.restart_with(|setup| setup.with(PARTITION, "1"));
+    let client = &mut node.client();
     assert_eq!(
         produce(client, 0, 102, 0),
         (OK, 1),
@@ -177,7 +147,7 @@ fn new_producer_ids_are_rejected_at_the_limits_and_known_ones_continue() {
     );
     assert_eq!(produce(client, 0, 101, 1), (OK, 3));
     assert_eq!(produce(client, 0, 103, 0), (REJECTED, -1));
-    let mut producer = node.transactional("a");
+    let mut producer = transactional(&node, "a");
     assert_eq!(producer.init(4, false), OK);
     assert_eq!(producer.produce(12, 0, 0, "a"), OK);
 }
@@ -185,7 +155,7 @@ fn new_producer_ids_are_rejected_at_the_limits_and_known_ones_continue() {
 #[test]
 fn new_transactional_ids_are_rejected_at_the_limit_and_known_ones_continue() {
     const LIMIT: &str = "trialog.max.transactional.ids";
-    let mut node = Node::start(&[(LIMIT, "3")]);
+    let mut node = start(&[(LIMIT, "3")]);
     let long = "l".repeat(257);
     for (id, expected) in [
         ("a", OK),
@@ -193,14 +163,14 @@ fn new_transactional_ids_are_rejected_at_the_limit_and_known_ones_continue() {
         (&long, OK),
         ("b", REJECTED),
     ] {
-        assert_eq!(node.transactional(id).init(4, false), expected, "{id}");
+        assert_eq!(transactional(&node, id).init(4, false), expected, "{id}");
     }
-    node.expect_reported(LIMIT, [3, 3, 2]);
+    expect_reported(&node, LIMIT, [3, 3, 2]);
 
-    node.restart_with(LIMIT, "1");
-    assert_eq!(node.transactional("b").init(4, false), REJECTED);
+    node.restart_with(|setup| setup.with(LIMIT, "1"));
+    assert_eq!(transactional(&node, "b").init(4, false), REJECTED);
     for id in ["a", &long] {
-        let mut producer = node.transactional(id);
+        let mut producer = transactional(&node, id);
         assert_eq!(producer.init(4, false), OK);
         assert_eq!(producer.produce(12, 0, 0, "a"), OK);
         assert_eq!(producer.end(5, true), OK);
@@ -210,8 +180,8 @@ fn new_transactional_ids_are_rejected_at_the_limit_and_known_ones_continue() {
 #[test]
 fn no_request_creates_a_group_at_the_limit_and_known_groups_continue() {
     const LIMIT: &str = "trialog.max.groups";
-    let mut node = Node::start(&[(LIMIT, "4")]);
-    let client = &mut node.group_client();
+    let mut node = start(&[(LIMIT, "4")]);
+    let client = &mut group_client(&node);
     let long = "l".repeat(257);
     assert_eq!(commit(client, &"l".repeat(1025), 0), REJECTED);
     for group in ["classic", "consumer", &long] {
@@ -220,17 +190,17 @@ fn no_request_creates_a_group_at_the_limit_and_known_groups_continue() {
     assert_eq!(commit(client, "new", 0), REJECTED);
     assert_eq!(join(client, "new"), REJECTED);
     assert_eq!(heartbeat(client, "new"), REJECTED);
-    let mut producer = node.transactional("new");
+    let mut producer = transactional(&node, "new");
     assert_eq!(producer.init(4, false), OK);
     assert_eq!(producer.commit_offset(5, 1, -1), REJECTED);
-    node.expect_reported(LIMIT, [4, 4, 5]);
+    expect_reported(&node, LIMIT, [4, 4, 5]);
 
     delete(client, &long);
     assert_eq!(producer.commit_offset(5, 1, -1), OK);
     assert_eq!(producer.end(5, true), OK);
 
-    node.restart_with(LIMIT, "1");
-    let client = &mut node.group_client();
+    node.restart_with(|setup| setup.with(LIMIT, "1"));
+    let client = &mut group_client(&node);
     assert_eq!(commit(client, "newer", 0), REJECTED);
     assert_eq!(commit(client, "new", 1), OK);
     assert_eq!(join(client, "classic"), OK);
@@ -240,13 +210,13 @@ fn no_request_creates_a_group_at_the_limit_and_known_groups_continue() {
 #[test]
 fn too_many_committed_offsets_keep_new_groups_out() {
     const LIMIT: &str = "trialog.max.committed.offsets";
-    let node = Node::start(&[(LIMIT, "2")]);
-    let client = &mut node.group_client();
+    let node = start(&[(LIMIT, "2")]);
+    let client = &mut group_client(&node);
     for partition in [0, 1, 2, 2] {
         assert_eq!(commit(client, "old", partition), OK);
     }
     assert_eq!(commit(client, "new", 0), REJECTED);
-    node.expect_reported(LIMIT, [3, 2, 1]);
+    expect_reported(&node, LIMIT, [3, 2, 1]);
     delete(client, "old");
     assert_eq!(commit(client, "new", 0), OK);
 }
@@ -264,13 +234,13 @@ fn a_full_coordinator_rejects_new_members_until_state_is_freed() {
         topic_partitions: Some(Vec::new()),
         ..Default::default()
     };
-    let mut node = Node::start(&[(LIMIT, "200000")]);
-    let client = &mut node.group_client();
+    let mut node = start(&[(LIMIT, "200000")]);
+    let client = &mut group_client(&node);
     assert_eq!(call(client, 1, &large(0, 1_000)).error_code, OK);
     assert_eq!(heartbeat(client, "new"), REJECTED);
 
-    node.restart_with(LIMIT, "100000");
-    let client = &mut node.group_client();
+    node.restart_with(|setup| setup.with(LIMIT, "100000"));
+    let client = &mut group_client(&node);
     assert_eq!(heartbeat(client, "new"), REJECTED);
     assert_eq!(join(client, "new"), REJECTED);
     assert_eq!(commit(client, &"l".repeat(1_000), 0), REJECTED);

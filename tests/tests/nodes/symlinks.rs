@@ -8,7 +8,7 @@ use kafka_protocol::messages::DeleteTopicsRequest;
 use kafka_protocol::records::Compression;
 use trialog_tests::broker::{Broker, Kind, Setup};
 use trialog_tests::client::{PLAIN, batch, text};
-use trialog_tests::cluster::until;
+use trialog_tests::wait::until;
 
 const SEGMENT: &str = "00000000000000000000.log";
 

@@ -1,15 +1,13 @@
 //! Transactions on a running node: the commands that find and end them, deleted topics, and an upgrade of `transaction.version`.
 
-use std::process::Command;
-
 use trialog_core::wire::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
 use trialog_core::wire::{
     AddPartitionsToTxnRequest, ErrorCode, UpdateFeaturesRequest, update_features_request,
 };
-use trialog_tests::broker::{Kind, Setup, binary, target};
-use trialog_tests::cli::{Cli, Process};
+use trialog_tests::broker::{Kind, Setup, target};
+use trialog_tests::cli::Outcome;
 use trialog_tests::transactional::{Transactional, call};
 
 const OK: ErrorCode = ErrorCode::NONE;
@@ -19,24 +17,17 @@ const SMALL: [(&str, &str); 3] = [
     ("transaction.partition.verification.enable", "false"),
 ];
 
-/// The exit code and output of `trialog status`.
-fn status(cli: &Cli, flags: &[&str]) -> (i32, String) {
-    let mut command = Command::new(binary());
-    let mut status = Process::spawn(command.args(["status", "-b", &cli.0]).args(flags));
-    (status.wait(), status.stdout())
-}
-
 #[test]
 fn status_prints_the_commands_that_end_hanging_transactions() {
     let (_home, broker) = Setup::serve_with(Kind::Trialog, &SMALL);
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
     broker.client().create_topic("t", 1, &[]).expect("a topic");
     let mut known = Transactional::connect(&broker.bootstrap(), "known", "t");
     assert_eq!(
         (known.init(5, false), known.produce(12, 0, 0, "known")),
         (OK, OK)
     );
-    let json: serde_json::Value = serde_json::from_str(&status(&cli, &["--json"]).1).expect("JSON");
+    let json = cli.status(&["--json"]).json();
     assert_eq!(json["blocking_transactions"], serde_json::json!([]));
 
     // Without verification, a producer can write past the coordinator.
@@ -57,7 +48,9 @@ fn status_prints_the_commands_that_end_hanging_transactions() {
         Err(ErrorCode::UNSTABLE_OFFSET_COMMIT)
     );
 
-    let (code, text) = status(&cli, &[]);
+    let Outcome {
+        code, stdout: text, ..
+    } = cli.status(&[]);
     assert_eq!(code, 1, "{text}");
     assert!(
         text.contains("blocks read_committed consumers of t-0 at offset 1"),
@@ -72,7 +65,7 @@ fn status_prints_the_commands_that_end_hanging_transactions() {
         cli.text(command);
         cli.spawn(command).fails(1, "none is open there");
     }
-    assert_eq!(status(&cli, &[]).0, 0);
+    assert_eq!(cli.status(&[]).code, 0);
     assert_eq!(
         cli.text("consume t --read-committed --exit"),
         "known\nplain\n"
@@ -121,14 +114,14 @@ fn an_open_transaction_survives_an_upgrade_to_version_2_and_a_kill() {
     assert_eq!((new.end(5, true), new.produce(12, 0, 0, "after")), (OK, OK));
     assert_eq!(new.end(5, true), OK);
     assert_eq!(new.describe().producer_epoch, old.producer.1 + 2);
-    let read = Cli(broker.bootstrap()).text("consume t --read-committed --exit");
+    let read = broker.cli().text("consume t --read-committed --exit");
     assert_eq!(read, "before\nafter\n");
 }
 
 #[test]
 fn a_transaction_ends_although_one_of_its_topics_is_deleted() {
     let (_home, broker) = Setup::serve_with(target(), &SMALL[..2]);
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
     let create = |topic: &str| {
         broker
             .client()

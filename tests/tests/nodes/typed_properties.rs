@@ -16,15 +16,15 @@ use trialog_core::wire::incremental_alter_configs_request::{
 use trialog_core::wire::{
     AlterReplicaLogDirsRequest, DescribeLogDirsRequest, ErrorCode, IncrementalAlterConfigsRequest,
 };
-use trialog_tests::broker::{binary, free_port};
+use trialog_tests::broker::{binary, free_address};
 use trialog_tests::cli::Process;
 use trialog_tests::client::Client;
-use trialog_tests::cluster::until;
 use trialog_tests::transactional::call;
+use trialog_tests::wait::until;
 
 /// Writes a `server.properties` that begins with `lines`, and returns the broker's address.
 fn configure(home: &Path, lines: &str) -> String {
-    let [broker, controller] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+    let [broker, controller] = [(); 2].map(|()| free_address());
     let text = format!(
         "{lines}\nprocess.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\
          listeners=PLAINTEXT://{broker},CONTROLLER://{controller}\ncontroller.quorum.voters=1@{controller}\n"

@@ -15,7 +15,6 @@ mod transactions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::io::Write;
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
@@ -44,6 +43,7 @@ use trialog_core::wire;
 use trialog_tests::broker::{Kind, Setup, target};
 use trialog_tests::client::{Client, PLAIN, batch, produce_request, records_of, text};
 use trialog_tests::differential::named;
+use trialog_tests::wait::until;
 use uuid::Uuid;
 
 /// From this version Fetch and Produce name topics by id.
@@ -627,9 +627,7 @@ fn delete_topics(caller: &mut Caller) {
         },
     );
     // A broker may list a topic for a moment after it was deleted.
-    let until = Instant::now() + Duration::from_secs(10);
-    while (2..=7).any(|version| caller.topic(&made(version)).is_some()) {
-        assert!(Instant::now() < until, "what was deleted is still there");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    until("the deleted topics are gone", || {
+        (2..=7).all(|version| caller.topic(&made(version)).is_none())
+    });
 }

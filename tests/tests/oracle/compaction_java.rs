@@ -15,11 +15,11 @@ use rdkafka::{Offset, TopicPartitionList};
 use trialog_tests::broker::{self, Broker, Kind, Setup, java};
 use trialog_tests::cli::Process;
 use trialog_tests::client::text;
-use trialog_tests::cluster::{TIMEOUT, until, until_within};
 use trialog_tests::compaction::{
     self, EAGER_CLEANER, closed_segments, survivors, wait_until_clean,
 };
 use trialog_tests::golden;
+use trialog_tests::wait::{TIMEOUT, Wait, until};
 
 /// Each is also the name of a topic.
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
@@ -38,14 +38,13 @@ fn log_compaction_tester_passes_with_every_codec() {
     let properties = [&EAGER_CLEANER[..], &small].concat();
     let (_home, broker) = Setup::serve_with(broker::target(), &properties);
     let bootstrap = broker.bootstrap();
-    let log = broker.log_path();
     let test = |codec: &str| {
         let mut tester = java("org.apache.kafka.tools.LogCompactionTester");
         tester.args(["--bootstrap-server", &bootstrap]);
         tester.args(["--compression-type", codec]);
         tester.args("--messages 300000 --duplicates 20 --percent-deletes 10 --sleep 10".split(' '));
         let mut tester = Process::spawn(&mut tester);
-        until_within(3 * TIMEOUT, "the tool has produced", || {
+        Wait::within(3 * TIMEOUT).until("the tool has produced", || {
             tester.stdout().contains("Sleeping for")
         });
         // The tool sleeps for a fixed time, but the cleaner yields to all other work on the machine.
@@ -55,9 +54,8 @@ fn log_compaction_tester_passes_with_every_codec() {
             .find(|word| word.starts_with("log-cleaner-test-"));
         let event = format!(r#""log_cleaned" log="{}"#, topic.expect("a topic"));
         tester.pause_during(|| {
-            until_within(5 * TIMEOUT, "its topic is cleaned", || {
-                std::fs::read_to_string(log).is_ok_and(|text| text.contains(&event))
-            })
+            Wait::within(5 * TIMEOUT)
+                .until("its topic is cleaned", || broker.log().contains(&event))
         });
         assert_eq!(tester.wait(), 0, "{codec}: {}", tester.stdout());
         let output = tester.stdout();

@@ -7,18 +7,11 @@ use trialog_tests::cli::Cli;
 use trialog_tests::client::{Client, Producer, batch};
 use trialog_tests::{fill, golden};
 
-struct Opened {
-    home: tempfile::TempDir,
-    setup: Setup,
-}
-
-fn opened(fixture: &str) -> Opened {
-    let home = tempfile::tempdir().expect("a home");
-    let data = home.path().join("data");
-    golden::unpack(fixture, &data);
+fn opened(fixture: &str) -> Setup {
     // The fixtures grow old.
-    let setup = Setup::new(broker::target(), home.path(), &data).with("log.retention.ms", "-1");
-    Opened { home, setup }
+    let setup = Setup::temporary(broker::target()).with("log.retention.ms", "-1");
+    golden::unpack(fixture, setup.data());
+    setup
 }
 
 fn expected(fixture: &str) -> String {
@@ -81,9 +74,9 @@ fn files(data: &Path, extension: &str) -> Vec<PathBuf> {
 #[test]
 #[ignore = "needs kafka"]
 fn the_dump_tool_reads_apache_kafkas_files_and_detects_damage() {
-    let Opened { home, .. } = opened("clean");
-    let data = home.path().join("data");
-    let sound = golden::dump_log_segments(&data);
+    let setup = opened("clean");
+    let data = setup.data();
+    let sound = golden::dump_log_segments(data);
     assert_eq!(sound.faults, Vec::<String>::new());
     assert!(
         sound.files > 60 && sound.records > 900,
@@ -96,16 +89,15 @@ fn the_dump_tool_reads_apache_kafkas_files_and_detects_damage() {
     bytes[100] ^= 1;
     std::fs::write(&log, bytes).expect("write it back");
     assert!(
-        !golden::dump_log_segments(&data).faults.is_empty(),
+        !golden::dump_log_segments(data).faults.is_empty(),
         "the tool noticed nothing"
     );
 }
 
 #[test]
-#[ignore = "needs kafka"]
 fn opens_what_apache_kafka_left() {
     for fixture in golden::FIXTURES {
-        let Opened { home: _home, setup } = opened(fixture);
+        let setup = opened(fixture);
         let mut running = setup.start();
         same(fixture, &expected(fixture), &content(&running));
         running.stop();
@@ -118,10 +110,9 @@ fn opens_what_apache_kafka_left() {
 }
 
 #[test]
-#[ignore = "needs kafka"]
 fn opens_what_earlier_releases_left() {
     for fixture in golden::RELEASE_FIXTURES {
-        let Opened { home: _home, setup } = opened(fixture);
+        let setup = opened(fixture);
         let setup = setup.with("offsets.retention.minutes", &i32::MAX.to_string());
         let mut running = setup.start();
         same(fixture, &expected(fixture), &content(&running));
@@ -143,7 +134,7 @@ fn rebuilds_missing_and_wrong_indexes() {
     let ours = broker::target() == Kind::Trialog;
     // Apache Kafka trusts the indexes of a directory that was stopped cleanly, and those of old segments; we do not.
     for clean in [true, false] {
-        let Opened { home: _home, setup } = opened("clean");
+        let setup = opened("clean");
         for (n, extension) in ["index", "timeindex", "snapshot"].into_iter().enumerate() {
             if clean && (extension == "snapshot" || !ours) {
                 continue;
@@ -270,10 +261,9 @@ fn continues_producers(client: &mut Client) {
 }
 
 #[test]
-#[ignore = "needs kafka"]
 fn continues_the_producers_of_apache_kafka() {
     for fixture in golden::FIXTURES {
-        let Opened { home: _home, setup } = opened(fixture);
+        let setup = opened(fixture);
         let running = setup.start();
         continues_producers(&mut running.client());
     }

@@ -11,12 +11,12 @@ use trialog_core::wire::create_topics_request::{
 use trialog_core::wire::write_share_group_state_request::StateBatch;
 use trialog_core::wire::{CreateTopicsRequest, ErrorCode, FindCoordinatorRequest};
 use trialog_tests::broker::{Broker, Kind, Setup, full_or_smoke};
-use trialog_tests::cli::Cli;
 use trialog_tests::client::{PLAIN, batch};
-use trialog_tests::cluster::{Cluster, until};
+use trialog_tests::cluster::Cluster;
 use trialog_tests::codec::random::Random;
 use trialog_tests::share::{self, ACCEPT, REJECT, RELEASE, Session};
 use trialog_tests::transactional::call;
+use trialog_tests::wait::until;
 
 /// Makes the topic `t` with batches of 1 to 7 records, and `dlq.t`.
 fn fill(broker: &Broker) {
@@ -151,7 +151,7 @@ fn states(broker: &Broker, seed: u64) -> Vec<String> {
 
 /// The headers and values for one rejected record, and for one at the delivery limit.
 fn dead_letters(broker: &Broker) -> Vec<String> {
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
     cli.text("group config d -X errors.deadletterqueue.topic.name=dlq.t -X errors.deadletterqueue.copy.record.enable=true -X share.delivery.count.limit=2");
     until("the broker has the configuration", || {
         cli.text("group config d").contains("dlq.t")
@@ -248,7 +248,7 @@ fn each_broker_continues_from_the_state_of_the_other() {
             .member_epoch
                 > 0
         });
-        let groups = Cli(broker.bootstrap()).text("group list");
+        let groups = broker.cli().text("group list");
         assert_eq!(
             groups.matches("joined-").count(),
             round as usize + 1,
@@ -276,7 +276,7 @@ fn leaders_and_share_coordinators_of_both_kinds_work_together() {
             setup
         }
     });
-    let cli = Cli(cluster.bootstraps().join(","));
+    let cli = cluster.cli();
     for (leader, other) in [(1, 2), (2, 1)] {
         let (name, client) = (
             format!("t{leader}"),

@@ -5,8 +5,7 @@ use std::path::Path;
 use trialog_core::wire::describe_quorum_request::{PartitionData, TopicData};
 use trialog_core::wire::{DescribeQuorumRequest, ErrorCode, describe_quorum_response};
 use trialog_tests::broker::{Broker, Kind, Setup, finish, java};
-use trialog_tests::cli::Cli;
-use trialog_tests::cluster::{TIMEOUT, until};
+use trialog_tests::wait::{TIMEOUT, until};
 
 /// Each call picks new ports, so a voter that restarts with it must update its endpoint.
 fn controller(home: &Path, kind: Kind, id: i32) -> Setup {
@@ -131,7 +130,7 @@ fn a_dynamic_quorum_passes_to_apache_kafka_and_back() {
     let mut first = start(first, "--standalone", &servers);
     let broker = Setup::new(Kind::Trialog, &home.join("4"), &home.join("4/data"));
     let broker = join(broker.only_broker().with("node.id", "4"));
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
 
     // Trialog adds a Kafka voter and hands over to it. Kafka then adds Trialog voters.
     let mut second = join(second);

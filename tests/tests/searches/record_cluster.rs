@@ -25,7 +25,7 @@ use trialog_net::recorder::{Origin, Recorder, recordings, replay::replay};
 use trialog_sim::capture::{Incarnation, incarnations};
 use trialog_tests::broker::{self, Broker, Kind, Setup, binary};
 use trialog_tests::client::{PLAIN, batch, text};
-use trialog_tests::cluster::until;
+use trialog_tests::wait::until;
 
 const SECRET: &str = "nobody-may-read-this";
 /// Every value of a simulated producer begins with these bytes.

@@ -127,7 +127,6 @@ impl BoundedDevice for OnCrashFs {
 }
 
 #[test]
-#[ignore = "needs fuse"]
 fn real_files_pass_the_suite_of_the_simulated_disk() {
     for (name, case) in CASES {
         println!("{name}");
@@ -145,7 +144,6 @@ fn real_files_pass_the_suite_of_the_simulated_disk() {
 }
 
 #[test]
-#[ignore = "needs fuse"]
 fn files_in_memory_pass_it_too() {
     for (name, case) in CASES {
         println!("{name}");

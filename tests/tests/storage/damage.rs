@@ -18,8 +18,9 @@ use trialog_core::wire::batch::batches;
 use trialog_sim::damage::{Cell, Edit, Extent, How, Kind, Outcome, Scope, Snapshot};
 use trialog_tests::broker::full_or_smoke;
 use trialog_tests::client::{Client, PLAIN, batch, text};
-use trialog_tests::cluster::{Cluster, NODES, until};
+use trialog_tests::cluster::{Cluster, NODES};
 use trialog_tests::layout::{Layout, journal_folder};
+use trialog_tests::wait::{until, until_some};
 
 const VICTIM: usize = 0;
 const RECORDS: usize = 100;
@@ -320,16 +321,12 @@ impl Site {
 
     /// The result of the first read without an error: a short log must never be served.
     fn read(&self, topic: &str, partition: i32) -> Vec<String> {
-        let mut records = None;
-        until(&format!("{topic}-{partition} is readable"), || {
-            let leader = self.leader(topic, partition);
-            records = leader.and_then(|mut leader| leader.read_all(topic, partition).ok());
-            records.is_some()
+        let records = until_some(&format!("{topic}-{partition} is readable"), || {
+            self.leader(topic, partition)?
+                .read_all(topic, partition)
+                .ok()
         });
-        let values = records
-            .into_iter()
-            .flatten()
-            .filter_map(|record| record.value);
+        let values = records.into_iter().filter_map(|record| record.value);
         let mut values =
             Vec::from_iter(values.map(|value| String::from_utf8_lossy(&value).into_owned()));
         values.dedup();

@@ -1,17 +1,17 @@
 //! The disk of one node in three fills up: other replicas lead, `trialog status` names the disk, and the node rejoins when it has space.
 
 use std::os::unix::fs::symlink;
-use std::process::Command;
 
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
 use kafka_protocol::records::Compression;
-use trialog_tests::broker::{binary, finish};
+use trialog_tests::cli::{Cli, Outcome};
 use trialog_tests::client::{Client, PLAIN, batch, text};
-use trialog_tests::cluster::{Cluster, NODES, TIMEOUT, until};
+use trialog_tests::cluster::{Cluster, NODES};
 use trialog_tests::crashfs::CrashFs;
 use trialog_tests::layout::Layout;
 use trialog_tests::links::Links;
+use trialog_tests::wait::until;
 
 const TOPIC: &str = "orders";
 const KAFKA_STORAGE_ERROR: i16 = 56;
@@ -70,16 +70,9 @@ fn fill_disk_of_controller(reserve: u64, layout: Layout) {
             });
         }
     };
-    let status = |via: usize, flags: &[&str]| {
-        let mut command = Command::new(binary());
-        command
-            .args(["status", "-b", &cluster.bootstraps()[via]])
-            .args(flags);
-        let (exit, text, _) = finish(&mut command, TIMEOUT);
-        (exit.code(), text)
-    };
+    let status = |via: usize, flags: &[&str]| Cli(cluster.bootstraps().remove(via)).status(flags);
     write_all(0);
-    let json: serde_json::Value = serde_json::from_str(&status(0, &["--json"]).1).expect("JSON");
+    let json = status(0, &["--json"]).json();
     let id = json["active_controller"].as_i64().expect("a controller") as i32;
     let (full, other) = (id as usize - 1, id as usize % NODES);
 
@@ -94,9 +87,11 @@ fn fill_disk_of_controller(reserve: u64, layout: Layout) {
     disks[full].set_free_bytes(Some(reserve));
     write_all(other);
     assert!(!cluster.topics(other)[TOPIC].contains(&id));
-    let (code, text) = status(other, &[]);
+    let Outcome {
+        code, stdout: text, ..
+    } = status(other, &[]);
     let named = format!("{} on broker {id} is full", cluster.data(full).display());
-    assert!(code == Some(1) && text.contains(&named), "{text}");
+    assert!(code == 1 && text.contains(&named), "{text}");
     let cluster_id = json["cluster_id"].as_str().expect("an id");
     assert!(
         text.contains(&format!("Cluster id: {cluster_id}")),
@@ -106,8 +101,7 @@ fn fill_disk_of_controller(reserve: u64, layout: Layout) {
         until(
             "another controller is active and has fenced the broker",
             || {
-                let json: serde_json::Value =
-                    serde_json::from_str(&status(other, &["--json"]).1).unwrap_or_default();
+                let json: serde_json::Value = status(other, &["--json"]).json();
                 json["active_controller"] != id && json["nodes"][full]["state"] == "fenced"
             },
         );
@@ -115,7 +109,7 @@ fn fill_disk_of_controller(reserve: u64, layout: Layout) {
 
     disks[full].set_free_bytes(None);
     until("the node is back in every ISR", || {
-        status(other, &[]).0 == Some(0)
+        status(other, &[]).code == 0
     });
     write_all(full);
 }

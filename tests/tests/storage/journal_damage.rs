@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use kafka_protocol::records::Compression;
 use trialog_tests::broker::{Broker, Kind, Setup};
 use trialog_tests::client::{PLAIN, batch};
-use trialog_tests::cluster::until;
 use trialog_tests::layout::{Layout, journal_folder};
 use trialog_tests::tmpfs::Tmpfs;
+use trialog_tests::wait::until;
 
 pub(super) const RECORDS: usize = 30;
 const KAFKA_STORAGE_ERROR: i16 = 56;
@@ -50,18 +50,12 @@ pub(super) fn write(node: &Broker, count: usize) {
     }
 }
 
-pub(super) fn await_line(node: &Broker, part: &str) {
-    until(part, || {
-        fs::read_to_string(node.log_path()).unwrap().contains(part)
-    });
-}
-
 /// Starts the node twice. Each time t-0 must be offline for this cause.
 pub(super) fn assert_offline(setup: &Setup, cause: &str) {
     for _ in 0..2 {
         let mut node = setup.start();
-        await_line(&node, cause);
-        await_line(&node, "trialog recover --partitions");
+        node.await_log(cause);
+        node.await_log("trialog recover --partitions");
         let records = batch(&[vec![1]], PLAIN, Compression::None);
         assert_ne!(node.client().produce("t", 0, -1, records).unwrap().0, 0);
         assert_ne!(node.client().fetch("t", 0, 0).unwrap().error_code, 0);
@@ -81,7 +75,7 @@ fn a_log_stays_offline_until_its_damaged_journal_is_back() {
         let intact = fs::read(&file).unwrap();
         damage(&file);
         let mut node = setup.start();
-        await_line(&node, cause);
+        node.await_log(cause);
         assert_eq!(node.client().read_all("t", 1).unwrap().len(), 0);
         node.kill();
         assert_offline(&setup, "may lack acknowledged records");
@@ -139,8 +133,8 @@ fn a_running_node_replaces_a_damaged_journal() {
         let mut node = start_with_records(&setup);
         damage(&journal_files(setup.data())[0]);
         write(&node, RECORDS);
-        await_line(&node, "by another process");
-        await_line(&node, "is intact again");
+        node.await_log("by another process");
+        node.await_log("is intact again");
         write(&node, RECORDS);
         node.kill();
         let node = setup.start();

@@ -5,11 +5,12 @@ use std::path::Path;
 use std::process::Command;
 
 use trialog_tests::broker::{Kind, Setup, binary, finish, run};
-use trialog_tests::cluster::TIMEOUT;
+use trialog_tests::cli::replay;
 use trialog_tests::layout::journal_folder;
 use trialog_tests::tmpfs::Tmpfs;
+use trialog_tests::wait::TIMEOUT;
 
-use super::journal_damage::{RECORDS, assert_offline, await_line, start_with_records, write};
+use super::journal_damage::{RECORDS, assert_offline, start_with_records, write};
 
 const PROPERTY: &str = "trialog.journal.dir";
 
@@ -55,12 +56,7 @@ fn a_crashed_node_and_dump_need_the_volume_wherever_it_is() {
     let mut node = setup.start();
     assert_eq!(node.client().read_all("t", 0).unwrap().len(), RECORDS);
     assert!(node.stop().0.success());
-    run(
-        Command::new(binary())
-            .args(["sim", "replay"])
-            .arg(recording),
-        TIMEOUT,
-    );
+    replay(recording);
 }
 
 #[test]
@@ -90,11 +86,11 @@ fn a_full_volume_rejects_no_write() {
     let filler = volume.path().join("filler");
     fs::write(&filler, vec![1; 8 << 20]).unwrap_err();
     write(&node, RECORDS);
-    await_line(&node, "commits sync the segments instead");
+    node.await_log("commits sync the segments instead");
     fs::remove_file(filler).unwrap();
     write(&node, RECORDS);
     node.kill();
-    let log = fs::read_to_string(node.log_path()).unwrap();
+    let log = node.log();
     assert!(!log.contains("writes are rejected"), "{log}");
     assert_eq!(
         setup.start().client().read_all("t", 0).unwrap().len(),

@@ -11,12 +11,13 @@ mod table;
 
 use stage::{Checked, Stage};
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use table::Sync;
 use trialog_tests::broker::{self, Broker, Kind, Setup};
 use trialog_tests::crashfs::{CrashFs, Plan, PowerCutReport, SyncKind};
 use trialog_tests::layout::Layout;
-use trialog_tests::load::{Load, Loads, Verdict};
+use trialog_tests::ledger::Verdict;
+use trialog_tests::load::{Load, Loads};
 
 struct Fixture {
     fs: CrashFs,
@@ -64,8 +65,6 @@ fn trigger(seed: u64) -> Trigger {
 
 /// Of these rounds, 50 end under load.
 const ROUNDS: u64 = 74;
-/// The slowest machine acknowledges something within it.
-const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// One round of load that a power cut ends.
 fn round(
@@ -80,10 +79,7 @@ fn round(
     let before = load.acknowledged();
     let report = load.run(&fixture.setup.bootstrap(), || {
         // A power cut before the first acknowledgement proves nothing.
-        let until = Instant::now() + TIMEOUT;
-        while load.acknowledged() == before && Instant::now() < until {
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        load.await_acknowledgement(before);
         match trigger {
             Trigger::After(time) => std::thread::sleep(time),
             Trigger::Between(operations) => {

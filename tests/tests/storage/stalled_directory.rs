@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use kafka_protocol::records::Compression;
 use trialog_tests::broker::{Kind, Setup};
 use trialog_tests::client::{Client, PLAIN, PRODUCE, batch, produce_request};
-use trialog_tests::cluster::until;
 use trialog_tests::crashfs::CrashFs;
+use trialog_tests::wait::until;
 
 /// Each directory gets more partitions than it has threads.
 const PARTITIONS: i32 = 24;

@@ -6,12 +6,13 @@ use std::process::Command;
 use kafka_protocol::records::Compression;
 use trialog_tests::broker::{Kind, Setup, binary, finish};
 use trialog_tests::client::{Client, PLAIN, batch};
-use trialog_tests::cluster::{Cluster, NODES, TIMEOUT, until};
+use trialog_tests::cluster::{Cluster, NODES};
 use trialog_tests::crashfs::CrashFs;
 use trialog_tests::layout::Layout;
 use trialog_tests::links::Links;
+use trialog_tests::wait::{TIMEOUT, until};
 
-use super::journal_damage::{RECORDS, await_line, start_with_records};
+use super::journal_damage::{RECORDS, start_with_records};
 use super::stalled_directory::Stall;
 
 const TOPIC: &str = "orders";
@@ -97,7 +98,7 @@ fn the_active_controller_hands_over_everything_while_its_disk_is_stalled() {
         run(other, &["status"]).0 == Some(0)
     });
     write_all(stalled);
-    let log = std::fs::read_to_string(cluster.running(stalled).log_path()).unwrap();
+    let log = cluster.running(stalled).log();
     for line in [
         format!("{path} has stalled"),
         format!("{path} completes writes again"),
@@ -120,7 +121,7 @@ fn a_stalled_journal_volume_is_named_and_resumes() {
     client.timeout(std::time::Duration::from_secs(1));
     // The batch may be committed through its segment.
     _ = client.produce("t", 0, -1, batch(&[vec![7]], PLAIN, Compression::None));
-    await_line(&node, &format!("{} has stalled", folder.display()));
+    node.await_log(&format!("{} has stalled", folder.display()));
     drop(stall);
     until("the node serves all records", || {
         let records =

@@ -1,32 +1,12 @@
 //! `trialog status` names a stalled or saturated disk, and a listener at its connection limit.
 
-use std::process::Command;
-
-use serde_json::{Value, json};
-use trialog_tests::broker::{Broker, Kind, Setup, binary, finish};
-use trialog_tests::cli::Cli;
+use serde_json::json;
+use trialog_tests::broker::{Kind, Setup};
 use trialog_tests::client::Client;
-use trialog_tests::cluster::{TIMEOUT, until};
 use trialog_tests::crashfs::CrashFs;
+use trialog_tests::wait::until;
 
-/// A killed broker cannot exit while the file system holds its requests, so a failing test must release them too.
-struct Stall<'a>(&'a CrashFs);
-
-impl Drop for Stall<'_> {
-    fn drop(&mut self) {
-        self.0.release();
-    }
-}
-
-/// The exit code and the output.
-fn status(broker: &Broker, flags: &[&str]) -> (Option<i32>, String) {
-    let mut command = Command::new(binary());
-    command
-        .args(["status", "-b", &broker.bootstrap()])
-        .args(flags);
-    let (status, out, err) = finish(&mut command, TIMEOUT);
-    (status.code(), out + &err)
-}
+use super::stalled_directory::Stall;
 
 #[test]
 #[ignore = "needs fuse"]
@@ -39,19 +19,21 @@ fn the_stalled_disk_of_the_only_node_is_named() {
     let stall = Stall(&disk);
     disk.hold_after(0);
     // A node notices a stall only when it has something to write.
-    let _write = Cli(broker.bootstrap()).spawn("topic create t");
+    let _write = broker.cli().spawn("topic create t");
     let problem = format!(
         "Log directory {} on broker 1 has stalled: its disk does not complete writes.",
         data.display()
     );
-    until("status names the disk", || {
-        let (code, text) = status(&broker, &[]);
-        code == Some(1) && text.contains(&problem) && text.contains("DISK STALLED")
-    });
-    let report: Value = serde_json::from_str(&status(&broker, &["--json"]).1).unwrap();
+    broker
+        .cli()
+        .await_status(&[], "status names the disk", |status| {
+            let text = status.text();
+            status.code == 1 && text.contains(&problem) && text.contains("DISK STALLED")
+        });
+    let report = broker.cli().status(&["--json"]).json();
     assert_eq!(report["nodes"][0]["stalled_log_dirs"], json!([data]));
     drop(stall);
-    until("the node is healthy", || status(&broker, &[]).0 == Some(0));
+    broker.cli().await_health();
 }
 
 #[test]
@@ -69,19 +51,18 @@ fn a_disk_that_keeps_producers_waiting_is_a_note() {
     until("status names the disk", || {
         let stall = Stall(&disk);
         disk.hold_after(0);
-        let (code, text) = std::thread::scope(|scope| {
+        let status = std::thread::scope(|scope| {
             scope.spawn(|| client.touch("t", 1).unwrap());
-            let status = status(&broker, &[]);
+            let status = broker.cli().status(&[]);
             std::thread::sleep(std::time::Duration::from_millis(500));
             drop(stall);
             status
         });
-        code == Some(0) && text.contains(&note)
+        status.code == 0 && status.text().contains(&note)
     });
 }
 
 #[test]
-#[ignore = "needs fuse"]
 fn the_connection_limit_is_named() {
     let (_home, broker) = Setup::serve_with(Kind::Trialog, &[("max.connections.per.ip", "3")]);
     let mut held = Vec::new();
@@ -90,9 +71,9 @@ fn the_connection_limit_is_named() {
         held.extend(client.and_then(|mut client| client.metadata().is_ok().then_some(client)));
         held.len() == 3
     });
-    let (code, text) = status(&broker, &[]);
+    let status = broker.cli().status(&[]);
     assert!(
-        code == Some(2) && text.contains("max.connections"),
-        "{text}"
+        status.code == 2 && status.text().contains("max.connections"),
+        "{status:?}"
     );
 }

@@ -4,11 +4,10 @@
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{FetchRequest, TopicName};
 use kafka_protocol::records::Compression;
-use trialog_tests::broker::{Kind, Setup, free_port};
-use trialog_tests::cli::Cli;
+use trialog_tests::broker::{Kind, Setup, free_address};
 use trialog_tests::client::{Client, PLAIN, batch, produce_request, records_of, text};
-use trialog_tests::cluster::until;
 use trialog_tests::metrics;
+use trialog_tests::wait::until;
 
 const SCALE: i32 = 64;
 const PARTITIONS: i32 = 100;
@@ -17,7 +16,7 @@ const BATCHES: i64 = 32;
 #[test]
 fn a_consumer_of_100_partitions_downloads_their_records_once() {
     let home = tempfile::tempdir().expect("a home");
-    let address = format!("127.0.0.1:{}", free_port());
+    let address = free_address();
     let setup = Setup::new(Kind::Trialog, home.path(), &home.path().join("data"))
         .with_arguments(&["--metrics", &address])
         .with("remote.log.storage.system.enable", "true")
@@ -44,7 +43,8 @@ fn a_consumer_of_100_partitions_downloads_their_records_once() {
         .create_topic("t", PARTITIONS, &[("retention.ms", "-1")])
         .expect("a topic");
     let stored_bytes = produce(&mut client);
-    Cli(broker.bootstrap())
+    broker
+        .cli()
         .text("topic alter t -X remote.storage.enable=true -X local.retention.bytes=0");
     until("the segments have left the disk", || {
         (0..PARTITIONS).all(|index| {

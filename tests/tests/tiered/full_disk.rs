@@ -2,14 +2,15 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use kafka_protocol::records::Compression;
-use trialog_tests::broker::{Broker, Kind, Setup, binary, finish};
+use trialog_tests::broker::{Broker, Kind, Setup};
 use trialog_tests::cli::Cli;
 use trialog_tests::client::{PLAIN, batch};
-use trialog_tests::cluster::{Cluster, NODES, TIMEOUT, until};
+use trialog_tests::cluster::{Cluster, NODES};
+use trialog_tests::ledger::{Ledger, Records};
 use trialog_tests::tmpfs::Tmpfs;
+use trialog_tests::wait::until;
 
 const VOLUME_MIB: u32 = 16;
 
@@ -53,29 +54,25 @@ fn fill_and_recover(home: &Path, nodes: &[&Broker]) {
     let cli = Cli(nodes[0].bootstrap());
     cli.text(&format!("topic create t -p 1 -r {} -X remote.storage.enable=true -X local.retention.bytes=1 -X segment.bytes=1048576", nodes.len()));
     fs::rename(home.join("objects"), home.join("hidden")).expect("a store");
-    let mut acknowledged = Vec::new();
+    let mut ledger = Ledger::default();
     // Only the leader accepts the record.
     let mut write = || {
-        let value = format!("{:05}", acknowledged.len()).repeat(40_000);
+        let value = format!("{:05}", ledger.acknowledged().len()).repeat(40_000);
         let records = batch(&[value.clone().into()], PLAIN, Compression::None);
         let offset = nodes.iter().find_map(|node| {
             let (code, offset) = node.client().produce("t", 0, -1, records.clone()).ok()?;
-            (code == 0).then_some(offset as usize)
+            (code == 0).then_some(offset)
         });
-        acknowledged.extend(offset.map(|offset| (offset, value)));
+        if let Some(offset) = offset {
+            ledger.acknowledge((0, offset), value);
+        }
         offset.is_some()
     };
-    let log = |node: &Broker| fs::read_to_string(node.log_path()).expect("a log");
-    let all_report = |text: &str| nodes.iter().all(|node| log(node).contains(text));
+    let all_report = |text: &str| nodes.iter().all(|node| node.log().contains(text));
     until("every disk is full", || {
         !write() && all_report("is full: writes are rejected")
     });
-    let status = || {
-        let mut command = Command::new(binary());
-        let (exit, text, _) = finish(command.args(["status", "-b", &cli.0]), TIMEOUT);
-        (exit.success(), text)
-    };
-    for advice in [status().1, log(nodes[0])] {
+    for advice in [cli.status(&[]).stdout, nodes[0].log()] {
         assert!(advice.contains("local.retention.ms"), "{advice}");
         assert!(!advice.contains("lower the retention"), "{advice}");
     }
@@ -85,10 +82,19 @@ fn fill_and_recover(home: &Path, nodes: &[&Broker]) {
         all_report("has free space again")
     });
     until("a write is acknowledged", write);
-    until("the cluster is healthy", || status().0);
+    cli.await_health();
     let read = cli.text("consume t -e -o start");
-    let read = Vec::from_iter(read.lines());
-    for (offset, value) in acknowledged {
-        assert!(read.get(offset) == Some(&&*value), "offset {offset}");
-    }
+    let found = Records::from_iter(
+        (0..)
+            .zip(read.lines())
+            .map(|(offset, line)| ((0, offset), line.to_owned())),
+    );
+    // The values are too long for a message.
+    let lost = Vec::from_iter(
+        ledger
+            .lost(&found)
+            .into_iter()
+            .map(|(position, _)| position),
+    );
+    assert!(lost.is_empty(), "{lost:?}");
 }

@@ -10,10 +10,11 @@ use std::process::Command;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::{CreatePartitionsRequest, TopicName};
 use trialog_core::wire::ErrorCode;
-use trialog_tests::broker::{self, Kind, Setup, binary, finish, kafka_jars, root, run};
-use trialog_tests::cli::Cli;
-use trialog_tests::cluster::{Cluster, NODES, TIMEOUT, until};
+use trialog_tests::broker::{self, Kind, Setup, kafka_jars, root, run};
+use trialog_tests::cli::{Cli, replay};
+use trialog_tests::cluster::{Cluster, NODES};
 use trialog_tests::crashfs::{CrashFs, Plan};
+use trialog_tests::wait::{TIMEOUT, until};
 
 use store::Store;
 
@@ -92,25 +93,13 @@ fn await_remote(data: &Path, offset: i64) {
 }
 
 fn tiered(setup: Setup, store: &Store) -> Setup {
-    PROPERTIES
-        .iter()
-        .fold(store.configure(setup), |setup, (name, value)| {
-            setup.with(name, value)
-        })
+    store.configure(setup).with_all(&PROPERTIES)
 }
 
 fn single_node(home: &Path, store: &Store) -> Setup {
     let setup = tiered(Setup::new(Kind::Trialog, home, &home.join("data")), store);
     setup.format();
     setup
-}
-
-fn status(bootstrap: &str) -> (bool, String) {
-    let (status, text, _) = finish(
-        Command::new(binary()).args(["status", "-b", bootstrap]),
-        TIMEOUT,
-    );
-    (status.success(), text)
 }
 
 #[test]
@@ -126,12 +115,7 @@ fn a_topic_is_tiered_and_becomes_local_again() {
     await_remote(setup.data(), topic.fill_segment());
     topic.check();
     broker.stop();
-    run(
-        Command::new(binary())
-            .args(["sim", "replay"])
-            .arg(&recording),
-        TIMEOUT,
-    );
+    replay(&recording);
     for file in store::files(&recording) {
         assert!(
             !String::from_utf8_lossy(&fs::read(file).expect("a recording")).contains("secret0")
@@ -200,7 +184,7 @@ fn a_segment_that_has_lost_records_is_not_uploaded_silently() {
     let (home, store) = (tempfile::tempdir().expect("a home"), Store::directory());
     let setup = single_node(home.path(), &store);
     let mut broker = setup.start();
-    let cli = Cli(broker.bootstrap());
+    let cli = broker.cli();
     cli.text("topic create t -p 1 -X segment.ms=1");
     for _ in 0..4 {
         cli.pipe("produce t", "a\n");
@@ -221,7 +205,7 @@ fn a_segment_that_has_lost_records_is_not_uploaded_silently() {
         "lacks the offsets 1 to 1 on this broker, and is not uploaded",
         "No in-sync replica has them",
     ] {
-        until(report, || broker.log_tail().contains(report));
+        broker.await_log(report);
     }
 }
 
@@ -262,7 +246,7 @@ fn apache_kafka_and_trialog_read_each_others_segments() {
 
 /// At the full size, the store is an S3 server.
 #[test]
-#[ignore = "needs fuse"]
+#[ignore = "needs fuse, seaweedfs"]
 fn a_cluster_loses_nothing_and_leaves_no_object() {
     let store = if broker::at_full_size() {
         Store::s3()
@@ -273,20 +257,17 @@ fn a_cluster_loses_nothing_and_leaves_no_object() {
     let properties = [&PROPERTIES[..], &[("min.insync.replicas", "2")]].concat();
     let mut cluster = Cluster::start_on(&disk.path(), &properties, |setup| store.configure(setup));
     let bootstrap = cluster.bootstraps().join(",");
-    let await_health = || until("the cluster is healthy", || status(&bootstrap).0);
-    let mut topic = Topic::create(
-        bootstrap.clone(),
-        NODES,
-        broker::full_or_smoke(7 << 20, 1 << 20),
-    );
+    let mut topic = Topic::create(bootstrap, NODES, broker::full_or_smoke(7 << 20, 1 << 20));
     await_remote(cluster.data(0), topic.fill_segment());
 
     // The outage also keeps an upload unfinished until its leader dies.
     store.set_available(false);
     let first = topic.fill_segment();
-    until("status reports the outage", || {
-        status(&bootstrap).1.contains("object store")
-    });
+    topic
+        .cli
+        .await_status(&[], "status reports the outage", |status| {
+            status.stdout.contains("object store")
+        });
     let local = topic.cli.text(&format!("consume t -e -o {first}"));
     assert_eq!(local.lines().count() as i64, topic.count - first);
     for _ in 0..broker::full_or_smoke(2, 1) {
@@ -294,21 +275,21 @@ fn a_cluster_loses_nothing_and_leaves_no_object() {
         cluster.kill(leader);
         store.set_available(true);
         cluster.restart(leader);
-        await_health();
+        topic.cli.await_health();
         topic.fill_segment();
     }
 
     disk.power_cut(Plan::lost(), || cluster.kill_all())
         .expect("the file system comes back");
     cluster.start_all();
-    await_health();
+    topic.cli.await_health();
     let last = topic.fill_segment();
     (0..NODES).for_each(|at| await_remote(cluster.data(at), last));
     topic.check();
 
     cluster.replace_disk(0);
     await_remote(cluster.data(0), last);
-    await_health();
+    topic.cli.await_health();
     topic.cli.text("cluster reassign t -p 0 --replicas 1 --yes");
     topic.check();
 

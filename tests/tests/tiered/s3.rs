@@ -4,16 +4,15 @@ pub mod mock;
 mod node;
 
 use std::collections::BTreeMap;
-use std::process::Command;
 use std::time::Duration;
 
-use trialog_tests::broker::{Kind, Setup, binary};
-use trialog_tests::cli::{Cli, Process};
-use trialog_tests::cluster::{Cluster, TIMEOUT, until};
+use trialog_tests::broker::{Kind, Setup};
+use trialog_tests::cluster::Cluster;
 use trialog_tests::tls::fixture;
+use trialog_tests::wait::{TIMEOUT, until};
 
 use mock::{Mock, Operation, Response};
-use node::{Node, ONE_PUT, SECRET, TWO_PARTS, setup, with_store};
+use node::{ONE_PUT, SECRET, TWO_PARTS, TieredTopic, setup, with_store};
 
 fn assert_rejected(setup: &Setup, setting: &str) {
     let Err(log) = setup.try_start(TIMEOUT) else {
@@ -25,11 +24,6 @@ fn assert_rejected(setup: &Setup, setting: &str) {
     );
     let message = log.lines().last().expect("a message");
     assert!(message.contains(setting), "{setting}: {message}");
-}
-
-/// [`Cli::spawn`] would add a flag that `status` rejects.
-fn status_code(cli: &Cli) -> i32 {
-    Process::spawn(Command::new(binary()).args(["status", "-b", &cli.0])).wait()
 }
 
 #[test]
@@ -45,26 +39,26 @@ fn a_redirected_put_is_not_stored() {
         });
     };
     redirect(303);
-    let (_home, setup) = setup(&mock);
-    let node = Node::start(&setup, "t", ONE_PUT);
+    let setup = setup(&mock);
+    let topic = TieredTopic::start(&setup, "t", ONE_PUT);
     for status in [303, 301, 302, 307, 308] {
         redirect(status);
-        node.await_log(&format!("status {status}. Redirects are not followed"));
+        topic.await_log(&format!("status {status}. Redirects are not followed"));
     }
-    until("status fails", || status_code(&node.cli) == 1);
-    assert!(node.has_local_segment());
+    until("status fails", || topic.cli.status(&[]).code == 1);
+    assert!(topic.has_local_segment());
     let requests = [Operation::Get, Operation::Put]
         .map(|operation| mock.requests(operation))
         .concat();
     assert!(requests.iter().all(|request| request.path != "/login"));
     mock.recover();
-    node.check_tiered();
+    topic.check_tiered();
 }
 
 #[test]
 fn a_wrong_setting_is_named_at_the_start() {
     let mock = Mock::http();
-    let (_home, setup) = setup(&mock);
+    let setup = setup(&mock);
     let two_lines = format!("{SECRET}\n{SECRET}");
     let high_port = format!("http://{SECRET}@{}:90000", mock.address.ip());
     for (name, value) in [
@@ -96,7 +90,7 @@ fn a_wrong_setting_is_named_at_the_start() {
 #[test]
 fn settings_are_trimmed_and_applied() {
     let mock = Mock::http();
-    let (_home, setup) = setup(&mock);
+    let setup = setup(&mock);
     let endpoint = mock.endpoint().replace("127.0.0.1", "localhost");
     let setup = setup
         .with("trialog.remote.url", "s3://bucket/a prefix")
@@ -104,7 +98,7 @@ fn settings_are_trimmed_and_applied() {
         .with_variable("AWS_REGION", " north\r\n")
         .with_variable("AWS_USER_AGENT", "agent ")
         .with_variable("AWS_ENDPOINT_URL_S3", &(endpoint + "\n"));
-    Node::start(&setup, "t", ONE_PUT).check_tiered();
+    TieredTopic::start(&setup, "t", ONE_PUT).check_tiered();
     let headers = &mock.requests(Operation::Put)[0].headers;
     assert!(headers["authorization"].contains("Credential=id/"));
     assert!(headers["authorization"].contains("/north/"));
@@ -120,27 +114,28 @@ fn a_panic_of_the_library_fails_one_request() {
         let id = id.take_if(|_| request.operation == Operation::CreateUpload)?;
         Some(Response::result("InitiateMultipartUpload", &id))
     });
-    let (_home, setup) = setup(&mock);
-    let mut node = Node::start(&setup, "t", TWO_PARTS);
-    node.await_log("the S3 client panicked at");
-    node.cli
+    let setup = setup(&mock);
+    let mut topic = TieredTopic::start(&setup, "t", TWO_PARTS);
+    topic.await_log("the S3 client panicked at");
+    topic
+        .cli
         .text("topic create other -p 1 -X remote.storage.enable=true -X segment.ms=1");
     until("another topic is uploaded", || {
-        node.cli.pipe("produce other", "a\n");
+        topic.cli.pipe("produce other", "a\n");
         let puts = mock.requests(Operation::Put);
         puts.iter().any(|put| put.path.contains("/other-"))
     });
-    assert!(node.broker.stop().0.success());
+    assert!(topic.broker.stop().0.success());
 }
 
 #[test]
 fn a_topic_may_be_named_like_an_error() {
     let mock = Mock::http();
-    let (_home, setup) = setup(&mock);
-    let node = Node::start(&setup, "InternalErrors.SlowDown", TWO_PARTS);
-    node.check_tiered();
+    let setup = setup(&mock);
+    let topic = TieredTopic::start(&setup, "InternalErrors.SlowDown", TWO_PARTS);
+    topic.check_tiered();
     assert_eq!(mock.requests(Operation::CompleteUpload).len(), 1);
-    assert!(!node.log().contains("object_request_failed"));
+    assert!(!topic.log().contains("object_request_failed"));
 }
 
 #[test]
@@ -157,11 +152,11 @@ fn a_failed_completion_is_retried_without_its_parts() {
             (request.operation == Operation::CompleteUpload).then(|| remaining.next())??;
         Some(Response::error(request, status, code))
     });
-    let (_home, setup) = setup(&mock);
-    let node = Node::start(&setup, "t", TWO_PARTS);
-    node.check_tiered();
+    let setup = setup(&mock);
+    let topic = TieredTopic::start(&setup, "t", TWO_PARTS);
+    topic.check_tiered();
     for (status, code) in errors {
-        node.await_log(&format!("status {status} and error code {code}"));
+        topic.await_log(&format!("status {status} and error code {code}"));
     }
     assert_eq!(mock.requests(Operation::CompleteUpload).len(), 4);
     assert_eq!(mock.requests(Operation::PutPart).len(), 2);
@@ -175,13 +170,13 @@ fn retries_back_off_and_are_logged_once() {
         (request.path.ends_with(".log") && failures.next().is_some())
             .then(|| Response::error(request, 503, "SlowDown"))
     });
-    let (_home, setup) = setup(&mock);
+    let setup = setup(&mock);
     let setup = setup
         .with("remote.log.manager.task.retry.backoff.ms", "100")
         .with("remote.log.manager.task.retry.backoff.max.ms", "800")
         .with("remote.log.manager.task.retry.jitter", "0");
-    let node = Node::start(&setup, "t", ONE_PUT);
-    node.check_tiered();
+    let topic = TieredTopic::start(&setup, "t", ONE_PUT);
+    topic.check_tiered();
     let mut puts = mock.requests(Operation::Put);
     puts.retain(|request| request.path.ends_with(".log"));
     assert_eq!(puts.len(), 5);
@@ -193,7 +188,7 @@ fn retries_back_off_and_are_logged_once() {
             "{pause:?} instead of {backoff_ms} ms"
         );
     }
-    assert_eq!(node.log().matches("error code SlowDown").count(), 1);
+    assert_eq!(topic.log().matches("error code SlowDown").count(), 1);
 }
 
 #[test]
@@ -203,22 +198,22 @@ fn the_log_has_the_status_and_the_error_code() {
         let response = Response::error(request, 301, "PermanentRedirect");
         Some(response.with_header("x-amz-bucket-region", "eu-west-1"))
     });
-    let (_home, setup) = setup(&mock);
-    let node = Node::start(&setup, "t", ONE_PUT);
-    node.await_log("The bucket's region is eu-west-1");
+    let setup = setup(&mock);
+    let topic = TieredTopic::start(&setup, "t", ONE_PUT);
+    topic.await_log("The bucket's region is eu-west-1");
     for (status, code) in [
         (400, "ExpiredToken"),
         (403, "SignatureDoesNotMatch"),
         (404, "NoSuchBucket"),
     ] {
         mock.inject(move |request| Some(Response::error(request, status, code)));
-        node.await_log(&format!("status {status} and error code {code}"));
+        topic.await_log(&format!("status {status} and error code {code}"));
     }
     mock.inject(|_| Some(Response::new(404, "A gateway's page")));
-    node.await_log("responded with status 404.");
+    topic.await_log("responded with status 404.");
     mock.recover();
-    node.check_tiered();
-    assert!(!node.log().contains("NoSuchKey"));
+    topic.check_tiered();
+    assert!(!topic.log().contains("NoSuchKey"));
 }
 
 #[test]
@@ -231,24 +226,24 @@ fn an_empty_copy_is_no_outage_and_is_uploaded_again() {
         (is_log && request.operation == Operation::Get && uploads == 1)
             .then(|| Response::error(request, 416, "InvalidRange"))
     });
-    let (_home, setup) = setup(&mock);
-    let node = Node::start(&setup, "t", ONE_PUT);
-    node.check_tiered();
-    assert!(!node.log().contains("object_request_failed"));
+    let setup = setup(&mock);
+    let topic = TieredTopic::start(&setup, "t", ONE_PUT);
+    topic.check_tiered();
+    assert!(!topic.log().contains("object_request_failed"));
 }
 
 #[test]
 fn https_needs_a_trusted_authority() {
     let mock = Mock::https();
-    let (_home, setup) = setup(&mock);
+    let setup = setup(&mock);
     let setup = setup.with_variable("AWS_ALLOW_HTTP", "false");
     assert_rejected(&setup, "AWS_CA_BUNDLE");
     let trusting = |file| setup.clone().with_variable("AWS_CA_BUNDLE", &fixture(file));
-    let mut node = Node::start(&trusting("foreign.pem"), "t", ONE_PUT);
-    node.await_log("invalid peer certificate: UnknownIssuer");
-    node.broker.stop();
-    node.broker = trusting("ca.pem").start();
-    node.check_tiered();
+    let mut topic = TieredTopic::start(&trusting("foreign.pem"), "t", ONE_PUT);
+    topic.await_log("invalid peer certificate: UnknownIssuer");
+    topic.broker.stop();
+    topic.broker = trusting("ca.pem").start();
+    topic.check_tiered();
 }
 
 #[test]
@@ -267,7 +262,7 @@ fn one_write_a_second_for_each_name_is_healthy() {
     mock.add_rival(".owner");
     let properties = [("trialog.remote.request.timeout.ms", "3600")];
     let cluster = Cluster::start_with(Kind::Trialog, &properties, |setup| with_store(setup, &mock));
-    let cli = Cli(cluster.bootstraps().join(","));
+    let cli = cluster.cli();
     cli.text("topic create t -p 3 -r 3 -X remote.storage.enable=true -X segment.ms=1");
     // Uploads make the brokers write the object again.
     let status_after_write = || {
@@ -283,7 +278,7 @@ fn one_write_a_second_for_each_name_is_healthy() {
             std::thread::sleep(Duration::from_millis(200));
             writes() > before
         });
-        status_code(&cli)
+        cli.status(&[]).code
     };
     until("the cluster stays healthy", || {
         (0..2).all(|_| status_after_write() == 0)
@@ -322,11 +317,11 @@ fn a_bucket_with_object_lock_gets_checksums() {
                 _ => None,
             }
         });
-        let (_home, setup) = setup(&mock);
-        let node = Node::start(&setup, "t", TWO_PARTS);
-        node.check_tiered();
+        let setup = setup(&mock);
+        let topic = TieredTopic::start(&setup, "t", TWO_PARTS);
+        topic.check_tiered();
         assert_eq!(
-            node.log().contains("object_request_failed"),
+            topic.log().contains("object_request_failed"),
             first == Operation::PutPart
         );
     }
@@ -344,7 +339,7 @@ fn an_empty_variable_selects_no_credentials() {
         };
         (!request.path.contains("/bucket/")).then(|| Response::new(200, body))
     });
-    let (_home, mut setup) = setup(&mock);
+    let mut setup = setup(&mock);
     // As the proxy, the mock would also get a request for the fixed address of a container's credentials.
     for name in [
         "AWS_METADATA_ENDPOINT",
@@ -366,7 +361,7 @@ fn an_empty_variable_selects_no_credentials() {
     ] {
         setup = setup.with_variable(name, "");
     }
-    Node::start(&setup, "t", ONE_PUT).check_tiered();
+    TieredTopic::start(&setup, "t", ONE_PUT).check_tiered();
     let put = mock.requests(Operation::Put).pop().expect("an upload");
     assert!(put.headers["authorization"].contains("Credential=instance/"));
 }

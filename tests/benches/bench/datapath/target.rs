@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::fs::{self, DirEntry, File};
 use std::path::PathBuf;
 
-use trialog_tests::broker::{Broker, Kind, Setup, free_port};
+use trialog_tests::broker::{Broker, Kind, Setup, free_address};
 use trialog_tests::cli::Cli;
 use trialog_tests::client::Client;
-use trialog_tests::cluster::{Cluster, NODES, until_within};
+use trialog_tests::cluster::{Cluster, NODES};
 use trialog_tests::tls;
+use trialog_tests::wait::Wait;
 
 use super::perf::{Run, TOUCH};
 use super::settings::Settings;
@@ -62,17 +63,15 @@ enum Nodes {
 }
 
 /// A formatted single node with its files in `home`.
-pub fn format_node(kind: Kind, home: &tempfile::TempDir) -> Setup {
+fn format_node(kind: Kind, home: &tempfile::TempDir) -> Setup {
     let setup = configure(Setup::new(kind, home.path(), &home.path().join("data")));
     setup.format();
     setup
 }
 
 pub fn configure(setup: Setup) -> Setup {
-    let setup = DEFAULTS
-        .iter()
-        .fold(setup, |setup, (name, value)| setup.with(name, value));
     setup
+        .with_all(&DEFAULTS)
         .measured()
         .with("log.segment.delete.delay.ms", "1000")
         .with("log.initial.task.delay.ms", "1000")
@@ -98,7 +97,7 @@ impl Target<'_> {
             nodes: Nodes::Stopped,
             topics: BTreeMap::new(),
             idle_pids: Vec::new(),
-            tls_address: format!("127.0.0.1:{}", free_port()),
+            tls_address: free_address(),
         }))
     }
 
@@ -157,9 +156,8 @@ impl Target<'_> {
     /// Returns when the topic's files are gone.
     pub fn delete_topic(&self, topic: &str) {
         Cli(self.bootstrap()).text(&format!("topic delete {topic}"));
-        until_within(self.settings.timeout(120.0), "the logs are deleted", || {
-            self.logs(topic).next().is_none()
-        });
+        Wait::within(self.settings.timeout(120.0))
+            .until("the logs are deleted", || self.logs(topic).next().is_none());
     }
 
     pub fn perf(&self, topic: &str, flags: &str) -> Run {

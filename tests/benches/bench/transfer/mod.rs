@@ -9,7 +9,6 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
-use tempfile::TempDir;
 use trialog_tests::broker::{Broker, Kind, Setup, binary, root, run};
 
 use self::process::Metered;
@@ -40,19 +39,14 @@ pub fn measure(settings: &Settings) -> Vec<Line> {
 struct Source {
     broker: Broker,
     partitions: u64,
-    _home: TempDir,
 }
 
 impl Source {
     fn start(partitions: u64) -> Source {
-        let (home, broker) = Setup::serve(Kind::Trialog);
+        let broker = Setup::temporary(Kind::Trialog).format_and_start();
         let created = broker.client().create_topic(TOPIC, partitions as i32, &[]);
         created.expect("a topic");
-        Source {
-            broker,
-            partitions,
-            _home: home,
-        }
+        Source { broker, partitions }
     }
 
     fn perf(&self, flags: &str) -> Value {

@@ -1,19 +1,20 @@
 //! Meters a command of `trialog` from its start, and reads its metrics.
 
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-use trialog_tests::broker::free_port;
-use trialog_tests::cluster::until_within;
+use trialog_tests::broker::free_address;
+use trialog_tests::cli::Process;
 use trialog_tests::metrics;
+use trialog_tests::wait::Wait;
 
 use crate::Line;
 use crate::meter::task_seconds;
 
 /// Dropping it kills the process.
 pub struct Metered {
-    child: Child,
+    process: Process,
     metrics_address: String,
     timeout: Duration,
     started: Instant,
@@ -24,12 +25,11 @@ pub struct Metered {
 
 impl Metered {
     pub fn start(command: &mut Command, timeout: Duration) -> Metered {
-        let metrics_address = format!("127.0.0.1:{}", free_port());
+        let metrics_address = free_address();
         command.args(["--metrics", &metrics_address]);
-        command.stdin(Stdio::null()).stdout(Stdio::null());
         Metered {
             started: Instant::now(),
-            child: command.spawn().expect("trialog starts"),
+            process: Process::spawn(command),
             metrics_address,
             timeout,
             cpu_seconds: 0.0,
@@ -48,9 +48,9 @@ impl Metered {
 
     /// Panics if the command ends first.
     pub fn run_until(&mut self, what: &str, mut holds: impl FnMut(&Metered) -> bool) {
-        until_within(self.timeout, what, || {
+        Wait::within(self.timeout).until(what, || {
             self.sample();
-            let status = self.child.try_wait().expect("our child");
+            let status = self.process.exit_status();
             assert_eq!(status, None, "the command must run until {what}");
             holds(self)
         });
@@ -58,12 +58,11 @@ impl Metered {
 
     /// Panics if the command fails.
     pub fn run_to_end(&mut self) {
-        until_within(self.timeout, "the command ends", || {
+        Wait::within(self.timeout).until("the command ends", || {
             self.sample();
-            self.child.try_wait().expect("our child").is_some()
+            self.process.exit_status().is_some()
         });
-        let status = self.child.wait().expect("our child");
-        assert!(status.success(), "{status}");
+        assert_eq!(self.process.wait(), 0);
     }
 
     /// The figures of a command that has just finished copying `bytes`.
@@ -79,19 +78,12 @@ impl Metered {
     /// A process that has exited shows its CPU time until it is reaped, but not its memory. The
     /// peak that `wait4` returns would include the memory of this program before the `exec`.
     fn sample(&mut self) {
-        let task = PathBuf::from(format!("/proc/{}", self.child.id()));
+        let task = PathBuf::from(format!("/proc/{}", self.process.pid()));
         self.cpu_seconds = task_seconds(&task, ")").expect("the child is not reaped");
         let status = std::fs::read_to_string(task.join("status")).expect("its status");
         if let Some(peak) = status.lines().find_map(|line| line.strip_prefix("VmHWM:")) {
             let kib: f64 = peak.trim_end_matches("kB").trim().parse().expect("a size");
             self.peak_rss_mb = kib * 1024.0 / 1e6;
         }
-    }
-}
-
-impl Drop for Metered {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

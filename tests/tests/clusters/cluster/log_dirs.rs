@@ -18,7 +18,8 @@ use kafka_protocol::records::Compression;
 use serde_json::{Value, json};
 use trialog_tests::broker;
 use trialog_tests::client::{Client, PLAIN, batch, text};
-use trialog_tests::cluster::{Cluster, NODES, until};
+use trialog_tests::cluster::{Cluster, NODES};
+use trialog_tests::wait::until;
 
 use super::repair::create_replicated_topic;
 use super::tool;
@@ -109,7 +110,6 @@ fn has_future(dir: &std::path::Path) -> bool {
 }
 
 #[test]
-#[ignore = "needs kafka, python"]
 fn replicas_move_between_log_directories_without_a_failed_write() {
     let mut cluster = start();
     let mut producer = connect(&cluster, 0);
@@ -160,7 +160,7 @@ fn replicas_move_between_log_directories_without_a_failed_write() {
 }
 
 #[test]
-#[ignore = "needs kafka, python"]
+#[ignore = "needs kafka"]
 fn javas_tools_move_replicas_between_log_directories_and_roll_back() {
     let cluster = start();
     let (bootstrap, home) = (

@@ -8,7 +8,8 @@ use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use kafka_protocol::records::Compression;
 use trialog_tests::client::{Client, PLAIN, batch, text};
-use trialog_tests::cluster::{Cluster, until};
+use trialog_tests::cluster::Cluster;
+use trialog_tests::wait::until;
 
 const SEGMENT: &str = "00000000000000000000.log";
 
@@ -46,7 +47,6 @@ fn corrupt_segments(log_dir: &Path) -> Vec<Vec<u8>> {
 }
 
 #[test]
-#[ignore = "needs kafka, python"]
 fn a_corrupt_replica_is_set_aside_and_replicated_again() {
     let mut cluster = Cluster::start_separate(1, &[]);
     let mut client = Client::connect(&cluster.bootstraps()[0]).expect("it serves");

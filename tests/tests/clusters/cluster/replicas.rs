@@ -14,7 +14,7 @@ fn leader_and_replicas(node: &str) -> Option<(i32, Vec<i32>)> {
 }
 
 #[test]
-#[ignore = "needs kafka, python"]
+#[ignore = "needs kafka"]
 fn javas_tools_order_replicas_and_elect_the_first() {
     let cluster = Cluster::start(&[]);
     let bootstraps = cluster.bootstraps();

@@ -1,9 +1,7 @@
 //! Java's tools that look at replicas: all of them see three, in sync and alike.
 
-use std::fs::File;
-use std::process::Child;
-
 use kafka_protocol::records::Compression;
+use trialog_tests::cli::Process;
 use trialog_tests::client::{PLAIN, batch};
 
 use super::*;
@@ -20,7 +18,7 @@ fn column(table: &str, name: &str) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "needs kafka, python"]
+#[ignore = "needs kafka"]
 fn javas_tools_find_all_replicas_alike() {
     let cluster = Cluster::start(&[]);
     let bootstraps = cluster.bootstraps();
@@ -60,30 +58,17 @@ fn javas_tools_find_all_replicas_alike() {
     assert_eq!((brokers.len(), sizes.len()), (NODES, 1), "{sizes:?}");
 
     // It reads each replica from the broker that has it, and never ends.
-    let home = tempfile::tempdir().expect("a directory");
-    let output_path = home.path().join("told");
     let mut command = java("org.apache.kafka.tools.ReplicaVerificationTool");
     command.args(["--broker-list", &bootstraps.join(",")]);
     command.args(["--topics-include", "t", "--time", "-2"]);
     command.args(["--report-interval-ms", "100", "--max-wait-ms", "100"]);
-    command.stdout(File::create(&output_path).expect("a file"));
-    let mut verification = Running(command.spawn().expect("java"));
+    let mut verification = Process::spawn(&mut command);
     let alike = format!("max lag is 0 for partition t-0 at offset {RECORDS} among 1 partitions");
     until("the replicas are found to be alike", || {
-        let output = fs::read_to_string(&output_path).expect("what it told");
+        let output = verification.stdout();
         assert!(!output.contains("match"), "{output}");
-        let ended = verification.0.try_wait().expect("our child");
+        let ended = verification.exit_status();
         assert!(ended.is_none(), "{ended:?}: {output}");
         output.contains(&alike)
     });
-}
-
-/// A process that ends with the test.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }

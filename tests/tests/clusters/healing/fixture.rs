@@ -2,19 +2,18 @@
 //!
 //! Nodes 1 to 3 are the voters. Methods take node ids.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::process::Command;
 
 use serde_json::{Value, json};
 use trialog_core::balance::State;
-use trialog_tests::broker::{Kind, Setup, binary, free_port};
-use trialog_tests::cli::{Cli, Process};
-use trialog_tests::cluster::{Cluster, NODES, until};
+use trialog_tests::broker::{Kind, Setup};
+use trialog_tests::cli::Cli;
+use trialog_tests::cluster::{Cluster, NODES};
 use trialog_tests::metrics;
+use trialog_tests::wait::{until, until_some};
 
-use super::ledger::{Ledger, PARTITIONS, metadata};
+use super::producer::{PARTITIONS, Producer, metadata};
 
 pub const MIN_FREE: &str = "trialog.balance.min.free.percent";
 
@@ -37,7 +36,7 @@ pub type Assignment = BTreeMap<i32, Vec<i32>>;
 
 pub struct Fixture {
     pub cli: Cli,
-    ledger: Ledger,
+    producer: Producer,
     cluster: Cluster,
     /// The metrics endpoints and the logs of the voters.
     endpoints: Vec<String>,
@@ -47,35 +46,35 @@ pub struct Fixture {
 impl Fixture {
     /// Only the voters get `properties`. Returns once every partition has records.
     pub fn start(brokers: usize, properties: &[(&str, &str)]) -> Fixture {
-        let endpoints = RefCell::new(Vec::new());
         let observed = |setup: Setup| {
-            let endpoint = format!("127.0.0.1:{}", free_port());
-            let setup = setup.with_arguments(&["--metrics", &endpoint]);
-            endpoints.borrow_mut().push(endpoint);
-            setup.with_variable("TRIALOG_LOG_FORMAT", "json")
+            setup
+                .with_metrics()
+                .with_variable("TRIALOG_LOG_FORMAT", "json")
         };
         let properties = [PROPERTIES, properties].concat();
         let mut cluster = Cluster::start_with(Kind::Trialog, &properties, observed);
         let logs = Vec::from_iter((0..NODES).map(|at| cluster.running(at).log_path().to_owned()));
+        let voters = cluster.all_running().into_iter();
+        let endpoints = Vec::from_iter(voters.map(|node| node.setup().metrics().to_owned()));
         for _ in NODES..brokers {
             cluster.add_broker(PROPERTIES);
         }
 
-        let cli = Cli(cluster.bootstraps().join(","));
+        let cli = cluster.cli();
         let configs = format!("-X min.insync.replicas=2 -X {FOLLOWER_LIST}={OPERATOR_LIST}");
         cli.text(&format!("topic create t -p {PARTITIONS} -r 3 {configs}"));
-        let mut ledger = Ledger::start(cluster.bootstraps());
+        let mut producer = Producer::start(cluster.bootstraps());
         for id in 1..=NODES {
             cli.text(&format!(
                 "cluster config --broker {id} -X {LEADER_RATE}={OPERATOR_RATE}"
             ));
         }
-        ledger.await_progress();
+        producer.await_progress();
         Fixture {
             cli,
-            ledger,
+            producer,
             cluster,
-            endpoints: endpoints.into_inner(),
+            endpoints,
             logs,
         }
     }
@@ -103,20 +102,16 @@ impl Fixture {
 
     /// Returns the first `status` for which `holds` is true. Its exit code does not matter.
     pub fn await_status(&self, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
-        let mut status = Value::Null;
-        until(what, || {
-            // `Cli` would pass `--timeout`, which `status` lacks.
-            let arguments = ["status", "--json", "-b", &self.cli.0];
-            let mut command = Process::spawn(Command::new(binary()).args(arguments));
-            command.wait();
-            let next: Value = serde_json::from_str(&command.stdout()).unwrap_or_default();
-            if next["balance"] != status["balance"] {
-                println!("{}", next["balance"]);
+        let mut balance = Value::Null;
+        let status = self.cli.await_status(&["--json"], what, |status| {
+            let status = status.json();
+            if status["balance"] != balance {
+                balance = status["balance"].clone();
+                println!("{balance}");
             }
-            status = next;
             holds(&status)
         });
-        status
+        status.json()
     }
 
     /// Waits until a list of `balance` in the status has an entry with these fields.
@@ -129,15 +124,10 @@ impl Fixture {
 
     /// Waits until a running controller counts such moves.
     pub fn await_metric(&self, reason: &str, state: &str) {
-        let series = format!("trialog_balance_moves{{reason=\"{reason}\",state=\"{state}\"}} ");
-        until(&format!("{series}is positive"), || {
-            let endpoints = self.endpoints.iter();
-            let scrapes = endpoints.filter_map(|address| metrics::get(address, "/metrics"));
-            let text = String::from_iter(scrapes.map(|(_, body)| body));
-            let mut values = text
-                .lines()
-                .filter_map(|line| line.strip_prefix(series.as_str()));
-            values.any(|value| value.parse::<f64>().expect("a number") > 0.0)
+        let series = format!("trialog_balance_moves{{reason=\"{reason}\",state=\"{state}\"}}");
+        until(&format!("{series} is positive"), || {
+            let mut endpoints = self.endpoints.iter();
+            endpoints.any(|address| metrics::read(address, &series) > Some(0.0))
         });
     }
 
@@ -159,14 +149,11 @@ impl Fixture {
 
     /// Waits until no move runs or waits, and each partition has three replicas, all in sync.
     pub fn await_settled(&self, what: &str, holds: impl Fn(&Assignment) -> bool) -> Assignment {
-        let mut assignment = None;
-        until(what, || {
-            assignment = self.healthy_assignment();
-            assignment.as_ref().is_some_and(&holds)
-                && self.is_idle()
-                && assignment == self.healthy_assignment()
-        });
-        assignment.expect("an assignment")
+        until_some(what, || {
+            let assignment = self.healthy_assignment().filter(&holds)?;
+            let is_settled = self.is_idle() && self.healthy_assignment()? == assignment;
+            is_settled.then_some(assignment)
+        })
     }
 
     /// The same, until the brokers from 1 up have these numbers of replicas.
@@ -182,7 +169,7 @@ impl Fixture {
         )
     }
 
-    /// Checks the ledger, and that exactly the operator's throttles are left. The running brokers
+    /// Checks the records, and that exactly the operator's throttles are left. The running brokers
     /// must have the lowest ids.
     pub fn finish(self) {
         self.await_throttles(
@@ -198,7 +185,7 @@ impl Fixture {
             };
             self.await_throttles(&format!("cluster config --broker {id}"), "", &expected);
         }
-        self.ledger.assert_nothing_is_lost();
+        self.producer.assert_nothing_is_lost();
     }
 
     fn await_throttles(&self, command: &str, pointer: &str, expected: &Value) {

@@ -13,8 +13,8 @@ use trialog_core::wire::{self, ApiKey, ErrorCode, Str};
 use trialog_core::work::codec::compress;
 use trialog_tests::broker::{Broker, full_or_smoke};
 use trialog_tests::client::{self, Client, PLAIN};
-use trialog_tests::cluster::until;
 use trialog_tests::transactional::call;
+use trialog_tests::wait::until;
 use trialog_tests::{codec, share, streams};
 
 use super::{Case, MIB, cases, exchange, node};

@@ -3,40 +3,44 @@
 use serde_json::json;
 use trialog_core::sasl::Mechanism;
 use trialog_core::sasl::scram::Hash;
-use trialog_tests::broker::{free_port, full_or_smoke};
-use trialog_tests::cluster::until;
+use trialog_tests::broker::{free_address, full_or_smoke};
 use trialog_tests::load::Load;
+use trialog_tests::wait::{Wait, until};
 use trialog_tests::{sasl, tls};
 
 use super::pair::Pair;
-use super::site::{Node, await_offsets, committed, consume, offsets, poll, produce};
+use super::site::{await_offsets, committed, consume, offsets, produce, setup, start_node};
 
 #[test]
 fn new_topics_partitions_and_log_starts_are_followed() {
     let (source, target, pair) = Pair::start();
     source
-        .cli
+        .cli()
         .text("topic create app-old app-taken app-excluded other-app-old");
-    target.cli.text("topic create app-taken");
-    produce(&source.cli, "app-taken", "foreign");
-    produce(&source.cli, "app-old -k key -H name=value -z zstd", "a b c");
+    target.cli().text("topic create app-taken");
+    produce(&source.cli(), "app-taken", "foreign");
+    produce(
+        &source.cli(),
+        "app-old -k key -H name=value -z zstd",
+        "a b c",
+    );
     let mut mirror = pair.run("--topics app-.* --exclude .*-excluded");
     pair.await_copy("app-old");
 
-    source.cli.text("topic delete-records app-old --before 2");
-    source.cli.text("topic alter app-old --partitions 2");
-    produce(&source.cli, "app-old -p 1", "d");
-    source.cli.text("topic create app-new");
-    produce(&source.cli, "app-new", "e");
+    source.cli().text("topic delete-records app-old --before 2");
+    source.cli().text("topic alter app-old --partitions 2");
+    produce(&source.cli(), "app-old -p 1", "d");
+    source.cli().text("topic create app-new");
+    produce(&source.cli(), "app-new", "e");
     pair.await_copy("app-old");
     pair.await_copy("app-new");
-    assert_eq!(await_offsets(&target.cli, "app-old"), [2..3, 0..1]);
+    assert_eq!(await_offsets(&target.cli(), "app-old"), [2..3, 0..1]);
 
     for topic in ["app-excluded", "other-app-old"] {
-        assert_eq!(offsets(&target.cli, topic), None);
+        assert_eq!(offsets(&target.cli(), topic), None);
     }
-    produce(&target.cli, "app-taken", "local");
-    assert_eq!(consume(&target.cli, "app-taken"), "0=local");
+    produce(&target.cli(), "app-taken", "local");
+    assert_eq!(consume(&target.cli(), "app-taken"), "0=local");
     mirror.stop();
     assert!(mirror.stderr().contains("app-taken"));
 }
@@ -45,15 +49,15 @@ fn new_topics_partitions_and_log_starts_are_followed() {
 fn properties_are_followed_and_retention_waits_for_the_promotion() {
     let (source, target, pair) = Pair::start();
     source
-        .cli
+        .cli()
         .text("topic create t -X segment.ms=600000 -X flush.ms=5 -X compression.type=gzip");
     let mirror = pair.run("--topics t --set compression.type=lz4");
     pair.await_copy("t");
-    let properties = || target.cli.json("topic describe t")["configs"].clone();
+    let properties = || target.cli().json("topic describe t")["configs"].clone();
     assert_eq!(properties()["segment.ms"], "600000");
 
     source
-        .cli
+        .cli()
         .text("topic alter t --delete-config segment.ms -X max.message.bytes=5000");
     let mut expected = json!({
         "compression.type": "lz4",
@@ -61,7 +65,7 @@ fn properties_are_followed_and_retention_waits_for_the_promotion() {
         "retention.bytes": "-1",
         "retention.ms": "-1",
     });
-    poll("the properties have changed", || properties() == expected);
+    Wait::SLOW.until("the properties have changed", || properties() == expected);
     assert!(mirror.stderr().contains("flush.ms=5"));
 
     pair.promote("t");
@@ -72,54 +76,53 @@ fn properties_are_followed_and_retention_waits_for_the_promotion() {
 #[test]
 fn a_read_only_user_mirrors_over_tls_and_sasl() {
     const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-    let address = format!("127.0.0.1:{}", free_port());
+    let address = free_address();
     let jaas = sasl::jaas_line(Mechanism::Scram(Hash::Sha512), "alice");
-    let source = Node::start_with(|setup| {
-        sasl::with_scram_users(tls::with_stores(setup), &["alice"])
-            .with_listener("SECURE", "SASL_SSL", &address)
-            .with("sasl.enabled.mechanisms", "SCRAM-SHA-512")
-            .with("listener.name.secure.scram-sha-512.sasl.jaas.config", &jaas)
-            .with("authorizer.class.name", AUTHORIZER)
-            .with("super.users", "User:ANONYMOUS")
-    });
+    let source = sasl::with_scram_users(tls::with_stores(setup()), &["alice"])
+        .with_listener("SECURE", "SASL_SSL", &address)
+        .with("sasl.enabled.mechanisms", "SCRAM-SHA-512")
+        .with("listener.name.secure.scram-sha-512.sasl.jaas.config", &jaas)
+        .with("authorizer.class.name", AUTHORIZER)
+        .with("super.users", "User:ANONYMOUS")
+        .format_and_start();
     source
-        .cli
+        .cli()
         .text("acl add --principal alice --topic t --operation read,describe-configs");
     source
-        .cli
+        .cli()
         .text("acl add --principal alice --group g --operation describe");
-    source.cli.text("topic create t hidden");
-    produce(&source.cli, "t", "a b c");
-    source.cli.text("consume t -g g -n 2");
+    source.cli().text("topic create t hidden");
+    produce(&source.cli(), "t", "a b c");
+    source.cli().text("consume t -g g -n 2");
     let properties = [
         format!("bootstrap.servers={address}"),
         "security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512".to_owned(),
         format!("sasl.jaas.config={jaas}"),
         tls::client_properties(None),
     ];
-    let file = source.home.path().join("client.properties");
+    let file = source.home().join("client.properties");
     std::fs::write(&file, properties.join("\n")).expect("a file");
     let from = format!("--from-config {}", file.display());
 
-    let target = Node::start();
+    let target = start_node();
     let _mirror = target
-        .cli
+        .cli()
         .spawn(&format!("mirror run {from} --topics .* --interval 300ms"));
-    Pair::new(&source.cli, &target.cli).await_copy("t");
-    poll("the group is copied", || {
-        committed(&target.cli, "g") == Some(2)
+    Pair::new(&source.cli(), &target.cli()).await_copy("t");
+    Wait::SLOW.until("the group is copied", || {
+        committed(&target.cli(), "g") == Some(2)
     });
-    assert_eq!(offsets(&target.cli, "hidden"), None);
+    assert_eq!(offsets(&target.cli(), "hidden"), None);
     for subcommand in ["status", "verify", "promote t --quiet-for 100ms"] {
-        target.cli.text(&format!("mirror {subcommand} {from}"));
+        target.cli().text(&format!("mirror {subcommand} {from}"));
     }
-    assert_eq!(consume(&target.cli, "t -g g"), "2=c");
+    assert_eq!(consume(&target.cli(), "t -g g"), "2=c");
 }
 
 #[test]
 fn two_mirrors_copy_each_record_once() {
     let (source, target, pair) = Pair::start();
-    let load = Load::new(&mut source.broker.client(), "t", 2, &[]).expect("a topic");
+    let load = Load::new(&mut source.client(), "t", 2, &[]).expect("a topic");
     let mirrors = [pair.run("--topics t"), pair.run("--topics t")];
     for mirror in &mirrors {
         until("the mirror has started", || {
@@ -128,12 +131,12 @@ fn two_mirrors_copy_each_record_once() {
     }
     for _ in 0..full_or_smoke(30, 3) {
         let enough = load.requests() + 300;
-        load.run(&source.cli.0, || {
+        load.run(&source.bootstrap(), || {
             until("records are acknowledged", || load.requests() >= enough)
         });
         pair.await_same_offsets("t");
     }
-    let verdict = load.check(&mut target.broker.client());
+    let verdict = load.check(&mut target.client());
     assert!(verdict.complaints.is_empty(), "{verdict:#?}");
     for mut mirror in mirrors {
         mirror.stop();
@@ -144,10 +147,10 @@ fn two_mirrors_copy_each_record_once() {
 
 #[test]
 fn a_cluster_is_neither_mirrored_nor_compared_with_itself() {
-    let node = Node::start();
-    node.cli.text("topic create t");
+    let node = start_node();
+    node.cli().text("topic create t");
     for command in ["run --topics t", "verify --topics t"] {
-        Pair::new(&node.cli, &node.cli)
+        Pair::new(&node.cli(), &node.cli())
             .spawn(command)
             .fails(1, "the same cluster");
     }

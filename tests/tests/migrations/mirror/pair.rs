@@ -1,9 +1,11 @@
 //! The mirror commands for a source and a target, and a comparison that uses none of them.
 
 use serde_json::Value;
+use trialog_tests::broker::Broker;
 use trialog_tests::cli::{Cli, Process};
+use trialog_tests::wait::Wait;
 
-use super::site::{Node, await_offsets, offsets, outcome, poll};
+use super::site::{await_offsets, offsets, outcome, start_node};
 
 pub struct Pair {
     pub source: Cli,
@@ -19,9 +21,9 @@ impl Pair {
     }
 
     /// Starts Trialog as a source and as a target.
-    pub fn start() -> (Node, Node, Pair) {
-        let (source, target) = (Node::start(), Node::start());
-        let pair = Pair::new(&source.cli, &target.cli);
+    pub fn start() -> (Broker, Broker, Pair) {
+        let (source, target) = (start_node(), start_node());
+        let pair = Pair::new(&source.cli(), &target.cli());
         (source, target, pair)
     }
 
@@ -50,7 +52,7 @@ impl Pair {
     /// Waits until a topic without writes has the same starts and ends on both sides.
     pub fn await_same_offsets(&self, topic: &str) {
         let expected = Some(await_offsets(&self.source, topic));
-        poll(&format!("{topic} has the offsets {expected:?}"), || {
+        Wait::SLOW.until(&format!("{topic} has the offsets {expected:?}"), || {
             offsets(&self.target, topic) == expected
         });
     }

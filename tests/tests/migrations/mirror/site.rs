@@ -1,14 +1,13 @@
 //! One side of a mirror: a node, and what ordinary clients see of a cluster.
 
 use std::ops::Range;
-use std::time::Duration;
 
 use serde_json::{Value, json};
 use trialog_core::wire::ErrorCode;
 use trialog_tests::broker::{Broker, Kind, Setup};
 use trialog_tests::cli::Cli;
-use trialog_tests::cluster::until;
 use trialog_tests::transactional::Transactional;
+use trialog_tests::wait::Wait;
 
 pub const PROPERTIES: [(&str, &str); 5] = [
     ("auto.create.topics.enable", "false"),
@@ -19,52 +18,20 @@ pub const PROPERTIES: [(&str, &str); 5] = [
 ];
 
 /// A cluster of one node.
-pub struct Node {
-    pub broker: Broker,
-    pub setup: Setup,
-    pub cli: Cli,
-    pub home: tempfile::TempDir,
+pub fn setup() -> Setup {
+    Setup::temporary(Kind::Trialog).with_all(&PROPERTIES)
 }
 
-impl Node {
-    pub fn start() -> Node {
-        Node::start_with(|setup| setup)
-    }
-
-    pub fn start_with(adjust: impl FnOnce(Setup) -> Setup) -> Node {
-        let home = tempfile::tempdir().expect("a directory");
-        let mut setup = Setup::new(Kind::Trialog, home.path(), &home.path().join("data"));
-        for (name, value) in PROPERTIES {
-            setup = setup.with(name, value);
-        }
-        let setup = adjust(setup);
-        setup.format();
-        Node {
-            broker: setup.start(),
-            cli: Cli(setup.bootstrap()),
-            setup,
-            home,
-        }
-    }
-
-    /// Writes one record to partition 0, and leaves its transaction open.
-    pub fn begin_transaction(&self, topic: &str, value: &str) -> Transactional {
-        let mut producer = Transactional::connect(&self.cli.0, value, topic);
-        assert_eq!(producer.init(5, false), ErrorCode::NONE);
-        assert_eq!(producer.produce(12, 0, 0, value), ErrorCode::NONE);
-        producer
-    }
+pub fn start_node() -> Broker {
+    setup().format_and_start()
 }
 
-/// Like [`until`], with longer pauses, for a condition that starts processes.
-pub fn poll(what: &str, mut holds: impl FnMut() -> bool) {
-    until(what, || {
-        let is_met = holds();
-        if !is_met {
-            std::thread::sleep(Duration::from_millis(100));
-        }
-        is_met
-    });
+/// Writes one record to partition 0, and leaves its transaction open.
+pub fn begin_transaction(node: &Broker, topic: &str, value: &str) -> Transactional {
+    let mut producer = Transactional::connect(&node.bootstrap(), value, topic);
+    assert_eq!(producer.init(5, false), ErrorCode::NONE);
+    assert_eq!(producer.produce(12, 0, 0, value), ErrorCode::NONE);
+    producer
 }
 
 /// Produces a record for each word.
@@ -88,12 +55,7 @@ pub fn offsets(cli: &Cli, topic: &str) -> Option<Vec<Range<i64>>> {
 }
 
 pub fn await_offsets(cli: &Cli, topic: &str) -> Vec<Range<i64>> {
-    let mut ranges = None;
-    poll(&format!("{topic} has leaders"), || {
-        ranges = offsets(cli, topic);
-        ranges.is_some()
-    });
-    ranges.expect("offsets")
+    Wait::SLOW.until_some(&format!("{topic} has leaders"), || offsets(cli, topic))
 }
 
 /// The offset of a group in its first partition.
@@ -103,7 +65,7 @@ pub fn committed(cli: &Cli, group: &str) -> Option<i64> {
 
 /// A coordinator writes the markers after its response to the producer.
 pub fn await_markers(cli: &Cli) {
-    poll("no transaction is open", || {
+    Wait::SLOW.until("no transaction is open", || {
         cli.json("transaction list --open") == json!([])
     });
 }

@@ -4,13 +4,13 @@ use std::fs;
 use std::process::Command;
 
 use serde_json::Value;
-use trialog_tests::broker::{free_port, run};
+use trialog_tests::broker::{Broker, free_address, run};
 use trialog_tests::cli::Process;
-use trialog_tests::cluster::{TIMEOUT, until};
 use trialog_tests::metrics;
+use trialog_tests::wait::{TIMEOUT, Wait, until};
 
 use super::pair::Pair;
-use super::site::{Node, consume, outcome, poll, produce};
+use super::site::{consume, outcome, produce};
 
 /// The rewritten log has the leader, the epoch and the batch boundaries of the copied one.
 #[test]
@@ -55,17 +55,17 @@ fn verify_and_promote_find_a_difference_without_a_mirror() {
 #[test]
 fn a_deleted_or_recreated_source_leaves_the_copy_as_it_is() {
     let (source, target, pair) = Pair::start();
-    source.cli.text("topic create healthy deleted recreated");
+    source.cli().text("topic create healthy deleted recreated");
     let mirror = pair.run("--topics .*");
     for topic in ["deleted", "recreated"] {
-        produce(&source.cli, topic, "old");
+        produce(&source.cli(), topic, "old");
         pair.await_copy(topic);
     }
     mirror.pause_during(|| {
-        source.cli.text("topic delete deleted recreated");
-        source.cli.text("topic create recreated");
-        produce(&source.cli, "recreated", "new");
-        produce(&source.cli, "recreated", "newer");
+        source.cli().text("topic delete deleted recreated");
+        source.cli().text("topic create recreated");
+        produce(&source.cli(), "recreated", "new");
+        produce(&source.cli(), "recreated", "newer");
     });
     for (topic, why) in [
         ("deleted", "deleted at the source"),
@@ -77,12 +77,12 @@ fn a_deleted_or_recreated_source_leaves_the_copy_as_it_is() {
                 .contains(&format!("topic {topic} is stopped"))
         });
         assert_stopped(&pair, topic, why);
-        assert_eq!(consume(&target.cli, topic), "0=old");
+        assert_eq!(consume(&target.cli(), topic), "0=old");
     }
 
     // These are the two choices that the reason offers.
-    target.cli.text("mirror promote deleted --force --yes");
-    target.cli.text("topic delete recreated");
+    target.cli().text("mirror promote deleted --force --yes");
+    target.cli().text("topic delete recreated");
     pair.await_copy("recreated");
     assert_eq!(pair.json("status")["topics"][1]["topic"], "recreated");
 }
@@ -91,8 +91,8 @@ fn a_deleted_or_recreated_source_leaves_the_copy_as_it_is() {
 fn an_overtaken_topic_lags_until_its_gap_is_accepted() {
     const LAG: &str = r#"lag_offsets{topic="t"}"#;
     let (source, target, pair) = Pair::start();
-    source.cli.text("topic create healthy t");
-    produce(&source.cli, "t", "a");
+    source.cli().text("topic create healthy t");
+    produce(&source.cli(), "t", "a");
     let mut mirror = pair.run("--topics .* --json");
     // Until then, a mirror accepts gaps.
     until("the first copy is complete", || {
@@ -101,11 +101,11 @@ fn an_overtaken_topic_lags_until_its_gap_is_accepted() {
         })
     });
     mirror.stop();
-    produce(&source.cli, "t", "b c d e f");
+    produce(&source.cli(), "t", "b c d e f");
     assert_eq!(entry(&pair.json("status")["topics"], "t")["lag"], 5);
-    source.cli.text("topic delete-records t --before 3");
+    source.cli().text("topic delete-records t --before 3");
 
-    let address = format!("127.0.0.1:{}", free_port());
+    let address = free_address();
     let mut mirror = pair.run(&format!(
         "--topics .* --accept-gaps healthy --metrics {address}"
     ));
@@ -113,39 +113,34 @@ fn an_overtaken_topic_lags_until_its_gap_is_accepted() {
     assert_stopped(&pair, "t", "deleted offsets 1 to 2");
     await_metric(&address, LAG, 3.0);
     await_metric(&address, "stopped_topics", 1.0);
-    assert_eq!(consume(&target.cli, "t"), "0=a");
+    assert_eq!(consume(&target.cli(), "t"), "0=a");
     mirror.stop();
 
-    let address = format!("127.0.0.1:{}", free_port());
+    let address = free_address();
     let _mirror = pair.run(&format!("--topics .* --accept-gaps t --metrics {address}"));
     pair.await_copy("t");
     await_metric(&address, "skipped_offsets_total", 2.0);
     await_metric(&address, LAG, 0.0);
     await_metric(&address, "stopped_topics", 0.0);
-    poll("no topic is stopped", || pair.outcome("status").0 == 0);
+    Wait::SLOW.until("no topic is stopped", || pair.outcome("status").0 == 0);
     pair.promote("t");
-    assert_eq!(consume(&target.cli, "t"), "3=d 4=e 5=f");
+    assert_eq!(consume(&target.cli(), "t"), "3=d 4=e 5=f");
 }
 
 /// Takes a snapshot of the source's disk, and mirrors two later records of two topics.
-fn mirror_past_a_snapshot(source: &mut Node, pair: &Pair) -> Process {
-    source.cli.text("topic create healthy rewritten shorter");
+fn mirror_past_a_snapshot(source: &mut Broker, pair: &Pair) -> Process {
+    source.cli().text("topic create healthy rewritten shorter");
     for topic in ["healthy", "rewritten", "shorter"] {
-        produce(&source.cli, topic, "a");
+        produce(&source.cli(), topic, "a");
     }
-    assert!(source.broker.stop().0.success());
-    let snapshot = source.home.path().join("snapshot");
-    run(
-        Command::new("cp")
-            .arg("-a")
-            .arg(source.setup.data())
-            .arg(snapshot),
-        TIMEOUT,
-    );
-    source.broker = source.setup.start();
+    let mut copy = Command::new("cp");
+    copy.arg("-a")
+        .arg(source.data())
+        .arg(source.home().join("snapshot"));
+    source.while_stopped(|| drop(run(&mut copy, TIMEOUT)));
     let mirror = pair.run("--topics .*");
     for topic in ["rewritten", "shorter"] {
-        produce(&source.cli, topic, "b c");
+        produce(&source.cli(), topic, "b c");
         pair.await_copy(topic);
     }
     pair.await_copy("healthy");
@@ -153,13 +148,13 @@ fn mirror_past_a_snapshot(source: &mut Node, pair: &Pair) -> Process {
 }
 
 /// Restores the snapshot, and writes other records beyond the end of one copy.
-fn roll_back(source: &mut Node) {
-    source.broker.kill();
-    fs::remove_dir_all(source.setup.data()).expect("the log directory");
-    fs::rename(source.home.path().join("snapshot"), source.setup.data()).expect("the snapshot");
-    source.broker = source.setup.start();
-    produce(&source.cli, "rewritten", "x y");
-    produce(&source.cli, "rewritten", "z");
+fn roll_back(source: &mut Broker) {
+    source.kill();
+    fs::remove_dir_all(source.data()).expect("the log directory");
+    fs::rename(source.home().join("snapshot"), source.data()).expect("the snapshot");
+    source.restart();
+    produce(&source.cli(), "rewritten", "x y");
+    produce(&source.cli(), "rewritten", "z");
 }
 
 fn assert_truncated(pair: &Pair) {
@@ -172,7 +167,7 @@ fn assert_truncated(pair: &Pair) {
 
 /// Without a source, `status` knows only the stops that a mirror has found.
 fn await_saved_stop(pair: &Pair, topic: &str) {
-    poll(&format!("the mirror has stopped {topic}"), || {
+    Wait::SLOW.until(&format!("the mirror has stopped {topic}"), || {
         let (_, status) = outcome(&pair.target, "mirror status");
         entry(&status["topics"], topic)["stopped"].is_string()
     });
@@ -196,10 +191,5 @@ fn entry<'a>(list: &'a Value, topic: &str) -> &'a Value {
 }
 
 fn await_metric(address: &str, series: &str, expected: f64) {
-    let prefix = format!("trialog_mirror_{series} ");
-    until(&format!("{prefix}is {expected}"), || {
-        let (_, body) = metrics::get(address, "/metrics").unwrap_or_default();
-        let value = body.lines().find_map(|line| line.strip_prefix(&prefix));
-        value.is_some_and(|value| value.parse::<f64>() == Ok(expected))
-    });
+    metrics::await_value(address, &format!("trialog_mirror_{series}"), expected);
 }

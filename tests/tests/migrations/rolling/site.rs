@@ -2,13 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::thread;
-use std::time::{Duration, Instant};
 
-use trialog_tests::broker::{Broker, Kind, Setup, finish, java, root};
-use trialog_tests::cli::Process;
-use trialog_tests::cluster::{TIMEOUT, until};
+use trialog_tests::broker::{Broker, Kind, Setup, java, root, start_together};
+use trialog_tests::cli::{Outcome, Process};
 use trialog_tests::guide;
+use trialog_tests::wait::{Wait, until, until_some};
 
 use super::{GUIDE, NODES};
 
@@ -45,14 +43,14 @@ pub struct Site {
     load: Process,
     /// The number of commands that the load has been sent.
     commands: usize,
-    nodes: BTreeMap<i32, (Setup, Broker)>,
+    nodes: BTreeMap<i32, Broker>,
     // Declared last, so that the processes end before their files are deleted.
     home: tempfile::TempDir,
 }
 
 impl Site {
     /// Formats and starts three nodes with the software that `choose` selects, and the load without its transactions.
-    pub fn start(quorum: Quorum, choose: impl Fn(Setup) -> Setup + Sync) -> Site {
+    pub fn start(quorum: Quorum, choose: impl Fn(Setup) -> Setup) -> Site {
         let home = tempfile::tempdir().expect("a directory");
         let setups = NODES.map(|id| (id, setup(&home, id)));
         let list = |item: fn(i32, String) -> String| {
@@ -63,7 +61,7 @@ impl Site {
             )
             .join(",")
         };
-        let start = |(id, setup): &(i32, Setup)| {
+        let format = |(_, setup): &(i32, Setup)| {
             let setup = choose(match quorum {
                 Quorum::Static => setup
                     .clone()
@@ -78,18 +76,13 @@ impl Site {
                 }
             });
             setup.format();
-            let broker = start(&setup);
-            (*id, (setup, broker))
+            setup
         };
-        let nodes: BTreeMap<_, _> = thread::scope(|scope| {
-            let starts = setups.each_ref().map(|node| scope.spawn(|| start(node)));
-            starts
-                .map(|start| start.join().expect("the node starts"))
-                .into()
-        });
+        let brokers = start_together(setups.each_ref().map(format).each_ref());
+        let nodes = BTreeMap::from_iter(NODES.into_iter().zip(brokers));
         let bootstrap = bootstrap(&nodes);
         until("all brokers are up", || {
-            nodes.values().all(|(_, broker)| {
+            nodes.values().all(|broker| {
                 broker
                     .client()
                     .metadata()
@@ -125,18 +118,12 @@ impl Site {
         self.check_load();
         self.load.write(format!("{command}\n"));
         self.commands += 1;
-        let mut report = None;
-        until(&format!("the load has done `{command}`"), || {
+        until_some(&format!("the load has done `{command}`"), || {
             self.check_load();
             let stdout = self.load.stdout();
-            report = stdout
-                .lines()
-                .filter(|line| line.starts_with("done"))
-                .nth(self.commands - 1)
-                .map(str::to_owned);
-            report.is_some()
-        });
-        report.expect("a report")
+            let mut reports = stdout.lines().filter(|line| line.starts_with("done"));
+            reports.nth(self.commands - 1).map(str::to_owned)
+        })
     }
 
     fn check_load(&self) {
@@ -152,22 +139,18 @@ impl Site {
     /// The same with the software that `choose` selects.
     pub fn replace_with(&mut self, id: i32, choose: impl Fn(Setup) -> Setup) {
         let setup = choose(self.retire(id));
-        let broker = start(&setup);
-        self.nodes.insert(id, (setup, broker));
+        self.nodes.insert(id, setup.start());
         self.await_health();
     }
 
     /// Kills all nodes, and starts `kind` in their log directories.
     pub fn kill_and_replace_all(&mut self, kind: Kind) {
-        for (_, broker) in self.nodes.values_mut() {
-            broker.kill();
-        }
-        thread::scope(|scope| {
-            for (setup, broker) in self.nodes.values_mut() {
-                *setup = setup.clone().as_kind(kind);
-                scope.spawn(move || *broker = start(setup));
-            }
-        });
+        self.nodes.values_mut().for_each(Broker::kill);
+        let setups = NODES.map(|id| self.nodes[&id].setup().clone().as_kind(kind));
+        self.nodes = NODES
+            .into_iter()
+            .zip(start_together(setups.each_ref()))
+            .collect();
         self.await_health();
     }
 
@@ -175,7 +158,7 @@ impl Site {
     /// object store then has the only copy.
     pub fn await_uploads(&self) {
         let first_segments = || {
-            let setups = self.nodes.values().map(|(setup, _)| setup);
+            let setups = self.nodes.values().map(Broker::setup);
             let logs = setups
                 .flat_map(|setup| (0..3).map(|index| setup.data().join(format!("in-{index}"))));
             Vec::from_iter(logs.map(|log| {
@@ -200,25 +183,17 @@ impl Site {
 
     /// Starts an empty Trialog node that is no voter yet.
     pub fn add(&mut self, id: i32) {
-        let servers = Vec::from_iter(self.nodes.values().map(|(setup, _)| setup.controllers()));
+        let servers = Vec::from_iter(self.nodes.values().map(Broker::controllers));
         let setup = setup(&self.home, id)
             .with_dynamic_quorum("--no-initial-controllers", &servers.join(","));
-        setup.format();
-        let broker = start(&setup);
-        self.nodes.insert(id, (setup, broker));
+        self.nodes.insert(id, setup.format_and_start());
     }
 
     /// Stops a node cleanly.
     pub fn retire(&mut self, id: i32) -> Setup {
-        let (setup, mut broker) = self.nodes.remove(&id).expect("a running node");
-        let (status, _) = broker.stop();
-        // A JVM that SIGTERM has stopped exits with 143.
-        assert!(
-            matches!(status.code(), Some(0 | 143)),
-            "node {id}: {status}\n{}",
-            broker.log_tail()
-        );
-        setup
+        let mut broker = self.nodes.remove(&id).expect("a running node");
+        broker.stop_cleanly();
+        broker.setup().clone()
     }
 
     /// Waits as the guide says. Then every broker leads its share of partitions and coordinators, and records pass through them.
@@ -240,37 +215,23 @@ impl Site {
     }
 }
 
-fn succeeds(line: &str) -> bool {
-    finish(&mut guide::command(line), TIMEOUT).0.success()
-}
-
 pub fn until_it_succeeds(line: &str) {
-    let deadline = Instant::now() + TIMEOUT;
-    while Instant::now() < deadline {
-        if succeeds(line) {
-            return;
+    Wait::SLOW.until_ok(&format!("`{line}` succeeds"), || {
+        let outcome = Outcome::of(&mut guide::command(line));
+        if outcome.code == 0 {
+            Ok(())
+        } else {
+            Err(outcome)
         }
-        thread::sleep(Duration::from_millis(200));
-    }
-    // The last attempt shows the output.
-    guide::execute(line);
+    });
 }
 
 fn setup(home: &tempfile::TempDir, id: i32) -> Setup {
     let home = home.path().join(id.to_string());
     let setup = Setup::new(Kind::Trialog, &home, &home.join("data"));
-    let setup = setup.with("node.id", &id.to_string());
-    PROPERTIES
-        .iter()
-        .fold(setup, |setup, (name, value)| setup.with(name, value))
+    setup.with("node.id", &id.to_string()).with_all(&PROPERTIES)
 }
 
-fn start(setup: &Setup) -> Broker {
-    setup
-        .try_start(TIMEOUT)
-        .unwrap_or_else(|why| panic!("{why}"))
-}
-
-fn bootstrap(nodes: &BTreeMap<i32, (Setup, Broker)>) -> String {
-    Vec::from_iter(nodes.values().map(|(setup, _)| setup.bootstrap())).join(",")
+fn bootstrap(nodes: &BTreeMap<i32, Broker>) -> String {
+    Vec::from_iter(nodes.values().map(Broker::bootstrap)).join(",")
 }

@@ -2,7 +2,7 @@
 //! newest versions.
 
 use std::io::Write;
-use std::time::{Duration, Instant};
+use trialog_tests::wait::until_some;
 
 use bytes::Bytes;
 use trialog_core::ids::Uuid;
@@ -155,7 +155,6 @@ pub fn classic(caller: &mut Caller) {
 
 /// Until the topic of offsets is there.
 fn find_coordinator(caller: &mut Caller) {
-    let until = Instant::now() + Duration::from_secs(60);
     let port = caller.port;
     let (first, last) = caller.advertised[&10];
     for version in first..=last {
@@ -165,19 +164,15 @@ fn find_coordinator(caller: &mut Caller) {
             coordinator_keys: if one { Vec::new() } else { vec!["g".into()] },
             ..Default::default()
         };
-        loop {
+        let found = until_some("a coordinator is available", || {
             let response = caller.ours(version, &request);
             let found = match response.coordinators.first() {
                 Some(found) => (found.error_code, found.node_id, found.port),
                 None => (response.error_code, response.node_id, response.port),
             };
-            if found.0 == ErrorCode::COORDINATOR_NOT_AVAILABLE && Instant::now() < until {
-                std::thread::sleep(Duration::from_millis(20));
-                continue;
-            }
-            assert_eq!(found, (ErrorCode::NONE, 1, port));
-            break;
-        }
+            (found.0 != ErrorCode::COORDINATOR_NOT_AVAILABLE).then_some(found)
+        });
+        assert_eq!(found, (ErrorCode::NONE, 1, port));
     }
 }
 
@@ -195,26 +190,26 @@ fn join(caller: &mut Caller, version: i16) -> Bytes {
         }],
         ..Default::default()
     };
-    let until = Instant::now() + Duration::from_secs(60);
-    loop {
+    let response = until_some("the coordinator completes the join", || {
         let response: JoinGroupResponse = caller.ours(version, &request);
         match response.error_code {
-            ErrorCode::MEMBER_ID_REQUIRED if version >= 4 => request.member_id = response.member_id,
-            ErrorCode::COORDINATOR_LOAD_IN_PROGRESS | ErrorCode::NOT_COORDINATOR
-                if Instant::now() < until =>
-            {
-                std::thread::sleep(Duration::from_millis(20));
+            ErrorCode::MEMBER_ID_REQUIRED if version >= 4 => {
+                request.member_id = response.member_id;
+                None
             }
-            error => {
-                assert_eq!((error, response.generation_id), (ErrorCode::NONE, 1));
-                assert_eq!(
-                    (&response.leader, response.members.len()),
-                    (&response.member_id, 1)
-                );
-                return Bytes::copy_from_slice(response.member_id.as_bytes());
-            }
+            ErrorCode::COORDINATOR_LOAD_IN_PROGRESS | ErrorCode::NOT_COORDINATOR => None,
+            _ => Some(response),
         }
-    }
+    });
+    assert_eq!(
+        (response.error_code, response.generation_id),
+        (ErrorCode::NONE, 1)
+    );
+    assert_eq!(
+        (&response.leader, response.members.len()),
+        (&response.member_id, 1)
+    );
+    Bytes::copy_from_slice(response.member_id.as_bytes())
 }
 
 /// Offsets of a group without members.

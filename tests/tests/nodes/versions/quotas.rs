@@ -1,10 +1,9 @@
 //! The quota APIs.
 
-use std::time::{Duration, Instant};
-
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use kafka_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
 use trialog_tests::client::text;
+use trialog_tests::wait::until;
 
 use super::Caller;
 
@@ -28,19 +27,11 @@ pub(super) fn set_and_described(caller: &mut Caller) {
         count += 1;
     });
     // Apache Kafka's broker applies the metadata after its controller has responded.
-    let (all, deadline) = (
-        DescribeClientQuotasRequest::default(),
-        Instant::now() + Duration::from_secs(10),
-    );
-    while caller
-        .client
-        .call(1, &all)
-        .expect("a response")
-        .entries
-        .is_none_or(|entries| entries.len() < count)
-    {
-        assert!(Instant::now() < deadline, "the quotas never appeared");
-    }
+    let all = DescribeClientQuotasRequest::default();
+    until("all quotas are listed", || {
+        let entries = caller.client.call(1, &all).expect("a response").entries;
+        entries.is_some_and(|entries| entries.len() >= count)
+    });
     caller.each(
         |_| all.clone(),
         |_, response| {

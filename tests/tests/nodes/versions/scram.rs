@@ -6,7 +6,7 @@ use kafka_protocol::messages::alter_user_scram_credentials_request::{
 use kafka_protocol::messages::{
     AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest,
 };
-use trialog_tests::cluster::until;
+use trialog_tests::wait::until;
 
 use super::{Caller, text};
 

@@ -7,7 +7,7 @@ use kafka_protocol::records::Compression;
 use trialog_sim::damage::{Cell, Extent, How, Kind, Scope};
 use trialog_tests::broker::{self, Setup, binary, finish};
 use trialog_tests::client::{PLAIN, batch};
-use trialog_tests::cluster::{TIMEOUT, until};
+use trialog_tests::wait::{TIMEOUT, until};
 
 use super::{Target, apply, snapshot, value};
 
@@ -160,7 +160,7 @@ fn check(end: End) {
         let needs_recovery = is_corrupt || has_fault("damage") || has_fault("index");
         corrupt += usize::from(is_corrupt);
         if is_corrupt != is_rejected || needs_recovery != plan.lines().any(names) {
-            let log = fs::read_to_string(broker.log_path()).expect("a log");
+            let log = broker.log();
             let lines = dump
                 .lines()
                 .chain(plan.lines())

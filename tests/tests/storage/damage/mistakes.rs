@@ -7,10 +7,11 @@ use std::process::Command;
 use kafka_protocol::records::Compression;
 use trialog_core::log::format::incarnations;
 use trialog_sim::damage::{Cell, Extent, Snapshot};
-use trialog_tests::broker::{binary, finish, run};
+use trialog_tests::broker::run;
 use trialog_tests::cli::Cli;
 use trialog_tests::client::{PLAIN, batch};
-use trialog_tests::cluster::{Cluster, NODES, TIMEOUT, until};
+use trialog_tests::cluster::{Cluster, NODES};
+use trialog_tests::wait::{TIMEOUT, until};
 
 use super::{
     EXTENT, RECORDS, SMALL_SEGMENTS, Site, VICTIM, apply, cell, properties, snapshot, value,
@@ -138,7 +139,7 @@ fn the_scrubber_has_a_batch_repaired_that_no_client_reads() {
     let first = data.join("t-0/00000000000000000000.log");
     let intact = fs::read(&first).expect("a segment");
     damage(&data, cell("segment flipped"), "t-0/", 0);
-    site.await_log(2, "is damaged at byte");
+    site.cluster.running(2).await_log("is damaged at byte");
     until("the segment is repaired", || {
         fs::read(&first).is_ok_and(|found| found == intact)
     });
@@ -248,7 +249,7 @@ impl Site {
     fn require_no_alarm(&mut self) {
         self.require_all_records();
         for node in 0..NODES {
-            let log = self.log(node);
+            let log = self.cluster.running(node).log();
             let alarms = [
                 "ERROR",
                 "repair",
@@ -259,17 +260,8 @@ impl Site {
         }
     }
 
-    fn log(&mut self, node: usize) -> String {
-        fs::read_to_string(self.cluster.running(node).log_path()).expect("a log")
-    }
-
-    fn await_log(&mut self, node: usize, text: &str) {
-        until(text, || self.log(node).contains(text));
-    }
-
     fn await_status(&self, node: usize, text: &str) {
-        let mut status = Command::new(binary());
-        status.args(["status", "-b", &self.cluster.bootstraps()[node]]);
-        until(text, || finish(&mut status, TIMEOUT).1.contains(text));
+        let cli = Cli(self.cluster.bootstraps().remove(node));
+        cli.await_status(&[], text, |status| status.stdout.contains(text));
     }
 }

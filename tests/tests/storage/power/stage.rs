@@ -24,11 +24,15 @@ use std::time::{Duration, Instant};
 use trialog_tests::broker::{Broker, Kind, Setup};
 use trialog_tests::client::{Client, PLAIN, Producer, batch, text};
 use trialog_tests::crashfs::{CrashFs, Missing, Plan, Rule, SyncKind};
+use trialog_tests::ledger::{Ledger, Records};
+use trialog_tests::wait::Wait;
 
 /// The topic of a scenario; it has one partition.
 pub const TOPIC: &str = "t";
 /// How long a broker may take to do what is waited for.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// Watches a thread that has a shorter timeout of its own.
+const WATCH: Wait = Wait::within(Duration::from_secs(600)).every_ms(2);
 
 /// Success, or the guarantee that was violated.
 pub type Checked<T = ()> = Result<T, String>;
@@ -43,8 +47,8 @@ pub struct Stage {
     setup: Setup,
     running: Option<Broker>,
     missing: Option<Rule>,
-    /// Records that were acknowledged or read: offset and value.
-    durable: Vec<(i64, String)>,
+    /// Records that were acknowledged or read.
+    ledger: Ledger<String>,
     ignored: u64,
     /// Of the ignored syncs, those before the scenario was armed.
     unarmed: u64,
@@ -52,7 +56,7 @@ pub struct Stage {
     pub synced: BTreeSet<(SyncKind, String)>,
     /// Length of the broker's log when it was last started.
     log_from: usize,
-    home: tempfile::TempDir,
+    _home: tempfile::TempDir,
 }
 
 impl Stage {
@@ -65,12 +69,12 @@ impl Stage {
             fs,
             running: None,
             missing,
-            durable: Vec::new(),
+            ledger: Ledger::default(),
             ignored: 0,
             unarmed: 0,
             synced: BTreeSet::new(),
             log_from: 0,
-            home,
+            _home: home,
         }
     }
 
@@ -96,12 +100,10 @@ impl Stage {
         let setup = self.setup.clone();
         let started = std::thread::scope(|scope| {
             let starting = scope.spawn(move || setup.try_start(TIMEOUT));
-            while !starting.is_finished() {
-                if self.fs.is_frozen() {
-                    self.power_cut_while(Plan::lost(), || drop(starting.join()));
-                    return Err("the power failed before it served".to_owned());
-                }
-                std::thread::sleep(Duration::from_millis(2));
+            WATCH.poll(|| (starting.is_finished() || self.fs.is_frozen()).then_some(()));
+            if !starting.is_finished() && self.fs.is_frozen() {
+                self.power_cut_while(Plan::lost(), || drop(starting.join()));
+                return Err("the power failed before it served".to_owned());
             }
             let started = starting.join().expect("a start does not panic");
             started.map_err(|why| format!("it does not start: {why}"))
@@ -111,7 +113,7 @@ impl Stage {
     }
 
     fn log(&self) -> String {
-        let log = fs::read(self.home.path().join("broker.log")).unwrap_or_default();
+        let log = fs::read(self.setup.home().join("broker.log")).unwrap_or_default();
         String::from_utf8_lossy(&log).into_owned()
     }
 
@@ -137,14 +139,13 @@ impl Stage {
     /// Waits until the disk has had no operation for a moment.
     pub fn idle(&self) {
         let (mut seen, mut since) = (self.fs.operations(), Instant::now());
-        let until = since + Duration::from_secs(2);
-        while since.elapsed() < Duration::from_millis(40) && Instant::now() < until {
-            std::thread::sleep(Duration::from_millis(5));
+        Wait::within(Duration::from_secs(2)).every_ms(5).poll(|| {
             let now = self.fs.operations();
             if now != seen {
                 (seen, since) = (now, Instant::now());
             }
-        }
+            (since.elapsed() >= Duration::from_millis(40)).then_some(())
+        });
     }
 
     /// The syncs that were omitted since the scenario was armed, across power cuts.
@@ -162,16 +163,10 @@ impl Stage {
         self.fs.names(&format!("data/{below}")).unwrap_or_default()
     }
 
-    /// Waits until `done`.
+    /// Waits until `done`. A frozen disk ends the wait.
     pub fn until(&self, what: &str, mut done: impl FnMut(&Stage) -> bool) -> Checked {
-        let until = Instant::now() + TIMEOUT;
-        while !done(self) {
-            if Instant::now() > until || self.fs.is_frozen() {
-                return Err(format!("in vain was waited for this: {what}"));
-            }
-            std::thread::sleep(Duration::from_millis(5));
-        }
-        Ok(())
+        let result = while_powered(&self.fs, || done(self).then_some(()));
+        result.ok_or_else(|| format!("in vain was waited for this: {what}"))
     }
 
     /// kill -9; the disk keeps its unsynced changes.
@@ -185,17 +180,9 @@ impl Stage {
     pub fn stop(&mut self) -> Checked {
         let running = self.running.as_mut().ok_or("nothing runs")?;
         running.begin_stop();
-        let deadline = Instant::now() + TIMEOUT;
-        let status = loop {
-            if let Some(status) = running.exit_status() {
-                break status;
-            }
-            // Only a power cut ends a process that waits for a frozen disk.
-            if self.fs.is_frozen() || Instant::now() > deadline {
-                return Err("the stop did not complete".to_owned());
-            }
-            std::thread::sleep(Duration::from_millis(5));
-        };
+        // Only a power cut ends a process that waits for a frozen disk.
+        let status = while_powered(&self.fs, || running.exit_status());
+        let status = status.ok_or("the stop did not complete")?;
         self.running = None;
         match status.success() {
             true => Ok(()),
@@ -233,9 +220,7 @@ impl Stage {
         let setup = self.setup.clone();
         std::thread::scope(|scope| {
             let acting = scope.spawn(move || act(&setup));
-            while !self.fs.is_frozen() && !acting.is_finished() {
-                std::thread::sleep(Duration::from_millis(2));
-            }
+            WATCH.poll(|| (self.fs.is_frozen() || acting.is_finished()).then_some(()));
             let froze = self.fs.is_frozen();
             look(self);
             self.power_cut_while(plan, || drop(acting.join()));
@@ -258,7 +243,7 @@ impl Stage {
     /// Produces one record with acks=all, and returns its offset. The record must survive.
     pub fn produce(&mut self, value: &str) -> Checked<i64> {
         let offset = self.send(value, PLAIN)?;
-        self.durable.push((offset, value.to_owned()));
+        self.ledger.acknowledge((0, offset), value.to_owned());
         Ok(offset)
     }
 
@@ -275,30 +260,31 @@ impl Stage {
 
     /// Reads all records, which must survive from now on.
     pub fn read(&mut self) -> Checked {
-        self.durable = self.records()?;
+        let records = self.records()?;
+        self.ledger = Ledger::default();
+        for (position, value) in records {
+            self.ledger.acknowledge(position, value);
+        }
         Ok(())
     }
 
-    fn records(&self) -> Checked<Vec<(i64, String)>> {
+    fn records(&self) -> Checked<Records<String>> {
         let records = self.client()?.read_all(TOPIC, 0);
         let records = records.map_err(|why| format!("the partition cannot be read: {why}"))?;
         let value = |record: &Record| {
             String::from_utf8_lossy(record.value.as_deref().unwrap_or_default()).into_owned()
         };
-        Ok(records.iter().map(|r| (r.offset, value(r))).collect())
+        Ok(records.iter().map(|r| ((0, r.offset), value(r))).collect())
     }
 
     /// Checks that every record that must survive is at its offset.
     pub fn check(&self) -> Checked {
-        let found = self.records()?;
-        for (offset, value) in &self.durable {
-            if !found.contains(&(*offset, value.clone())) {
-                return Err(format!(
-                    "{value} was promised at offset {offset}, and is lost"
-                ));
-            }
+        match self.ledger.lost(&self.records()?).first() {
+            Some(((_, offset), value)) => Err(format!(
+                "{value} was promised at offset {offset}, and is lost"
+            )),
+            None => Ok(()),
         }
-        Ok(())
     }
 
     /// Corrupts the first batch. The broker must detect it, and not silently drop acknowledged records as a torn tail.
@@ -314,7 +300,7 @@ impl Stage {
             Ok(found) => Err(format!(
                 "rot passed for a torn tail: {} records are left of {}",
                 found.len(),
-                self.durable.len()
+                self.ledger.acknowledged().len()
             )),
         }
     }
@@ -432,6 +418,15 @@ impl Drop for Stage {
             self.power_cut(Plan::lost());
         }
     }
+}
+
+/// Returns the first value, or `None` once the disk has frozen or the timeout has passed.
+fn while_powered<T>(fs: &CrashFs, mut attempt: impl FnMut() -> Option<T>) -> Option<T> {
+    let outcome = Wait::within(TIMEOUT).every_ms(5).poll(|| {
+        let value = attempt();
+        (value.is_some() || fs.is_frozen()).then_some(value)
+    });
+    outcome.flatten()
 }
 
 fn dated(timestamp: i64, len: usize) -> Bytes {

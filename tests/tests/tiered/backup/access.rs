@@ -8,9 +8,9 @@ use bytes::Bytes;
 use kafka_protocol::compression::{Decompressor, Zstd};
 use ring::{digest, hmac, pbkdf2};
 use serde_json::json;
-use trialog_tests::broker::{Kind, free_port};
+use trialog_tests::broker::{Broker, Kind, free_address};
 
-use super::harness::{AUTHORIZER, Backup, Node};
+use super::harness::{AUTHORIZER, Backup, Topics, setup, start_node_with};
 
 const PASSWORD: &str = "confidential-password";
 const SALT: &[u8] = b"confidential-salt";
@@ -18,7 +18,7 @@ const ITERATIONS: NonZeroU32 = NonZeroU32::new(4096).expect("not zero");
 
 #[test]
 fn acls_and_quotas_are_restored_after_a_confirmation() {
-    let source = Node::start_with(&AUTHORIZER);
+    let source = start_node_with(&AUTHORIZER);
     let backup = Backup::temporary();
     source.create_numbered("t", 1);
     for command in [
@@ -28,38 +28,37 @@ fn acls_and_quotas_are_restored_after_a_confirmation() {
         "quota set --user bob --default-client-id consumer_byte_rate=500kB",
         "quota set --ip 127.0.0.2 connection_creation_rate=20",
     ] {
-        source.cli.text(command);
+        source.cli().text(command);
     }
     let point = backup.run_once(&source);
     assert_eq!(point["acls"], 4);
     assert_eq!(point["quotas"], 3);
 
-    let target = Node::start_with(&AUTHORIZER);
-    let access = |node: &Node| [node.cli.json("acl list"), node.cli.json("quota list")];
+    let target = start_node_with(&AUTHORIZER);
+    let access = |node: &Broker| [node.cli().json("acl list"), node.cli().json("quota list")];
     backup.spawn_restore(&target, "").fails(64, "--yes");
     assert!(target.topics().is_empty());
     backup.restore(&target, "--no-access");
     backup.restore(&target, "--topic t --as renamed");
     assert_eq!(access(&target), [json!([]), json!([])]);
 
-    target.cli.text("topic delete t");
+    target.cli().text("topic delete t");
     backup.restore(&target, "--yes");
     assert_eq!(access(&target), access(&source));
 }
 
 #[test]
 fn no_object_has_a_password_or_a_scram_key() {
-    let secure = format!("127.0.0.1:{}", free_port());
+    let secure = free_address();
     let salt = STANDARD.encode(SALT);
     let credential = format!(
         "SCRAM-SHA-256=[name=operator,password={PASSWORD},salt={salt},iterations={ITERATIONS}]"
     );
-    let source = Node::start_adjusted(Kind::Trialog, &AUTHORIZER, |setup| {
-        setup
-            .with_listener("SECURE", "SASL_PLAINTEXT", &secure)
-            .with("sasl.enabled.mechanisms", "SCRAM-SHA-256")
-            .with_scram(&credential)
-    });
+    let source = setup(Kind::Trialog, &AUTHORIZER)
+        .with_listener("SECURE", "SASL_PLAINTEXT", &secure)
+        .with("sasl.enabled.mechanisms", "SCRAM-SHA-256")
+        .with_scram(&credential)
+        .format_and_start();
     source.create_numbered("t", 1);
     let backup = Backup::temporary();
     backup.json(&format!(

@@ -2,18 +2,18 @@
 
 use trialog_tests::broker::Kind;
 
-use super::harness::{Backup, Node, sample};
+use super::harness::{Backup, sample, setup, start_node};
 
 #[test]
 #[ignore = "needs kafka"]
 fn a_backup_of_kafka_is_restored_into_trialog() {
-    let kafka = Node::start_adjusted(Kind::Kafka, &[], |setup| setup);
+    let kafka = setup(Kind::Kafka, &[]).format_and_start();
     let backup = Backup::temporary();
     sample::back_up(&kafka, &backup);
     let expected = sample::describe(&kafka);
     drop(kafka);
 
-    let target = Node::start();
+    let target = start_node();
     backup.restore(&target, "");
     assert_eq!(sample::describe(&target), expected);
 }

@@ -2,10 +2,11 @@
 
 use std::fs;
 use std::path::Path;
+use trialog_tests::broker::Broker;
 
 use serde_json::json;
 
-use super::harness::{Backup, Node, result};
+use super::harness::{Backup, Topics, result, start_node};
 
 #[derive(Clone, Copy)]
 enum Fault {
@@ -35,7 +36,7 @@ impl Fault {
 
 #[test]
 fn damaged_data_names_its_offsets_and_spares_other_topics() {
-    let backup = three_points(&Node::start());
+    let backup = three_points(&start_node());
     let key = backup.data_key(2);
     for (fault, cause) in [
         (Fault::Remove, "is missing"),
@@ -48,7 +49,7 @@ fn damaged_data_names_its_offsets_and_spares_other_topics() {
 
 #[test]
 fn a_lost_index_is_an_error_once_its_point_has_expired() {
-    let backup = three_points(&Node::start());
+    let backup = three_points(&start_node());
     let key = "indexes/000000000002";
     // The point has a copy, from which the expiry repairs the index.
     Fault::Remove.inject(&backup.path(key));
@@ -62,9 +63,9 @@ fn a_lost_index_is_an_error_once_its_point_has_expired() {
 
 #[test]
 fn no_command_silently_falls_back_from_a_lost_newest_point() {
-    let source = Node::start();
+    let source = start_node();
     let backup = three_points(&source);
-    let target = Node::start();
+    let target = start_node();
     let key = "points/000000000003";
     for (fault, cause) in [
         (Fault::FlipBit, "is damaged"),
@@ -97,7 +98,7 @@ fn no_command_silently_falls_back_from_a_lost_newest_point() {
 }
 
 /// The second point adds only the offsets `2..5` of `t`. The others have data of both topics.
-fn three_points(source: &Node) -> Backup {
+fn three_points(source: &Broker) -> Backup {
     let backup = Backup::temporary();
     source.create_numbered("t", 2);
     source.create_numbered("intact", 1);
@@ -118,7 +119,7 @@ fn check_damage_and_repair(backup: &Backup, key: &str, fault: Fault, cause: &str
     ]);
     assert_eq!(result(backup.spawn("backup verify"), 1)["damage"], damage);
 
-    let target = Node::start();
+    let target = start_node();
     let outcome = result(backup.spawn_restore(&target, ""), 1);
     assert_eq!(outcome["damage"], damage);
     assert_eq!(outcome["topics"], json!(["intact"]));

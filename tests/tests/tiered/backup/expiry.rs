@@ -2,19 +2,19 @@
 
 use serde_json::json;
 use trialog_tests::broker::full_or_smoke;
-use trialog_tests::cluster::until;
+use trialog_tests::wait::until;
 
-use super::harness::{Backup, Node, Service, now_ms};
+use super::harness::{Backup, Service, Topics, now_ms, start_node};
 
 #[test]
 fn deleted_records_are_freed_with_the_last_point_that_has_them() {
-    let node = Node::start();
+    let node = start_node();
     let backup = Backup::temporary();
     node.create_numbered("t", 3);
     backup.run_once(&node);
     node.append("t", 3..6);
     backup.run_once(&node);
-    node.cli.text("topic delete-records t --before 4");
+    node.cli().text("topic delete-records t --before 4");
     backup.run_once(&node);
 
     let objects = backup.objects();
@@ -31,27 +31,28 @@ fn deleted_records_are_freed_with_the_last_point_that_has_them() {
 
 #[test]
 fn overwritten_values_are_freed_after_a_recopy() {
-    let node = Node::start();
+    let node = start_node();
     let backup = Backup::temporary();
     node.create_topic(
         "t",
         1,
         &[("cleanup.policy", "compact"), ("segment.ms", "1")],
     );
-    node.cli.pipe("produce t -K :", "a:obsolete\nb:unchanged\n");
+    node.cli()
+        .pipe("produce t -K :", "a:obsolete\nb:unchanged\n");
     backup.run_once(&node);
     assert_eq!(backup.occurrences("obsolete"), 1);
     let first_copy = backup.path(&backup.data_key(1));
 
     // A partition is copied again only when its backup has doubled in size.
-    node.cli.pipe("produce t -k a", "large".repeat(100));
-    node.cli.pipe("produce t -k c", "active");
+    node.cli().pipe("produce t -k a", "large".repeat(100));
+    node.cli().pipe("produce t -k c", "active");
     until("the topic is compacted", || {
         node.read("t").records.len() == 3
     });
     let mut service = Service::start(
         &backup,
-        &node.address,
+        &node.bootstrap(),
         "--interval 200ms --recopy-interval 1s",
     );
     until("the first copy has expired", || {
@@ -68,10 +69,10 @@ fn overwritten_values_are_freed_after_a_recopy() {
 
 #[test]
 fn every_remaining_point_is_intact_while_a_backup_runs() {
-    let node = Node::start();
+    let node = start_node();
     let backup = Backup::temporary();
     node.create_numbered("t", 10);
-    let mut service = Service::start(&backup, &node.address, "--interval 200ms --topics t");
+    let mut service = Service::start(&backup, &node.bootstrap(), "--interval 200ms --topics t");
     service.await_point();
     let mut deleted_objects = 0;
     for round in 1..=full_or_smoke(30_i64, 3) {
@@ -79,7 +80,7 @@ fn every_remaining_point_is_intact_while_a_backup_runs() {
         let end = round * 10;
         node.append("t", end..end + 10);
         service.await_point();
-        node.cli
+        node.cli()
             .text(&format!("topic delete-records t --before {}", end + 5));
         service.await_point();
 

@@ -2,29 +2,29 @@
 
 use serde_json::json;
 use trialog_core::wire::ErrorCode;
-use trialog_tests::cluster::until;
 use trialog_tests::transactional::Transactional;
+use trialog_tests::wait::until;
 
-use super::harness::{Backup, Node, Service};
+use super::harness::{Backup, Service, Topics, start_node};
 
 #[test]
 fn the_selected_groups_continue_inside_the_restored_log() {
-    let source = Node::start();
+    let source = start_node();
     let backup = Backup::temporary();
     source.create_numbered("t", 5);
     for (group, offset) in [("behind", 1), ("ahead", 9), ("excluded", 3)] {
         source.commit(group, "t", offset);
     }
     source
-        .cli
+        .cli()
         .text("group reset workers --share --topic t --to 3");
     source
-        .cli
+        .cli()
         .text("group config workers -X share.isolation.level=read_committed");
-    source.cli.text("topic delete-records t --before 2");
+    source.cli().text("topic delete-records t --before 2");
     backup.run_once(&source);
 
-    let target = Node::start();
+    let target = start_node();
     let outcome = backup.restore(&target, "--topic t --as renamed --exclude-groups ex.*");
     assert_eq!(outcome["groups"], json!(["ahead", "behind", "workers"]));
     assert_eq!(target.committed("behind", "renamed"), Some(2));
@@ -32,30 +32,30 @@ fn the_selected_groups_continue_inside_the_restored_log() {
     assert_eq!(target.committed("excluded", "renamed"), None);
     assert!(
         target
-            .cli
+            .cli()
             .text("group config workers")
             .contains("read_committed")
     );
     assert_eq!(
-        target.cli.text("consume renamed --share workers -n 2"),
+        target.cli().text("consume renamed --share workers -n 2"),
         "<record 3>\n<record 4>\n"
     );
 }
 
 #[test]
 fn a_group_with_members_holds_back_a_restore_unless_the_topic_is_renamed() {
-    let source = Node::start();
+    let source = start_node();
     let backup = Backup::temporary();
     source.create_numbered("t", 3);
     source.commit("g", "t", 2);
     backup.run_once(&source);
 
-    let target = Node::start();
+    let target = start_node();
     target.create_numbered("other", 1);
     target.commit("g", "other", 0);
-    let mut member = target.cli.spawn("consume other -g g");
+    let mut member = target.cli().spawn("consume other -g g");
     until("the group has a member", || {
-        target.cli.json("group describe g")["state"] == "Stable"
+        target.cli().json("group describe g")["state"] == "Stable"
     });
     assert_eq!(
         backup.restore(&target, "--topic t --as renamed")["active_groups"],
@@ -79,7 +79,7 @@ fn a_group_with_members_holds_back_a_restore_unless_the_topic_is_renamed() {
 
 #[test]
 fn group_offsets_wait_for_an_open_transaction_and_records_do_not() {
-    let source = Node::start();
+    let source = start_node();
     let backup = Backup::temporary();
     source.create_numbered("input", 2);
     source.create_topic("output", 1, &[]);
@@ -87,16 +87,16 @@ fn group_offsets_wait_for_an_open_transaction_and_records_do_not() {
     backup.run_once(&source);
 
     // This is what a backup sees if a commit's marker reaches the group before the output.
-    let mut producer = Transactional::connect(&source.address, "id", "output");
+    let mut producer = Transactional::connect(&source.bootstrap(), "id", "output");
     assert_eq!(producer.init(5, false), ErrorCode::NONE);
     assert_eq!(producer.produce(12, 0, 0, "result"), ErrorCode::NONE);
     source.commit("g", "input", 2);
     source.append("input", 2..4);
-    let service = Service::start(&backup, &source.address, "--interval 200ms");
+    let service = Service::start(&backup, &source.bootstrap(), "--interval 200ms");
     service.await_point();
     service.await_warning("wait for the open transaction at offset 0 of output-0");
 
-    let target = Node::start();
+    let target = start_node();
     assert_eq!(backup.restore(&target, "")["aborted"], 1);
     assert_eq!(target.committed("g", "input"), Some(1));
     target.assert_numbered("input", 0..4);
@@ -108,7 +108,7 @@ fn group_offsets_wait_for_an_open_transaction_and_records_do_not() {
     assert_eq!(producer.end(5, true), ErrorCode::NONE);
     producer.describe();
     backup.run_once(&source);
-    let target = Node::start();
+    let target = start_node();
     assert_eq!(backup.restore(&target, "")["aborted"], 0);
     assert_eq!(target.committed("g", "input"), Some(2));
     assert_eq!(target.read("output").values(), ["result"]);

@@ -5,19 +5,19 @@ use std::process::Command;
 
 use serde_json::json;
 use trialog_tests::broker::run;
-use trialog_tests::cluster::TIMEOUT;
+use trialog_tests::wait::TIMEOUT;
 
-use super::harness::{Backup, Node, Service};
+use super::harness::{Backup, Service, Topics, start_node};
 
 #[test]
 fn the_error_for_a_deleted_topic_names_the_point_that_has_it() {
-    let node = Node::start();
+    let node = start_node();
     let backup = Backup::temporary();
     node.create_numbered("kept", 1);
     node.create_numbered("t", 3);
     node.commit("g", "t", 2);
     backup.run_once(&node);
-    node.cli.text("topic delete t");
+    node.cli().text("topic delete t");
     backup.run_once(&node);
     backup.run_once(&node);
 
@@ -32,16 +32,16 @@ fn the_error_for_a_deleted_topic_names_the_point_that_has_it() {
 
 #[test]
 fn a_recreated_topic_starts_a_new_history() {
-    let node = Node::start();
+    let node = start_node();
     let backup = Backup::temporary();
     node.create_numbered("t", 2);
-    let service = Service::start(&backup, &node.address, "--interval 200ms");
+    let service = Service::start(&backup, &node.bootstrap(), "--interval 200ms");
     let point = service.await_point();
     // The new log is longer, so the backup's next fetch offset is valid in it.
     service.process.pause_during(|| {
-        node.cli.text("topic delete t");
+        node.cli().text("topic delete t");
         node.create_topic("t", 1, &[]);
-        node.cli.pipe("produce t", "a\nb\nc\n");
+        node.cli().pipe("produce t", "a\nb\nc\n");
     });
     service.await_warning("topic t was deleted");
     service.await_point();
@@ -55,14 +55,14 @@ fn a_recreated_topic_starts_a_new_history() {
 
 #[test]
 fn a_truncated_topic_starts_a_new_history() {
-    let mut node = Node::start();
+    let mut node = start_node();
     let backup = Backup::temporary();
     let topics = ["regrown", "shorter"];
     for topic in topics {
         node.create_numbered(topic, 2);
     }
-    let data = node.setup.data().to_owned();
-    let snapshot = node.home.path().join("snapshot");
+    let data = node.data().to_owned();
+    let snapshot = node.home().join("snapshot");
     node.while_stopped(|| {
         run(
             Command::new("cp").arg("-a").args([&data, &snapshot]),
@@ -80,10 +80,10 @@ fn a_truncated_topic_starts_a_new_history() {
         fs::rename(&snapshot, &data).expect("a snapshot");
     });
     // This batch has the offsets of the lost one.
-    node.cli.pipe("produce regrown", "a\nb\n");
+    node.cli().pipe("produce regrown", "a\nb\n");
     let point = backup.run_once(&node);
 
-    let target = Node::start();
+    let target = start_node();
     backup.restore(&target, "");
     assert!(target.committed("g", "regrown") <= Some(2));
     for topic in topics {
@@ -102,15 +102,15 @@ fn a_truncated_topic_starts_a_new_history() {
 
 #[test]
 fn records_that_were_deleted_before_their_backup_are_reported() {
-    let node = Node::start();
+    let node = start_node();
     let backup = Backup::temporary();
     node.create_numbered("t", 2);
     assert_eq!(backup.run_once(&node)["holes"], json!({}));
     node.append("t", 2..4);
     node.append("t", 4..7);
-    node.cli.text("topic delete-records t --before 5");
+    node.cli().text("topic delete-records t --before 5");
 
-    let mut service = Service::start(&backup, &node.address, "--interval 200ms");
+    let mut service = Service::start(&backup, &node.bootstrap(), "--interval 200ms");
     service.await_warning("t-0 has a hole: the source deleted offsets 2 to 4");
     service.await_point();
     service

@@ -1,8 +1,8 @@
 //! The commands retry while S3 fails, and their metrics show that they are behind.
 
-use trialog_tests::cluster::until;
+use trialog_tests::wait::until;
 
-use super::harness::{Backup, Metrics, Node, Service, now_ms, result};
+use super::harness::{Backup, Metrics, Service, Topics, now_ms, result, start_node};
 use crate::tiered::s3::mock::{Mock, Operation, Response};
 
 const AGES: [&str; 2] = [
@@ -15,10 +15,10 @@ fn a_backup_ages_during_an_outage_and_catches_up() {
     let mock = Mock::http();
     // The point is stored although its request fails. The retry must not suspect a second writer.
     mock.add_rival("points/000000000001");
-    let node = Node::start();
+    let node = start_node();
     let backup = Backup::s3(&mock.endpoint());
     node.create_numbered("t", 2);
-    let mut service = Service::start(&backup, &node.address, "--interval 500ms");
+    let mut service = Service::start(&backup, &node.bootstrap(), "--interval 500ms");
     let metrics = &service.metrics;
     service.await_point();
 
@@ -44,7 +44,6 @@ fn a_backup_ages_during_an_outage_and_catches_up() {
         );
     }
     let bytes = node
-        .broker
         .client()
         .fetch("t", 0, 0)
         .expect("a response")
@@ -63,11 +62,11 @@ fn a_backup_ages_during_an_outage_and_catches_up() {
 #[test]
 fn a_restore_and_a_verification_retry_their_reads_and_write_nothing() {
     let mock = Mock::http();
-    let node = Node::start();
+    let node = start_node();
     let backup = Backup::s3(&mock.endpoint());
     node.create_numbered("t", 3);
     backup.run_once(&node);
-    node.cli.text("topic delete t");
+    node.cli().text("topic delete t");
     let writes = || {
         [Operation::Put, Operation::CreateUpload, Operation::Delete]
             .map(|operation| mock.requests(operation).len())
@@ -82,7 +81,7 @@ fn a_restore_and_a_verification_retry_their_reads_and_write_nothing() {
 
     for (name, command) in [
         ("verify", "backup verify".to_owned()),
-        ("restore", format!("restore -b {}", node.address)),
+        ("restore", format!("restore -b {}", node.bootstrap())),
     ] {
         mock.inject(|request| {
             request

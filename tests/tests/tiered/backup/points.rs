@@ -5,13 +5,13 @@ use std::process::Command;
 
 use serde_json::json;
 use trialog_tests::broker::{CLUSTER_ID, binary, run};
-use trialog_tests::cluster::TIMEOUT;
+use trialog_tests::wait::TIMEOUT;
 
-use super::harness::{Backup, Node, Service, result};
+use super::harness::{Backup, Service, Topics, result, start_node};
 
 #[test]
 fn each_run_copies_only_new_records_and_each_point_can_be_chosen() {
-    let node = Node::start();
+    let node = start_node();
     let backup = Backup::temporary();
     assert_eq!(result(backup.spawn("backup list"), 1)["count"], 0);
     node.create_numbered("t", 2);
@@ -19,7 +19,7 @@ fn each_run_copies_only_new_records_and_each_point_can_be_chosen() {
     node.append("t", 2..5);
     let second = backup.run_once(&node);
     node.append("t", 5..6);
-    node.cli.text("topic alter t --partitions 2");
+    node.cli().text("topic alter t --partitions 2");
     let third = backup.run_once(&node);
     assert_eq!(
         third["topics"],
@@ -52,10 +52,10 @@ fn each_run_copies_only_new_records_and_each_point_can_be_chosen() {
 
 #[test]
 fn a_writer_stops_when_another_has_written_its_point() {
-    let node = Node::start();
+    let node = start_node();
     let backup = Backup::temporary();
     node.create_numbered("t", 2);
-    let mut service = Service::start(&backup, &node.address, "--interval 200ms");
+    let mut service = Service::start(&backup, &node.bootstrap(), "--interval 200ms");
     service.await_point();
     service.process.pause_during(|| {
         node.append("t", 2..4);
@@ -68,7 +68,7 @@ fn a_writer_stops_when_another_has_written_its_point() {
 
     backup.restore(&node, "--topic t --as winner");
     node.assert_numbered("winner", 0..4);
-    node.cli.text("topic delete winner");
+    node.cli().text("topic delete winner");
     backup.run_once(&node);
     backup.expire();
     assert_eq!(
@@ -83,14 +83,14 @@ fn a_writer_stops_when_another_has_written_its_point() {
 #[test]
 fn another_cluster_can_restore_a_backup_but_not_continue_it() {
     const OTHER_ID: &str = "dHJpYWxvZy10ZXN0cy0wMg";
-    let mut node = Node::start();
+    let mut node = start_node();
     let backup = Backup::temporary();
     node.create_numbered("t", 2);
     backup.run_once(&node);
     let objects = backup.objects();
 
-    let data = node.setup.data().to_owned();
-    let config = node.home.path().join("server.properties");
+    let data = node.data().to_owned();
+    let config = node.home().join("server.properties");
     node.while_stopped(|| {
         fs::remove_dir_all(data).expect("a log directory");
         run(
@@ -109,14 +109,14 @@ fn another_cluster_can_restore_a_backup_but_not_continue_it() {
 
 #[test]
 fn a_mistyped_pattern_writes_no_empty_point() {
-    let node = Node::start();
+    let node = start_node();
     let backup = Backup::temporary();
     node.create_numbered("orders", 2);
     backup.run_once(&node);
     backup
         .spawn(&format!(
             "backup run --once --topics ordrs -b {}",
-            node.address
+            node.bootstrap()
         ))
         .fails(1, "no topic to back up");
     assert_eq!(backup.json("backup list")["count"], 1);

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use trialog_tests::broker::root;
 
-use super::harness::{AUTHORIZER, Backup, Node, sample};
+use super::harness::{AUTHORIZER, Backup, Topics, sample, start_node_with};
 
 #[test]
 fn a_backup_of_format_1_is_restored() {
@@ -25,16 +25,16 @@ fn a_backup_of_format_1_is_restored() {
         assert!(object.starts_with(b"trialog-backup 1 "), "{key}");
     }
 
-    let target = Node::start_with(&AUTHORIZER);
+    let target = start_node_with(&AUTHORIZER);
     backup.json("backup verify");
     backup.restore(&target, "--yes");
     assert_eq!(sample::describe(&target), expected);
-    assert_eq!(target.cli.json("acl list")[0]["principal"], "User:alice");
+    assert_eq!(target.cli().json("acl list")[0]["principal"], "User:alice");
     assert_eq!(
-        target.cli.json("quota list")[0]["quotas"]["producer_byte_rate"],
+        target.cli().json("quota list")[0]["quotas"]["producer_byte_rate"],
         1_048_576
     );
-    let workers = target.cli.json("group describe workers");
+    let workers = target.cli().json("group describe workers");
     assert_eq!(workers["type"], "share");
     assert_eq!(workers["partitions"][0]["committed_offset"], 3);
 
@@ -46,17 +46,17 @@ fn a_backup_of_format_1_is_restored() {
 /// Writes the backup, and returns the text.
 fn generate(directory: &Path) -> String {
     assert!(!directory.exists(), "delete {} first", directory.display());
-    let source = Node::start_with(&AUTHORIZER);
+    let source = start_node_with(&AUTHORIZER);
     let backup = Backup::directory(directory);
     sample::back_up(&source, &backup);
     source
-        .cli
+        .cli()
         .text("acl add --principal alice --topic orders --operation read");
     source
-        .cli
+        .cli()
         .text("quota set --user alice producer_byte_rate=1MiB");
     source
-        .cli
+        .cli()
         .text("group reset workers --share --topic orders:0 --to 3");
     backup.run_once(&source);
     sample::describe(&source)

@@ -1,25 +1,26 @@
 //! What a restore gives a topic, and which topics it leaves alone.
 
 use serde_json::json;
+use trialog_tests::broker::Broker;
 use trialog_tests::client::{PLAIN, Producer};
-use trialog_tests::cluster::until;
+use trialog_tests::wait::until;
 
-use super::harness::{Backup, Node, now_ms, sample};
+use super::harness::{Backup, Topics, now_ms, sample, start_node, start_node_with};
 
 #[test]
 fn records_offsets_and_properties_survive_a_restore_of_a_restored_cluster() {
-    let source = Node::start();
+    let source = start_node();
     let backup = Backup::temporary();
     sample::back_up(&source, &backup);
     let expected = sample::describe(&source);
 
-    let first = Node::start();
+    let first = start_node();
     let outcome = backup.restore(&first, "");
     assert_eq!(outcome["topics"], json!(["orders", "payments", "state"]));
     assert_eq!(outcome["groups"], json!(["billing"]));
     assert_eq!(sample::describe(&first), expected);
 
-    let second = Node::start();
+    let second = start_node();
     let backup = Backup::temporary();
     backup.run_once(&first);
     backup.restore(&second, "");
@@ -29,8 +30,8 @@ fn records_offsets_and_properties_survive_a_restore_of_a_restored_cluster() {
 /// Each cluster gives its first producer the same id, and all batches have the same sequences.
 #[test]
 fn a_new_producer_is_not_taken_for_a_restored_one() {
-    let append = |node: &Node, offset: i64| {
-        let (id, epoch) = node.broker.client().init_producer_id().expect("an id");
+    let append = |node: &Broker, offset: i64| {
+        let (id, epoch) = node.client().init_producer_id().expect("an id");
         let producer = Producer {
             id,
             epoch,
@@ -39,13 +40,13 @@ fn a_new_producer_is_not_taken_for_a_restored_one() {
         node.append_as(producer, now_ms(), "t", offset..offset + 2);
         id
     };
-    let mut node = Node::start();
+    let mut node = start_node();
     node.create_topic("t", 1, &[]);
     let id = append(&node, 0);
     for offset in [2, 4] {
         let backup = Backup::temporary();
         backup.run_once(&node);
-        node = Node::start();
+        node = start_node();
         backup.restore(&node, "");
         assert_eq!(append(&node, offset), id);
     }
@@ -54,14 +55,14 @@ fn a_new_producer_is_not_taken_for_a_restored_one() {
 
 #[test]
 fn a_restore_never_overwrites_a_topic() {
-    let source = Node::start();
+    let source = start_node();
     let backup = Backup::temporary();
     source.create_numbered("absent", 2);
     source.create_numbered("present", 3);
     source.commit("g", "present", 3);
     backup.run_once(&source);
 
-    let target = Node::start();
+    let target = start_node();
     target.create_numbered("present", 1);
     for flags in ["", "--topic absent --as present"] {
         backup
@@ -90,7 +91,7 @@ fn a_restore_never_overwrites_a_topic() {
 fn retention_that_would_delete_restored_records_is_suspended() {
     const CHECK_INTERVAL: &str = "log.retention.check.interval.ms";
     // The topics inherit their retention, which the target's default must not replace.
-    let source = Node::start_with(&[
+    let source = start_node_with(&[
         ("log.retention.ms", "3600000"),
         (CHECK_INTERVAL, "86400000"),
     ]);
@@ -100,7 +101,7 @@ fn retention_that_would_delete_restored_records_is_suspended() {
     source.append_as(PLAIN, now_ms() - 7_200_000, "old", 0..2);
     backup.run_once(&source);
 
-    let target = Node::start_with(&[("log.retention.ms", "1"), (CHECK_INTERVAL, "50")]);
+    let target = start_node_with(&[("log.retention.ms", "1"), (CHECK_INTERVAL, "50")]);
     assert_eq!(
         backup.restore(&target, "")["suspended_retention"],
         json!({"old": 3_600_000})

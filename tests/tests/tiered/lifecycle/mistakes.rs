@@ -6,14 +6,15 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use trialog_core::remote::{RebindMode, RebindRequest};
 use trialog_tests::broker::{Kind, Setup, run};
-use trialog_tests::cli::Cli;
-use trialog_tests::cluster::{Cluster, NODES, TIMEOUT, until};
+use trialog_tests::cli::{Cli, Outcome};
+use trialog_tests::cluster::{Cluster, NODES};
+use trialog_tests::wait::{TIMEOUT, until};
 
 use super::store::{Store, files, segment_files};
-use super::{PROPERTIES, Topic, await_remote, local_start, single_node, status, tiered};
+use super::{PROPERTIES, Topic, await_remote, local_start, single_node, tiered};
 
 /// As in [`PROPERTIES`].
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -44,17 +45,9 @@ fn switch_store(cluster: &mut Cluster, at: usize, store: &Path) {
 
 /// Returns the output of `trialog status` once it has `text`.
 fn await_problem(cli: &Cli, text: &str) -> String {
-    let mut output = String::new();
-    until(&format!("status reports: {text}"), || {
-        let (is_healthy, wrapped) = status(&cli.0);
-        output = Vec::from_iter(wrapped.split_whitespace()).join(" ");
-        !is_healthy && output.contains(text)
-    });
-    output
-}
-
-fn await_health(cli: &Cli) {
-    until("the cluster is healthy", || status(&cli.0).0);
+    let unwrapped = |status: &Outcome| Vec::from_iter(status.stdout.split_whitespace()).join(" ");
+    let holds = |status: &Outcome| status.code != 0 && unwrapped(status).contains(text);
+    unwrapped(&cli.await_status(&[], &format!("status reports: {text}"), holds))
 }
 
 #[test]
@@ -80,7 +73,7 @@ fn a_leader_with_the_wrong_store_loses_nothing() {
     switch_store(&mut cluster, leader, &right);
     let last = topic.fill_segment();
     (0..NODES).for_each(|at| await_remote(cluster.data(at), last));
-    await_health(&topic.cli);
+    topic.cli.await_health();
     topic.check();
 
     // A copy of the store has the marker too.
@@ -151,7 +144,7 @@ fn a_move_to_a_copy_without_the_last_uploads_is_reported() {
     let result = cli.json("cluster check-store --broker 1");
     assert_eq!(result["check"]["missing_segments"], 0);
     assert_eq!(result["check"]["sample_only"], false);
-    await_health(cli);
+    cli.await_health();
     topic.check();
 }
 
@@ -174,7 +167,7 @@ fn lose_copies_while_a_follower_is_down(missed_segments: usize) {
     let last = topic.fill_segment();
     let leader = cluster.topics(0)["t"][0] as usize - 1;
     let follower = (leader + 1) % NODES;
-    await_health(&topic.cli);
+    topic.cli.await_health();
     cluster.stop(follower);
     let last = (0..missed_segments).fold(last, |_, _| topic.fill_segment());
     topic.cli.text("topic alter t -X local.retention.bytes=1");
@@ -192,7 +185,7 @@ fn lose_copies_while_a_follower_is_down(missed_segments: usize) {
     cluster.restart(follower);
     await_remote(cluster.data(follower), last);
     topic.check();
-    await_health(&topic.cli);
+    topic.cli.await_health();
     // The lost copies are still listed, but others have their records.
     topic.cli.text("cluster check-store");
 }
@@ -227,7 +220,7 @@ fn status_names_expired_offsets_and_the_command_that_skips_them() {
     assert!(output.contains(&command), "{output}");
     topic.cli.text(&command);
     topic.cli.text("cluster check-store");
-    await_health(&topic.cli);
+    topic.cli.await_health();
     topic.lines = topic.lines.split_inclusive('\n').skip(end).collect();
     topic.check();
 
@@ -249,8 +242,8 @@ fn check_rebind_to_empty_store(cli: &Cli, store: &Store) {
     request_until(i64::MAX);
     await_problem(cli, "is pending");
     request_until(1);
-    until("the request has expired", || {
-        !status(&cli.0).1.contains("is pending")
+    cli.await_status(&[], "the request has expired", |status| {
+        !status.stdout.contains("is pending")
     });
     fs::create_dir(store.root()).expect("an empty store");
     await_problem(cli, "rebind-store --broker 1");
@@ -273,13 +266,12 @@ fn a_restored_copy_leaves_the_objects_of_its_original_alone() {
     // A backup of an idle cluster has all stamps, so only the copy's claim reveals it.
     std::thread::sleep(REQUEST_TIMEOUT);
     let backup = homes[1].path().join("data");
-    let pid = Pid::from_raw(original.pid().cast_signed()).expect("a process");
-    kill_process(pid, Signal::STOP).expect("a pause");
-    run(
-        Command::new("cp").arg("-a").args([setup.data(), &backup]),
-        TIMEOUT,
-    );
-    kill_process(pid, Signal::CONT).expect("a process");
+    original.pause_during(|| {
+        run(
+            Command::new("cp").arg("-a").args([setup.data(), &backup]),
+            TIMEOUT,
+        );
+    });
 
     let copy = tiered(Setup::new(Kind::Trialog, homes[1].path(), &backup), &store).start();
     let cli = Cli(copy.bootstrap());
@@ -287,7 +279,7 @@ fn a_restored_copy_leaves_the_objects_of_its_original_alone() {
     await_problem(&cli, "restored copy of a cluster");
     // Objects are deleted after four request timeouts.
     std::thread::sleep(5 * REQUEST_TIMEOUT);
-    await_health(&topic.cli);
+    topic.cli.await_health();
     topic.check();
 
     original.stop();
@@ -295,7 +287,7 @@ fn a_restored_copy_leaves_the_objects_of_its_original_alone() {
         .fails(64, "--yes");
     cli.text("cluster rebind-store --broker 1 --yes");
     until("the copy has deleted the objects", || store.objects() == 0);
-    await_health(&cli);
+    cli.await_health();
     let _original = setup.start();
     await_problem(&topic.cli, "restored copy of a cluster");
 }

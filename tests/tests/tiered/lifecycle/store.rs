@@ -2,11 +2,12 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use trialog_tests::broker::{Setup, free_port, root};
-use trialog_tests::cluster::until;
+use trialog_tests::cli::Process;
+use trialog_tests::wait::until;
 
 /// With these, the nodes look for no other credentials, which would contact a cloud's metadata service.
 const CREDENTIALS: [(&str, &str); 2] = [
@@ -16,7 +17,7 @@ const CREDENTIALS: [(&str, &str); 2] = [
 
 pub struct Store {
     /// The S3 server and its endpoint.
-    server: Option<(Child, String)>,
+    server: Option<(Process, String)>,
     home: tempfile::TempDir,
 }
 
@@ -58,14 +59,9 @@ impl Store {
             "s3.port.grpc",
         ];
         weed.args(others.map(|name| format!("-{name}={}", free_port())));
-        let child = weed
-            .current_dir(store.home.path())
-            .envs(CREDENTIALS)
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn();
+        let server = Process::spawn(weed.current_dir(store.home.path()).envs(CREDENTIALS));
         let address = format!("127.0.0.1:{port}");
-        store.server = Some((child.expect("SeaweedFS"), format!("http://{address}")));
+        store.server = Some((server, format!("http://{address}")));
         until("the bucket exists", || store.request("PUT").is_some());
         store
     }
@@ -102,15 +98,8 @@ impl Store {
     pub fn set_available(&self, is_available: bool) {
         let hidden = self.home.path().join("hidden");
         match &self.server {
-            Some((child, _)) => kill_process(
-                Pid::from_child(child),
-                if is_available {
-                    Signal::CONT
-                } else {
-                    Signal::STOP
-                },
-            )
-            .expect("a server"),
+            Some((server, _)) if is_available => server.signal(Signal::CONT),
+            Some((server, _)) => server.signal(Signal::STOP),
             None if is_available => fs::rename(hidden, self.root()).expect("a directory"),
             None => fs::rename(self.root(), hidden).expect("a directory"),
         }
@@ -154,15 +143,6 @@ impl Store {
             .status
             .success()
             .then(|| String::from_utf8_lossy(&output.stdout).into_owned())
-    }
-}
-
-impl Drop for Store {
-    fn drop(&mut self) {
-        if let Some((child, _)) = &mut self.server {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
     }
 }
 

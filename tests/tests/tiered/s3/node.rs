@@ -1,12 +1,10 @@
 //! A single node that uses the mock, and a tiered topic with one closed segment.
 
-use std::fs;
 use std::path::PathBuf;
 
-use tempfile::TempDir;
 use trialog_tests::broker::{Broker, Kind, Setup};
 use trialog_tests::cli::Cli;
-use trialog_tests::cluster::until;
+use trialog_tests::wait::until;
 
 use super::mock::Mock;
 
@@ -18,12 +16,10 @@ pub const TWO_PARTS: usize = 7 << 20;
 
 /// A formatted node on a system without CA certificates. With its static credentials and its
 /// endpoint, it contacts nothing but the mock.
-pub fn setup(mock: &Mock) -> (TempDir, Setup) {
-    let home = tempfile::tempdir().expect("a home");
-    let setup = Setup::new(Kind::Trialog, home.path(), &home.path().join("data"));
-    let setup = with_store(setup, mock);
+pub fn setup(mock: &Mock) -> Setup {
+    let setup = with_store(Setup::temporary(Kind::Trialog), mock);
     setup.format();
-    (home, setup)
+    setup
 }
 
 /// Adds the properties and variables of [`setup`].
@@ -51,7 +47,8 @@ pub fn with_store(setup: Setup, mock: &Mock) -> Setup {
         .with_variable("NO_PROXY", "127.0.0.1,localhost")
 }
 
-pub struct Node {
+/// A topic with one closed segment, on a node that uses the mock.
+pub struct TieredTopic {
     pub broker: Broker,
     pub cli: Cli,
     topic: &'static str,
@@ -59,17 +56,17 @@ pub struct Node {
     lines: String,
 }
 
-impl Node {
-    pub fn start(setup: &Setup, topic: &'static str, segment_bytes: usize) -> Node {
+impl TieredTopic {
+    pub fn start(setup: &Setup, topic: &'static str, segment_bytes: usize) -> TieredTopic {
         let broker = setup.start();
-        let cli = Cli(broker.bootstrap());
+        let cli = broker.cli();
         cli.text(&format!("topic create {topic} -p 1 -X remote.storage.enable=true -X local.retention.bytes=1 -X segment.bytes={segment_bytes}"));
         let lines: String = (0..segment_bytes / 9500)
             .map(|offset| format!("{offset:010}").repeat(1000) + "\n")
             .collect();
         cli.pipe(&format!("produce {topic}"), &lines);
         let segment = setup.data().join(format!("{topic}-0/{:020}.log", 0));
-        Node {
+        TieredTopic {
             broker,
             cli,
             topic,
@@ -95,14 +92,13 @@ impl Node {
 
     /// Also checks that the log has no secret.
     pub fn log(&self) -> String {
-        let log = fs::read_to_string(self.broker.log_path()).expect("a log");
+        let log = self.broker.log();
         assert!(!log.contains(SECRET), "{log}");
         log
     }
 
     pub fn await_log(&self, text: &str) {
-        until(&format!("the log has `{text}`"), || {
-            self.log().contains(text)
-        });
+        self.broker.await_log(text);
+        self.log();
     }
 }

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use trialog_tests::broker::{root, run};
 use trialog_tests::cli::Cli;
-use trialog_tests::cluster::TIMEOUT;
+use trialog_tests::wait::TIMEOUT;
 
 use super::java_client;
 use crate::migrations::mirror::site::await_offsets;

@@ -5,17 +5,16 @@ use std::collections::BTreeSet;
 use kafka_protocol::records::Compression;
 use serde_json::json;
 use trialog_core::wire::batch;
-use trialog_tests::broker::full_or_smoke;
+use trialog_tests::broker::{Broker, full_or_smoke};
 use trialog_tests::cli::{Cli, Process};
 use trialog_tests::client::{self, Client, Producer};
-use trialog_tests::cluster::{Cluster, NODES, until};
+use trialog_tests::cluster::{Cluster, NODES};
+use trialog_tests::wait::{Wait, until};
 
 use super::readers::{self, COMMITTED, Record, UNCOMMITTED};
 use super::{java_client, start_kafka};
 use crate::migrations::mirror::pair::Pair;
-use crate::migrations::mirror::site::{
-    self, Node, await_markers, await_offsets, consume, poll, produce,
-};
+use crate::migrations::mirror::site::{self, await_markers, await_offsets, consume, produce};
 
 const TOPICS: [&str; 4] = ["compacted", "empty", "orders", "trimmed"];
 const ABORTED: &str = "outcome=abort";
@@ -33,7 +32,7 @@ const TARGET: [(&str, &str); 4] = [
 fn three_clients_read_the_same_records_after_kills() {
     let mut kafka = start_kafka();
     let mut cluster = Cluster::start(&[&site::PROPERTIES[..], &TARGET].concat());
-    let pair = Pair::new(&kafka.cli, &Cli(cluster.bootstraps().join(",")));
+    let pair = Pair::new(&kafka.cli(), &cluster.cli());
     // A producer at the source has the very id that the target gives to a new one.
     let (producer_id, _) = cluster
         .running(0)
@@ -43,7 +42,7 @@ fn three_clients_read_the_same_records_after_kills() {
     create_topics(&kafka, producer_id);
     let mut mirror = mirror_through_kills(&mut kafka, &mut cluster, &pair);
 
-    let original = readers::java(&kafka.cli, &TOPICS);
+    let original = readers::java(&kafka.cli(), &TOPICS);
     assert_covers_all_cases(&original);
     let copy = readers::java(&pair.target, &TOPICS);
     assert_same(&compact(&copy), &compact(&original));
@@ -53,7 +52,7 @@ fn three_clients_read_the_same_records_after_kills() {
 
     let mut orders = original.clone();
     orders.retain(|record| record.topic == "orders" && record.isolation == COMMITTED);
-    let mut consumed = readers::java_group(&kafka.cli, "billing", "orders", orders.len() / 2);
+    let mut consumed = readers::java_group(&kafka.cli(), "billing", "orders", orders.len() / 2);
     let promotion = pair.promote(&TOPICS.join(" "));
     assert_eq!(promotion["groups"], json!(["billing"]));
     assert_eq!(promotion["aborted"], 0);
@@ -73,7 +72,7 @@ fn three_clients_read_the_same_records_after_kills() {
     let before = count();
     pair.target
         .text("topic alter compacted --delete-config min.compaction.lag.ms");
-    poll("the target has compacted its copy", || count() < before);
+    Wait::SLOW.until("the target has compacted its copy", || count() < before);
     assert_same(
         &compact(&readers::librdkafka(&pair.target, &TOPICS)),
         &compact(&original),
@@ -88,8 +87,8 @@ fn three_clients_read_the_same_records_after_kills() {
     assert_eq!(consume(&pair.target, "empty"), "3=first");
 }
 
-fn create_topics(kafka: &Node, producer_id: i64) {
-    let cli = &kafka.cli;
+fn create_topics(kafka: &Broker, producer_id: i64) {
+    let cli = &kafka.cli();
     cli.text("topic create orders --partitions 3");
     cli.text("topic create compacted -X cleanup.policy=compact -X segment.ms=500");
     cli.text("topic create empty trimmed");
@@ -99,7 +98,7 @@ fn create_topics(kafka: &Node, producer_id: i64) {
     produce_two_batches(cli, producer_id, "old");
     cli.text("topic delete-records trimmed --before 3");
     // Otherwise a kill would move Kafka's log starts back.
-    let checkpoint = kafka.setup.data().join("log-start-offset-checkpoint");
+    let checkpoint = kafka.data().join("log-start-offset-checkpoint");
     until("Kafka has saved the log starts", || {
         std::fs::read_to_string(&checkpoint).is_ok_and(|text| text.contains("trimmed 0 3"))
     });
@@ -126,10 +125,10 @@ fn produce_two_batches(cli: &Cli, id: i64, value: &str) {
 }
 
 /// Returns the last mirror, when the load has ended and all of it is copied.
-fn mirror_through_kills(kafka: &mut Node, cluster: &mut Cluster, pair: &Pair) -> Process {
+fn mirror_through_kills(kafka: &mut Broker, cluster: &mut Cluster, pair: &Pair) -> Process {
     let mut load =
-        Process::spawn(java_client("TransactionLoad", &kafka.cli).args(["orders", "compacted"]));
-    poll("Kafka's cleaner has removed a batch", || has_gap(kafka));
+        Process::spawn(java_client("TransactionLoad", &kafka.cli()).args(["orders", "compacted"]));
+    Wait::SLOW.until("Kafka's cleaner has removed a batch", || has_gap(kafka));
     let mut mirror = pair.run(MIRROR);
     await_progress(&load, pair);
     for _ in 0..full_or_smoke(4, 1) {
@@ -141,20 +140,19 @@ fn mirror_through_kills(kafka: &mut Node, cluster: &mut Cluster, pair: &Pair) ->
             cluster.restart(node);
             await_progress(&load, pair);
         }
-        kafka.broker.kill();
-        kafka.broker = kafka.setup.start();
+        kafka.restart();
         await_progress(&load, pair);
     }
     assert_eq!(load.wait(), 0);
-    await_markers(&kafka.cli);
+    await_markers(&kafka.cli());
     for topic in TOPICS {
         pair.await_same_offsets(topic);
     }
     mirror
 }
 
-fn has_gap(kafka: &Node) -> bool {
-    let response = kafka.broker.client().fetch("compacted", 0, 0);
+fn has_gap(kafka: &Broker) -> bool {
+    let response = kafka.client().fetch("compacted", 0, 0);
     let block = response.expect("a response").records.unwrap_or_default();
     let batches = Vec::from_iter(batch::batches(&block).map_while(Result::ok));
     batches
@@ -174,7 +172,7 @@ fn await_progress(load: &Process, pair: &Pair) {
     until("the load continues", || rounds() >= enough);
     for topic in ["orders", "compacted"] {
         let originals = await_offsets(&pair.source, topic);
-        poll("the mirror continues", || {
+        Wait::SLOW.until("the mirror continues", || {
             let copies = await_offsets(&pair.target, topic);
             copies
                 .iter()

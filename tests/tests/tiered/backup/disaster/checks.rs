@@ -1,41 +1,40 @@
-//! Compares a restored cluster with the ledger, and runs new clients on it.
+//! Compares a restored cluster with the history, and runs new clients on it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rdkafka::consumer::Consumer;
 use rdkafka::message::Message;
-use trialog_tests::cluster::until;
+use trialog_tests::wait::until;
 
 use super::workload::{
-    ABORTED, Commit, INPUT, Ledger, OUTPUT, PARTITIONS, PLAIN_GROUP, STATE, TRANSACTIONAL_GROUP,
+    ABORTED, History, INPUT, OUTPUT, PARTITIONS, PLAIN_GROUP, STATE, TRANSACTIONAL_GROUP,
 };
 use crate::clients::rdkafka::produce;
 use crate::tiered::backup::harness::reader::{self, COMMITTED, UNCOMMITTED};
 
 /// A record is at its offset if it was acknowledged before `covers_ms`, or before a restored record
 /// of its partition. In the compacted topic, a later record of its key may have replaced it.
-pub fn acknowledged_records(bootstrap: &str, topic: &str, ledger: &Ledger, covers_ms: i64) {
+pub fn acknowledged_records(bootstrap: &str, topic: &str, history: &History, covers_ms: i64) {
     for (index, partition) in (0_i32..).zip(reader::read(bootstrap, topic, UNCOMMITTED)) {
         let mut latest = BTreeMap::new();
         for (offset, record) in &partition.records {
             latest.insert(record.key.clone(), *offset);
         }
         let last = *partition.records.keys().next_back().expect("a record");
-        let expected = Vec::from_iter(ledger.records.iter().filter(|record| {
-            record.topic == topic
-                && record.partition == index
-                && (record.time_ms < covers_ms || record.offset <= last)
+        let acknowledged = history.ledgers[topic].acknowledged().iter();
+        let expected = Vec::from_iter(acknowledged.filter(|((partition, offset), record)| {
+            *partition == index && (record.time_ms < covers_ms || *offset <= last)
         }));
         assert!(!expected.is_empty(), "{topic}-{index} had no load");
-        for record in expected {
-            let is_restored = match partition.records.get(&record.offset) {
+        for ((_, offset), record) in expected {
+            let is_restored = match partition.records.get(offset) {
                 Some(found) => found.key == record.key && found.value == record.value,
-                None => topic == STATE && latest.get(&record.key) > Some(&record.offset),
+                None => topic == STATE && latest.get(&record.key) > Some(offset),
             };
             assert!(
                 is_restored,
-                "{:?} up to {covers_ms} lacks {record:?}",
+                "{:?} up to {covers_ms} lacks {record:?} at {topic}-{index}, offset {offset}",
                 partition.offsets
             );
         }
@@ -43,15 +42,15 @@ pub fn acknowledged_records(bootstrap: &str, topic: &str, ledger: &Ledger, cover
 }
 
 /// The committed output has each input once, in order, and at least up to the group's offset.
-pub fn transactions(bootstrap: &str, ledger: &Ledger, groups_ms: i64) {
+pub fn transactions(bootstrap: &str, history: &History, groups_ms: i64) {
     let all = reader::read(bootstrap, OUTPUT, UNCOMMITTED);
     assert!(
         all.iter()
             .any(|partition| partition.values().contains(&ABORTED))
     );
-    let commits = before(&ledger.transactional_commits, groups_ms);
+    let commits = history.transactional_commits.before(groups_ms);
     // A commit is acknowledged before its markers are written, but after those of the previous one.
-    let (_, completed) = commits.split_last().expect("a commit");
+    let completed = commits.without_last();
     for (index, partition) in (0_i32..).zip(reader::read(bootstrap, OUTPUT, COMMITTED)) {
         assert_eq!(
             partition.offsets, all[index as usize].offsets,
@@ -62,10 +61,10 @@ pub fn transactions(bootstrap: &str, ledger: &Ledger, groups_ms: i64) {
         }
         let outputs = partition.records.len() as i64;
         assert!(
-            outputs >= highest(commits, index),
+            outputs >= commits.highest(index),
             "{OUTPUT}-{index} lacks a committed transaction"
         );
-        let allowed = highest(completed, index)..=outputs;
+        let allowed = completed.highest(index)..=outputs;
         let offset = group_offset(bootstrap, TRANSACTIONAL_GROUP, index);
         assert!(
             allowed.contains(&offset),
@@ -75,11 +74,11 @@ pub fn transactions(bootstrap: &str, ledger: &Ledger, groups_ms: i64) {
 }
 
 /// The group keeps its commits from before `groups_ms`, and skips nothing that it has not read.
-pub fn plain_group(bootstrap: &str, ledger: &Ledger, groups_ms: i64) {
-    let commits = before(&ledger.plain_commits, groups_ms);
-    assert!(!commits.is_empty());
+pub fn plain_group(bootstrap: &str, history: &History, groups_ms: i64) {
+    let commits = history.plain_commits.before(groups_ms);
+    assert!(commits.count() > 0);
     for index in 0..PARTITIONS {
-        let allowed = highest(commits, index)..=ledger.processed.get(&index).copied().unwrap_or(0);
+        let allowed = commits.highest(index)..=history.processed.get(&index).copied().unwrap_or(0);
         let offset = group_offset(bootstrap, PLAIN_GROUP, index);
         assert!(
             allowed.contains(&offset),
@@ -131,15 +130,4 @@ pub fn new_member(bootstrap: &str, group: &str) {
 /// Without a commit, the groups start at 0.
 fn group_offset(bootstrap: &str, group: &str, partition: i32) -> i64 {
     reader::committed(bootstrap, group, INPUT, partition).map_or(0, |(offset, _)| offset)
-}
-
-fn before(commits: &[Commit], time_ms: i64) -> &[Commit] {
-    &commits[..commits.partition_point(|commit| commit.time_ms < time_ms)]
-}
-
-fn highest(commits: &[Commit], partition: i32) -> i64 {
-    let offsets = commits
-        .iter()
-        .filter_map(|commit| commit.offsets.get(&partition));
-    offsets.max().copied().unwrap_or(0)
 }

@@ -8,13 +8,14 @@ use std::fs;
 use serde_json::{Value, json};
 use trialog_tests::broker::{Kind, full_or_smoke};
 use trialog_tests::cli::Cli;
-use trialog_tests::cluster::{Cluster, NODES, until};
+use trialog_tests::cluster::{Cluster, NODES};
+use trialog_tests::wait::until;
 
 use super::harness::reader::{self, UNCOMMITTED};
 use super::harness::{Backup, Service};
 use crate::tiered::lifecycle::store::Store;
 use workload::{
-    INPUT, Ledger, OUTPUT, PARTITIONS, PLAIN_GROUP, STATE, TRANSACTIONAL_GROUP, Workload,
+    History, INPUT, OUTPUT, PARTITIONS, PLAIN_GROUP, STATE, TRANSACTIONAL_GROUP, Workload,
 };
 
 const PROPERTIES: [(&str, &str); 9] = [
@@ -34,7 +35,7 @@ const PROPERTIES: [(&str, &str); 9] = [
 fn a_cluster_that_lost_all_disks_is_restored_to_its_last_point() {
     let store = Store::s3();
     let backup = Backup::s3(store.endpoint().expect("a server"));
-    let ledger = back_up_until_disaster(&backup);
+    let history = back_up_until_disaster(&backup);
 
     let (cluster, cli) = start_cluster();
     let point = backup.json("backup verify");
@@ -56,10 +57,10 @@ fn a_cluster_that_lost_all_disks_is_restored_to_its_last_point() {
     let [covers_ms, groups_ms] =
         ["covers_ms", "groups_ms"].map(|name| point[name].as_i64().expect(name));
     for topic in [INPUT, OUTPUT, STATE] {
-        checks::acknowledged_records(&cli.0, topic, &ledger, covers_ms);
+        checks::acknowledged_records(&cli.0, topic, &history, covers_ms);
     }
-    checks::transactions(&cli.0, &ledger, groups_ms);
-    checks::plain_group(&cli.0, &ledger, groups_ms);
+    checks::transactions(&cli.0, &history, groups_ms);
+    checks::plain_group(&cli.0, &history, groups_ms);
     for topic in [INPUT, OUTPUT] {
         checks::new_producer(&cli.0, topic);
     }
@@ -70,11 +71,11 @@ fn a_cluster_that_lost_all_disks_is_restored_to_its_last_point() {
 
 fn start_cluster() -> (Cluster, Cli) {
     let cluster = Cluster::start_with(Kind::Trialog, &PROPERTIES, |setup| setup);
-    let cli = Cli(cluster.bootstraps().join(","));
+    let cli = cluster.cli();
     (cluster, cli)
 }
 
-fn back_up_until_disaster(backup: &Backup) -> Ledger {
+fn back_up_until_disaster(backup: &Backup) -> History {
     let (mut cluster, cli) = start_cluster();
     cli.text(&format!(
         "topic create {INPUT} {OUTPUT} -p {PARTITIONS} -r 3"

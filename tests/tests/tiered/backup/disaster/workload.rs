@@ -1,6 +1,6 @@
-//! Three librdkafka applications, and the ledger of what the cluster has acknowledged to them.
+//! Three librdkafka applications, and the history of what the cluster has acknowledged to them.
 //!
-//! A time in the ledger is taken after the response, so it is never too early.
+//! A time in the history is taken after the response, so it is never too early.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -14,7 +14,8 @@ use rdkafka::message::Message;
 use rdkafka::producer::{BaseProducer, BaseRecord, DeliveryResult, Producer, ProducerContext};
 use rdkafka::{ClientContext, Offset, TopicPartitionList};
 use trialog_tests::broker::full_or_smoke;
-use trialog_tests::cluster::until;
+use trialog_tests::ledger::{Commits, Ledger};
+use trialog_tests::wait::until;
 
 use crate::tiered::backup::harness::now_ms;
 use crate::tiered::backup::harness::reader::{self, COMMITTED, text};
@@ -38,28 +39,20 @@ const PACE: Duration = Duration::from_millis(100);
 const TRANSACTION_RECORDS_MAX: usize = 1000;
 
 #[derive(Default)]
-pub struct Ledger {
-    pub records: Vec<Acknowledged>,
-    pub plain_commits: Vec<Commit>,
-    pub transactional_commits: Vec<Commit>,
+pub struct History {
+    /// By topic.
+    pub ledgers: BTreeMap<String, Ledger<Written>>,
+    pub plain_commits: Commits,
+    pub transactional_commits: Commits,
     /// By partition, the highest offset that the plain group has tried to commit.
     pub processed: BTreeMap<i32, i64>,
     aborts: usize,
 }
 
-#[derive(Debug)]
-pub struct Acknowledged {
-    pub topic: String,
-    pub partition: i32,
-    pub offset: i64,
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Written {
     pub key: Option<String>,
     pub value: Option<String>,
-    pub time_ms: i64,
-}
-
-pub struct Commit {
-    /// The next input of some partitions.
-    pub offsets: BTreeMap<i32, i64>,
     pub time_ms: i64,
 }
 
@@ -70,7 +63,7 @@ impl Workload {
     pub fn start(bootstrap: &str) -> Workload {
         let context = Context {
             bootstrap: bootstrap.to_owned(),
-            ledger: Arc::default(),
+            history: Arc::default(),
             is_over: Arc::default(),
         };
         let applications: [fn(&Context) -> KafkaResult<()>; 3] = [produce, transform, consume];
@@ -92,11 +85,11 @@ impl Workload {
     /// Waits until transactions were committed and aborted, and the plain group has committed.
     pub fn await_progress(&self) {
         let counts = || {
-            let ledger = self.0.ledger();
+            let history = self.0.history();
             [
-                ledger.transactional_commits.len(),
-                ledger.aborts,
-                ledger.plain_commits.len(),
+                history.transactional_commits.count(),
+                history.aborts,
+                history.plain_commits.count(),
             ]
         };
         let before = counts();
@@ -108,8 +101,8 @@ impl Workload {
         });
     }
 
-    pub fn finish(self) -> Ledger {
-        std::mem::take(&mut *self.0.ledger())
+    pub fn finish(self) -> History {
+        std::mem::take(&mut *self.0.history())
     }
 }
 
@@ -122,7 +115,7 @@ impl Drop for Workload {
 #[derive(Clone)]
 struct Context {
     bootstrap: String,
-    ledger: Arc<Mutex<Ledger>>,
+    history: Arc<Mutex<History>>,
     is_over: Arc<AtomicBool>,
 }
 
@@ -131,8 +124,8 @@ impl Context {
         !self.is_over.load(Relaxed)
     }
 
-    fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock().expect("no thread has panicked")
+    fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().expect("no thread has panicked")
     }
 
     fn producer(&self, property: &str, value: &str) -> KafkaResult<BaseProducer<Context>> {
@@ -149,14 +142,17 @@ impl ProducerContext for Context {
 
     fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {
         if let Ok(message) = result {
-            self.ledger().records.push(Acknowledged {
-                topic: message.topic().to_owned(),
-                partition: message.partition(),
-                offset: message.offset(),
+            let written = Written {
                 key: message.key().map(text),
                 value: message.payload().map(text),
                 time_ms: now_ms(),
-            });
+            };
+            let mut history = self.history();
+            let ledger = history
+                .ledgers
+                .entry(message.topic().to_owned())
+                .or_default();
+            ledger.acknowledge((message.partition(), message.offset()), written);
         }
     }
 }
@@ -219,15 +215,15 @@ fn transform(context: &Context) -> KafkaResult<()> {
         if aborts_first {
             write(|_| ABORTED.to_owned())?;
             producer.abort_transaction(REQUEST_TIMEOUT)?;
-            context.ledger().aborts += 1;
+            context.history().aborts += 1;
         }
         aborts_first = !aborts_first;
         write(|offset| offset.to_string())?;
         producer.commit_transaction(REQUEST_TIMEOUT)?;
-        context.ledger().transactional_commits.push(Commit {
-            offsets,
-            time_ms: now_ms(),
-        });
+        context
+            .history()
+            .transactional_commits
+            .acknowledge(now_ms(), offsets);
     }
     Ok(())
 }
@@ -239,8 +235,8 @@ fn consume(context: &Context) -> KafkaResult<()> {
     while context.is_running() {
         let offsets = next_offsets(&poll_inputs(&consumer, 10));
         for (&partition, &offset) in &offsets {
-            let mut ledger = context.ledger();
-            let processed = ledger.processed.entry(partition).or_default();
+            let mut history = context.history();
+            let processed = history.processed.entry(partition).or_default();
             *processed = offset.max(*processed);
         }
         if !offsets.is_empty()
@@ -248,10 +244,10 @@ fn consume(context: &Context) -> KafkaResult<()> {
                 .commit(&offset_list(&offsets)?, CommitMode::Sync)
                 .is_ok()
         {
-            context.ledger().plain_commits.push(Commit {
-                offsets,
-                time_ms: now_ms(),
-            });
+            context
+                .history()
+                .plain_commits
+                .acknowledge(now_ms(), offsets);
         }
     }
     Ok(())

@@ -7,10 +7,9 @@ use std::process::Command;
 
 use serde_json::Value;
 use tempfile::TempDir;
-use trialog_tests::broker::binary;
+use trialog_tests::broker::{Broker, binary};
 use trialog_tests::cli::Process;
 
-use super::Node;
 use crate::tiered::lifecycle::store::{files, s3_variables};
 
 pub struct Backup {
@@ -61,21 +60,21 @@ impl Backup {
         result(self.spawn(arguments), 0)
     }
 
-    pub fn spawn_once(&self, source: &Node) -> Process {
-        self.spawn(&format!("backup run --once -b {}", source.address))
+    pub fn spawn_once(&self, source: &Broker) -> Process {
+        self.spawn(&format!("backup run --once -b {}", source.bootstrap()))
     }
 
     /// Writes a point, and returns its summary.
-    pub fn run_once(&self, source: &Node) -> Value {
+    pub fn run_once(&self, source: &Broker) -> Value {
         result(self.spawn_once(source), 0)
     }
 
-    pub fn spawn_restore(&self, target: &Node, flags: &str) -> Process {
-        self.spawn(&format!("restore -b {} {flags}", target.address))
+    pub fn spawn_restore(&self, target: &Broker, flags: &str) -> Process {
+        self.spawn(&format!("restore -b {} {flags}", target.bootstrap()))
     }
 
     /// Runs a restore that must succeed.
-    pub fn restore(&self, target: &Node, flags: &str) -> Value {
+    pub fn restore(&self, target: &Broker, flags: &str) -> Value {
         result(self.spawn_restore(target, flags), 0)
     }
 

@@ -7,11 +7,6 @@ pub mod sample;
 mod service;
 
 pub use backup::{Backup, result};
-pub use node::{AUTHORIZER, Node};
+pub use node::{AUTHORIZER, Topics, setup, start_node, start_node_with};
 pub use service::{Metrics, Service};
-
-/// The clock that the commands use too, in ms since the epoch.
-pub fn now_ms() -> i64 {
-    let elapsed = std::time::UNIX_EPOCH.elapsed().expect("after 1970");
-    elapsed.as_millis() as i64
-}
+pub use trialog_tests::client::now_ms;

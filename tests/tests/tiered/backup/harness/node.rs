@@ -5,12 +5,10 @@ use std::ops::Range;
 use rdkafka::consumer::{CommitMode, Consumer};
 use rdkafka::{Offset, TopicPartitionList};
 use serde_json::Value;
-use tempfile::TempDir;
 use trialog_tests::broker::{Broker, Kind, Setup};
-use trialog_tests::cli::Cli;
 use trialog_tests::client::{PLAIN, Producer, batch_at};
-use trialog_tests::cluster::until;
 use trialog_tests::compaction::EAGER_CLEANER;
+use trialog_tests::wait::until_ok;
 
 use super::now_ms;
 use super::reader::{self, COMMITTED, Partition};
@@ -23,88 +21,80 @@ pub const AUTHORIZER: [(&str, &str); 2] = [
     ("super.users", "User:ANONYMOUS;User:operator"),
 ];
 
-pub struct Node {
-    pub broker: Broker,
-    pub setup: Setup,
-    pub address: String,
-    pub cli: Cli,
-    // Declared last: the process ends before its files are removed.
-    pub home: TempDir,
+pub fn setup(kind: Kind, properties: &[(&str, &str)]) -> Setup {
+    Setup::temporary(kind)
+        .with("auto.create.topics.enable", "false")
+        .with("offsets.topic.num.partitions", "1")
+        .with("transaction.state.log.num.partitions", "1")
+        .with_all(properties)
+        .with_all(&EAGER_CLEANER)
 }
 
-impl Node {
-    pub fn start() -> Node {
-        Node::start_with(&[])
-    }
+pub fn start_node() -> Broker {
+    start_node_with(&[])
+}
 
-    pub fn start_with(properties: &[(&str, &str)]) -> Node {
-        Node::start_adjusted(Kind::Trialog, properties, |setup| setup)
-    }
+pub fn start_node_with(properties: &[(&str, &str)]) -> Broker {
+    setup(Kind::Trialog, properties).format_and_start()
+}
 
-    pub fn start_adjusted(
-        kind: Kind,
-        properties: &[(&str, &str)],
-        adjust: impl FnOnce(Setup) -> Setup,
-    ) -> Node {
-        let home = tempfile::tempdir().expect("a home");
-        let mut setup = Setup::new(kind, home.path(), &home.path().join("data"))
-            .with("auto.create.topics.enable", "false")
-            .with("offsets.topic.num.partitions", "1")
-            .with("transaction.state.log.num.partitions", "1");
-        for (name, value) in properties.iter().chain(&EAGER_CLEANER) {
-            setup = setup.with(name, value);
-        }
-        let setup = adjust(setup);
-        setup.format();
-        Node {
-            broker: setup.start(),
-            address: setup.bootstrap(),
-            cli: Cli(setup.bootstrap()),
-            setup,
-            home,
-        }
-    }
+/// Writes and reads the topics and groups of a source or a target.
+pub trait Topics {
+    fn create_topic(&self, topic: &str, partitions: i32, properties: &[(&str, &str)]);
 
-    /// Stops the node, runs `action`, and starts it again.
-    pub fn while_stopped(&mut self, action: impl FnOnce()) {
-        assert!(self.broker.stop().0.success());
-        action();
-        self.broker = self.setup.start();
-        until("the partitions have a leader", || {
-            self.broker.client().serves(true)
-        });
-    }
+    /// Creates a topic with one partition, and appends `0..end`.
+    fn create_numbered(&self, topic: &str, end: i64);
 
-    pub fn create_topic(&self, topic: &str, partitions: i32, properties: &[(&str, &str)]) {
-        self.broker
-            .client()
+    /// Appends one batch, in which each value names its offset.
+    fn append(&self, topic: &str, offsets: Range<i64>);
+
+    fn append_as(&self, producer: Producer, timestamp: i64, topic: &str, offsets: Range<i64>);
+
+    /// Checks that the topic has exactly these offsets, with the values of [`Topics::append`].
+    fn assert_numbered(&self, topic: &str, offsets: Range<i64>);
+
+    fn assert_rejects_writes(&self, topic: &str);
+
+    /// Reads with `read_committed`.
+    fn read(&self, topic: &str) -> Partition;
+
+    /// The sorted names, without internal topics.
+    fn topics(&self) -> Vec<String>;
+
+    /// The properties that the topic sets.
+    fn properties(&self, topic: &str) -> Value;
+
+    fn commit(&self, group: &str, topic: &str, offset: i64);
+
+    fn committed(&self, group: &str, topic: &str) -> Option<i64>;
+}
+
+impl Topics for Broker {
+    fn create_topic(&self, topic: &str, partitions: i32, properties: &[(&str, &str)]) {
+        self.client()
             .create_topic(topic, partitions, properties)
             .expect("a topic");
     }
 
-    /// Creates a topic with one partition, and appends `0..end`.
-    pub fn create_numbered(&self, topic: &str, end: i64) {
+    fn create_numbered(&self, topic: &str, end: i64) {
         self.create_topic(topic, 1, &[]);
         self.append(topic, 0..end);
     }
 
-    /// Appends one batch, in which each value names its offset.
-    pub fn append(&self, topic: &str, offsets: Range<i64>) {
+    fn append(&self, topic: &str, offsets: Range<i64>) {
         self.append_as(PLAIN, now_ms(), topic, offsets);
     }
 
-    pub fn append_as(&self, producer: Producer, timestamp: i64, topic: &str, offsets: Range<i64>) {
+    fn append_as(&self, producer: Producer, timestamp: i64, topic: &str, offsets: Range<i64>) {
         let values = Vec::from_iter(offsets.clone().map(|offset| numbered(offset).into_bytes()));
-        let response =
-            self.broker
-                .client()
-                .produce(topic, 0, -1, batch_at(timestamp, &values, producer));
+        let response = self
+            .client()
+            .produce(topic, 0, -1, batch_at(timestamp, &values, producer));
         assert_eq!(response.expect("a response"), (0, offsets.start));
     }
 
-    /// Checks that the topic has exactly these offsets, with the values of [`Node::append`].
     #[track_caller]
-    pub fn assert_numbered(&self, topic: &str, offsets: Range<i64>) {
+    fn assert_numbered(&self, topic: &str, offsets: Range<i64>) {
         let partition = self.read(topic);
         assert_eq!(partition.offsets, offsets, "{topic}");
         let found = partition
@@ -116,21 +106,19 @@ impl Node {
     }
 
     #[track_caller]
-    pub fn assert_rejects_writes(&self, topic: &str) {
+    fn assert_rejects_writes(&self, topic: &str) {
         const POLICY_VIOLATION: i16 = 44;
         let batch = batch_at(now_ms(), &[b"rejected".to_vec()], PLAIN);
-        let response = self.broker.client().produce(topic, 0, -1, batch);
+        let response = self.client().produce(topic, 0, -1, batch);
         assert_eq!(response.expect("a response").0, POLICY_VIOLATION);
     }
 
-    /// Reads with `read_committed`.
-    pub fn read(&self, topic: &str) -> Partition {
-        reader::read(&self.address, topic, COMMITTED).remove(0)
+    fn read(&self, topic: &str) -> Partition {
+        reader::read(&self.bootstrap(), topic, COMMITTED).remove(0)
     }
 
-    /// The sorted names, without internal topics.
-    pub fn topics(&self) -> Vec<String> {
-        let topics = self.broker.client().metadata().expect("metadata").topics;
+    fn topics(&self) -> Vec<String> {
+        let topics = self.client().metadata().expect("metadata").topics;
         let topics = topics.into_iter().filter(|topic| !topic.is_internal);
         let mut names =
             Vec::from_iter(topics.map(|topic| topic.name.expect("a name").0.to_string()));
@@ -138,26 +126,25 @@ impl Node {
         names
     }
 
-    /// The properties that the topic sets.
-    pub fn properties(&self, topic: &str) -> Value {
-        self.cli.json(&format!("topic describe {topic}"))["configs"].take()
+    fn properties(&self, topic: &str) -> Value {
+        self.cli().json(&format!("topic describe {topic}"))["configs"].take()
     }
 
-    pub fn commit(&self, group: &str, topic: &str, offset: i64) {
+    fn commit(&self, group: &str, topic: &str, offset: i64) {
         let mut offsets = TopicPartitionList::new();
         let mut element = offsets.add_partition(topic, 0);
         element
             .set_offset(Offset::Offset(offset))
             .expect("an offset");
         element.set_metadata(format!("metadata of {group}"));
-        let consumer = reader::consumer(&self.address, group, COMMITTED);
-        reader::retry("the group has committed", || {
+        let consumer = reader::consumer(&self.bootstrap(), group, COMMITTED);
+        until_ok("the group has committed", || {
             consumer.commit(&offsets, CommitMode::Sync)
         });
     }
 
-    pub fn committed(&self, group: &str, topic: &str) -> Option<i64> {
-        reader::committed(&self.address, group, topic, 0).map(|(offset, _)| offset)
+    fn committed(&self, group: &str, topic: &str) -> Option<i64> {
+        reader::committed(&self.bootstrap(), group, topic, 0).map(|(offset, _)| offset)
     }
 }
 

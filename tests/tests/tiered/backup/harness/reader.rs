@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use rdkafka::consumer::{BaseConsumer, Consumer};
-use rdkafka::error::{KafkaError, KafkaResult};
+use rdkafka::error::KafkaError;
 use rdkafka::message::{BorrowedMessage, Headers, Message};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
-use trialog_tests::cluster::{TIMEOUT, until};
+use trialog_tests::wait::{TIMEOUT, until_ok};
 
 /// The values of `isolation.level`.
 pub const COMMITTED: &str = "read_committed";
@@ -66,7 +66,7 @@ pub fn read(bootstrap: &str, topic: &str, isolation: &str) -> Vec<Partition> {
     let mut assignment = TopicPartitionList::new();
     let mut partitions = Vec::new();
     for index in 0..count as i32 {
-        let (start, end) = retry("the leader returns the offsets", || {
+        let (start, end) = until_ok("the leader returns the offsets", || {
             consumer.fetch_watermarks(topic, index, TIMEOUT)
         });
         assignment
@@ -103,7 +103,7 @@ pub fn committed(
     let consumer = consumer(bootstrap, group, COMMITTED);
     let mut requested = TopicPartitionList::new();
     requested.add_partition(topic, partition);
-    let offsets = retry("the coordinator responds", || {
+    let offsets = until_ok("the coordinator responds", || {
         consumer.committed_offsets(requested.clone(), TIMEOUT)
     });
     let element = offsets
@@ -136,16 +136,6 @@ pub fn config(bootstrap: &str) -> ClientConfig {
         .set("bootstrap.servers", bootstrap)
         .set("reconnect.backoff.max.ms", "200");
     config
-}
-
-/// Repeats a request that fails while a leader or coordinator is starting.
-pub fn retry<T>(what: &str, request: impl Fn() -> KafkaResult<T>) -> T {
-    let mut response = None;
-    until(what, || {
-        response = request().inspect_err(|error| eprintln!("{error}")).ok();
-        response.is_some()
-    });
-    response.expect("a response")
 }
 
 pub fn text(bytes: &[u8]) -> String {

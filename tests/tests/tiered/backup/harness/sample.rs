@@ -1,18 +1,19 @@
 //! A few records of every shape, for Trialog or Kafka, and a text by which to compare two nodes.
 
 use trialog_core::wire::ErrorCode;
-use trialog_tests::cluster::until;
+use trialog_tests::broker::Broker;
 use trialog_tests::transactional::Transactional;
+use trialog_tests::wait::until;
 
 use super::reader::{self, COMMITTED, Record, UNCOMMITTED};
-use super::{Backup, Node};
+use super::{Backup, Topics};
 
 /// A stored backup must restore alike at any age.
 const UNLIMITED: (&str, &str) = ("retention.ms", "-1");
 
 /// Fills `source`, and writes two points. The second needs data of the first.
-pub fn back_up(source: &Node, backup: &Backup) {
-    let cli = &source.cli;
+pub fn back_up(source: &Broker, backup: &Backup) {
+    let cli = &source.cli();
     // Partition 0 starts inside a batch, 1 has offsets but no records, and 2 was never written.
     source.create_topic("orders", 3, &[UNLIMITED, ("max.message.bytes", "77000")]);
     source.append("orders", 0..4);
@@ -31,11 +32,11 @@ pub fn back_up(source: &Node, backup: &Backup) {
 }
 
 /// Everything that consumers can read of the sample, and its properties.
-pub fn describe(node: &Node) -> String {
+pub fn describe(node: &Broker) -> String {
     let mut lines = Vec::new();
     for topic in node.topics() {
         for isolation in [UNCOMMITTED, COMMITTED] {
-            let partitions = reader::read(&node.address, &topic, isolation);
+            let partitions = reader::read(&node.bootstrap(), &topic, isolation);
             for (index, partition) in partitions.into_iter().enumerate() {
                 lines.push(format!(
                     "{topic}-{index} {isolation} {:?}",
@@ -68,18 +69,18 @@ pub fn describe(node: &Node) -> String {
             properties[name].as_str().expect(name)
         ));
     }
-    let commit = reader::committed(&node.address, "billing", "orders", 0);
+    let commit = reader::committed(&node.bootstrap(), "billing", "orders", 0);
     lines.push(format!("billing orders-0 {:?}", commit.expect("a commit")));
     lines.join("\n") + "\n"
 }
 
-fn fill_transactions(source: &Node) {
+fn fill_transactions(source: &Broker) {
     source.create_topic(
         "payments",
         1,
         &[UNLIMITED, ("message.timestamp.type", "LogAppendTime")],
     );
-    let mut producer = Transactional::connect(&source.address, "payer", "payments");
+    let mut producer = Transactional::connect(&source.bootstrap(), "payer", "payments");
     assert_eq!(producer.init(5, false), ErrorCode::NONE);
     for value in ["first", "aborted", "last"] {
         assert_eq!(producer.produce(12, 0, 0, value), ErrorCode::NONE);
@@ -92,14 +93,14 @@ fn fill_transactions(source: &Node) {
 
 /// The log starts above 0, and lacks one entire batch and a part of another. No key is repeated, so
 /// a target's cleaner changes nothing.
-fn fill_compacted(source: &Node) {
+fn fill_compacted(source: &Broker) {
     source.create_topic("state", 1, &[UNLIMITED, ("segment.ms", "1")]);
     for lines in ["deleted:1\nkept:1\n", "a:1\n", "b:1\na:2\nb:2\n", "c:1\n"] {
-        source.cli.pipe("produce state -K :", lines);
+        source.cli().pipe("produce state -K :", lines);
     }
-    source.cli.text("topic delete-records state --before 1");
+    source.cli().text("topic delete-records state --before 1");
     source
-        .cli
+        .cli()
         .text("topic alter state -X cleanup.policy=compact");
     until("the topic is compacted", || {
         source

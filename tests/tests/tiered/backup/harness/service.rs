@@ -1,10 +1,10 @@
 //! A continuous backup, observed through its events and metrics.
 
 use serde_json::Value;
-use trialog_tests::broker::free_port;
+use trialog_tests::broker::free_address;
 use trialog_tests::cli::Process;
-use trialog_tests::cluster::until;
 use trialog_tests::metrics;
+use trialog_tests::wait::until_some;
 
 use super::{Backup, now_ms};
 
@@ -49,18 +49,15 @@ impl Service {
     }
 
     fn await_event(&self, what: &str, is_awaited: impl Fn(&Value) -> bool) -> Value {
-        let mut found = None;
-        until(what, || {
+        until_some(what, || {
             let stdout = self.process.stdout();
             let lines = stdout
                 .split_inclusive('\n')
                 .filter(|line| line.ends_with('\n'));
-            found = lines
+            lines
                 .map(|line| serde_json::from_str::<Value>(line).expect("an event"))
-                .find(&is_awaited);
-            found.is_some()
-        });
-        found.expect("an event")
+                .find(&is_awaited)
+        })
     }
 }
 
@@ -78,7 +75,7 @@ pub struct Metrics(String);
 
 impl Metrics {
     pub fn on_free_port() -> Metrics {
-        Metrics(format!("127.0.0.1:{}", free_port()))
+        Metrics(free_address())
     }
 
     pub fn flag(&self) -> String {
@@ -86,14 +83,10 @@ impl Metrics {
     }
 
     pub fn value(&self, series: &str) -> Option<f64> {
-        let (_, body) = metrics::get(&self.0, "/metrics")?;
-        body.lines()
-            .find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
+        metrics::read(&self.0, series)
     }
 
     pub fn await_value(&self, series: &str, expected: f64) {
-        until(&format!("{series} is {expected}"), || {
-            self.value(series) == Some(expected)
-        });
+        metrics::await_value(&self.0, series, expected);
     }
 }

@@ -8,49 +8,45 @@ use std::time::Duration;
 use kafka_protocol::messages::MetadataResponse;
 use kafka_protocol::records::Compression;
 use trialog_tests::client::{Client, PLAIN, batch};
-use trialog_tests::cluster::until;
+use trialog_tests::ledger::{Ledger, Position, Records};
+use trialog_tests::wait::{until, until_some};
 
 pub const PARTITIONS: i32 = 8;
 const PAUSE: Duration = Duration::from_millis(20);
-/// Each partition gets this many batches in [`Ledger::await_progress`].
+/// Each partition gets this many batches in [`Producer::await_progress`].
 const PROGRESS_BATCHES: usize = 5;
 
 /// The producer ends at its first write after this is dropped.
-pub struct Ledger {
+pub struct Producer {
     bootstraps: Vec<String>,
     /// `None` is a failed write.
-    results: Receiver<Option<Acknowledged>>,
-    acknowledged: Vec<Acknowledged>,
+    results: Receiver<Option<(Position, Vec<u8>)>>,
+    ledger: Ledger<Vec<u8>>,
 }
 
-#[derive(Debug)]
-struct Acknowledged {
-    partition: i32,
-    offset: i64,
-    number: i32,
-}
-
-impl Ledger {
-    pub fn start(bootstraps: Vec<String>) -> Ledger {
+impl Producer {
+    pub fn start(bootstraps: Vec<String>) -> Producer {
         let (sender, results) = mpsc::channel();
         let addresses = bootstraps.clone();
         thread::spawn(move || produce(&addresses, &sender));
-        Ledger {
+        Producer {
             bootstraps,
             results,
-            acknowledged: Vec::new(),
+            ledger: Ledger::default(),
         }
     }
 
     /// Waits until every partition has acknowledged new records.
     pub fn await_progress(&mut self) {
-        self.acknowledged.extend(self.results.try_iter().flatten());
-        let before = self.acknowledged.len();
+        self.receive_results();
+        let before = self.ledger.acknowledged().len();
         until("every partition acknowledges writes", || {
-            self.acknowledged.extend(self.results.try_iter().flatten());
-            (0..PARTITIONS).all(|partition| {
-                let new = self.acknowledged[before..].iter();
-                new.filter(|record| record.partition == partition).count() >= PROGRESS_BATCHES
+            self.receive_results();
+            (0..PARTITIONS).all(|index| {
+                let new = self.ledger.acknowledged()[before..].iter();
+                new.filter(|((partition, _), _)| *partition == index)
+                    .count()
+                    >= PROGRESS_BATCHES
             })
         });
     }
@@ -58,22 +54,24 @@ impl Ledger {
     pub fn assert_nothing_is_lost(mut self) {
         self.await_progress();
         drop(self.results);
-        let mut stored = BTreeMap::new();
+        let mut stored = Records::new();
         for partition in 0..PARTITIONS {
-            let mut records = None;
-            until("the leader returns its log", || {
-                let leader = connect_to_leader(&self.bootstraps, partition);
-                records = leader.and_then(|mut leader| leader.read_all("t", partition).ok());
-                records.is_some()
+            let records = until_some("the leader returns its log", || {
+                connect_to_leader(&self.bootstraps, partition)?
+                    .read_all("t", partition)
+                    .ok()
             });
-            for record in records.expect("a log") {
+            for record in records {
                 let value = record.value.expect("a value").to_vec();
                 stored.insert((partition, record.offset), value);
             }
         }
-        for record in &self.acknowledged {
-            let found = stored.get(&(record.partition, record.offset));
-            assert_eq!(found, Some(&value(record.number)), "{record:?}");
+        self.ledger.assert_kept(&stored);
+    }
+
+    fn receive_results(&mut self) {
+        for (position, value) in self.results.try_iter().flatten() {
+            self.ledger.acknowledge(position, value);
         }
     }
 }
@@ -85,7 +83,7 @@ pub fn metadata(bootstraps: &[String]) -> Option<MetadataResponse> {
         .find_map(|address| Client::connect(address).ok()?.metadata().ok())
 }
 
-fn produce(bootstraps: &[String], results: &Sender<Option<Acknowledged>>) {
+fn produce(bootstraps: &[String], results: &Sender<Option<(Position, Vec<u8>)>>) {
     let mut leaders: BTreeMap<i32, Client> = BTreeMap::new();
     let mut write = |number: i32| {
         let partition = number % PARTITIONS;
@@ -96,11 +94,7 @@ fn produce(bootstraps: &[String], results: &Sender<Option<Acknowledged>>) {
             return None;
         };
         leaders.insert(partition, leader);
-        Some(Acknowledged {
-            partition,
-            offset,
-            number,
-        })
+        Some(((partition, offset), value(number)))
     };
     let mut number = 0;
     while results.send(write(number)).is_ok() {

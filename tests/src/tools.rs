@@ -1,0 +1,86 @@
+//! Where the tests find the repository, the binaries and Apache Kafka, and at which size they run.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::LazyLock;
+
+/// The repository's root.
+pub fn root() -> &'static Path {
+    // Cargo reuses a build in another clone, so the directory at compile time is only a fallback.
+    static PACKAGE: LazyLock<PathBuf> = LazyLock::new(|| {
+        std::env::var_os("CARGO_MANIFEST_DIR")
+            .map_or_else(|| env!("CARGO_MANIFEST_DIR").into(), PathBuf::from)
+    });
+    PACKAGE.parent().expect("the package is in the repository")
+}
+
+/// True if the tests run at full size (`tests/run --all`).
+pub fn at_full_size() -> bool {
+    std::env::var_os("TRIALOG_TESTS").is_some_and(|size| size == "all")
+}
+
+/// The first if the tests run at full size, else the second.
+pub fn full_or_smoke<T>(full: T, smoke: T) -> T {
+    if at_full_size() { full } else { smoke }
+}
+
+/// The directory of Apache Kafka's jars, which `tests/run` fills (`TRIALOG_KAFKA_JARS` names another).
+pub fn kafka_jars() -> PathBuf {
+    let jars = std::env::var_os("TRIALOG_KAFKA_JARS")
+        .map_or_else(|| root().join(".cache/kafka-4.4.0/jars"), PathBuf::from);
+    assert!(
+        jars.join("kafka-clients-4.4.0.jar").exists(),
+        "no Apache Kafka in {}: run tests/run once, it installs it",
+        jars.display()
+    );
+    jars
+}
+
+/// The binary that Cargo has built for this test executable (`TRIALOG_BINARY` names another).
+pub fn binary() -> PathBuf {
+    let beside_the_tests = || {
+        let executable = std::env::current_exe().expect("the test executable");
+        let profile = executable.ancestors().nth(2).expect("PROFILE/deps/TEST");
+        profile.join("trialog")
+    };
+    let binary = std::env::var_os("TRIALOG_BINARY").map_or_else(beside_the_tests, PathBuf::from);
+    assert!(binary.exists(), "{} does not exist", binary.display());
+    binary
+}
+
+/// The binary that `TRIALOG_PREVIOUS_BINARY` names, or else the one that `tests/run` builds from the git history.
+pub fn previous_release() -> PathBuf {
+    let binary = std::env::var_os("TRIALOG_PREVIOUS_BINARY")
+        .map_or_else(|| root().join(".cache/trialog-previous"), PathBuf::from);
+    assert!(
+        binary.exists(),
+        "no {}: `tests/run migrations` builds it",
+        binary.display()
+    );
+    binary
+}
+
+/// A Java program of Apache Kafka's jars.
+pub fn java(class: &str) -> Command {
+    let mut command = Command::new("java");
+    command.args([
+        "-Xmx256m",
+        "-XX:+UseSerialGC",
+        "-XX:TieredStopAtLevel=1",
+        "-XX:-UsePerfData",
+        // Verifying bytecode takes a quarter of a tool's run. The flag is deprecated, so it would print a warning.
+        "-XX:-PrintWarnings",
+        "-Xverify:none",
+        "-cp",
+    ]);
+    command.arg(class_path()).arg(class);
+    command
+}
+
+pub(crate) fn class_path() -> String {
+    format!(
+        "{}:{}/*",
+        root().join("tests/kafka").display(),
+        kafka_jars().display()
+    )
+}
