@@ -56,6 +56,8 @@ fn write_some(stream: &mut TcpStream, bytes: &[u8], left: &mut usize) -> bool {
 /// Strangers that declare frames of `declared` bytes and never send the last byte. They reconnect when they are closed.
 struct Crowd {
     over: Arc<AtomicBool>,
+    /// The crowd has filled the memory once.
+    filled: Arc<AtomicBool>,
     closed: Arc<AtomicUsize>,
     running: Option<JoinHandle<()>>,
 }
@@ -64,8 +66,10 @@ impl Crowd {
     fn come(broker: &Broker, strangers: usize, declared: usize) -> Crowd {
         let (over, closed) = (Arc::<AtomicBool>::default(), Arc::<AtomicUsize>::default());
         let (is_over, was_closed) = (Arc::clone(&over), Arc::clone(&closed));
+        let filled = Arc::<AtomicBool>::default();
+        let has_filled = Arc::clone(&filled);
         let bootstrap = broker.bootstrap();
-        // At first all but the end, later so much that it takes a place.
+        // All but the end until the memory is filled, later so much that it takes a place.
         let come = move |most: usize| {
             let mut stream = TcpStream::connect(&bootstrap).expect("a connection");
             let length = u32::try_from(declared).expect("a length");
@@ -81,7 +85,8 @@ impl Crowd {
                     let is_open = write_some(stream, &zeros, left) && !ended(stream);
                     if !is_open {
                         was_closed.fetch_add(1, Ordering::Relaxed);
-                        (*stream, *left) = come(256 * 1024);
+                        let has_filled = has_filled.load(Ordering::Relaxed);
+                        (*stream, *left) = come(if has_filled { 256 * 1024 } else { declared });
                     }
                 }
                 std::thread::sleep(Duration::from_millis(5));
@@ -90,6 +95,7 @@ impl Crowd {
         let running = Some(running);
         Crowd {
             over,
+            filled,
             closed,
             running,
         }
@@ -133,6 +139,7 @@ fn beside_a_crowd(strangers: usize, declared: usize) {
         taken = taken.max(taken_now());
         if taken >= FILLED_BYTES {
             filled_at.get_or_insert_with(Instant::now);
+            crowd.filled.store(true, Ordering::Relaxed);
         }
         let has_stayed = filled_at?.elapsed() >= Duration::from_secs(2);
         (has_stayed && crowd.closed.load(Ordering::Relaxed) > 0).then_some(())
@@ -242,6 +249,7 @@ fn unread_responses_are_bounded() {
     }
     let taken = broker.resident_bytes().saturating_sub(before);
     assert!(taken < 50 * 4 * MIB, "{} MiB", taken / MIB);
+    client.timeout(TIMEOUT);
     client.metadata().expect("an honest client is served");
 }
 

@@ -279,7 +279,17 @@ impl Stage {
 
     /// Checks that every record that must survive is at its offset.
     pub fn check(&self) -> Checked {
-        match self.ledger.lost(&self.records()?).first() {
+        match self.records() {
+            // A broker replaces a lost log with an empty one, unless its metadata already shows that it had the log.
+            Err(why) if self.log()[self.log_from..].contains("/t-0 is missing") => {
+                self.compare(&Records::new()).and(Err(why))
+            }
+            found => self.compare(&found?),
+        }
+    }
+
+    fn compare(&self, found: &Records<String>) -> Checked {
+        match self.ledger.lost(found).first() {
             Some(((_, offset), value)) => Err(format!(
                 "{value} was promised at offset {offset}, and is lost"
             )),
