@@ -296,7 +296,13 @@ fn bytes_without_sense_end_the_connection_and_nothing_else() {
         let _ = stream.write_all(&length.to_be_bytes());
         let _ = stream.write_all(&body);
         let mut response = [0; 4];
-        match stream.read(&mut response) {
+        let mut result = stream.read(&mut response);
+        if matches!(&result, Err(error) if error.kind() == ErrorKind::WouldBlock) {
+            // The broker may only be slow. It has read these bytes when it responds to a later connection.
+            broker.client().metadata().expect("a response");
+            result = stream.read(&mut response);
+        }
+        match result {
             Ok(0) => closed += 1,
             Ok(_) => served += 1,
             // A reset is an end, too.
