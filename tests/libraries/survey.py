@@ -1,4 +1,4 @@
-"""Runs common client libraries under `trialog chaos`, and prints the counts behind docs/libraries.md.
+"""Runs common client libraries under `trialog chaos`, and prints the counts of docs/libraries.md.
 
 Each application also keeps a ledger of its own. The exit code is 1 if a run is inconclusive, if a
 ledger contradicts a verdict, or if a known bug is not diagnosed. It needs Go, Java with Maven,

@@ -102,7 +102,8 @@ pub struct Run {
     evictions: Evictions,
     feeder: Option<Feeder>,
     timeline: Timeline,
-    check: Option<CheckOutcome>,
+    /// The last run of the user's check, and when it ended.
+    check: Option<(CheckOutcome, u64)>,
     /// When the cluster is repaired, if that is due.
     heal_at: Option<u64>,
     next_tick: u64,
@@ -259,7 +260,7 @@ impl Run {
 
     /// The user's check has had its last run.
     pub fn on_checked(&mut self, outcome: CheckOutcome) {
-        self.check = Some(outcome);
+        self.check = Some((outcome, self.now()));
     }
 
     /// Whether a bug in a node has stopped the cluster.
@@ -477,7 +478,7 @@ impl Run {
         match self
             .check
             .as_ref()
-            .map(|check| check.finding(&self.evidence(cutoff, at), ending))
+            .map(|(check, ended_at)| check.finding(&self.evidence(cutoff, at), ending, *ended_at))
         {
             Some(Ok(finding)) => {
                 scope.has_check = true;

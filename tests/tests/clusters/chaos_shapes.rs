@@ -42,7 +42,7 @@ fn check_shape((shape, kind, fault): (&str, &str, &str), is_fixed: bool) {
     let small = format!("--nodes 1 --duration 1s --faults {fault} --without instance-pause");
     // A row that a relay has lost, and a check that fails, are awaited for the entire recovery.
     let small = if ["outbox", "counter"].contains(&shape) && !is_fixed {
-        small + " --recovery 9s"
+        small + " --recovery 15s"
     } else {
         small
     };
@@ -223,7 +223,7 @@ fn python_behind_a_start_script_is_killed_and_leaves_no_process() {
 fn kcat_gets_the_verdict_of_the_users_check() {
     let run = |check: &str| {
         format!(
-            "--input a --match value --faults slow-disk --check-command '{check}' -- sh -c 'seq 3 | kcat -P -b $KAFKA_BOOTSTRAP_SERVERS -t a'"
+            "--input a --match value --duration 1s --check-command '{check}' -- sh -c 'seq 3 | kcat -P -b $KAFKA_BOOTSTRAP_SERVERS -t a'"
         )
     };
     let reads_back = "kcat -C -e -q -b $KAFKA_BOOTSTRAP_SERVERS -t a | sort >read; sort | cmp - read && wc -l <read";

@@ -1,7 +1,8 @@
 //! Decides when each fault is injected.
 //!
-//! The seed shuffles the kinds into rounds, and those that have not hit yet come first. A fault is postponed until the application has sent
-//! the kind of request that it waits for. The cluster has one drawn fault at a time, and so has the application.
+//! The seed shuffles the kinds into rounds, and those that have not hit yet come first. A fault is
+//! postponed until the application has sent the kind of request that it waits for. The cluster has
+//! one drawn fault at a time, and so has the application.
 
 use std::collections::BTreeSet;
 

@@ -155,6 +155,53 @@ fn the_check_waits_for_the_last_commit_and_blames_no_unfinished_work() {
 }
 
 #[test]
+fn a_check_that_lacks_the_ids_decides_nothing() {
+    let failed = CheckOutcome::Failed {
+        runs: 1,
+        output: None,
+    };
+    for (input, id_field, reason) in [
+        ("invoices", IdField::Value, "invoices has no records"),
+        ("orders", IdField::Header("absent".into()), "see --match"),
+    ] {
+        for outcome in [CheckOutcome::Passed, failed.clone()] {
+            let mut client = Client::new(Settings {
+                check: Some(Check {
+                    input: Some(input.to_owned()),
+                }),
+                id_field: id_field.clone(),
+                ..super::diagnosis::settings()
+            });
+            client.write("orders", "abc");
+            client.run.on_checked(outcome);
+            let report = client.finish();
+            assert_eq!((causes(&report), status(&report, "check")), (vec![], None));
+            assert!(report.lacking[0].contains(reason), "{:?}", report.lacking);
+        }
+    }
+}
+
+#[test]
+fn the_check_blames_no_application_whose_input_still_grows() {
+    for (pause, expected) in [(SECOND, None), (20 * SECOND, Some(Cause::CheckFailed))] {
+        let mut client = Client::new(with_check(super::diagnosis::settings()));
+        client.write("orders", "abc");
+        client.run.end_faults();
+        client.run.advance(client.run.now() + 10 * SECOND);
+        assert!(client.run.check_deadline().is_some());
+        client.write("orders", "d");
+        client.run.advance(client.run.now() + pause);
+        client.run.on_checked(CheckOutcome::Failed {
+            runs: 1,
+            output: None,
+        });
+        let report = client.run.finish(None);
+        assert_eq!(causes(&report), Vec::from_iter(expected));
+        assert_eq!(report.lacking[0].contains("--input"), expected.is_none());
+    }
+}
+
+#[test]
 fn the_requests_of_the_check_are_not_the_applications() {
     let mut run = Producer::new(with_check(settings(1, Kind::LostResponse)), -1, true).run;
     let conn = run.on_open_by_check(NodeId(1));

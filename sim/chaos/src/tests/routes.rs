@@ -223,7 +223,7 @@ fn a_result_has_several_ids_only_with_the_option() {
         let has_hint = report
             .lacking
             .iter()
-            .any(|reason| reason.ends_with("--several-ids"));
+            .any(|reason| reason.contains("--several-ids"));
         assert_eq!(has_hint, !is_decided);
     }
 }

@@ -89,7 +89,7 @@ pub fn require_single_ids(
         set_of(results.flat_map(|result| history.logs.further_ids.of(&result.record.digest)));
     let is_matched = missing.map(|id| further.contains(&id)).min();
     if is_matched == Some(true) && !history.has_several_ids {
-        return Err("--id-pattern matches each missing id in a record that has another id first; see --several-ids".to_owned());
+        return Err("--id-pattern matches each missing id in a record that has another id first; see --several-ids if results combine inputs, and otherwise narrow the pattern".to_owned());
     }
     Ok(())
 }

@@ -1,7 +1,13 @@
 //! Turns the outcome of the user's own check into a finding, or into a reason for no verdict.
 
+use trialog_sim_base::clock::SECOND;
+
 use super::{Cause, Ending, Evidence, Finding, workers};
+use crate::history::History;
 use crate::report::counted;
+
+/// An input that is younger than this when the check ends may still be on its way.
+const PROCESSING_TIME: u64 = 10 * SECOND;
 
 /// The last run of `--check-command`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,7 +26,7 @@ pub enum CheckOutcome {
 }
 
 impl CheckOutcome {
-    /// The finding, if there is one.
+    /// The finding, if there is one. The check has ended at `ended_at`.
     ///
     /// # Errors
     /// The reason for which the check has decided nothing.
@@ -28,16 +34,21 @@ impl CheckOutcome {
         &self,
         evidence: &Evidence<'_>,
         ending: Ending,
+        ended_at: u64,
     ) -> Result<Option<Finding>, String> {
         let has_work_left = ending == Ending::Slow
             || (ending == Ending::Exited && workers::uncommitted(evidence) > 0);
         match self {
-            CheckOutcome::Passed => Ok(None),
+            CheckOutcome::Passed => require_input_ids(evidence.history).map(|()| None),
             CheckOutcome::Undecided(reason) => Err(reason.clone()),
             CheckOutcome::Failed { .. } if has_work_left => {
                 Err("--check-command failed while the application still had work left".to_owned())
             }
+            CheckOutcome::Failed { .. } if has_recent_input(evidence, ended_at) => Err(
+                "--check-command failed while the application still wrote to --input; let --feed write it, or see --wait".to_owned(),
+            ),
             CheckOutcome::Failed { runs, output } => {
+                require_input_ids(evidence.history)?;
                 let message = format!(
                     "--check-command did not pass in {} after the faults",
                     counted(*runs, "run")
@@ -52,4 +63,39 @@ impl CheckOutcome {
             }
         }
     }
+}
+
+/// A check that lacks ids can accept a loss, or reject a correct count.
+fn require_input_ids(history: &History) -> Result<(), String> {
+    let Some(topic) = &history.logs.id_texts.input else {
+        return Ok(());
+    };
+    if history.logs.inputs(topic).next().is_none() {
+        return Err(format!(
+            "--check-command got no id, because {topic} has no records; --feed writes some once the application fetches from it"
+        ));
+    }
+    let inputs = history.logs.inputs(topic);
+    match inputs
+        .filter(|input| input.record.digest.id.is_none())
+        .count()
+    {
+        0 => Ok(()),
+        count => Err(format!(
+            "--check-command got no id for {} of {topic}; see --match and --id-pattern",
+            counted(count as u64, "record")
+        )),
+    }
+}
+
+/// An application that keeps writing its own input is always behind the ids that the check gets.
+fn has_recent_input(evidence: &Evidence<'_>, ended_at: u64) -> bool {
+    let logs = &evidence.history.logs;
+    let since = ended_at
+        .saturating_sub(PROCESSING_TIME)
+        .max(evidence.cutoff);
+    let topic = logs.id_texts.input.iter();
+    topic
+        .flat_map(|topic| logs.inputs(topic))
+        .any(|input| !input.record.is_fed && input.record.at > since)
 }

@@ -11,7 +11,7 @@ def copy(group: str, source: str, target: str, commits_first: bool) -> None:
     for batch in orders.batches():
         if commits_first:
             orders.commit()
-            time.sleep(0.4)
+            time.sleep(2)
         for record in batch:
             output.produce(target, key=record.key(), value=record.value())
         output.flush()
