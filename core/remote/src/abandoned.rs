@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use trialog_base::decision;
 use trialog_base::decision::Subject;
+use trialog_base::invariant;
 use trialog_wire::ids::{LogId, Offset, Uuid};
 
 use crate::catalog::Catalog;
@@ -91,6 +92,13 @@ fn delete(
     let view = ctx.view(log).filter(|_| found.iter().all(is_listed))?;
     let remote = catalog.of(&view)?;
     let key = (view.topic_id, view.partition);
+    invariant!(
+        ctx.cx.mutants,
+        !found.is_empty() && found.iter().all(|other| other.id != id),
+        "{}-{}: deleting the unfinished upload {id} without another copy of its records",
+        remote.topic,
+        key.1
+    );
     decision!(
         ctx.cx.out,
         Subject::partition(&remote.topic, key.1),

@@ -4,10 +4,12 @@
 //! stays true: it is below a log start, its topic is deleted, or it is `abandoned`. A step that
 //! fails is repeated at the next periodic check.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use trialog_base::decision;
 use trialog_base::decision::Subject;
+use trialog_base::invariant;
 use trialog_base::mutate;
 use trialog_base::object::ObjectOp;
 use trialog_base::time::Instant;
@@ -38,9 +40,24 @@ enum Stage {
     ReadingMarker,
 }
 
+/// What the catalog had about a segment when it was queued. Later records cannot change this copy,
+/// so no record can violate the assertion about it.
+#[derive(Clone, Copy, Debug)]
+struct Queued {
+    state: State,
+    since: Instant,
+}
+
+impl Queued {
+    /// Whether its deletion is committed, and no write of its objects can still arrive.
+    fn is_deletable(self, now: Instant, timeout: Duration) -> bool {
+        self.state == State::DeleteStarted && self.since + timeout * DELAY_TIMEOUTS <= now
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct Deletions {
-    queued: BTreeSet<(PartitionKey, Uuid)>,
+    queued: BTreeMap<(PartitionKey, Uuid), Queued>,
     running: BTreeMap<(PartitionKey, Uuid), (Ticket, Stage)>,
     backoff: Backoff,
     /// No deletion starts before this time.
@@ -63,6 +80,15 @@ impl Deletions {
             segment.last_epoch() <= epoch && segment.end <= view.durable_start
         });
         for segment in obsolete.iter().filter_map(|id| remote.segment(*id)) {
+            invariant!(
+                ctx.cx.mutants,
+                segment.end <= view.durable_start,
+                "{}-{}: deleting the remote offsets below {}, but the durable log start is {}",
+                view.topic,
+                view.partition,
+                segment.end,
+                view.durable_start
+            );
             decision!(
                 ctx.cx.out,
                 Subject::records(view.topic, view.partition, segment.start..segment.end),
@@ -91,6 +117,13 @@ impl Deletions {
                 .find(metadata_topic, PartitionIndex(remote.shard as i32));
             if partition.is_some_and(|partition| partition.leads()) {
                 mutate!(ctx.cx.mutants, Mutant::KeepObjectsOfDeletedTopic => return);
+                invariant!(
+                    ctx.cx.mutants,
+                    ctx.logs.image.topics.by_id(key.0).is_none(),
+                    "{}-{}: deleting all remote segments of a topic that exists",
+                    remote.topic,
+                    key.1
+                );
                 self.delete(ctx, key, remote, &select(remote, |_| true));
             }
         } else if self.removed_topics.contains(&key.0) {
@@ -128,7 +161,9 @@ impl Deletions {
                 && self.queued.len() < BACKLOG_MAX
                 && !self.running.contains_key(&(key, segment.id))
             {
-                self.queued.insert((key, segment.id));
+                let (state, since) = (segment.state, segment.since);
+                self.queued
+                    .insert((key, segment.id), Queued { state, since });
             }
         }
     }
@@ -174,11 +209,18 @@ impl Deletions {
                 .remote_log_manager_expiration_thread_pool_size() as usize
             && ctx.may_delete()
             && ctx.has_reached(self.retry_at)
-            && let Some((key, id)) = self.queued.pop_first()
+            && let Some(((key, id), queued)) = self.queued.pop_first()
         {
             if let Some(remote) = catalog.logs.get(&key)
                 && let Some(segment) = remote.segment(id)
             {
+                invariant!(
+                    ctx.cx.mutants,
+                    queued.is_deletable(ctx.now(), ctx.timeout()),
+                    "{}-{}: deleting the objects of remote segment {id}, which is {queued:?}",
+                    remote.topic,
+                    key.1
+                );
                 let names = ObjectNames::new(&remote.topic, key, segment);
                 decision!(
                     ctx.cx.out,
@@ -205,4 +247,22 @@ fn select(remote: &RemoteLog, mut is_obsolete: impl FnMut(&Segment) -> bool) -> 
         .segments()
         .filter(|segment| segment.state != State::DeleteStarted && is_obsolete(segment));
     obsolete.map(|segment| segment.id).take(BATCH_MAX).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn objects_are_deletable_only_after_the_record_and_the_late_writes() {
+        let (since, timeout) = (Instant(5), Duration::from_secs(1));
+        let is_deletable = |state, waited_ms| {
+            let now = since + Duration::from_millis(waited_ms);
+            Queued { state, since }.is_deletable(now, timeout)
+        };
+        assert!(is_deletable(State::DeleteStarted, 4000));
+        assert!(!is_deletable(State::DeleteStarted, 3999));
+        assert!(!is_deletable(State::CopyFinished, 4000));
+        assert!(!is_deletable(State::CopyStarted, 4000));
+    }
 }

@@ -690,6 +690,9 @@ impl Directory {
                 None => {}
             }
         }
+        if result.is_ok() && !entries.is_empty() {
+            self.writeback.on_journaled(self.journal.last_round());
+        }
         self.writeback
             .on_round(cx, io, logs, self.root.dir, &entries);
     }

@@ -43,6 +43,25 @@ pub struct Writeback {
     round: Lsn,
     /// The version of the recovery points that the cycle has requested.
     checkpoint: u64,
+    unsynced: UnsyncedRounds,
+}
+
+/// The oldest rounds whose batches may be only in the journal. They serve only to assert that a
+/// file is free before its reuse, so they do not derive from the cycle's choice of files.
+#[derive(Clone, Copy, Debug, Default)]
+struct UnsyncedRounds {
+    /// Among the entries of `remaining` and of the group that is being synced.
+    in_cycle: Option<Lsn>,
+    /// Among the entries of `dirty`.
+    after_cycle: Option<Lsn>,
+}
+
+impl UnsyncedRounds {
+    /// The last round up to `limit` that recovery no longer needs.
+    fn last_synced(self, limit: Lsn) -> Lsn {
+        let oldest = self.in_cycle.or(self.after_cycle);
+        oldest.map_or(limit, |oldest| limit.min(Lsn(oldest.0 - 1)))
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -91,6 +110,11 @@ impl Writeback {
         fill_due(cx, io, logs, &mut self.sweep);
     }
 
+    /// Notes that a round with entries is durable.
+    pub(super) fn on_journaled(&mut self, round: Lsn) {
+        self.unsynced.after_cycle.get_or_insert(round);
+    }
+
     pub fn on_tick(&mut self) {
         self.is_tick_set = false;
         if let Phase::Filling { allowance, .. } = &mut self.phase {
@@ -128,6 +152,7 @@ impl Writeback {
                     let dirty = std::mem::take(&mut self.dirty);
                     self.remaining = dirty.iter().map(|(id, end)| (*id, *end)).collect();
                     self.remaining.reverse();
+                    self.unsynced.in_cycle = self.unsynced.after_cycle.take();
                     Phase::Filling {
                         end: self.sweep.end(),
                         allowance: TICK_LOGS,
@@ -159,6 +184,7 @@ impl Writeback {
                     if !sync_logs(cx, io, logs, dir, group, &mut self.remaining) {
                         return;
                     }
+                    self.unsynced.in_cycle = None;
                     io.volumes[dir].commit_path.on_written_back(cx.now.mono);
                     if self.files == 0 {
                         Phase::Idle
@@ -183,7 +209,8 @@ impl Writeback {
                         "{}: freeing journal files before the recovery points are durable",
                         io.path(dir)
                     );
-                    journal.files.recycle(cx, io, self.files, self.round);
+                    let synced = self.unsynced.last_synced(self.round);
+                    journal.files.recycle(cx, io, self.files, synced);
                     Phase::Idle
                 }
                 Phase::Marking(_) => return,
@@ -265,5 +292,26 @@ fn sync_logs(
             let log = logs.get_mut(id).filter(|log| log.dir() == dir);
             group.extend(log.map(|log| (id, log.write_back(cx, io, end))));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_round_is_needed_until_a_cycle_has_synced_its_logs() {
+        let last_synced = |in_cycle: Option<u64>, after_cycle: Option<u64>| {
+            let rounds = UnsyncedRounds {
+                in_cycle: in_cycle.map(Lsn),
+                after_cycle: after_cycle.map(Lsn),
+            };
+            rounds.last_synced(Lsn(9)).0
+        };
+        assert_eq!(last_synced(Some(3), Some(10)), 2);
+        assert_eq!(last_synced(None, Some(12)), 9);
+        assert_eq!(last_synced(None, None), 9);
+        // A cycle that has missed the entries of round 7 must not free its file.
+        assert_eq!(last_synced(None, Some(7)), 6);
     }
 }

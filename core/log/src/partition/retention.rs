@@ -268,6 +268,13 @@ pub fn delete_oldest(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, reason: 
             data.identity.name()
         );
     }
+    invariant!(
+        cx.mutants,
+        DurableLog::of(data).is_deleted_below(next) || can_expire(&data.config),
+        "{}: deleting the offsets below {next} from a log that starts at {} and retains everything",
+        data.identity.name(),
+        data.log_start()
+    );
     data.offsets.start = data.offsets.start.max(next);
     // The result of the segment's last read may still be on its way to a consumer, for which a tiered log keeps these records.
     data.aborted
@@ -309,6 +316,12 @@ pub fn delete_oldest(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, reason: 
     data.run(cx, io, stages, LogPlan::SegmentRemoved);
 }
 
+/// Whether any local segment of a topic may go before its records are deleted.
+fn can_expire(config: &LogConfig) -> bool {
+    let has_limit = config.retention_ms >= 0 || config.retention_bytes >= 0;
+    config.tiering.is_some() || (config.delete && has_limit)
+}
+
 pub fn unlink_deleted(cx: &mut Cx<'_>, io: &mut Io, data: &Contents, base: Offset) {
     let unlink = data
         .folder()
@@ -326,4 +339,23 @@ fn deleted_names(base: Offset) -> impl Iterator<Item = (Name, Name)> {
             let deleted = name(format!("{live}.deleted"));
             (live, deleted)
         })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_topic_with_a_limit_and_the_delete_policy_expires() {
+        let expires = |delete, retention_ms, retention_bytes| {
+            can_expire(&LogConfig {
+                delete,
+                retention_ms,
+                retention_bytes,
+                ..LogConfig::default()
+            })
+        };
+        assert!(expires(true, 0, -1) && expires(true, -1, 0));
+        assert!(!expires(true, -1, i64::MIN) && !expires(false, 0, 0));
+    }
 }
