@@ -148,7 +148,9 @@ impl Delivery {
             [
                 (
                     range.first_offset,
-                    range.last_offset.min(self.processed_below - 1),
+                    range
+                        .last_offset
+                        .min(self.processed_below.saturating_sub(1)),
                     ACCEPT,
                 ),
                 (
@@ -307,7 +309,7 @@ impl State {
             }
         }
         self.empty_fetches = if deliveries.is_empty() {
-            self.empty_fetches + 1
+            self.empty_fetches.saturating_add(1)
         } else {
             0
         };

@@ -86,7 +86,9 @@ fn grow_topic(client: &mut Client, args: &Args, name: &Str) -> Result<(), Failur
         if count == args.partitions {
             return Ok(());
         }
-        count = args.partitions.min(count + PARTITIONS_PER_REQUEST);
+        count = args
+            .partitions
+            .min(count.saturating_add(PARTITIONS_PER_REQUEST));
         admin::add_partitions(client, name, count)?;
     }
 }

@@ -95,7 +95,7 @@ fn files_of_voter(config: &Config, dir: &LogDir, log: &Listing) -> Option<Vec<Fo
 fn log_end(log: &Listing, proven_end: Offset) -> Option<(LeaderEpoch, Offset)> {
     let epochs = Epochs::decode(&read(&log.path.join(LEADER_EPOCHS)).ok()?)?;
     let snapshot = log.snapshots().pop().map(|id| (id.epoch, id.end));
-    let (mut epoch, mut end) = (epochs.at(Offset(proven_end.0 - 1)), proven_end);
+    let (mut epoch, mut end) = (epochs.at(proven_end.previous()), proven_end);
     for base in log.offsets(LOG) {
         let mut segment = Segment::open(&log.file(base, LOG)).ok()?;
         while let Some(item) = segment.next_item().ok()? {

@@ -36,7 +36,7 @@ pub fn describe_copy(dir: &Path, copy: &MetadataCopy, warnings: &[String]) -> St
         "Metadata log: {}\nLast record:  epoch {}, offset {}, written {}\nVoters:       {voters}\nBrokers:      {}\nTopics:       {}",
         dir.join(METADATA_LOG).display(),
         copy.epoch,
-        copy.end.0 - 1,
+        copy.end.previous(),
         humantime::format_rfc3339_seconds(UNIX_EPOCH + written),
         joined(&Vec::from_iter(copy.image.brokers.keys())),
         copy.image.topics.len(),

@@ -376,9 +376,11 @@ fn nodes(responses: &Responses, probes: &Probes) -> BTreeMap<i32, Node> {
         let Some(node) = nodes.get_mut(&replica.replica_id) else {
             continue;
         };
-        let lag = leader.log_end_offset - replica.log_end_offset;
+        let lag = leader.log_end_offset.saturating_sub(replica.log_end_offset);
         node.metadata_lag_records = Some(lag.max(0));
-        let since = |then: i64| (then >= 0).then(|| (leader.last_fetch_timestamp - then).max(0));
+        let since = |then: i64| {
+            (then >= 0).then(|| leader.last_fetch_timestamp.saturating_sub(then).max(0))
+        };
         node.metadata_lag_ms = since(replica.last_caught_up_timestamp);
         let has_fetched_recently =
             since(replica.last_fetch_timestamp).is_some_and(|ms| ms < SILENT_MS);

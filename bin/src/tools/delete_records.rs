@@ -90,7 +90,9 @@ fn check_position(args: &Args, starts: &Offsets, ends: &Offsets) -> Result<(), F
             ));
         }
         Position::Offset(offset) => ends.iter().find(|(_, end)| offset > **end),
-        Position::Ahead(count) => ends.iter().find(|(key, end)| count > **end - starts[*key]),
+        Position::Ahead(count) => ends
+            .iter()
+            .find(|(key, end)| count > end.saturating_sub(starts[*key])),
         Position::Start | Position::End | Position::BeforeEnd(_) | Position::Time(_) => None,
     };
     match beyond_end {

@@ -161,7 +161,7 @@ impl Transaction {
             |ms: i64| humantime::format_duration(Duration::from_millis(ms.max(0).unsigned_abs()));
         let age_ms = self
             .start_time_ms
-            .map(|start| epoch_ms(SystemTime::now()) - start);
+            .map(|start| epoch_ms(SystemTime::now()).saturating_sub(start));
         let partitions = self
             .partitions
             .iter()

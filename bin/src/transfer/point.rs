@@ -62,7 +62,7 @@ pub fn describe(text: &mut Text, point: &Summary) {
         format!(
             "{partition}: offsets {} to {}",
             offsets.start,
-            offsets.end - 1
+            offsets.end.saturating_sub(1)
         )
     });
     text.list(

@@ -70,7 +70,9 @@ impl Display for Text {
 
 /// The number of offsets in the partitions of a topic.
 pub fn offset_count(partitions: &[Range<i64>]) -> String {
-    let counts = partitions.iter().map(|offsets| offsets.end - offsets.start);
+    let counts = partitions
+        .iter()
+        .map(|offsets| offsets.end.saturating_sub(offsets.start));
     counts.fold(0, i64::saturating_add).to_string()
 }
 

@@ -45,7 +45,9 @@ pub fn parse(text: &str) -> Result<i64, String> {
     let (local, offset_ms) = split_zone(text).unwrap_or((text, 0));
     match format!("@{local}").parse::<Position>() {
         // After a fraction of a second, `humantime` takes any offset for UTC.
-        Ok(Position::Time(time_ms)) if !local.contains('+') => Ok(time_ms - offset_ms),
+        Ok(Position::Time(time_ms)) if !local.contains('+') => {
+            Ok(time_ms.saturating_sub(offset_ms))
+        }
         Err(why) if parse_number(text).is_some() => Err(why.replace('@', "")),
         _ => Err("expected a time such as 2026-01-01T12:00:00Z, 1767268800000 or -15m".to_owned()),
     }

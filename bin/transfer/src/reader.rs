@@ -319,7 +319,7 @@ impl Reader {
                 .cursor
                 .advance(&block, data.high_watermark, reading.removals),
             end => Err(Stop::Truncated {
-                offset: end.min(reading.cursor.end() - 1),
+                offset: end.min(reading.cursor.end().saturating_sub(1)),
             }),
         };
         let route = self.routes.entry(partition.clone()).or_default();

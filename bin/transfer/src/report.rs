@@ -44,6 +44,19 @@ pub struct Progress {
     pub point: Option<u64>,
 }
 
+impl Progress {
+    /// Adds offsets that remain to a topic's lag. Another cluster or a backup supplies them.
+    pub(crate) fn add_lag(&mut self, topic: &str, offsets: Range<i64>) {
+        let lag = self.lag.entry(topic.to_owned()).or_default();
+        *lag = lag.saturating_add(offsets.end.saturating_sub(offsets.start).max(0));
+    }
+}
+
+/// The sum of the lags of partitions, if all are known.
+pub(crate) fn total_lag(mut lags: impl Iterator<Item = Option<i64>>) -> Option<i64> {
+    lags.try_fold(0_i64, |total, lag| Some(total.saturating_add(lag?)))
+}
+
 /// Limits the rate of an observer's reports.
 #[derive(Clone)]
 pub(crate) struct Reporter {

@@ -187,7 +187,7 @@ impl Waiting {
     pub fn add_to(self, groups: &mut Vec<Waiting>) {
         let key = |group: &Waiting| (group.reason, group.obstacle);
         match groups.binary_search_by_key(&key(&self), key) {
-            Ok(at) => groups[at].partitions += self.partitions,
+            Ok(at) => groups[at].partitions = groups[at].partitions.saturating_add(self.partitions),
             Err(at) => groups.insert(at, self),
         }
     }

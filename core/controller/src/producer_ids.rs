@@ -19,6 +19,13 @@ pub struct ProducerIdBlock {
 }
 
 impl Controller {
+    /// Whether another block fits below the greatest id.
+    #[must_use]
+    pub fn has_producer_ids(&self) -> bool {
+        let next = self.image.next_producer_id;
+        next.checked_add(PRODUCER_ID_BLOCK.into()).is_some()
+    }
+
     /// Takes the next block for the broker `broker_id`, whose epoch is `broker_epoch`.
     pub fn allocate_producer_ids(
         &mut self,

@@ -92,7 +92,7 @@ impl<M: Machine> Coordinator<M> {
             return self.serve(cx, world, index);
         }
         let committed = world.partitions.of_mut(shard.log).is_none_or(|partition| {
-            let next = Offset(shard.end.0 + 1);
+            let next = shard.end.next();
             !partition.await_acks(
                 Acks::All,
                 next,
@@ -273,7 +273,7 @@ impl<M: Machine> Coordinator<M> {
                 .store
                 .view(shard.log)
                 .map_or(shard.end, |view| view.end);
-            let last_epoch = world.store.epoch_at(shard.log, Offset(end.0 - 1));
+            let last_epoch = world.store.epoch_at(shard.log, end.previous());
             TraceEvent::Loaded {
                 partition: index,
                 last_epoch,

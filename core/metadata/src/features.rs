@@ -150,10 +150,9 @@ pub fn needed_metadata_version(name: &str, level: i16) -> i16 {
 /// Whether the contents of records differ between two levels of `metadata.version`.
 #[must_use]
 pub fn metadata_changed(one: i16, other: i16) -> bool {
-    let between = one.min(other) + 1..=one.max(other);
     METADATA_CHANGED_AT
         .iter()
-        .any(|level| between.contains(level))
+        .any(|level| one.min(other) < *level && *level <= one.max(other))
 }
 
 /// The version in which `record` is written under `metadata_version`.

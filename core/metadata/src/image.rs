@@ -441,7 +441,7 @@ impl Image {
                 }
                 partition.elr.clear();
                 partition.last_known_elr.clear();
-                partition.partition_epoch += 1;
+                partition.partition_epoch = partition.partition_epoch.saturating_add(1);
                 delta.partitions.insert((topic.id, *index));
             }
         }

@@ -3,6 +3,7 @@
 //! Owns the rules by which a PartitionChangeRecord yields a partition's next state, including its leader epoch and partition epoch.
 
 use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
 
 use trialog_base::balance::Move;
 use trialog_wire::ids::{LeaderEpoch, NodeId, Uuid};
@@ -103,8 +104,7 @@ impl Topics {
 
     /// Every topic whose name comes after `name`, by name.
     pub fn after<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a Topic> {
-        use std::ops::Bound;
-        let range = (Bound::Excluded(name), Bound::Unbounded);
+        let range = (Excluded(name), Unbounded);
         self.ids
             .range::<str, _>(range)
             .filter_map(|(_, id)| self.by_id.get(id))
@@ -118,7 +118,7 @@ impl Topics {
         let (id, index) = from.unwrap_or((Uuid::ZERO, -1));
         self.by_id.range(id..).flat_map(move |(topic_id, topic)| {
             let after = if *topic_id == id { index } else { -1 };
-            let partitions = topic.partitions.range(after + 1..);
+            let partitions = topic.partitions.range((Excluded(after), Unbounded));
             partitions.map(move |(number, partition)| (*topic_id, *number, partition))
         })
     }
@@ -260,11 +260,11 @@ impl Partition {
         // The epoch increases even if the leader is the same or there is none, so that requests of the previous epoch are fenced.
         if change.leader != NO_LEADER_CHANGE {
             self.leader = NodeId(change.leader);
-            self.leader_epoch = LeaderEpoch(self.leader_epoch.0 + 1);
+            self.leader_epoch = LeaderEpoch(self.leader_epoch.0.saturating_add(1));
         }
         if change.leader_recovery_state != NO_RECOVERY_CHANGE {
             self.leader_recovery_state = change.leader_recovery_state;
         }
-        self.partition_epoch += 1;
+        self.partition_epoch = self.partition_epoch.saturating_add(1);
     }
 }

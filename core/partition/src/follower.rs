@@ -691,7 +691,7 @@ impl Followers {
         let may_have_diverged = view.end == Offset(data.log_start_offset)
             && view.log_start < view.end
             && partition.high_watermark() < view.end
-            && store.epoch_at(log, Offset(view.end.0 - 1)) != replica.epoch;
+            && store.epoch_at(log, view.end.previous()) != replica.epoch;
         mutate!(cx.mutants, Mutant::KeepDivergedBelowStart => let may_have_diverged = false);
         if may_have_diverged {
             return self.request_offset(cx, partition, replica, Bound::LastDeleted);
@@ -852,7 +852,7 @@ fn follow_start(cx: &mut Cx, store: &mut LogStore, partition: &Partition, start:
     {
         store.note_high_watermark(log, committed);
         mutate!(cx.mutants, Mutant::DeleteBeyondLeaderStart
-            => let start = committed.min(Offset(start.0 + 1)));
+            => let start = committed.min(start.next()));
         // If the store rejects this, the next fetch tries again.
         let _ = store.delete_records(cx, log, start);
     }

@@ -10,6 +10,7 @@ mod strays;
 mod vanished;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound::{Excluded, Unbounded};
 use std::ops::Range;
 
 use trialog_base::config::tiering::{self, Tiering};
@@ -223,7 +224,8 @@ impl Replicas {
         while let Some(mut entry) = self.configured.first_entry() {
             let (id, after) = (*entry.key(), *entry.get());
             let topic = image.topics.by_id(id);
-            let next = topic.and_then(|topic| topic.partitions.range(after + 1..).next());
+            let next =
+                topic.and_then(|topic| topic.partitions.range((Excluded(after), Unbounded)).next());
             mutate!(mutants, Mutant::ConfigureFirstPartitionAlone
                 if next.is_some_and(|(index, _)| *index != 0)
                 => let next = None);

@@ -57,7 +57,7 @@ pub(super) struct LogEnd {
 
 impl LogEnd {
     pub fn of(store: &LogStore, log: LogId, end: Offset) -> LogEnd {
-        let epoch = store.epoch_at(log, Offset(end.0 - 1));
+        let epoch = store.epoch_at(log, end.previous());
         LogEnd {
             epoch: (epoch != LeaderEpoch::NONE).then_some(epoch),
             offset: end,

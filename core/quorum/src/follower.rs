@@ -529,7 +529,7 @@ impl Quorum {
     /// records.
     fn is_of_epoch<L: MetadataLog>(&self, store: &L, end: Offset) -> bool {
         let epoch = self.state.epoch();
-        let former = LeaderEpoch(epoch.0 - 1);
+        let former = LeaderEpoch(epoch.0.saturating_sub(1));
         let begin = self.log.id().map(|log| store.epoch_end(log, former).1);
         self.last_written_epoch(store) == epoch && begin.is_some_and(|begin| end > begin)
     }

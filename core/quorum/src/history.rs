@@ -44,7 +44,7 @@ impl VoterHistory {
         history.base.kraft_version = head.kraft_version;
         if let Some(record) = &head.voters {
             history.base.voters = record.into();
-            history.base.offset = (id != SnapshotId::BOOTSTRAP).then(|| Offset(id.end.0 - 1));
+            history.base.offset = (id != SnapshotId::BOOTSTRAP).then(|| id.end.previous());
         }
         history
     }

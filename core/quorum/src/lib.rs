@@ -546,7 +546,7 @@ impl Quorum {
     ) -> Offset {
         let batch = ValidBatch::trusted(bytes).expect("a batch that was just encoded is valid");
         let base = self.log.end();
-        let expected = Offset(base.0 + i64::from(batch.header.last_offset_delta));
+        let expected = base.plus(i64::from(batch.header.last_offset_delta));
         // The caller has not seen `Resigned` yet. Nothing is written, and the offset is never reported as committed.
         let Some(log) = self.log.id().filter(|_| self.is_leading()) else {
             return expected;

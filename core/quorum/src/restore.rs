@@ -133,7 +133,7 @@ impl Quorum {
                     // These records are not committed: the first leader appends them.
                     self.bootstrap.extend(records);
                 } else if !records.is_empty() {
-                    let last = Offset(id.end.0 - 1);
+                    let last = id.end.previous();
                     self.applier.emit(QuorumEvent::Loaded {
                         last,
                         epoch: id.epoch,

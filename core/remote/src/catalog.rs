@@ -134,7 +134,7 @@ impl RemoteLog {
     /// Two logs with the same epoch at an offset are equal up to there.
     pub fn equivalents(&self, segment: &Segment, offset: Offset) -> impl Iterator<Item = &Segment> {
         self.covering(offset).filter(move |other| {
-            let last = Offset(other.end.min(segment.end).0 - 1);
+            let last = other.end.min(segment.end).previous();
             other.is_finished() && other.epoch_at(last) == segment.epoch_at(last)
         })
     }

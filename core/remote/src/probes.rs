@@ -114,7 +114,7 @@ pub fn fill_gap(
     remote.find(epochs, gap).is_none().then_some(())?;
     let end = store.closed_segment(log, gap)?.offsets.end;
     // A copy of the segment's last record, or of a later one, shows that all its records are stable.
-    let later = Offset(end.0 - 1)..view.end;
+    let later = end.previous()..view.end;
     remote
         .copies(epochs, later, view.end, ctx.cx.mutants)
         .next()?;

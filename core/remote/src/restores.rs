@@ -104,7 +104,7 @@ fn candidate<'a>(
         .view(log)
         .filter(|view| view.end < start && view.config.tiering.is_some())?;
     let current = ctx.logs.partitions.of(log)?.assignment().leader_epoch;
-    let last = Offset(start.0 - 1);
+    let last = start.previous();
     let fits = |segment: &&Segment| {
         segment.is_finished()
             && segment.last_epoch() <= current

@@ -67,7 +67,7 @@ impl Segment {
     }
 
     pub fn last_epoch(&self) -> LeaderEpoch {
-        self.epoch_at(Offset(self.end.0 - 1))
+        self.epoch_at(self.end.previous())
     }
 
     /// The first offset from `from` on at which the segment ends, or belongs to another history than `local`, as after an unclean election.

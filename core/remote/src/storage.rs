@@ -403,7 +403,7 @@ impl Work {
             // After damage to its checkpoint, the log may start below records that have no copy.
             let has_copy =
                 |offset| remote.is_some_and(|remote| remote.find(epochs, offset).is_some());
-            let is_copied = |end: &Offset| *end > view.start || has_copy(Offset(end.0 - 1));
+            let is_copied = |end: &Offset| *end > view.start || has_copy(end.previous());
             let end = end
                 .filter(|end| *end > view.log_start && is_copied(end))
                 .unwrap_or_default();

@@ -265,6 +265,6 @@ fn source(ctx: &Context, log: LogId, end: Offset) -> Option<Source> {
         .filter(|tiering| !tiering.is_copy_disabled)?;
     Some(Source {
         leader_epoch: ctx.logs.partitions.of(log)?.assignment().leader_epoch,
-        record_epoch: ctx.logs.store.epochs(log)?.at(Offset(end.0 - 1)),
+        record_epoch: ctx.logs.store.epochs(log)?.at(end.previous()),
     })
 }

@@ -28,7 +28,7 @@ impl MetadataWriter<'_> {
     pub fn append(&mut self, cx: &mut Cx, records: &[VersionedRecord]) -> Option<Offset> {
         if records.is_empty() {
             let (committed, next) = (self.quorum.high_watermark(), self.quorum.next_offset());
-            return (self.controller.is_active() && committed < next).then(|| Offset(next.0 - 1));
+            return (self.controller.is_active() && committed < next).then(|| next.previous());
         }
         let last = self.quorum.append(cx, self.store, records);
         self.controller.appended(last, self.quorum.epoch());
@@ -130,6 +130,8 @@ impl MetadataWriter<'_> {
             true if epoch < 0 || self.controller.broker_epoch(broker) != epoch => {
                 ErrorCode::STALE_BROKER_EPOCH
             }
+            // As in Kafka. A wrapped id would be another producer's.
+            true if !self.controller.has_producer_ids() => ErrorCode::UNKNOWN_SERVER_ERROR,
             true => ErrorCode::NONE,
         };
         if error_code != ErrorCode::NONE {

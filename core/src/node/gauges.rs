@@ -429,7 +429,7 @@ fn partition_after<'a>(
     let topics = &node.image().topics;
     topics
         .by_name(name)
-        .and_then(|topic| first_from(topic, index + 1))
+        .and_then(|topic| first_from(topic, index.checked_add(1)?))
         .or_else(|| topics.after(name).find_map(|topic| first_from(topic, 0)))
 }
 

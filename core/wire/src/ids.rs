@@ -107,11 +107,33 @@ impl ProducerId {
     pub const NONE: ProducerId = ProducerId(-1);
 }
 
+/// Clients, peers and files supply offsets, so the arithmetic saturates. No record has the least or
+/// the greatest offset, and a result at either limit fails the range check that follows.
 impl Offset {
     /// The next offset.
     #[must_use]
     pub const fn next(self) -> Offset {
-        Offset(self.0 + 1)
+        self.plus(1)
+    }
+
+    /// The previous offset.
+    #[must_use]
+    pub const fn previous(self) -> Offset {
+        self.plus(-1)
+    }
+
+    /// The offset that is `delta` later.
+    #[must_use]
+    #[inline]
+    pub const fn plus(self, delta: i64) -> Offset {
+        Offset(self.0.saturating_add(delta))
+    }
+
+    /// The number of offsets from `earlier` to here; negative if `earlier` is later.
+    #[must_use]
+    #[inline]
+    pub const fn since(self, earlier: Offset) -> i64 {
+        self.0.saturating_sub(earlier.0)
     }
 }
 

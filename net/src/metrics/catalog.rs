@@ -669,7 +669,7 @@ impl Snapshot {
         gauge(
             "kafka_cluster_partition_laststableoffsetlag",
             "Committed offsets that an open transaction hides from read_committed consumers.",
-            |leader| leader.high_watermark.0 - leader.last_stable.0,
+            |leader| leader.high_watermark.since(leader.last_stable),
         )?;
         gauge(
             "trialog_partition_blocked_offset",

@@ -187,7 +187,8 @@ impl Observer for SharedCounters {
                 *self.lock().limit_rejections.entry(property).or_default() += 1
             }
             Event::Share(ShareEvent::Records(step, records)) => {
-                self.lock().share_records[*step as usize] += records
+                let count = &mut self.lock().share_records[*step as usize];
+                *count = count.wrapping_add(*records);
             }
             Event::Share(ShareEvent::DeadLettersBlocked { .. }) => {
                 self.lock().dead_letter_failures += 1
@@ -295,7 +296,8 @@ impl Traffic {
         self.succeeded += other.succeeded;
         self.failed += other.failed;
         self.bytes += other.bytes;
-        self.records += other.records;
+        // An import states its record count, and Prometheus takes a wrap for a restart.
+        self.records = self.records.wrapping_add(other.records);
     }
 }
 

@@ -98,7 +98,10 @@ impl Http {
         }
         let url = parse_url(url).map_err(|why| Permanent(why.into()))?;
         // It leaves time for a second address if the first is silent.
-        let deadline = 2 * self.connect_timeout + self.read_timeout;
+        let deadline = self
+            .connect_timeout
+            .saturating_mul(2)
+            .saturating_add(self.read_timeout);
         let run = || {
             let mut builder = tokio::runtime::Builder::new_current_thread();
             let runtime = builder

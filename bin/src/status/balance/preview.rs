@@ -46,7 +46,9 @@ pub(super) fn would_move(observed: &Observed, settings: &Settings) -> Vec<WouldM
         let queued = groups.find(|each| each.reason == reason && each.obstacle == Obstacle::Queued);
         WouldMove {
             reason: reason.name(),
-            partitions: listed.count() + queued.map_or(0, |group| group.partitions),
+            partitions: listed
+                .count()
+                .saturating_add(queued.map_or(0, |group| group.partitions)),
         }
     });
     counts.filter(|moves| moves.partitions > 0).collect()

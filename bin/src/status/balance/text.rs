@@ -27,7 +27,7 @@ impl Balance {
     fn state_lines(&self) -> Vec<String> {
         let mut lines = vec![self.headline()];
         if let Some(until_ms) = self.paused_until_ms {
-            let remaining = duration(until_ms - self.now_ms);
+            let remaining = duration(until_ms.saturating_sub(self.now_ms));
             lines.push(format!("It is paused for another {remaining}."));
         }
         for (label, ids) in [
@@ -49,7 +49,11 @@ impl Balance {
         if self.enabled.is_empty() {
             return "Self-healing is off.".to_owned();
         }
-        let waiting: usize = self.waiting.iter().map(|group| group.partitions).sum();
+        let waiting: usize = self
+            .waiting
+            .iter()
+            .map(|group| group.partitions)
+            .fold(0, usize::saturating_add);
         format!(
             "Self-healing is on for {}: {} running, {waiting} waiting.",
             self.enabled.join(" and "),

@@ -62,7 +62,8 @@ impl Cursor {
     /// Where the next fetch starts. It repeats the last batch until that has been compared.
     #[must_use]
     pub fn fetch_offset(&self) -> i64 {
-        self.position - i64::from(self.last.is_some() && !self.is_compared)
+        let is_repeated = self.last.is_some() && !self.is_compared;
+        self.position.saturating_sub(is_repeated.into())
     }
 
     /// The `last_fetched_epoch` of that fetch, with which a leader detects a truncation itself.
@@ -164,7 +165,7 @@ impl Cursor {
             let is_new = header.next_offset().0 > offset;
             let is_plausible = header.base_offset.0 >= 0
                 && (0..i32::MAX).contains(&header.last_offset_delta)
-                && header.next_offset().0 - next.end <= GAP_MAX
+                && header.next_offset().0.saturating_sub(next.end) <= GAP_MAX
                 && (is_new || range.is_empty());
             if !is_plausible || !batch.crc_holds() {
                 return Err(Stop::Corrupt { offset });
@@ -184,7 +185,7 @@ impl Cursor {
             next.pass(&batch);
         }
         // A partition without records still has offsets.
-        if next.position == high_watermark && high_watermark - next.end <= GAP_MAX {
+        if next.position == high_watermark && high_watermark.saturating_sub(next.end) <= GAP_MAX {
             next.end = high_watermark;
         }
         let run = (next.end > self.end).then(|| Run {

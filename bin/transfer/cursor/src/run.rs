@@ -107,7 +107,7 @@ impl Imports {
     fn push(&mut self, header: &BatchHeader, records: &[u8]) {
         assert_eq!(header.base_offset.0, self.end, "an import has no gap");
         let next = header.next_offset().0;
-        if self.batches == BATCHES_MAX || next - self.block_start > OFFSETS_MAX {
+        if self.batches == BATCHES_MAX || next.saturating_sub(self.block_start) > OFFSETS_MAX {
             self.complete_block();
         }
         let start = self.block.len();
@@ -146,7 +146,7 @@ impl Imports {
 
     fn fill_to(&mut self, offset: i64) {
         while self.end < offset {
-            let offsets = i32::try_from(offset - self.end).unwrap_or(i32::MAX);
+            let offsets = i32::try_from(offset.saturating_sub(self.end)).unwrap_or(i32::MAX);
             let header = BatchHeader {
                 base_offset: Offset(self.end),
                 length: (HEADER_LEN - LOG_OVERHEAD) as i32,

@@ -33,7 +33,7 @@ impl fmt::Display for Stop {
             Stop::Overtaken { from, to } => write!(
                 f,
                 "the source deleted offsets {from} to {} before they were copied",
-                to - 1
+                to.saturating_sub(1)
             ),
             Stop::Compacted { offset } => write!(
                 f,

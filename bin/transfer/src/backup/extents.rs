@@ -46,7 +46,7 @@ impl fmt::Display for Damage {
             f,
             "the backup lacks offsets {} to {} of {topic}-{partition}: {cause}",
             offsets.start,
-            offsets.end - 1
+            offsets.end.saturating_sub(1)
         )
     }
 }
@@ -189,8 +189,7 @@ impl Extents {
             is_damaged,
         } in self.requested.values()
         {
-            *progress.lag.entry(partition.topic.to_string()).or_default() +=
-                offsets.end - offsets.start;
+            progress.add_lag(&partition.topic, offsets.start..offsets.end);
             progress
                 .stopped
                 .extend(is_damaged.then(|| partition.topic.to_string()));

@@ -165,11 +165,25 @@ pub trait Document: Serialize + DeserializeOwned {
             .and_then(|decoder| decoder.take(OBJECT_BYTES_MAX).read_to_end(&mut json))
             .and_then(|_| Ok(serde_json::from_slice(&json)?))
             .map_err(|error| format!("is damaged: {error}"))
+            .and_then(Self::checked)
+    }
+
+    /// Rejects the values that no backup writes.
+    fn checked(self) -> Result<Self, String> {
+        Ok(self)
     }
 }
 
 impl Document for Point {
     const FOLDER: &str = "points";
+
+    /// A backup continues both counters, which must never repeat a value.
+    fn checked(self) -> Result<Point, String> {
+        if self.number.max(self.histories) > u64::MAX / 2 {
+            return Err("is damaged: a counter is out of range".to_owned());
+        }
+        Ok(self)
+    }
 }
 
 impl Document for Index {

@@ -45,7 +45,7 @@ impl Goals {
         let covers_ms = newest_first.find(|goal| goal.is_reached(point))?.time_ms;
         let is_safe = |goal: &Goal| {
             goal.time_ms <= covers_ms
-                && (covers_ms - goal.time_ms >= MARKER_DELAY_MAX_MS
+                && (covers_ms.saturating_sub(goal.time_ms) >= MARKER_DELAY_MAX_MS
                     || goal.open_transaction(point).is_none())
         };
         if let Some(index) = self.open.iter().rposition(is_safe)

@@ -82,14 +82,14 @@ impl Histories {
                 && saved.successor.is_none()
                 && history
                     .covers_ms
-                    .is_some_and(|ms| ms - history.started_ms >= age_ms)
+                    .is_some_and(|ms| ms.saturating_sub(history.started_ms) >= age_ms)
                 && history.bytes > history.initial_bytes
         }));
         let total = |size: fn(&History) -> u64| {
             changed
                 .iter()
                 .map(|(_, _, saved)| size(&saved.history))
-                .sum::<u64>()
+                .fold(0, u64::saturating_add)
         };
         if total(|history| history.bytes) / 2 <= total(|history| history.initial_bytes) {
             return;
@@ -132,7 +132,7 @@ impl Histories {
     pub fn on_run(&mut self, partition: &TopicPartition, role: Role, run: &Run) -> HistoryId {
         let saved = self.partition(partition);
         let history = saved.history(role).expect("it was read");
-        history.bytes += run.batches.len() as u64;
+        history.bytes = history.bytes.saturating_add(run.batches.len() as u64);
         let id = history.id;
         let end = saved.history.cursor.end();
         if let Some(next) = saved
@@ -154,7 +154,8 @@ impl Histories {
                 history.cursor.skip_to(to);
                 if role == Role::Current && !is_new {
                     saved.hole = Some(from..to);
-                    self.skipped_offsets += to - from;
+                    self.skipped_offsets =
+                        self.skipped_offsets.saturating_add(to.saturating_sub(from));
                     self.reporter
                         .warn(&format!("the backup of {partition} has a hole: {stop}"));
                 }
@@ -198,7 +199,8 @@ impl Histories {
                     continue;
                 }
                 history.initial_bytes = history.bytes;
-                if covers_ms - history.started_ms > saved.topic.tombstone_window_ms() {
+                if covers_ms.saturating_sub(history.started_ms) > saved.topic.tombstone_window_ms()
+                {
                     self.reporter.warn(&format!("copying topic {name} took longer than its delete.retention.ms, so the backup may have keys that were deleted meanwhile"));
                 }
             }

@@ -255,8 +255,7 @@ impl<'a> Backup<'a> {
         let mut progress = self.progress.clone();
         for (name, index, saved) in point.partitions() {
             let end = self.goals.end(&topics::partition(name, index)).unwrap_or(0);
-            *progress.lag.entry(name.to_owned()).or_default() +=
-                (end - saved.history.cursor.position()).max(0);
+            progress.add_lag(name, saved.history.cursor.position()..end);
         }
         progress.stopped = self
             .histories

@@ -177,7 +177,8 @@ impl Copier {
                 cursor.skip_to(to);
                 self.writer.note_hole(partition);
                 if has_begun {
-                    self.skipped_offsets += to - from;
+                    self.skipped_offsets =
+                        self.skipped_offsets.saturating_add(to.saturating_sub(from));
                     reporter.warn(&format!("{partition} continues, although {stop}"));
                 }
             }

@@ -202,13 +202,13 @@ fn catch_up(
             let copied = topic.end(index).unwrap_or(0);
             let has_reached = topic.has_reached(index, end);
             // A source that has lost exactly one offset returns neither an error nor a batch.
-            let is_longer = (copied == end + 1 && !has_reached)
+            let is_longer = (end.checked_add(1) == Some(copied) && !has_reached)
                 .then_some((index, Stop::Truncated { offset: end }));
             if let Some(stop) = topic.import.stop.or(is_longer) {
                 return Err(stopped(name, &explain_stop(name, stop)));
             }
             is_complete &= has_reached;
-            *progress.lag.entry(name.to_owned()).or_default() += (end - copied).max(0);
+            progress.add_lag(name, copied..end);
         }
         if is_complete {
             return Ok(());

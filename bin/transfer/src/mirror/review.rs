@@ -11,7 +11,7 @@ use super::{
     RunOptions, at_source, cluster_prefix, explain_stop, require_distinct, source_name,
     source_topic,
 };
-use crate::report::Reporter;
+use crate::report::{Reporter, total_lag};
 use crate::target::imports::{self, Import, Imports};
 use crate::target::topics::{Blueprint, Purpose, await_listing};
 use crate::topics::{self, Listing, Topic};
@@ -299,7 +299,8 @@ impl<'a> Reviewer<'a> {
     fn save(&mut self, copier: &Copier, interval_ms: i64) -> Result<()> {
         let due = copier.topics.iter().filter(|(name, topic)| {
             let (saved, import) = (&self.tracked[*name].saved, &topic.import);
-            import.lag_ms - saved.lag_ms >= interval_ms.min(topic.source.tombstone_window_ms() / 4)
+            import.lag_ms.saturating_sub(saved.lag_ms)
+                >= interval_ms.min(topic.source.tombstone_window_ms() / 4)
                 || import.stop != saved.stop
                 || (&import.retention, &import.chosen) != (&saved.retention, &saved.chosen)
                 || import.accepts_gaps != saved.accepts_gaps
@@ -324,9 +325,9 @@ impl<'a> Reviewer<'a> {
                 .last_known_end(partition.index)
                 .or(is_new.then_some(0))?
                 .max(*self.starts.get(&partition)?);
-            Some((self.ends.get(&partition)? - copied).max(0))
+            Some(self.ends.get(&partition)?.saturating_sub(copied).max(0))
         });
-        lags.sum::<Option<i64>>().unwrap_or(topic.import.lag)
+        total_lag(lags).unwrap_or(topic.import.lag)
     }
 
     fn stopped(&self, copier: &Copier) -> BTreeMap<String, String> {

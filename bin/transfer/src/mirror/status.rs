@@ -6,6 +6,7 @@ use trialog_client::{Client, Offsets, Result, TopicPartition};
 use trialog_cursor::Stop;
 
 use super::{SOURCE_PREFIX, explain_stop, require_distinct, source_topic};
+use crate::report::total_lag;
 use crate::target::imports::{self, Import};
 use crate::topics::{self, Listing, Topic};
 use crate::{Selection, fetch, now_ms};
@@ -142,11 +143,7 @@ fn describe(
         stopped: problem
             .or(stop.map(|stop| explain_stop(name, stop)))
             .or_else(is_missing),
-        lag: partitions
-            .iter()
-            .map(|status| status.lag)
-            .sum::<Option<i64>>()
-            .filter(|_| existing.is_some()),
+        lag: total_lag(partitions.iter().map(|status| status.lag)).filter(|_| existing.is_some()),
         reported_lag: import.lag,
         reported_ms: import.lag_ms,
         partitions,
@@ -168,13 +165,16 @@ impl Source {
             return;
         };
         let next = copied.max(start);
-        status.lag = Some((end - next).max(0));
+        status.lag = Some(end.saturating_sub(next).max(0));
         if let Some(retention_ms) = topic.limit("retention.ms") {
             let timestamp = fetch::first_timestamp(&mut self.client, partition, next..end)
                 .ok()
                 .flatten();
-            status.expires_in_ms =
-                timestamp.map(|ms| (ms.saturating_add(retention_ms) - now_ms()).max(0));
+            status.expires_in_ms = timestamp.map(|ms| {
+                ms.saturating_add(retention_ms)
+                    .saturating_sub(now_ms())
+                    .max(0)
+            });
         }
     }
 }

@@ -56,7 +56,9 @@ pub fn verify(
         progress: Progress::default(),
     };
     for partition in &partitions {
-        *verifier.lag(partition) += ends[partition] - starts[partition];
+        verifier
+            .progress
+            .add_lag(&partition.topic, starts[partition]..ends[partition]);
     }
     for partition in &partitions {
         let name = partition.topic.as_str();
@@ -72,7 +74,9 @@ pub fn verify(
         let bounds = imports
             .get(name)
             .and_then(|_| compare_bounds(&original, &copy));
-        let remaining = *verifier.lag(partition) - (ends[partition] - starts[partition]);
+        let remaining = verifier
+            .lag(partition)
+            .saturating_sub(ends[partition].saturating_sub(starts[partition]));
         let mut verdict = verifier.compare(
             partition,
             original,
@@ -124,13 +128,13 @@ fn compare_bounds(original: &Records, copy: &Records) -> Option<String> {
         Some(format!(
             "the copy lacks offsets {} to {}",
             original.start,
-            copy.start - 1
+            copy.start.saturating_sub(1)
         ))
     } else if copy.end > original.end {
         Some(format!(
             "the source lacks offsets {} to {}",
             original.end,
-            copy.end - 1
+            copy.end.saturating_sub(1)
         ))
     } else {
         None
@@ -166,7 +170,7 @@ impl Verifier {
             start: original.start.max(copy.start).min(end),
             end,
             records: 0,
-            lag: original.end - end,
+            lag: original.end.saturating_sub(end),
             difference: None,
         };
         while verdict.difference.is_none() {
@@ -191,7 +195,7 @@ impl Verifier {
             }
             if original.bytes > 0 {
                 self.progress.bytes += std::mem::take(&mut original.bytes);
-                *self.lag(partition) = remaining + end - offset;
+                *self.lag(partition) = remaining.saturating_add(end.saturating_sub(offset));
                 if self.reporter.is_progress_due() {
                     self.reporter.progress(self.progress.clone());
                 }

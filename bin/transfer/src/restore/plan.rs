@@ -215,7 +215,7 @@ fn warn_of_ended(store: &Store, point: &Point, scope: &Scope) {
     let recent = point
         .ended
         .iter()
-        .filter(|ended| point.written_ms - ended.time_ms <= RECENT_MS);
+        .filter(|ended| point.written_ms.saturating_sub(ended.time_ms) <= RECENT_MS);
     for ended in recent {
         let is_in_scope = match scope {
             Scope::Cluster => true,

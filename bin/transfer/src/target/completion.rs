@@ -50,7 +50,7 @@ fn import_aborts(client: &mut Client, partitions: &[TopicPartition]) -> Result<u
             writer.note_hole(&partition);
             let run = Run {
                 from: cursor.end(),
-                to: cursor.end() + counts[&partition] as i64,
+                to: cursor.end().saturating_add(counts[&partition] as i64),
                 batches: Bytes::new(),
             };
             holes.insert(partition, run);

@@ -46,7 +46,7 @@ impl Writer {
             self.holes.remove(&partition);
             let end = response.base_offset;
             let tail = if response.log_start_offset < end {
-                fetch::batch_at(&mut self.client, &partition, end - 1)
+                fetch::batch_at(&mut self.client, &partition, end.saturating_sub(1))
             } else {
                 Ok(Bytes::new())
             };

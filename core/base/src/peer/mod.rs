@@ -349,7 +349,7 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
         if let Some(node) = node.filter(is_awaited) {
             self.peers
                 .entry(node)
-                .and_modify(|peer| peer.connect_failures += 1);
+                .and_modify(|peer| peer.connect_failures = peer.connect_failures.saturating_add(1));
             let cause = match error {
                 ConnectError::ConnectionRefused => PeerFailure::ConnectionRefused,
                 ConnectError::TimedOut => PeerFailure::ConnectTimeout,
@@ -548,7 +548,7 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
                     Link::CheckingVersions { .. } | Link::LoggingIn { .. }
                 )
             {
-                peer.handshake_timeouts += 1;
+                peer.handshake_timeouts = peer.handshake_timeouts.saturating_add(1);
             }
             for waiter in late {
                 self.reply(node, waiter, Err(Failure::TimedOut));
@@ -694,7 +694,7 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
                 peer: node.into(),
                 address: format!("{}:{}", peer.host, peer.port),
                 cause,
-                failures: peer.failures + 1,
+                failures: peer.failures.saturating_add(1),
             }));
         }
         let waiting = self.disconnect(cx, node, Failure::Lost);
@@ -704,7 +704,7 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
         peer.waiting = waiting;
         peer.last_failure = Some(cause);
         let backoff = BACKOFF_INITIAL * 2_u32.saturating_pow(peer.failures.min(6));
-        peer.failures += 1;
+        peer.failures = peer.failures.saturating_add(1);
         let backoff = u64::try_from(backoff.min(BACKOFF_MAX).as_nanos()).unwrap_or(u64::MAX);
         let (subject, nth) = (u64::from(node.into().0.unsigned_abs()), cx.now.mono.0);
         let jitter = cx.rng.below(backoff, Purpose::PeerPause, subject, nth);

@@ -174,7 +174,9 @@ impl Expressions {
         }
         let oldest = self.iter().map(|(_, resolved)| resolved.timestamp).min();
         // A clock that was set back must not keep new topics from the group.
-        let is_older = |than: i64| oldest.is_none_or(|oldest| !(0..than).contains(&(now - oldest)));
+        let is_older = |than: i64| {
+            oldest.is_none_or(|oldest| !(0..than).contains(&now.saturating_sub(oldest)))
+        };
         let is_due = is_older(refresh_ms) || (!self.are_topics_known && is_older(REFRESH_AFTER_MS));
         let all = self.all.iter().filter(|(_, entry)| entry.members > 0);
         let left = all.filter(|(_, entry)| is_due || entry.resolved.is_none());

@@ -128,7 +128,7 @@ impl ConsumerContext<'_, '_> {
             member: member.cloned(),
         };
         self.ctx.out.event(Event::Group(self.name.clone(), started));
-        let epoch = group.epoch + 1;
+        let epoch = group.epoch.saturating_add(1);
         let has_partition_metadata = group.has_partition_metadata;
         self.put_epoch(epoch, hash);
         if has_partition_metadata {

@@ -146,7 +146,7 @@ impl ShareContext<'_, '_> {
         let is_reused = is_new && epoch <= self.share.deleted_epoch;
         mutate!(self.ctx.mutants, Mutant::ReuseDeletedShareEpoch => let is_reused = false);
         if is_reused {
-            epoch = self.share.deleted_epoch + 1;
+            epoch = self.share.deleted_epoch.saturating_add(1);
         }
         let hash = group.map_or(0, |group| group.current_hash(self.ctx.image));
         self.put(Entry::Epoch(Some((epoch, hash))));

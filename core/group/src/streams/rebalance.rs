@@ -52,7 +52,7 @@ impl StreamsContext<'_, '_> {
             member: member.cloned(),
         };
         self.ctx.out.event(Event::Group(self.name.clone(), started));
-        metadata.epoch += 1;
+        metadata.epoch = metadata.epoch.saturating_add(1);
         self.put(Key::Group, metadata);
     }
 

@@ -111,7 +111,7 @@ impl CommitPath {
     fn end_trial_window(&mut self, now: Instant, mut trial: Trial) -> Path {
         let was_idle = now.since(self.window.start) >= 2 * trial.window;
         let rate = self.end_window(now);
-        trial.ended += 1;
+        trial.ended = trial.ended.saturating_add(1);
         trial.rate = match trial.ended {
             1 => trial.journal_rate,
             2 => rate,

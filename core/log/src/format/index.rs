@@ -182,7 +182,7 @@ impl SegmentIndex {
             .offsets
             .partition_point(|entry| i64::from(entry.0) <= relative);
         let (relative, position) = self.offsets[after.checked_sub(1)?];
-        Some((Offset(base.0 + i64::from(relative)), position))
+        Some((base.plus(i64::from(relative)), position))
     }
 
     /// An offset at or before the first record whose timestamp is at least `timestamp`.
@@ -190,13 +190,13 @@ impl SegmentIndex {
         let after = self.times.partition_point(|entry| entry.0 < timestamp);
         after
             .checked_sub(1)
-            .map_or(base, |at| Offset(base.0 + i64::from(self.times[at].1)))
+            .map_or(base, |at| base.plus(i64::from(self.times[at].1)))
     }
 
     /// The last entry of the offset index: offset and position.
     pub fn last_position(&self, base: Offset) -> Option<(Offset, u32)> {
         let (offset, position) = self.offsets.last()?;
-        Some((Offset(base.0 + i64::from(*offset)), *position))
+        Some((base.plus(i64::from(*offset)), *position))
     }
 
     /// Keeps one entry of each index for every `spacing` bytes of the segment. Returns the remaining offsets and positions.
@@ -219,8 +219,7 @@ impl SegmentIndex {
             .copied()
             .collect();
         self.times.dedup();
-        let absolute =
-            |&(offset, position): &(u32, u32)| (Offset(base.0 + i64::from(offset)), position);
+        let absolute = |&(offset, position): &(u32, u32)| (base.plus(i64::from(offset)), position);
         self.offsets.iter().map(absolute).collect()
     }
 
@@ -232,7 +231,7 @@ impl SegmentIndex {
 
     /// Forgets entries of batches that end at or above `end`.
     pub fn truncate(&mut self, base: Offset, end: Offset) {
-        let keep = |offset: u32| base.0 + i64::from(offset) < end.0;
+        let keep = |offset: u32| base.plus(i64::from(offset)) < end;
         self.offsets.retain(|entry| keep(entry.0));
         self.times.retain(|entry| keep(entry.1));
         self.bytes_since_entry = 0;

@@ -458,7 +458,7 @@ impl Contents {
     /// The index of the first segment whose index files recovery cannot trust: the one with the last record below the recovery point.
     /// It may have been active at the checkpoint, and have rolled since without being sealed.
     pub fn first_to_recover(&self, recovery_point: Offset, mutants: &mut Mutants) -> usize {
-        let last = Offset(recovery_point.0 - 1);
+        let last = recovery_point.previous();
         let index = self.segment_at(last).unwrap_or(0);
         mutate!(mutants, Mutant::TrustIndexesAtRecoveryPoint
             => let index = self.segment_at(recovery_point).unwrap_or(0));

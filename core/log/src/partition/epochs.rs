@@ -116,7 +116,7 @@ impl Epochs {
             return true;
         }
         let is_latest = Some(known) == self.latest();
-        let before = self.at(Offset(offset.0 - 1));
+        let before = self.at(offset.previous());
         let begins = self.entries.last().is_some_and(|last| last.1 == offset);
         is_latest && (epoch > known || begins && epoch >= before)
     }
@@ -141,7 +141,7 @@ impl Epochs {
             return false;
         }
         let stored = self.encode();
-        let last = Offset(start.0 - 1);
+        let last = start.previous();
         self.last_deleted = Some((self.at(last), last));
         let after = self.entries.partition_point(|entry| entry.1 <= start);
         self.entries.drain(..after - 1);

@@ -39,12 +39,12 @@ pub struct ProducedBatch {
 
 impl ProducedBatch {
     fn first_sequence(&self) -> i32 {
-        increment_sequence(self.last_sequence, -self.offset_delta)
+        increment_sequence(self.last_sequence, self.offset_delta.saturating_neg())
     }
 
     /// Offset of the batch's first record.
     pub fn base(&self) -> Offset {
-        Offset(self.last_offset.0 - i64::from(self.offset_delta))
+        self.last_offset.plus(-i64::from(self.offset_delta))
     }
 }
 
@@ -298,7 +298,7 @@ impl Producers {
         let id = header.producer_id;
         let batch = ProducedBatch {
             last_sequence: header.last_sequence(),
-            last_offset: Offset(base.0 + i64::from(header.last_offset_delta)),
+            last_offset: base.plus(i64::from(header.last_offset_delta)),
             offset_delta: header.last_offset_delta,
             timestamp: header.max_timestamp,
         };

@@ -69,7 +69,7 @@ pub fn create_file(
 /// Marks the length of the segment before the new file `base`, and makes both names durable.
 /// [`LogPlan::DirectorySynced`] follows.
 pub fn sync_name(cx: &mut Cx<'_>, io: &mut Io, data: &Contents, base: Offset) {
-    let closed = data.segment_at(Offset(base.0 - 1));
+    let closed = data.segment_at(base.previous());
     let marker = closed.map(|index| data.segments[index].length_marker());
     let mark = Vec::from_iter(marker.map(|marker| data.create_marker(io, marker.name())));
     let sync = data.folder().sync(cx.mutants);

@@ -77,7 +77,8 @@ impl LogStore {
     /// The memory that the running cleaning passes may use for their key maps.
     #[must_use]
     pub fn compaction_bytes(&self) -> u64 {
-        self.cleaner.running_passes() as u64 * self.io.config.cleaner.map_bytes
+        let passes = self.cleaner.running_passes() as u64;
+        passes.saturating_mul(self.io.config.cleaner.map_bytes)
     }
 
     /// The memory of the records that were read from the object store.

@@ -211,7 +211,7 @@ impl RemoteCache {
             return records;
         };
         let admitted = batches.iter().take_while(|(offsets, bytes)| {
-            read.admits(bytes.start - start, Offset(offsets.end.0 - 1), bytes.len())
+            read.admits(bytes.start - start, offsets.end.previous(), bytes.len())
         });
         if let Some((offsets, bytes)) = admitted.last() {
             (records.first, records.next) = (first.start, offsets.end);

@@ -131,7 +131,7 @@ pub(super) fn append(
         ));
     }
     // The log needs a segment for every 2^31 offsets of a gap.
-    if header.last_offset().0 - end.0 > 1 << 39 {
+    if header.last_offset().since(end) > 1 << 39 {
         return Err(format!(
             "the batch at offset {} is more than 2^39 offsets beyond the log end {end}",
             header.base_offset

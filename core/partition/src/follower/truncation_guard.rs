@@ -216,7 +216,7 @@ impl TruncationGuard {
         else {
             return false;
         };
-        let last = Offset(committed.0 - 1);
+        let last = committed.previous();
         let elections = self.elections.get(&partition.topic_id);
         let unclean = elections.and_then(|partitions| partitions.get(&partition.index.0)?.unclean);
         let overrides = image.config(&Resource::topic(partition.topic.clone()));
@@ -240,7 +240,7 @@ impl TruncationGuard {
         if self.reported.insert(partition.log, epoch) == Some(epoch) {
             return;
         }
-        let last = Offset(partition.high_watermark().0 - 1);
+        let last = partition.high_watermark().previous();
         cx.out
             .event(Event::Cluster(ClusterEvent::CommittedRecordsMissing {
                 topic: partition.topic.clone(),

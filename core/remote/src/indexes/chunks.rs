@@ -89,7 +89,7 @@ impl Chunks {
     /// A read has shown that the batches before `chunk` end at `offset`.
     pub fn note_start(&mut self, chunk: usize, offset: Offset) {
         if let Some(boundary) = self.boundaries.get_mut(chunk)
-            && let Ok(relative) = u32::try_from(offset.0 - self.base.0)
+            && let Ok(relative) = u32::try_from(offset.since(self.base))
         {
             boundary.from = boundary.from.min(relative);
         }
@@ -120,7 +120,7 @@ impl Chunks {
     }
 
     fn absolute(&self, relative: u32) -> Offset {
-        Offset(self.base.0 + i64::from(relative))
+        self.base.plus(i64::from(relative))
     }
 }
 

@@ -53,7 +53,7 @@ impl Acknowledgement {
         let mut next = self.first;
         self.types.chunk_by(|a, b| a == b).map(move |same| {
             let end = if self.types.len() == 1 {
-                self.last + 1
+                self.last.saturating_add(1)
             } else {
                 next + same.len() as i64
             };

@@ -335,7 +335,7 @@ fn list_offset(
         }
         EARLIEST_LOCAL => return at_record(view.start),
         LATEST_TIERED if view.copied_end > Offset(0) => {
-            return at_record(Offset(view.copied_end.0 - 1));
+            return at_record(view.copied_end.previous());
         }
         // `trialog status` learns of an outage this way.
         EARLIEST_PENDING_UPLOAD if view.config.tiering.is_some() => {

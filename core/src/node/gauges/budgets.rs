@@ -12,8 +12,8 @@ impl Node {
                 rows.push(*part);
                 continue;
             };
-            row.limit_bytes += part.limit_bytes;
-            row.used_bytes += part.used_bytes;
+            row.limit_bytes = row.limit_bytes.saturating_add(part.limit_bytes);
+            row.used_bytes = row.used_bytes.saturating_add(part.used_bytes);
             row.waiting += part.waiting;
             row.waiting_since = row
                 .waiting_since

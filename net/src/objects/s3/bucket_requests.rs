@@ -63,7 +63,7 @@ impl S3 {
             (Err(_), Some(outcome)) if outcome.is_empty => return Ok(Bytes::new()),
             (Err(error), outcome) => return Err(explain(&error, outcome)),
         };
-        let length = (response.range.end - response.range.start) as usize;
+        let length = response.range.end.saturating_sub(response.range.start) as usize;
         let mut bytes: Vec<u8> = Vec::with_capacity(length);
         let mut chunks = response.into_stream();
         while let Some(chunk) = timeout(idle_timeout, chunks.next())

@@ -121,7 +121,7 @@ fn parse<'a>(header: &BatchHeader, rest: &mut &'a [u8]) -> Option<Record<'a>> {
         .contains(&offset_delta)
         .then_some(())?;
     Some(Record {
-        offset: Offset(header.base_offset.0 + offset_delta),
+        offset: header.base_offset.plus(offset_delta),
         timestamp,
         key,
         is_tombstone: take_varint(&mut body)? == -1,

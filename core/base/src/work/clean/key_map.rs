@@ -94,7 +94,7 @@ impl KeyMap {
 
     /// Returns false if the map is full. `table` stands in for `self.table`.
     fn insert(&mut self, table: &mut Vec<u8>, hash: &Hash, offset: Offset) -> bool {
-        let Ok(stored) = u32::try_from(offset.0 - self.base.0 + 1) else {
+        let Ok(stored) = u32::try_from(offset.next().since(self.base)) else {
             return false;
         };
         if self.len >= table.len() / SLOT_BYTES / 2 {
@@ -106,7 +106,7 @@ impl KeyMap {
             let size = self
                 .next_size(slots.len())
                 .map_or(slots.len(), |_| self.slots_max);
-            let capacity = size as u64 * u64::from(self.load_factor_ppm) / 1_000_000;
+            let capacity = (size as u64).saturating_mul(self.load_factor_ppm.into()) / 1_000_000;
             if self.len >= (capacity as usize).clamp(1, slots.len() - 1) {
                 return false;
             }

@@ -80,7 +80,7 @@ impl Output {
         let (mut last, mut bytes) = (&data.segments[first], 0);
         for segment in data.segments[first..].iter().take_while(|s| s.base < end) {
             bytes += u64::from(segment.size);
-            let last_offset = Offset(data.end_of(segment.base).0 - 1);
+            let last_offset = data.end_of(segment.base).previous();
             if segment.base > base && (bytes > bytes_max || relative(base, last_offset).is_none()) {
                 break;
             }

@@ -460,7 +460,7 @@ impl Pass {
             checkpointed_high_watermark = data.checkpointed.get(CheckpointKind::HighWatermarks),
             synced = data.offsets.synced,
             last_segment_age_ms = data
-                .segment_at(Offset(mapped.end.0 - 1))
+                .segment_at(mapped.end.previous())
                 .and_then(|index| data.segments[index].largest_timestamp())
                 .map(|ms| cx.now.wall.0.saturating_sub(ms)),
             min_compaction_lag_ms = data.config.min_compaction_lag_ms

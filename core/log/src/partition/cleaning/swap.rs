@@ -15,7 +15,6 @@
 use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
-use trialog_wire::ids::Offset;
 
 use super::output::{Output, temporary_name};
 use crate::disk::{Io, LogPlan};
@@ -111,7 +110,7 @@ pub(super) fn start(
 /// Drops everything in memory that refers to the old segments, and returns their size.
 fn replace_in_memory(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, output: Output) -> u64 {
     let offsets = output.offsets.clone();
-    while data.tail.covers(Offset(offsets.end.0 - 1)) {
+    while data.tail.covers(offsets.end.previous()) {
         data.evict_oldest(io);
     }
     let segment = output.into_segment();

@@ -188,7 +188,7 @@ impl Log {
             synced = self.data.offsets.synced,
             journaled = self.data.offsets.journaled
         );
-        let kept = self.data.segment_at(Offset(target.offset().0 - 1));
+        let kept = self.data.segment_at(target.offset().previous());
         let kept = kept.filter(|_| matches!(target, Target::To(_)));
         let base = kept.map_or(Offset(0), |index| self.data.segments[index].base);
         self.truncated_from = Some(self.truncated_from.map_or(base, |other| other.min(base)));

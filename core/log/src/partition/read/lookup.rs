@@ -69,7 +69,7 @@ impl Search {
 }
 
 fn offset_of(segment: &Segment, max: MaxTimestamp) -> Offset {
-    Offset(segment.base.0 + i64::from(max.offset))
+    segment.base.plus(i64::from(max.offset))
 }
 
 /// Whether a segment has its maximum in an uncommitted batch that has left memory, which hides the maximum of its committed batches.

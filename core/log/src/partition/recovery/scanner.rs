@@ -255,7 +255,7 @@ impl Scanner {
         }
         self.found.end = self.found.end.max(Some(base)).filter(|_| task.from == 0);
         let previous = data
-            .segment_at(Offset(base.0 - 1))
+            .segment_at(base.previous())
             .map(|index| data.segments[index].base);
         if previous.is_some_and(|previous| self.found.rebuilt.contains(&previous))
             && self.producers_from < base

@@ -6,7 +6,6 @@
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
 use trialog_base::work::Scanned;
-use trialog_wire::ids::Offset;
 
 use crate::format::recovery_snapshot::{BatchIdentity, RecoverySnapshot};
 use crate::instrumentation::Mutant;
@@ -31,7 +30,7 @@ pub(super) fn applies(
             && evidence.synced >= active.base
             && active.size >= last.end_position()
             && rolled.iter().all(|segment| segment.sealed)
-            && data.epochs.at(Offset(last.end.0 - 1)) == last.epoch
+            && data.epochs.at(last.end.previous()) == last.epoch
     });
     mutate!(mutants, Mutant::TrustRecoverySnapshotBeyondSynced if matches_log
         => let is_synced = true);

@@ -143,7 +143,7 @@ impl Import {
             }
             end = batch.header.next_offset();
         }
-        if end.0 - start.0 > OFFSETS_MAX {
+        if end.since(start) > OFFSETS_MAX {
             return invalid(format!("an import has at most {OFFSETS_MAX} offsets"));
         }
         Ok(())
@@ -162,7 +162,7 @@ impl Import {
         } else if header.compression().is_none() {
             Some("an unknown compression type")
         } else if header.last_offset_delta == i32::MAX
-            || header.count - 1 > header.last_offset_delta
+            || header.count.saturating_sub(1) > header.last_offset_delta
         {
             Some("an invalid offset range")
         } else if header.is_control() && header.count > 0 && batch.marker.is_none() {
