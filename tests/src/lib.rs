@@ -21,6 +21,8 @@ pub mod crashfs;
 #[cfg(feature = "processes")]
 pub mod differential;
 #[cfg(feature = "processes")]
+pub mod extremes;
+#[cfg(feature = "processes")]
 pub mod fill;
 pub mod fresh;
 #[cfg(feature = "processes")]
