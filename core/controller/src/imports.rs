@@ -1,4 +1,6 @@
 //! Ties the property `trialog.import.TOPIC` to the lifetime of its topic.
+//!
+//! A client sets the property, and then creates the topic. No existing topic can start an import.
 
 use trialog_metadata::{Image, Resource, import};
 use trialog_wire::{ConfigRecord, ErrorCode, MetadataRecord};

@@ -2,6 +2,10 @@
 //!
 //! Each change adds or removes at most one voter, so a majority of the old set overlaps every majority of the new one. That holds only if
 //! the previous change, and a record of the leader's own epoch, are committed first.
+//!
+//! For an addition, the leader checks the node's versions, and waits until the node has caught up.
+//! It responds when a majority of the new set has the record. A leader that has removed itself then
+//! resigns.
 
 use trialog_base::io::Cx;
 use trialog_base::mutate;

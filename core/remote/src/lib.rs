@@ -5,6 +5,18 @@
 //! ensures that the store is the cluster's. This package never responds to a client and never
 //! deletes a local segment. It fills the log store's cache of remote records, and reports how far
 //! each log is copied.
+//!
+//! The life of a segment:
+//!
+//! 1. On the leader, `verification` reads a closed segment and derives its indexes. `transfer`
+//!    commits COPY_SEGMENT_STARTED, writes the objects, and commits COPY_SEGMENT_FINISHED.
+//! 2. On every broker, `consumer` replays those records into `catalog`. Each replica finds the copy
+//!    itself, in `probes`, before its log deletes the local segment.
+//! 3. A consumer's fetch that misses the cache waits, while `reads` loads the block.
+//! 4. A follower gets OFFSET_MOVED_TO_TIERED_STORAGE instead. `restores` loads the epochs and
+//!    producers at a segment's end. Before the follower truncates its log, `rescue` finds or
+//!    replaces the copies of the records that it drops.
+//! 5. `retention` moves the log start, and `deletions` removes the objects below it.
 
 #![forbid(unsafe_code)]
 

@@ -2,6 +2,9 @@
 //!
 //! The `leader` of a partition keeps a `window` of record locks for each group. It stores the outcomes through `client` at the share
 //! coordinator (`state`), which may be on another broker. Membership and assignment are in `trialog-group`.
+//!
+//! A rejected record is stored as archiving, written to the dead-letter topic, and then stored as
+//! archived.
 #![forbid(unsafe_code)]
 
 pub mod client;

@@ -1,6 +1,9 @@
 //! SaslHandshake and SaslAuthenticate: the server's side of a login, and of re-authentication (KIP-152, KIP-368).
 //!
 //! Tokens pass through unread. The driver checks them, and returns an [`Outcome`].
+//!
+//! For SCRAM, the driver first requests the user's credential, which the node takes from its image.
+//! A recording keeps the outcome and erases the tokens, so it still replays.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -2,6 +2,9 @@
 //!
 //! A task runs only after one of its triggers was raised, its timer fired, or it asked to run again. Its timer is read after each run, and
 //! at no other time. `tasks` has the table.
+//!
+//! A round runs the ready tasks in the order of the table. A step has at most eight rounds, and one
+//! chunk of long work in them. A task that is still ready then runs in the next step.
 
 use trialog_base::io::{Cx, Wake};
 use trialog_base::time::Instant;

@@ -1,4 +1,8 @@
 //! The rules by which a transactional id changes state, as pure functions. They follow Kafka's `TransactionCoordinator`.
+//!
+//! EndTxn writes the decision and returns an action, which the coordinator releases only when the
+//! decision is committed. So the next coordinator cannot decide otherwise. A load repeats the
+//! actions of all incomplete transactions.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,8 @@
 //! Before a partition accepts the first write of a transaction, its leader has the coordinator confirm or add the partition (KIP-890).
 //! Otherwise a late write could open a transaction that nothing ever ends. Kafka's `AddPartitionsToTxnManager` and `VerificationGuard`.
+//!
+//! The leader holds the write, and the later requests of its connection, until then. If a
+//! transaction marker of that producer arrives meanwhile, the leader verifies again.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

@@ -1,4 +1,6 @@
 //! Turns imported topics into ordinary ones.
+//!
+//! It aborts their open transactions, sets their retention, and removes the import property.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
 //! The client's side of a SASL login to another node. The driver creates and checks the tokens.
+//!
+//! The client renews each session before it expires.
 
 use std::time::Duration;
 

@@ -1,5 +1,8 @@
 //! Sequences one pass. Within a segment it reads the next block, runs the job of the current one, and writes the previous one at the same
 //! time. A pass that fails or is cancelled ends when its disk operations have completed.
+//!
+//! A pass is its log's one maintenance task. Retention waits for it, while a truncation, a deletion
+//! and a shutdown cancel it.
 
 use std::ops::Range;
 

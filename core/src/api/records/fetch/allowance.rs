@@ -4,6 +4,9 @@
 //! remainder, because a partition that always came last would get only scraps. Beyond the grant, or
 //! without one, a partition is served only if that costs next to nothing. So a follower that copies
 //! a backlog still gets the few new records of its other partitions in every response.
+//!
+//! The blocks of disk reads are reserved in the same step. If a batch exceeds its block, the log
+//! reports its size, and the fetch starts again with a larger reservation.
 
 use trialog_base::config::memory::Budget;
 use trialog_base::io::Cx;
