@@ -16,13 +16,21 @@ import (
 
 const peerRoundTrip = time.Millisecond
 
-// The ports of nodes lie below those of the other tests, and those that the kernel assigns.
+// The ports of nodes lie below those that the kernel assigns.
 var nextPort = 10_000 + os.Getpid()%900*10
+
+// As in the other tests, the UDP socket with a port's number reserves it until the process ends.
+var portLocks []net.PacketConn
 
 func freeAddress() (string, error) {
 	for nextPort < 20_000 {
 		address := fmt.Sprint("127.0.0.1:", nextPort)
 		nextPort++
+		lock, err := net.ListenPacket("udp", address)
+		if err != nil {
+			continue
+		}
+		portLocks = append(portLocks, lock)
 		if listener, err := net.Listen("tcp", address); err == nil {
 			return address, listener.Close()
 		}

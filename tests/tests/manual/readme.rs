@@ -1,7 +1,6 @@
 //! Runs the commands of the README and of the manual's pages. Only the ports differ.
 
 use std::io::{BufRead, BufReader, Read};
-use std::net::TcpListener;
 use std::os::unix::fs::symlink;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -12,6 +11,7 @@ use kafka_protocol::records::Compression;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use trialog_tests::broker::{binary, finish, free_port, root};
 use trialog_tests::client::{Client, PLAIN, batch};
+use trialog_tests::ports::reserve_port;
 
 const TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -259,13 +259,12 @@ fn the_production_properties_survive_a_lost_disk_and_the_defaults_do_not() {
 
 /// Four digits that make free ports behind a 1, a 2 and a 3, and those after them do, too.
 fn free_suffix() -> u16 {
-    let free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
     // Even, so that two tests never share a port; and below the ports from 32768 on, which the system gives to clients.
     let first = free_port() % 380;
     let mut suffixes = (0..380).map(|nth| 2002 + 2 * ((first + nth) % 380));
     let all_free = |suffix: &u16| {
         let ports = (1..=3).flat_map(|n| [n * 10_000 + suffix, n * 10_000 + suffix + 1]);
-        ports.into_iter().all(free)
+        ports.into_iter().all(reserve_port)
     };
     suffixes.find(all_free).expect("free ports")
 }
