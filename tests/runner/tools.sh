@@ -90,7 +90,7 @@ install_previous() {
   local source
   source=$(mktemp -d)
   git archive $previous_commit | tar -x -C "$source" &&
-    (cd "$source" && CARGO_TARGET_DIR=target CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=4 \
+    (cd "$source" && RUSTC_WRAPPER="" CARGO_TARGET_DIR=target CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=4 \
       nice -n 19 cargo build --locked --no-default-features -p trialog) &&
     install -D "$source/target/debug/trialog" "$previous_binary.$$" && mv "$previous_binary.$$" "$previous_binary" ||
     missing[previous]="the previous release did not build: see target/test-logs/tools.log"

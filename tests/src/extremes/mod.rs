@@ -48,13 +48,14 @@ pub struct Sweep {
 }
 
 impl Sweep {
-    /// Runs one in `one_in` of the cases of `generate`. Panics with all that have failed.
+    /// Runs one in `one_in` of the cases of `generate`, or all at full size. Panics with those
+    /// that have failed.
     pub fn run(one_in: usize, generate: impl FnOnce(&mut Sweep)) {
         capture_panics();
         let seed = std::env::var("TRIALOG_SEED").map(|seed| seed.parse().expect("a number"));
         let mut sweep = Sweep {
             seed: seed.unwrap_or(1),
-            one_in,
+            one_in: crate::broker::full_or_smoke(1, one_in),
             filter: std::env::var("TRIALOG_EXTREMES").ok(),
             generated: 0,
             ran: 0,

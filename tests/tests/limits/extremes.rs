@@ -3,6 +3,7 @@
 
 use std::process::Command;
 
+use trialog_tests::broker::binary;
 use trialog_tests::extremes::{Sweep, batches, files, properties, requests};
 
 #[test]
@@ -49,7 +50,7 @@ fn dump(tree: &files::Tree, changed: &str) -> bool {
         std::fs::write(path, content).unwrap();
     }
     let succeeds = |arguments: &[&str]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_trialog"));
+        let mut command = Command::new(binary());
         let output = command.current_dir(&dir).args(arguments).output().unwrap();
         let stderr = String::from_utf8_lossy(&output.stderr);
         let has_crashed = output.status.code().is_none() || stderr.contains("panicked");
