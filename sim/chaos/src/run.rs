@@ -1,5 +1,6 @@
 //! One run: relays the application's traffic, and takes it from its first request through the faults to its recovery.
 
+mod aim;
 mod properties;
 mod scope;
 
@@ -569,6 +570,7 @@ impl Run {
             outputs: &self.settings.outputs,
             faults: self.faults(),
             has_check: self.settings.check.is_some(),
+            has_feed: self.feeder.is_some(),
             cutoff,
             now,
         }
@@ -697,6 +699,7 @@ impl Run {
         if let Some(feeder) = &mut self.feeder {
             feeder.advance(&mut self.cluster, &self.history, !is_healed);
         }
+        let aim = self.aim();
         match self.phase {
             Phase::Faults { until, limit, .. } if self.may_end_faults(until, limit) => {
                 let faults = std::mem::replace(&mut self.phase, Phase::Waiting);
@@ -706,7 +709,7 @@ impl Run {
             Phase::Faults {
                 ref mut schedule, ..
             } => {
-                schedule.advance(now, &self.hits, self.readiness.is_any_working(now));
+                schedule.advance(now, &self.hits, self.readiness.is_any_working(now), aim);
                 while let Some(fault) = schedule.take_due(now, None, |_| true) {
                     let before = self.injector.injected.len();
                     self.injector.inject_untargeted(&mut self.cluster, &fault);
@@ -778,9 +781,14 @@ impl Run {
                     .map_or(u64::MAX, |limit| now + limit),
             };
         }
-        let suits = |kind| match kind {
-            Kind::Instance(_) => process
-                .is_some_and(|process| self.readiness.may_disrupt(now, process, &self.history)),
+        let suits = |kind: Kind| match kind {
+            Kind::Instance(Disruption::Kill) if aim::is_idle(now, action, &self.history) => false,
+            Kind::Instance(_) => process.is_some_and(|process| {
+                let mut injected = self.injector.injected.iter();
+                let is_new = injected.all(|fault| fault.kind != kind.name());
+                self.readiness
+                    .may_disrupt(now, process, is_new, &self.history)
+            }),
             Kind::LostResponse => connection.awaits_response(),
             _ => true,
         };

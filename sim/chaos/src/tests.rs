@@ -1,5 +1,6 @@
 //! Runs in simulated time, with a scripted application.
 
+mod aim;
 mod diagnosis;
 mod effects;
 mod properties;

@@ -133,6 +133,11 @@ impl Hits {
         }
     }
 
+    /// The time of the first write or commit.
+    pub fn first_store_at(&self) -> Option<u64> {
+        self.storing.as_ref().map(|times| *times.start())
+    }
+
     /// The time of the last write or commit.
     pub fn last_store_at(&self) -> Option<u64> {
         self.storing.as_ref().map(|times| *times.end())
@@ -144,6 +149,18 @@ impl Hits {
             .applicable()
             .filter(|((kind, _), _)| matches!(kind, Kind::Instance(_)));
         of_instances.map(|(_, hits)| hits).max() == Some(0)
+    }
+
+    /// The selected faults of the instances that have hit no request.
+    pub fn missing_disruptions(&self) -> impl Iterator<Item = Kind> {
+        self.missing().map(|(kind, _)| kind).filter(|kind| {
+            matches!(kind, Kind::Instance(_)) && !self.has_hit(|other, _| other == *kind)
+        })
+    }
+
+    /// Whether the application has sent a heartbeat.
+    pub fn has_members(&self) -> bool {
+        self.seen.contains(&Action::Heartbeat)
     }
 
     pub fn on_injected(&mut self, now: u64, fault: &Planned, action: Option<Action>) {

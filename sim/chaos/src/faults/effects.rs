@@ -9,10 +9,13 @@ use trialog_sim_base::clock::SECOND;
 
 use super::{Disruption, Kind};
 
+/// A request this long after a kill suggests that the process has survived.
+const SURVIVAL_TIME: u64 = SECOND;
 /// The bytes that a killed process has left in its socket arrive within this time.
 const KILL_TIMEOUT: u64 = 5 * SECOND;
-/// Above the 30 s from SIGTERM to SIGKILL.
-const RESTART_TIMEOUT: u64 = 40 * SECOND;
+/// Above the 30 s from SIGTERM to SIGKILL. On a busy machine, a killed process also takes many
+/// seconds to close its sockets.
+const CLOSE_TIMEOUT: u64 = 40 * SECOND;
 
 #[derive(Debug, Default)]
 pub struct Effects {
@@ -42,8 +45,7 @@ struct Watch {
 impl Effects {
     pub fn watch(&mut self, now: u64, conn: ConnId, disruption: Disruption, duration: u64) {
         let timeout = match disruption {
-            Disruption::Kill => KILL_TIMEOUT,
-            Disruption::Restart => RESTART_TIMEOUT,
+            Disruption::Kill | Disruption::Restart => CLOSE_TIMEOUT,
             Disruption::Pause => duration,
         };
         self.watches.push(Watch {
@@ -57,6 +59,11 @@ impl Effects {
     }
 
     pub fn on_request(&mut self, now: u64, conn: ConnId) {
+        for watch in self.watches.iter_mut().filter(|watch| watch.conn == conn) {
+            if watch.disruption == Disruption::Kill && watch.at + SURVIVAL_TIME <= now {
+                watch.deadline = watch.at + KILL_TIMEOUT;
+            }
+        }
         self.decide(|watch| {
             (watch.conn == conn && watch.is_pause() && watch.silent_from < now)
                 .then_some(Effect::Absent)

@@ -15,6 +15,6 @@ pub use inject::Injected;
 pub(crate) use inject::{Injector, Trigger};
 pub use kind::{Disruption, Kind};
 pub(crate) use readiness::Readiness;
-pub(crate) use schedule::{Planned, Schedule};
+pub(crate) use schedule::{Aim, Planned, Schedule};
 pub use schedule::{Selection, TimedFault};
 pub use target::Target;

@@ -79,13 +79,16 @@ impl Readiness {
 
     /// A consumer that starts at the end of a log skips records if it dies before its first commit.
     /// So the first fault of a run does not wait for that commit.
-    pub fn may_disrupt(&self, now: u64, process: Process, history: &History) -> bool {
-        let tests_reset =
-            history.has_listed_latest && !self.has_disrupted && self.storing.is_empty();
+    ///
+    /// An application that only fetches has had its time before the first fault. A further kind of
+    /// fault, which `is_new`, does not wait for it again.
+    pub fn may_disrupt(&self, now: u64, process: Process, is_new: bool, history: &History) -> bool {
+        let tests_reset = history.has_listed_latest && !self.has_disrupted;
+        let is_early = self.storing.is_empty() && (tests_reset || (self.has_disrupted && is_new));
         self.processes
             .get(&process)
             .is_some_and(|state| match *state {
-                State::Fetching { since } if tests_reset => since + HEAD_START <= now,
+                State::Fetching { since } if is_early => since + HEAD_START <= now,
                 state => self.is_working(now, process, state),
             })
     }

@@ -12,7 +12,7 @@ use trialog_sim_base::text::Nanos;
 use trialog_sim_env::plan::NodeTarget;
 
 use super::coverage::Pair;
-use super::{Hits, Kind, Target};
+use super::{Disruption, Hits, Kind, Target};
 use crate::history::Action;
 
 /// A drawn fault is skipped if its request does not come in this time. Clients commit and send heartbeats every 5 s at most, by default.
@@ -64,8 +64,21 @@ pub struct Planned {
     gap: u64,
 }
 
+/// The search for the best moment of the first kill. Drawn faults of the cluster wait during it:
+/// they would block the application, which then completes the work that it has begun.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Aim {
+    /// The kill waits too.
+    Searching,
+    /// A kill would lose a record now, so it comes at the next request.
+    Found,
+    /// No such moment has come, so the kill waits for its drawn request.
+    NotFound,
+}
+
 #[derive(Debug, Default)]
 pub struct Schedule {
+    aim: Option<Aim>,
     sequences: Vec<Sequence>,
     timed: Vec<(u64, Planned)>,
     /// From then on, faults continue only for their coverage.
@@ -213,6 +226,7 @@ impl Schedule {
             )
         });
         Schedule {
+            aim: None,
             sequences: sequences.collect(),
             timed: timed.collect(),
             until: start + duration,
@@ -221,7 +235,8 @@ impl Schedule {
 
     /// Arms the faults whose time has come. An armed one keeps waiting while the application is not
     /// at work.
-    pub fn advance(&mut self, now: u64, hits: &Hits, is_working: bool) {
+    pub fn advance(&mut self, now: u64, hits: &Hits, is_working: bool, aim: Option<Aim>) {
+        self.aim = aim;
         for sequence in &mut self.sequences {
             // The application's first write or commit may come after a lesser fault was armed.
             if sequence
@@ -237,6 +252,11 @@ impl Schedule {
                 && !is_working
                 && (matches!(fault.kind, Kind::Instance(_))
                     || now < sequence.armed_at + START_TIMEOUT)
+            {
+                sequence.next_at = now + TRIGGER_TIMEOUT;
+            }
+            if let Some(fault) = &sequence.armed
+                && fault.is_delayed_by(aim)
             {
                 sequence.next_at = now + TRIGGER_TIMEOUT;
             }
@@ -291,10 +311,17 @@ impl Schedule {
         {
             return Some(self.timed.remove(index).1);
         }
+        let is_aimed = |fault: &Planned| {
+            self.aim == Some(Aim::Found)
+                && fault.kind == Kind::Instance(Disruption::Kill)
+                && action.is_some_and(|action| fault.kind.actions().contains(&action))
+        };
         self.sequences.iter_mut().find_map(|sequence| {
-            let fault = sequence
-                .armed
-                .take_if(|fault| is_due(fault) && suits(fault.kind))?;
+            let fault = sequence.armed.take_if(|fault| {
+                (is_due(fault) || is_aimed(fault))
+                    && !fault.is_delayed_by(self.aim)
+                    && suits(fault.kind)
+            })?;
             sequence.next_at = now + fault.duration + fault.gap;
             Some(fault)
         })
@@ -304,6 +331,23 @@ impl Schedule {
 impl Planned {
     fn waits_for_store(&self) -> bool {
         self.actions.iter().any(|action| action.stores())
+    }
+
+    fn is_delayed_by(&self, aim: Option<Aim>) -> bool {
+        match self.kind {
+            Kind::Instance(_) => aim == Some(Aim::Searching),
+            _ => aim.is_some(),
+        }
+    }
+
+    /// Each requested disruption comes once before any is repeated. A kill tests the most, so it is
+    /// the first. All faults of the cluster are equal in this order.
+    fn disruption_rank(&self, hits: &Hits) -> Option<(bool, bool)> {
+        let Kind::Instance(disruption) = self.kind else {
+            return None;
+        };
+        let has_hit = hits.has_hit(|kind, _| kind == self.kind);
+        Some((has_hit, !has_hit && disruption != Disruption::Kill))
     }
 
     /// Among the faults that have not hit, those that exercise another property come first. A second
@@ -338,14 +382,19 @@ impl Sequence {
         let index = self
             .round
             .iter()
-            .position(|fault| self.is_urgent(fault, hits) && applies(fault))
+            .enumerate()
+            .filter(|(_, fault)| self.is_urgent(fault, hits) && applies(fault))
+            .min_by_key(|(_, fault)| fault.disruption_rank(hits))
+            .map(|(index, _)| index)
             .or_else(|| {
                 let candidates = self
                     .round
                     .iter()
                     .enumerate()
                     .filter(|(_, fault)| applies(fault));
-                let rank = |fault: &Planned| (!missing.is_empty()).then(|| fault.rank(hits));
+                let rank = |fault: &Planned| {
+                    (!missing.is_empty()).then(|| (fault.disruption_rank(hits), fault.rank(hits)))
+                };
                 Some(candidates.min_by_key(|(_, fault)| rank(fault))?.0)
             })?;
         self.has_targeted_store |= self.round[index].waits_for_store();

@@ -65,7 +65,10 @@ impl Property {
             Property::Durability => kind == "lost",
             Property::Retries => matches!(kind, "duplicated" | "reordered") && !is_of_order,
             Property::FailedSends => {
-                kind == "abandoned" || matches!(cause, OutputNotStored | ExpectedNotStored)
+                let has_failed_send = finding.path.iter().any(|step| step.kind == "failed");
+                kind == "abandoned"
+                    || matches!(cause, OutputNotStored | ExpectedNotStored)
+                    || (kind == "missing" && has_failed_send)
             }
             Property::Offsets => {
                 matches!(kind, "committed-ahead" | "skipped")
@@ -99,11 +102,10 @@ impl Property {
             Property::FailedSends => ("a fault of the cluster at a write", |kind, action| {
                 action == Action::Write && !matches!(kind, Kind::Instance(_))
             }),
-            Property::Offsets | Property::Deliveries => {
-                ("forced-rebalance or a fault of an instance", |kind, _| {
-                    matches!(kind, Kind::ForcedRebalance | Kind::Instance(_))
-                })
-            }
+            Property::Offsets | Property::Deliveries => (
+                "a fault that ends a process or its membership",
+                |kind, _| matches!(kind, Kind::ForcedRebalance | Kind::Instance(_)),
+            ),
             Property::Liveness => (
                 "a fault at a fetch, a commit or a heartbeat",
                 |_, action| matches!(action, Action::Read | Action::Commit | Action::Heartbeat),
@@ -117,7 +119,7 @@ impl Property {
                 },
             ),
             Property::Rule | Property::Check | Property::Order | Property::UniqueIds => (
-                "forced-rebalance, a fault of an instance, or one at a write or a commit",
+                "a fault that ends a process or its membership, or one at a write or a commit",
                 |kind, action| {
                     action.stores() || matches!(kind, Kind::ForcedRebalance | Kind::Instance(_))
                 },
@@ -148,7 +150,10 @@ impl Run {
                 (Status::Violated, None)
             } else if !is_compared {
                 continue;
-            } else if self.hits.has_hit(is_threat) {
+            } else if self
+                .hits
+                .has_hit(|kind, action| is_threat(kind, action) && !self.is_harmless(kind, action))
+            {
                 (Status::Held, None)
             } else {
                 (Status::NotExercised, Some(threats))
@@ -161,6 +166,13 @@ impl Run {
             });
         }
         self.list_unchecked(scope, figures, list);
+    }
+
+    /// Without a group, no other member takes over from a paused consumer, which just continues.
+    fn is_harmless(&self, kind: Kind, action: Action) -> bool {
+        kind == Kind::Instance(Disruption::Pause)
+            && action == Action::Read
+            && !self.hits.has_members()
     }
 
     /// Each property, and whether the run had records to compare for it.

@@ -3,7 +3,7 @@
 use trialog_sim_base::clock::SECOND;
 
 use super::Run;
-use crate::faults::{Coverage, Effect};
+use crate::faults::{Coverage, Effect, Kind};
 use crate::feed::Feeder;
 use crate::report::{counted, seconds};
 use crate::verdict::{Figures, Finding, Scope};
@@ -71,6 +71,11 @@ impl Run {
             "no fault met a write or a commit; keep the application at work for longer, and see --until-covered".to_owned()
         } else if self.hits.spared_instances() {
             "no instance was disrupted while it was at work; raise --duration, or see --until-covered".to_owned()
+        } else if let Some(kind) = self.missing_disruption() {
+            format!(
+                "no {} met the application at work; raise --duration, or see --until-covered",
+                kind.name()
+            )
         } else {
             return None;
         };
@@ -110,6 +115,15 @@ impl Run {
             not_covered.push("the end of the feed, which outlasted the faults".to_owned());
         }
         coverage
+    }
+
+    /// A requested fault of the instances that has not come. One whose connection a broker closed
+    /// has come, although it covers nothing.
+    fn missing_disruption(&self) -> Option<Kind> {
+        self.hits.missing_disruptions().find(|kind| {
+            let mut unseen = self.effects.with(Effect::Unknown);
+            unseen.all(|(other, _)| other != *kind)
+        })
     }
 
     fn has_feed_ended(&self) -> bool {

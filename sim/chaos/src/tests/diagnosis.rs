@@ -24,7 +24,7 @@ use crate::{Process, Report, Run, Settings};
 /// A client of one broker without faults. It loses responses by closing its connection.
 pub(super) struct Client {
     pub run: Run,
-    id: &'static str,
+    pub id: &'static str,
     group: &'static str,
     /// The topic that it reads.
     input: &'static str,
@@ -32,7 +32,7 @@ pub(super) struct Client {
     producer: ProducerId,
     epoch: i16,
     timestamp: i64,
-    process: Option<Process>,
+    pub process: Option<Process>,
     is_transactional: bool,
 }
 
@@ -128,10 +128,14 @@ impl Client {
 
     /// Fetches all of a topic. The next commits are this group's.
     pub fn read(&mut self, group: &'static str, topic: &'static str) {
+        self.read_from(group, topic, 0);
+    }
+
+    pub fn read_from(&mut self, group: &'static str, topic: &'static str, offset: i64) {
         self.group = group;
         self.input = topic;
         self.fetch_committed();
-        self.fetch(0);
+        self.fetch(offset);
     }
 
     fn exchange<R: Request>(&mut self, version: i16, request: &R, timeout: u64) {
@@ -728,4 +732,41 @@ fn of_two_inputs_with_one_id_the_undelivered_one_is_missing() {
     let report = client.finish();
     assert_eq!(causes(&report), [Cause::NeverDelivered]);
     assert_eq!(detail(&report, "records"), "orders-0 at 6");
+}
+
+#[test]
+fn a_commit_outside_the_transaction_has_one_cause_whether_the_output_was_sent_or_not() {
+    for is_sent in [false, true] {
+        let mut client = Client::pipeline("2.16.0", false);
+        let find = wire::FindCoordinatorRequest {
+            key: "billing".into(),
+            key_type: 1,
+            ..Default::default()
+        };
+        client.exchange(1, &find, SECOND);
+        let init = wire::InitProducerIdRequest {
+            transactional_id: Some("billing".into()),
+            transaction_timeout_ms: 45_000,
+            ..Default::default()
+        };
+        client.exchange(1, &init, SECOND);
+        client.producer = ProducerId(0);
+        client.is_transactional = true;
+        client.commit(6);
+        client.call(12, &client.batch(0, "abcd"));
+        let end = wire::EndTxnRequest {
+            transactional_id: "billing".into(),
+            committed: true,
+            ..Default::default()
+        };
+        client.call(3, &end);
+        if is_sent {
+            client.send_without_response(4, "ef");
+        }
+        let report = client.finish();
+        assert_eq!(causes(&report), [Cause::NoRewindAfterAbort]);
+        assert!(!report.findings[0].advice.contains("flush"));
+        let status = super::properties::status(&report, "failed-sends");
+        assert_eq!(status == Some(crate::faults::Status::Violated), is_sent);
+    }
 }

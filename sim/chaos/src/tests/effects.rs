@@ -6,7 +6,7 @@ use trialog_sim_base::clock::SECOND;
 
 use super::scope::{process, send, write};
 use super::{Producer, settings};
-use crate::faults::{Disruption, Kind, TimedFault};
+use crate::faults::{Disruption, Effect, Effects, Kind, TimedFault};
 
 #[test]
 fn a_fault_that_misses_the_application_covers_nothing() {
@@ -43,5 +43,19 @@ fn a_fault_that_misses_the_application_covers_nothing() {
             assert_eq!(names_it(&report.lacking), !is_reached, "{kind:?}");
             assert_eq!(report.fault_counts().contains_key(kind.name()), is_reached);
         }
+    }
+}
+
+#[test]
+fn a_killed_process_may_be_slow_to_close_a_silent_connection() {
+    let mut run = Producer::new(settings(1, Kind::LostResponse), -1, true).run;
+    let conn = run.on_open(NodeId(1), None);
+    for (request_at, expected) in [(0, Effect::Seen), (2 * SECOND, Effect::Absent)] {
+        let mut effects = Effects::default();
+        effects.watch(0, conn, Disruption::Kill, SECOND);
+        effects.on_request(request_at, conn);
+        effects.advance(15 * SECOND);
+        effects.on_closed_by_application(conn);
+        assert_eq!(effects.with(expected).count(), 1);
     }
 }

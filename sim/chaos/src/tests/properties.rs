@@ -14,7 +14,7 @@ use crate::rule::{Check, IdField};
 use crate::verdict::{Cause, CheckOutcome};
 use crate::{Report, Settings};
 
-fn status(report: &Report, name: &str) -> Option<Status> {
+pub(super) fn status(report: &Report, name: &str) -> Option<Status> {
     let mut properties = report.coverage.properties.iter();
     Some(properties.find(|property| property.name == name)?.status)
 }

@@ -6,6 +6,7 @@ use trialog_sim_hosted::Topic;
 
 use super::causes;
 use super::diagnosis::{Client, detail};
+use super::scope::process;
 use crate::rule::{Feed, IdField, Origin, Rule, Sink, Source};
 use crate::verdict::Cause;
 use crate::{RecoveryLimits, Report, Settings};
@@ -225,5 +226,62 @@ fn a_result_has_several_ids_only_with_the_option() {
             .iter()
             .any(|reason| reason.contains("--several-ids"));
         assert_eq!(has_hint, !is_decided);
+    }
+}
+
+#[test]
+fn one_of_two_groups_is_blamed_only_if_a_restart_shows_its_outputs() {
+    // The group that gets a and b again, the topics that they then reach, and the culprit.
+    for (lagging, topics, culprit) in [
+        ("first", &["invoices"][..], Some("first")),
+        ("second", &["audit"], Some("first")),
+        ("second", &["invoices"], Some("second")),
+        ("second", &[], None),
+    ] {
+        let mut settings = invoices();
+        settings.rule.as_mut().unwrap().is_exactly_once = false;
+        let mut client = Client::new(settings);
+        client.process = Some(process(0));
+        client.find_coordinator();
+        client.write("orders", "efcdab");
+        for group in ["first", "second"] {
+            client.id = group;
+            client.read(group, "orders");
+            client.commit(if group == lagging { 4 } else { 6 });
+        }
+        client.id = "producer";
+        client.write("invoices", "cdab");
+        client.run.on_terminated(process(0));
+        client.process = Some(process(1));
+        client.id = lagging;
+        client.read_from(lagging, "orders", 4);
+        client.commit(6);
+        client.id = "producer";
+        topics.iter().for_each(|topic| client.write(topic, "ab"));
+        let report = client.finish();
+        let groups = culprits(&report)
+            .into_iter()
+            .map(|(_, group, count)| (group, count));
+        assert_eq!(
+            Vec::from_iter(groups),
+            [(culprit, 2)],
+            "{lagging} {topics:?}"
+        );
+    }
+}
+
+#[test]
+fn a_run_with_a_feed_does_not_recommend_one() {
+    let feed = Some(Feed {
+        topic: "orders".to_owned(),
+        rate: 10,
+        source: Source::Listed([RecordToWrite::default()].into()),
+    });
+    for feed in [feed, None] {
+        let has_feed = feed.is_some();
+        let mut client = Client::new(Settings { feed, ..invoices() });
+        client.find_coordinator();
+        let lacking = client.finish().lacking.concat();
+        assert_eq!(lacking.contains("--feed can supply"), !has_feed);
     }
 }

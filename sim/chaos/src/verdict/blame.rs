@@ -58,6 +58,7 @@ impl<'r, 'a> Blame<'r, 'a> {
             let records = cases.iter().map(|case| case.hop().record);
             let records = set_of(records.map(|copy| (copy.partition, copy.record.offset)));
             let dropped = dropped_record(history, stage, &records, &outputs);
+            let commits_outside = commits_outside_transactions(cases[0].hop(), &outputs);
             for case in &cases {
                 let is_passed = is_opaque_drained && case.suspects.iter().all(is_passed);
                 if !is_passed && (ending != Ending::Stalled || case.input.log.is_deleted()) {
@@ -80,6 +81,10 @@ impl<'r, 'a> Blame<'r, 'a> {
                         evidence: dropped.clone(),
                     },
                     _ if !is_passed => Cause::NotProcessed.into(),
+                    // The output was still queued when its transaction was aborted.
+                    (None, None) if trail.deliveries.is_some() && commits_outside => {
+                        Cause::NoRewindAfterAbort.into()
+                    }
                     _ => cause_of_loss(&trail, output).into(),
                 };
                 let mut suspect = self.suspect(case, &trail, 1, &mut diagnosis);
@@ -285,6 +290,15 @@ fn is_passed(hop: &Hop<'_, '_>) -> bool {
     } = hop.record;
     (hop.is_undecided() && !hop.stage.is_read)
         || hop.stage.workers.have_passed(partition, record.offset)
+}
+
+/// Whether a stage writes all its outputs in transactions, and commits its offsets without them.
+fn commits_outside_transactions(hop: &Hop<'_, '_>, outputs: &BTreeMap<Id, &Attempt>) -> bool {
+    let groups = hop.stage.workers.groups(hop.record.partition);
+    let groups = groups.filter(|(name, _)| hop.stage.groups.contains(&name.as_str()));
+    set_of(groups.flat_map(|(_, group)| &group.commit_kinds)) == [&CommitKind::Plain].into()
+        && !outputs.is_empty()
+        && outputs.values().all(|output| output.is_transactional)
 }
 
 /// The cause for a record that its group has passed for good.

@@ -237,7 +237,7 @@ causes! {
     OutputNotStored "missing" [Application, Setting, Library]: "consumed {} whose output was sent, but is not in the log",
         "The input was committed although the write of its output had failed, or was lost.",
         "Remove the cause of any lost records first. Commit an offset only after every send before it has succeeded. {await_sends}";
-    NoRewindAfterAbort "missing" [Application]: "consumed {} whose output was aborted",
+    NoRewindAfterAbort "missing" [Application]: "consumed {} without an output in a committed transaction",
         "After an abort, the consumer continued from its position, or had committed its offsets outside the transaction.",
         "{transaction} Seek back to the committed offsets after each abort.";
     CommitBeforeProcessing "missing" [Application, Setting]: "committed {} without a result",
@@ -274,7 +274,7 @@ causes! {
         "A transaction was committed with records from before a rebalance, or was repeated after a commit had timed out.",
         "Abort the transaction when partitions are revoked. After a timeout, retry the commit itself.";
     ExternalEffect "repeated" [Application]: "processed {} more than once",
-        "A group repeats records after a restart or a rebalance. No Kafka transaction covers a file, a database or a share group.",
+        "After a restart or a rebalance, a consumer repeats the records since its last saved offset. No Kafka transaction covers a file, a database or a share group.",
         "Store each record's id or offset together with its result, and skip the records that you already have.";
     OutputWrittenTwice "repeated" [Setting, Application, Library]: "has several results for {} that it received once",
         "The output was written again, by a retry or by the application.",

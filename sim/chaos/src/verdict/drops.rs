@@ -51,7 +51,7 @@ fn output<'a>(record: &Stored, sent: &BTreeMap<Id, &'a Attempt>) -> Option<&'a A
 }
 
 /// Whether the sender had the time to empty its queue afterwards.
-fn has_outlived(history: &History, attempt: &Attempt) -> bool {
+pub fn has_outlived(history: &History, attempt: &Attempt) -> bool {
     let client = &history.clients[attempt.client];
     !client.is_terminated
         || client

@@ -20,6 +20,7 @@ mod sequences;
 mod transactions;
 mod user_check;
 mod workers;
+mod writers;
 
 use trialog_sim_hosted::View;
 
@@ -44,6 +45,7 @@ pub(crate) struct Evidence<'a> {
     pub faults: &'a [Injected],
     /// The user's check follows, which must not see work in progress.
     pub has_check: bool,
+    pub has_feed: bool,
     /// The application must complete the work that it had up to this time. Later work may be in progress when it is stopped.
     pub cutoff: u64,
     /// The end of the observation.
@@ -112,6 +114,12 @@ impl Evidence<'_> {
         }
     }
 
+    /// Whether an input has no result, and no group would get it again after a crash. `None`
+    /// without a rule whose results are visible during the faults.
+    pub fn has_exposed_input(&self) -> Option<bool> {
+        rule::has_exposed_input(self)
+    }
+
     /// The findings, and how far the checks applied.
     pub fn check(&self, ending: Ending, figures: &Figures) -> (Vec<Finding>, Scope) {
         let mut findings = Findings::new(self);
@@ -133,10 +141,14 @@ impl Evidence<'_> {
         if self.history.clients.iter().next().is_none() {
             *lacking = vec!["no client connected; the application must use the addresses in KAFKA_BOOTSTRAP_SERVERS".to_owned()];
         } else if figures.sent + figures.delivered == 0 {
-            lacking.push(
-                "the application neither wrote nor received a record; --feed can supply its input"
-                    .to_owned(),
-            );
+            let hint = if self.has_feed {
+                "look at its output, and see --startup"
+            } else {
+                "--feed can supply its input"
+            };
+            lacking.push(format!(
+                "the application neither wrote nor received a record; {hint}"
+            ));
         } else if self.faults.is_empty() {
             lacking.push(
                 "no fault was injected; the application must run for at least a few seconds"

@@ -10,6 +10,7 @@ use trialog_core::collect::set_of;
 
 use super::Workers;
 use super::results::last_sends;
+use super::writers::sole_writer;
 use crate::history::{Attempt, ClientNo, History, Id, Located};
 use crate::rule::Sink;
 
@@ -79,6 +80,11 @@ impl<'a> Route<'a> {
                 .map(|topic| Stage::of(history, topic, &ids, &result_times)),
         );
         stages[0].to_results = Order::Always;
+        if stages[1..].iter().all(|stage| !stage.is_read)
+            && let Some(group) = sole_writer(history, &stages[0], sinks)
+        {
+            stages[0].groups = vec![group];
+        }
         // The list of a command has no times, but it shows a topic that only has copies of results.
         let listed = set_of(history.processed.iter());
         for stage in stages[1..].iter_mut().filter(|stage| !stage.is_read) {

@@ -47,6 +47,25 @@ pub fn backlog(evidence: &Evidence<'_>) -> Backlog {
     backlog
 }
 
+pub fn has_exposed_input(evidence: &Evidence<'_>) -> Option<bool> {
+    let (rule, topic) = rule(evidence).filter(|(rule, _)| !rule.sinks.contains(&Sink::Command))?;
+    let history = evidence.history;
+    let workers = Workers::of(evidence);
+    let pending =
+        set_of(workers::unsettled(history).flat_map(|left| history.ids(&left.record.digest)));
+    Some(rule.destinations().any(|sinks| {
+        let missing = compare(evidence, topic, sinks, |_| true).missing;
+        missing.iter().any(|(input, _)| {
+            workers.have_passed(input.partition, input.record.offset)
+                && input
+                    .record
+                    .digest
+                    .id
+                    .is_some_and(|id| !pending.contains(&id))
+        })
+    }))
+}
+
 /// Returns the reasons for which the rule, or a part of the input, was not tested.
 pub fn check<'a>(
     evidence: &Evidence<'a>,

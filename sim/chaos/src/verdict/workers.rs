@@ -37,7 +37,7 @@ pub fn uncommitted(evidence: &Evidence<'_>) -> usize {
 }
 
 /// The records that a group of their topic may still process.
-fn unsettled(history: &History) -> impl Iterator<Item = Located<'_>> {
+pub fn unsettled(history: &History) -> impl Iterator<Item = Located<'_>> {
     let topics = set_of(history.logs.existing().map(|(_, log)| log.topic.as_str()));
     topics.into_iter().flat_map(move |topic| {
         let workers = Workers::of_topic(history, topic);
