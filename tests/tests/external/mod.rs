@@ -10,9 +10,9 @@ use trialog_tests::broker::{binary, finish, full_or_smoke, root, run};
 /// The runner's timeout, in `.config/nextest.toml`, is shorter.
 const TIMEOUT: Duration = Duration::from_secs(4 * 3600);
 
-/// A command in the repository's root. Its low priority protects the timing of other tests.
+/// A command in the repository's root.
 fn command(line: &str) -> Command {
-    let mut command = Command::new("nice");
+    let mut command = Command::new("env");
     command.args(line.split(' ')).current_dir(root());
     command.env("TRIALOG_BINARY", binary());
     // Build scripts watch these, so the values of this package would make Cargo build again.
@@ -80,7 +80,7 @@ fn shell() {
 fn testkit() {
     let hash_of = |seed: u64| {
         let output = check(&format!(
-            "env MADSIM_TEST_SEED={seed} tests/madsim/run --test power_cut -- --nocapture"
+            "MADSIM_TEST_SEED={seed} tests/madsim/run --test power_cut -- --nocapture"
         ));
         let (_, hash) = output.split_once("hash of the run: ").expect("a hash");
         hash.lines().next().expect("a line").to_owned()
