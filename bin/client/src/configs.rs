@@ -72,6 +72,26 @@ pub fn of_broker(client: &mut Client, broker: Option<i32>) -> Result<Option<Conf
     })
 }
 
+/// Whether `broker`, or else the first live broker, knows the property `name`. Brokers describe an
+/// unknown property as sensitive or not at all, so a password also gives false.
+pub fn broker_knows(client: &mut Client, broker: Option<i32>, name: &str) -> Result<bool> {
+    client.retry(|client| {
+        let mut brokers = client.brokers()?.into_iter();
+        let Some((id, address)) = brokers.find(|(id, _)| broker.is_none_or(|it| it == *id)) else {
+            return Ok(false);
+        };
+        let request = describe_request(vec![DescribeConfigsResource {
+            resource_type: RESOURCE_BROKER,
+            resource_name: resource_name(Some(id)),
+            configuration_keys: Some(vec![Str::from(name.to_owned())]),
+            ..Default::default()
+        }]);
+        let results = client.call(&address, &request)?.results;
+        let mut configs = results.iter().flat_map(|result| &result.configs);
+        Ok(configs.any(|config| !config.is_sensitive))
+    })
+}
+
 /// Changes the properties of topics. Skips the topics that no longer exist.
 pub fn alter_topics(client: &mut Client, changes: &BTreeMap<Str, Changes>) -> Result<()> {
     for chunk in Vec::from_iter(changes).chunks(TOPICS_PER_REQUEST) {

@@ -1,9 +1,12 @@
 //! `trialog cluster config`: shows and changes the broker properties that are stored in the cluster's metadata.
 
+use trialog_client::Client;
 use trialog_client::configs::{self, Changes, Operation};
 use trialog_client::properties::Override;
+use trialog_core::config::dynamic::RATES;
+use trialog_core::config::{Config, unknown};
 
-use crate::exit::Failure;
+use crate::exit::{self, Failure};
 use crate::output::{plain, table};
 use crate::tools::options::Options;
 
@@ -60,12 +63,14 @@ pub fn run(args: &Args, options: &Options) -> Result<(), Failure> {
             return Err(Failure::failed(format!("{} is not set.", plain(name))));
         }
     }
+    let warnings = check_names(client, args)?;
     if !changes.is_empty() {
         if !configs::alter_broker(client, args.broker, &changes)? {
             return Err(not_live());
         }
         current = configs::of_broker(client, args.broker)?.ok_or_else(not_live)?;
     }
+    warnings.into_iter().for_each(exit::say);
     options.print(&current, |configs| {
         let rows = configs.iter().map(|(name, value)| {
             let value = value.as_deref().unwrap_or("(hidden)");
@@ -73,4 +78,42 @@ pub fn run(args: &Args, options: &Options) -> Result<(), Failure> {
         });
         table(["property", "value"], rows)
     })
+}
+
+/// Brokers store any name, because a plugin may read it. So an unknown name is an error only if it
+/// resembles a known one. Returns a warning for each of the others.
+fn check_names(client: &mut Client, args: &Args) -> Result<Vec<String>, Failure> {
+    let mut warnings = Vec::new();
+    for name in args.config.iter().map(Override::name) {
+        // Another release of Kafka or Trialog has properties that this one lacks.
+        if is_known(name) || configs::broker_knows(client, args.broker, name)? {
+            continue;
+        }
+        let shown = plain(name);
+        if let Some(advice) = advice(name) {
+            return Err(Failure::usage(format_args!(
+                "nothing was changed, because {shown} is an unknown property: {advice}"
+            )));
+        }
+        warnings.push(format!(
+            "the unknown property {shown} is stored, but only a plugin can use it. Remove it with --delete-config."
+        ));
+    }
+    Ok(warnings)
+}
+
+fn is_known(name: &str) -> bool {
+    let without_listener = name
+        .strip_prefix("listener.name.")
+        .and_then(|rest| rest.split_once('.'));
+    RATES.contains(&name)
+        || !Config::is_unknown(name)
+        || without_listener.is_some_and(|(_, property)| !Config::is_unknown(property))
+}
+
+/// The advice that a node gives for `name` in its file, such as `did you mean log.dirs?`.
+fn advice(name: &str) -> Option<String> {
+    let warning = unknown::warning(name);
+    let (_, advice) = warning.rsplit_once(" is ignored: ")?;
+    Some(plain(advice))
 }
