@@ -32,6 +32,7 @@ mod status;
 mod systemd;
 mod tools;
 mod transfer;
+mod usage;
 
 use std::process::ExitCode;
 
@@ -151,9 +152,9 @@ enum Command {
 
 fn main() -> ExitCode {
     let prepared = prepare_process();
-    let cli = match Cli::try_parse() {
+    let cli = match usage::parse::<Cli>() {
         Ok(cli) => cli,
-        Err(usage) => return exit::usage(usage),
+        Err(error) => return exit::usage(error),
     };
     let ended = prepared.and_then(|()| run(cli.command));
     logging::flush();

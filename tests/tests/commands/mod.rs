@@ -8,6 +8,7 @@ mod habits;
 mod help;
 mod incidents;
 mod input;
+mod mistakes;
 mod perf;
 mod portable;
 mod record;
