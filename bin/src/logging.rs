@@ -28,7 +28,21 @@ pub enum LogFormat {
 
 /// Installs the logger. `TRIALOG_LOG` selects the level, which defaults to info.
 pub fn init(format: LogFormat) {
-    let (filter, error) = match filter(&std::env::var("TRIALOG_LOG").unwrap_or_default()) {
+    init_with(format, &std::env::var("TRIALOG_LOG").unwrap_or_default());
+}
+
+/// The value of `TRIALOG_LOG` for the nodes of `trialog dev`. The default omits the lines on memory
+/// budgets and threads, so that the output begins with the addresses.
+pub fn dev_setting() -> String {
+    std::env::var("TRIALOG_LOG")
+        .ok()
+        .filter(|setting| !setting.is_empty())
+        .unwrap_or_else(|| "trialog::runtime=warn".to_owned())
+}
+
+/// Installs the logger, with `setting` in place of `TRIALOG_LOG`.
+pub fn init_with(format: LogFormat, setting: &str) {
+    let (filter, error) = match filter(setting) {
         Ok(filter) => (filter, None),
         Err(error) => (EnvFilter::new("info"), Some(error)),
     };

@@ -100,7 +100,7 @@ fn send_order(order: Order) -> Result<(), Failure> {
 }
 
 fn run_one(args: Args) -> Result<(), Failure> {
-    logging::init(args.options.log_format);
+    logging::init_with(args.options.log_format, &logging::dev_setting());
     let mut overrides = flag_overrides(args.host.as_deref(), args.port, args.data.as_deref())?;
     overrides.extend(args.overrides.iter().cloned());
     let environment = environment::below(&args, properties::variables());

@@ -15,7 +15,7 @@ use trialog_core::config::{Config, SecurityProtocol};
 use super::control::Responder;
 use super::readiness::Probe;
 use crate::exit::Failure;
-use crate::format;
+use crate::{format, logging};
 
 /// A node, whether it runs or not.
 pub struct Node {
@@ -79,6 +79,7 @@ impl Node {
             }
         }
         command.env_remove("CLUSTER_ID");
+        command.env("TRIALOG_LOG", logging::dev_setting());
         // Ctrl-C in the terminal is for the cluster, which stops its nodes.
         command.process_group(0);
         // The first listener is that of the clients.

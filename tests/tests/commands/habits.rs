@@ -211,6 +211,26 @@ fn no_client_property_is_ignored_and_x_still_sets_topic_and_broker_properties() 
 }
 
 #[test]
+fn dev_begins_with_its_address_and_logs_the_budgets_only_on_request() {
+    for (arguments, level) in [("dev", ""), ("dev -n 1", ""), ("dev", "info")] {
+        let mut command = Command::new(binary());
+        let home = tempfile::tempdir().unwrap();
+        command.args(arguments.split(' ')).args(["--port", "0"]);
+        command.current_dir(home.path()).env("TRIALOG_LOG", level);
+        let mut process = Process::spawn(&mut command);
+        process.await_stdout("Try:");
+        process.stop();
+        let log = process.stderr();
+        let first = log.lines().find(|line| line.contains(" INFO "));
+        let expected = match level {
+            "" => "Listening on PLAINTEXT://",
+            _ => "Budgets in MiB",
+        };
+        assert!(first.is_some_and(|line| line.contains(expected)), "{log}");
+    }
+}
+
+#[test]
 fn dev_stop_ends_single_nodes_and_frees_their_data() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
