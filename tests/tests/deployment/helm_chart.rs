@@ -578,6 +578,17 @@ fn a_single_pod_grows_into_a_quorum() {
 
 #[test]
 #[ignore = "needs helm"]
+fn an_extra_volume_may_be_named_journal_unless_the_chart_has_that_volume() {
+    let extra = "extraVolumes[0].name=journal,extraVolumes[0].emptyDir.medium=Memory";
+    let objects = render(extra);
+    let volumes = &objects["StatefulSet"]["spec"]["template"]["spec"]["volumes"];
+    assert_eq!(items(volumes).last().unwrap()["name"], "journal");
+    helm_template(&chart(), &format!("{extra},storage.journal.size=4Gi"))
+        .fails(1, "has a volume named journal");
+}
+
+#[test]
+#[ignore = "needs helm"]
 fn a_pod_keeps_its_journal_on_a_second_volume() {
     let mut release = Release::install("replicas=1,storage.journal.size=4Gi");
     let claim = &release.objects["StatefulSet"]["spec"]["volumeClaimTemplates"][1];

@@ -132,7 +132,7 @@ spec:
             defaultMode: 0440
         {{- end }}
         {{- range .Values.extraVolumes }}
-        {{- if has .name (list "data" "journal" "config" "tls") }}
+        {{- if or (has .name (list "data" "config" "tls")) (and (eq .name "journal") ($.Values.storage.journal).size) }}
         {{- fail (printf "extraVolumes: the chart has a volume named %s; choose another name" .name) }}
         {{- end }}
         - {{ toJson . }}
