@@ -1,11 +1,12 @@
 """The Kafka image under the commands of Testcontainers modules and of Compose files."""
 
 import shlex
+import shutil
 from pathlib import Path
 
 import pytest
 import yaml
-from support import TIMEOUT, example
+from support import REPOSITORY, TIMEOUT, example
 
 MODULES = yaml.safe_load(Path(__file__).with_name("modules.yaml").read_text())
 TOPICS = "kafka-topics --bootstrap-server localhost:9092"
@@ -157,6 +158,37 @@ def test_kafka_configs_manages_a_scram_user(engine):
     shell(f"{configs} --alter --delete-config SCRAM-SHA-512")
     shell(login, code=1)
     assert "only SCRAM" in shell(f"{configs} --alter --add-config producer_byte_rate=1", code=64)
+
+
+def test_the_module_of_node_creates_its_user_through_zookeeper(engine):
+    module = MODULES["node"]
+    jaas = "org.apache.kafka.common.security.scram.ScramLoginModule required;"
+    listeners = module["environment"]["KAFKA_LISTENERS"]
+    protocols = module["environment"]["KAFKA_LISTENER_SECURITY_PROTOCOL_MAP"]
+    environment = module["environment"] | {
+        "KAFKA_LISTENERS": f"SECURE://0.0.0.0:9096,{listeners}",
+        "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": f"{protocols},SECURE:SASL_SSL",
+        "KAFKA_SSL_PROTOCOL": "TLSv1.2",
+        "KAFKA_SSL_KEYSTORE_LOCATION": "/etc/kafka/secrets/server.keystore.pfx",
+        "KAFKA_SSL_KEYSTORE_PASSWORD": "store-secret",
+        "KAFKA_SSL_KEYSTORE_TYPE": "PKCS12",
+        "KAFKA_SASL_ENABLED_MECHANISMS": "SCRAM-SHA-512",
+        "KAFKA_LISTENER_NAME_SECURE_SCRAM-SHA-512_SASL_JAAS_CONFIG": jaas,
+    }
+    container = engine.create(environment)
+    fixtures = REPOSITORY / "net/tls/fixtures"
+    shutil.copyfile(fixtures / "node.p12", container.root / "etc/kafka/secrets/server.keystore.pfx")
+    # A published port, here 19093, is closed inside the container.
+    script = module["script"].replace("localhost:9093", "localhost:19093,SECURE://localhost:9096")
+    container.copy(module["path"], script)
+    container.start("sh", "-c", module["path"]).await_log()
+    user = "--entity-type users --entity-name app --add-config 'SCRAM-SHA-512=[password=word]'"
+    container.shell(f"kafka-configs --alter --zookeeper localhost:2181 {user}")
+    login = "-X security.protocol=SASL_SSL -X sasl.mechanism=SCRAM-SHA-512 -X sasl.username=app"
+    login += " -X sasl.password=word -X ssl.ca.location=$1/ca.pem"
+    assert "1 brokers" in engine.shell(f"kcat -L -b 127.0.0.1:9096 {login}", fixtures)
+    other = f"kafka-configs --alter --zookeeper=zookeeper:2181 {user}"
+    assert "outside this container" in container.shell(other, code=64)
 
 
 def test_only_an_embedded_zookeeper_without_data_is_replaced(engine):
