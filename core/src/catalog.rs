@@ -43,6 +43,7 @@ pub mod mutant {
         trialog_base::Mutant,
         trialog_metadata::Mutant,
         trialog_log::Mutant,
+        trialog_scheduler::Mutant,
         trialog_group::Mutant,
         trialog_controller::Mutant,
         trialog_quorum::Mutant,

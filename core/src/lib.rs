@@ -33,6 +33,7 @@ pub use trialog_quorum as quorum;
 pub use trialog_quota as quota;
 pub use trialog_remote as remote;
 pub use trialog_sasl as sasl;
+pub use trialog_scheduler as scheduler;
 pub use trialog_share as share;
 pub use trialog_txn as txn;
 pub use trialog_wire::{for_each_message, ids, wire};

@@ -58,6 +58,8 @@ pub enum Command {
     Mutants(mutants::Args),
     /// Run the log store alone, and crash and recover it after every disk operation.
     Storage(small_world::Args),
+    /// Run the disk scheduler alone, over a device that has limits and stalls.
+    Scheduler(small_world::Args),
     /// Run the metadata quorum alone, with a fault every few steps.
     Quorum(small_world::Args),
     /// Run the replicas of one topic and their controller, with a fault every few steps.
@@ -82,6 +84,7 @@ pub fn run(command: Command) -> Result<(), Failure> {
         Command::Script(args) => script::run(&args),
         Command::Mutants(args) => mutants::run(&args),
         Command::Storage(args) => small_world::run(&trialog_sim_storage::WORLD, &args),
+        Command::Scheduler(args) => small_world::run(&trialog_sim_scheduler::WORLD, &args),
         Command::Quorum(args) => small_world::run(&trialog_sim_quorum::WORLD, &args),
         Command::Replication(args) => small_world::run(&trialog_sim_replication::WORLD, &args),
         Command::Groups(args) => small_world::run(&trialog_sim_groups::WORLD, &args),

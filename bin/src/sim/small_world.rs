@@ -15,6 +15,7 @@ use crate::exit::{self, Failure};
 /// Every small world.
 pub const ALL: &[&SmallWorld] = &[
     &trialog_sim_storage::WORLD,
+    &trialog_sim_scheduler::WORLD,
     &trialog_sim_quorum::WORLD,
     &trialog_sim_replication::WORLD,
     &trialog_sim_groups::WORLD,

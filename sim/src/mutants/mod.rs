@@ -92,6 +92,7 @@ mod removals;
 mod replication;
 mod requests;
 mod rules;
+mod scheduler;
 mod share;
 mod streams;
 mod tiering;
@@ -122,6 +123,7 @@ fn entries() -> impl Iterator<Item = &'static Entry> {
         replication::ENTRIES,
         requests::ENTRIES,
         rules::ENTRIES,
+        scheduler::ENTRIES,
         share::ENTRIES,
         streams::ENTRIES,
         tiering::ENTRIES,

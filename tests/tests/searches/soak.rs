@@ -127,3 +127,20 @@ fn the_small_worlds_find_and_shrink_mutants() {
 fn a_new_voter_completes_its_survey() {
     assert_eq!(Home::new().json(0, "quorum --seed 7700002").len(), 1);
 }
+
+#[test]
+fn the_scheduler_world_passes_and_finds_a_starvation_and_its_other_mutants() {
+    let home = Home::new();
+    home.json(0, "scheduler --seeds 1..100");
+    let mutants = "YieldToEverySync,AwaitStalledTransfer,OvertakeQueuedTransfer,IgnoreWriteWindow,IgnoreMeasuredRate";
+    let found = home.json(0, &format!("mutants --starts 1 --only {mutants}"));
+    assert!(found.len() == 5 && found.iter().all(|line| line["killed"] == true));
+    let starved = found
+        .iter()
+        .find(|line| line["mutant"] == "YieldToEverySync");
+    let (trace, _) = home.run(1, text(&starved.expect("a result")["replay"]));
+    assert!(
+        trace.contains("still waits for the end of a sync"),
+        "{trace}"
+    );
+}

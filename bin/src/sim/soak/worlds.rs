@@ -31,6 +31,8 @@ pub enum World {
     Tiered,
     /// `sim storage`
     Storage,
+    /// `sim scheduler`
+    Scheduler,
     /// `sim quorum`
     Quorum,
     /// `sim replication`
@@ -66,7 +68,7 @@ impl World {
             World::Cluster => 6,
             World::Replication => 3,
             World::Single | World::Roles | World::Tiered | World::Storage => 2,
-            World::Quorum | World::Groups | World::Transactions => 1,
+            World::Scheduler | World::Quorum | World::Groups | World::Transactions => 1,
         }
     }
 
@@ -77,6 +79,7 @@ impl World {
             World::Roles => ([2, 4, 5, 6, 7][(seed % 5) as usize], None),
             World::Tiered => (3, Some("remote.log.storage.system.enable=true")),
             World::Storage => return Ok(run_small(&trialog_sim_storage::WORLD, seed, mutant)),
+            World::Scheduler => return Ok(run_small(&trialog_sim_scheduler::WORLD, seed, mutant)),
             World::Quorum => return Ok(run_small(&trialog_sim_quorum::WORLD, seed, mutant)),
             World::Replication => {
                 return Ok(run_small(&trialog_sim_replication::WORLD, seed, mutant));
