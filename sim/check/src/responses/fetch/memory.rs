@@ -21,12 +21,35 @@ const BLOCK_FACTOR: u64 = 8;
 /// What earlier responses have shown.
 #[derive(Clone, Debug, Default)]
 pub struct FetchHistory {
-    /// How many short responses in a row have omitted each partition.
-    pub omissions: BTreeMap<ConnId, BTreeMap<Log, usize>>,
+    pub omissions: BTreeMap<ConnId, BTreeMap<Log, Omissions>>,
     /// The client and correlation ids of the fetches that have waited for memory in vain.
     pub timed_out: BTreeSet<(Str, i32)>,
     /// The batches that consumers have received, by their last offsets.
     batches: BTreeMap<(MachineId, Log), BTreeMap<i64, Batch>>,
+}
+
+/// The short responses in a row that have omitted a partition.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Omissions {
+    count: usize,
+    /// The most partitions that one of their fetches had. A list can shrink while it is served in
+    /// order: a follower with a full disk drops each partition whose records it cannot write.
+    partitions_max: usize,
+}
+
+impl Omissions {
+    /// Adds a response to a fetch of so many `partitions`. One that has timed out serves none.
+    fn add(mut self, partitions: usize, shortage: Option<Shortage>) -> Omissions {
+        self.count += usize::from(shortage != Some(Shortage::TimedOut));
+        self.partitions_max = self.partitions_max.max(partitions);
+        self
+    }
+
+    /// Each short response serves a partition, so each partition gets its turn within one round. A
+    /// second round allows for a change of the client's list.
+    fn is_starvation(self) -> bool {
+        self.count > 2 * self.partitions_max
+    }
 }
 
 /// A fetch and its response.
@@ -164,8 +187,7 @@ impl Responses {
         next.map_or(BATCH_MAX as u64, |batch| batch.bytes) > grant_min
     }
 
-    /// Each short response serves a partition, so each partition gets its turn within one round. A
-    /// second round allows for a change of the client's list. `omitted` would have fit the request.
+    /// Checks that each of the `omitted` partitions, which would have fit the request, gets its turn.
     pub(super) fn check_starvation(
         &mut self,
         fetch: &Exchange<'_>,
@@ -197,15 +219,15 @@ impl Responses {
                 continue;
             }
             model.exempt(Exemption::ShortResponse);
-            let count =
-                earlier.get(&log).unwrap_or(&0) + usize::from(shortage != Some(Shortage::TimedOut));
+            let omissions = earlier.get(&log).copied().unwrap_or_default();
+            let omissions = omissions.add(fetch.partitions.len(), shortage);
             self.fetches
                 .omissions
                 .entry(request.conn)
                 .or_default()
-                .insert(log, count);
-            if count > 2 * fetch.partitions.len() {
-                let name = node_view.name(log);
+                .insert(log, omissions);
+            if omissions.is_starvation() {
+                let (count, name) = (omissions.count, node_view.name(log));
                 let problem = format!("gets {count} short responses in a row without {name}");
                 violate(request.conn, &problem, model);
             }
@@ -338,5 +360,26 @@ impl Responses {
                         committed_at.is_none_or(|at| model.ledger.overdue(start, at).is_some())
                     })
             })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn starves(lists: impl IntoIterator<Item = usize>) -> bool {
+        let mut omissions = Omissions::default();
+        lists.into_iter().any(|partitions| {
+            omissions = omissions.add(partitions, Some(Shortage::Spent));
+            omissions.is_starvation()
+        })
+    }
+
+    #[test]
+    fn the_last_partition_of_a_shrinking_list_waits_one_round_of_the_whole_list() {
+        assert!(!starves([9, 7, 6, 5, 3, 2]));
+        assert!(!starves([2; 4]));
+        assert!(starves([2; 5]));
+        assert!(starves([3, 2, 2, 2, 2, 2, 2]));
     }
 }
