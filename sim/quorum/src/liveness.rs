@@ -52,12 +52,13 @@ impl World {
     /// Returns that leader.
     fn commit_on(&mut self, nodes: &[usize]) -> Checked<usize> {
         let deadline = self.runtime.now() + RECOVERY_TIMEOUT;
-        let mut problem = String::new();
+        let (mut problem, mut last_leader) = (String::new(), None);
         while self.runtime.now() < deadline {
             let before = self.checker.committed_batches();
             self.append()?;
             self.run_until(FETCH_TIMEOUT, |_| false)?;
             let leaders = Vec::from_iter(self.leaders());
+            last_leader = leaders.first().map(|(node, _)| *node).or(last_leader);
             problem = match leaders[..] {
                 [] => "there is no leader".to_owned(),
                 [(leader, process)] if self.checker.committed_batches() > before => {
@@ -77,10 +78,31 @@ impl World {
             };
         }
         let seconds = RECOVERY_TIMEOUT.as_secs();
+        let wait = last_leader.and_then(|leader| self.describe_wait(nodes, leader));
+        let wait = wait.map_or(String::new(), |wait| format!("; {wait}"));
         Err((
             Invariant::Progress,
-            format!("{problem} after {seconds} s with a healthy majority"),
+            format!("{problem} after {seconds} s with a healthy majority{wait}"),
         ))
+    }
+
+    /// Names the first of `nodes` whose log differs from that of the last leader.
+    fn describe_wait(&self, nodes: &[usize], leader: usize) -> Option<String> {
+        let of_leader = &self.disks[leader];
+        nodes.iter().find_map(|node| {
+            let log = &self.disks[*node];
+            let mut batches = log.batches_from(log.start()).iter();
+            let difference = match batches.find(|batch| !of_leader.has(batch)) {
+                Some(batch) => format!("diverges at offset {}", batch.base),
+                None if log.end() < of_leader.end() => format!("ends at offset {}", log.end()),
+                None => return None,
+            };
+            Some(format!(
+                "node {} waits for records of the last leader, node {}, but its log {difference}",
+                node_id(*node),
+                node_id(leader)
+            ))
+        })
     }
 
     /// Neither resets nor a firewall before one node cause an election, and that node soon follows again.

@@ -83,6 +83,11 @@ impl Decision {
         words.any(|word| word.len() > 3 && word.bytes().all(|byte| byte.is_ascii_uppercase()))
     }
 
+    /// Whether it is about offsets of the deciding node's log, and not about a follower.
+    pub fn concerns_own_records(&self) -> bool {
+        self.start.is_some() && self.number("follower").is_none()
+    }
+
     pub fn affects(&self, offset: i64) -> bool {
         self.start.is_some_and(|start| start <= offset) && self.end.is_none_or(|end| offset < end)
     }

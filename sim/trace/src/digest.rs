@@ -53,6 +53,18 @@ pub struct Entry {
     pub text: String,
 }
 
+impl Entry {
+    /// A line that is always shown, and repeats no other.
+    pub fn essential(text: String) -> Entry {
+        Entry {
+            relevance: Relevance::Essential,
+            actor: String::new(),
+            kind: text.clone(),
+            text,
+        }
+    }
+}
+
 impl Relevance {
     /// Its queue gets one turn in so many.
     fn stride(self) -> usize {

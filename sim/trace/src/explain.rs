@@ -25,6 +25,7 @@ use crate::digest::{digest, heading, wrap};
 use crate::event::{Event, Kind, METADATA_LOG, Rank, Replica, Role, Status};
 use crate::focus::Focus;
 use crate::injection::Injection;
+use crate::waits::waits;
 
 /// A fault within this time of the broken acknowledgement is near it.
 const NEAR: u64 = 3 * SECOND;
@@ -47,6 +48,8 @@ pub(crate) struct Failure {
     pub acknowledgement: Option<usize>,
     /// The indexes of the explaining events. The last is the violation.
     pub selected: BTreeSet<usize>,
+    /// After a lack of progress, what waits for what. These lines precede the violation.
+    waits: Vec<String>,
 }
 
 impl Trace {
@@ -68,6 +71,10 @@ impl Trace {
             let clues = Clues::of(violation);
             let acknowledgement = selection.select(violation, &clues);
             let selected = selection.selected;
+            let mut waits = Vec::new();
+            if violation.invariant == Invariant::Progress && focus.has_log {
+                waits = self::waits(&events[..end], &focus.partition, violation.at);
+            }
             let kind = Kind::Violation {
                 invariant: violation.invariant.name(),
                 message: violation.message.clone(),
@@ -78,6 +85,7 @@ impl Trace {
                 clues,
                 acknowledgement,
                 selected,
+                waits,
             }
         });
         Trace {
@@ -136,7 +144,13 @@ impl Trace {
         let mut lines = self.preface().as_deref().map(wrap).unwrap_or_default();
         lines.push(printable(heading(failure.focus.subject(), omitted)));
         for index in &failure.selected {
-            lines.extend(wrap(&failure.line(&self.events[*index])));
+            let event = &self.events[*index];
+            let waits = failure.waits_before(event);
+            lines.extend(
+                waits
+                    .chain([failure.line(event)])
+                    .flat_map(|line| wrap(&line)),
+            );
         }
         lines
     }

@@ -30,6 +30,7 @@ mod text;
 mod tracer;
 mod transaction_event;
 mod transactions;
+mod waits;
 mod wire;
 
 pub use trialog_sim_base::text::printable;

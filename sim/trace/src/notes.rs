@@ -6,13 +6,14 @@
 use std::collections::BTreeSet;
 
 use trialog_core::decision as reported;
-use trialog_sim_base::Violation;
 use trialog_sim_base::text::printable;
+use trialog_sim_base::{Invariant, Violation};
 
 use crate::clues::{Clues, names_in, numbers_after};
 use crate::decision::Decision;
 use crate::digest::{Entry, Relevance, digest, kind_of};
 use crate::event::{Event, Kind, METADATA_LOG};
+use crate::waits::last_decision;
 
 /// One line of a trace.
 #[derive(Clone, Debug)]
@@ -112,7 +113,8 @@ impl Subjects {
             let named = self.named_in(&origin.line(self));
             affected.is_empty() || named.is_empty() || !named.is_disjoint(&affected)
         });
-        let entries = Vec::from_iter(related.map(|note| note.entry(self, &clues)));
+        let mut entries = Vec::from_iter(related.map(|note| note.entry(self, &clues)));
+        entries.extend(wait_of(violation, events).map(Entry::essential));
         let subject = match self {
             Subjects::Quorum => METADATA_LOG.to_owned(),
             Subjects::Logs(_) if affected.is_empty() => "the log store".to_owned(),
@@ -133,10 +135,29 @@ impl Subjects {
     }
 }
 
+/// The last decision of the node that a violation of progress calls waiting.
+fn wait_of(violation: &Violation, notes: &[Note]) -> Option<String> {
+    let (before, _) = violation.message.split_once(" waits for ")?;
+    let node: i32 = before.rsplit_once("node ")?.1.parse().ok()?;
+    let decisions = notes.iter().filter_map(|note| {
+        let Content::Decision(event) = &note.content else {
+            return None;
+        };
+        let Kind::Decision(decision) = &event.kind else {
+            return None;
+        };
+        let (time, _action) = note.time.split_once('#')?;
+        (event.node == Some(node) && decision.concerns_own_records())
+            .then(|| (time.trim().to_owned(), node, &**decision))
+    });
+    let cause = last_decision(decisions).filter(|_| violation.invariant == Invariant::Progress)?;
+    Some(printable(format!("WAIT of node {node}. {cause}")))
+}
+
 #[cfg(test)]
 mod tests {
     use trialog_core::ids::Offset;
-    use trialog_sim_base::{Invariant, Subject};
+    use trialog_sim_base::Subject;
 
     use super::*;
 

@@ -329,6 +329,43 @@ fn each_small_world_names_the_faulty_decision_within_60_lines() {
 }
 
 #[test]
+fn a_lack_of_progress_names_what_waits_and_the_last_decision() {
+    for (world, mutant, steps) in [
+        (
+            "replication",
+            "DetectLateFetchByOffset",
+            ["WAIT: node ", " to add it to the ISR", " accepts a fetch"],
+        ),
+        (
+            "quorum",
+            "KeepDivergingTail",
+            [
+                "but its log diverges at offset",
+                "WAIT of node ",
+                " times in a row since ",
+            ],
+        ),
+    ] {
+        let failure = (1..100_u64).find_map(|seed| {
+            let mut command = Command::new(binary());
+            command.args([
+                "sim",
+                world,
+                "--mutant",
+                mutant,
+                "--seed",
+                &seed.to_string(),
+            ]);
+            let (_, out, _) = finish(&mut command, Duration::from_secs(300));
+            out.contains("VIOLATED progress").then_some(out)
+        });
+        let text = failure.expect(mutant);
+        assert!(text.lines().count() <= 60, "{text}");
+        assert_in_order(&Vec::from_iter(text.split_whitespace()).join(" "), &steps);
+    }
+}
+
+#[test]
 fn debug_notation_is_rewritten() {
     for (debug, expected) in [
         ("Some(Offset(5)) (not None)", "5 (not none)"),

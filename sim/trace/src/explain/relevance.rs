@@ -14,6 +14,7 @@ impl Failure {
         let mut entries = Vec::new();
         for (index, event) in events.iter().enumerate().take(end) {
             let is_selected = self.selected.contains(&index);
+            entries.extend(self.waits_before(event).map(Entry::essential));
             entries.push(match &event.kind {
                 Kind::Decision(decision) if is_selected => {
                     decision.entry(event, self.relevance(index, event), self.line(event))
@@ -36,6 +37,13 @@ impl Failure {
     pub(super) fn line(&self, event: &Event) -> String {
         let sentence = event.sentence(Some(self.focus.subject()));
         printable(format!("{:>10}  {sentence}", seconds(event.at_ns)))
+    }
+
+    /// The lines about waits, if `event` is the violation.
+    pub(super) fn waits_before(&self, event: &Event) -> impl Iterator<Item = String> {
+        let is_violation = matches!(event.kind, Kind::Violation { .. });
+        let waits = self.waits.iter().filter(move |_| is_violation);
+        waits.map(|wait| printable(format!("{:>10}  {wait}", seconds(event.at_ns))))
     }
 
     fn relevance(&self, index: usize, event: &Event) -> Relevance {
