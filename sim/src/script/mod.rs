@@ -206,6 +206,22 @@ impl Scenario {
     /// # Errors
     /// A line that starts an invalid world, or at which the scenario exceeds its time limit.
     pub fn run(self, mutant: Option<Mutant>) -> Result<Outcome, ScenarioError> {
+        self.run_until(mutant, usize::MAX)
+    }
+
+    /// Whether the mutant changes the output. The run ends with the first block that differs.
+    ///
+    /// # Errors
+    /// As [`Scenario::run`].
+    pub fn detects(self, mutant: Mutant) -> Result<bool, ScenarioError> {
+        Ok(!self.run_until(Some(mutant), 1)?.differences.is_empty())
+    }
+
+    fn run_until(
+        self,
+        mutant: Option<Mutant>,
+        differences_max: usize,
+    ) -> Result<Outcome, ScenarioError> {
         let mut runner = Runner::for_script(mutant, 1);
         let mut outcome = Outcome {
             text: String::new(),
@@ -244,6 +260,9 @@ impl Scenario {
             outcome
                 .differences
                 .extend(difference(block.expected, output));
+            if outcome.differences.len() == differences_max {
+                break;
+            }
         }
         Ok(outcome)
     }

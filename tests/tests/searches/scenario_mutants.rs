@@ -1,8 +1,9 @@
 //! A scenario's output changes with each mutant that a `# Broken by NAME` line names.
 
 use trialog_core::mutant::{self, Mutant};
+use trialog_sim::script::Scenario;
 
-use crate::simulation::scenarios::{output_of, scenarios};
+use crate::simulation::scenarios::scenarios;
 
 /// The mutants in a scenario's `# Broken by` lines.
 fn mutants(scenario: &str) -> impl Iterator<Item = Mutant> {
@@ -21,10 +22,10 @@ fn a_scenario_detects_its_mutants() {
     for path in scenarios() {
         let written = std::fs::read_to_string(&path).expect("a scenario");
         for mutant in mutants(&written) {
-            let actual = output_of(&path, &written, Some(mutant));
-            assert_ne!(
-                actual,
-                written,
+            let detects = Scenario::parse(&written).and_then(|scenario| scenario.detects(mutant));
+            assert_eq!(
+                detects,
+                Ok(true),
                 "{} does not detect {}",
                 path.display(),
                 mutant.name()

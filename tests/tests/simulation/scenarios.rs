@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use trialog_core::mutant::Mutant;
 use trialog_sim::script;
 use trialog_tests::broker::{binary, finish};
 
@@ -28,7 +27,7 @@ fn every_scenario_has_its_expected_output() {
     let mut wrong = Vec::new();
     for path in scenarios {
         let written = std::fs::read_to_string(&path).expect("a story");
-        let actual = output_of(&path, &written, None);
+        let actual = output_of(&path, &written);
         if std::env::var_os("TRIALOG_REWRITE").is_some() {
             std::fs::write(&path, &actual).expect("the story is written");
         } else if actual != written {
@@ -38,8 +37,8 @@ fn every_scenario_has_its_expected_output() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-pub fn output_of(path: &Path, written: &str, mutant: Option<Mutant>) -> String {
-    match script::run(written, mutant) {
+fn output_of(path: &Path, written: &str) -> String {
+    match script::run(written, None) {
         Ok(output) => output.text,
         Err(mistake) => panic!("{}:{}: {}", path.display(), mistake.line, mistake.message),
     }
