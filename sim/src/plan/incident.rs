@@ -1,7 +1,7 @@
 //! Named incidents: plans that differ only in their faults, so that configurations can be compared.
 //!
 //! The cluster has at least three controllers and four brokers, on equal hardware. One topic has the brokers' default settings, except that it
-//! keeps every record. Each of its partitions has two producers of its own, so the outage of one does not delay another.
+//! keeps every record. It is created once all brokers serve, so every rack has a leader. Each of its partitions has two producers of its own, so the outage of one does not delay another.
 
 use serde_json::{Value, json};
 use trialog_core::balance::Reason;
@@ -139,7 +139,7 @@ impl Incident {
             }],
             "clients": {
                 "producers": Vec::from_iter(producers),
-                "admin": {"interval": "5s", "connection": connection()},
+                "admin": {"interval": "5s", "awaits_brokers": true, "connection": connection()},
             },
             "faults": Vec::from_iter(faults.iter().map(Step::to_json)),
         }))

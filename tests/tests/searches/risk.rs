@@ -151,8 +151,31 @@ fn the_summary_begins_with_the_risks() {
         |line: &str| line.contains("lost: unclean-election") && line.contains("not tested");
     assert!(out.lines().take(6).any(is_untested), "{out}");
     assert!(!out.contains("rare branches"), "{out}");
-    let (out, _) = home.run(0, "trialog sim merge runs --coverage");
-    assert!(out.contains("rare branches"), "{out}");
+    assert!(!out.contains("per seed"), "{out}");
+    let (out, _) = home.run(0, "trialog sim merge runs --coverage --tables");
+    assert!(
+        out.contains("rare branches") && out.contains("per seed"),
+        "{out}"
+    );
+    assert!(
+        out.ends_with("1 passed, 0 violated, 0 inconclusive\n"),
+        "{out}"
+    );
+}
+
+/// A broker often becomes active only after the admin could have created the topic.
+#[test]
+fn every_broker_of_an_incident_leads_a_partition() {
+    let home = Home::new();
+    home.write("one.properties", "default.replication.factor=1");
+    for seed in [1, 3] {
+        let replay = format!("replay {seed} --incident rack-lost -c one.properties --to 4s");
+        let events = home.json(0, &replay);
+        let created = events.iter().filter(|event| event["type"] == "partition");
+        let mut leaders = Vec::from_iter(created.filter_map(|event| event["leader"].as_u64()));
+        leaders.sort_unstable();
+        assert_eq!(leaders, [1, 2, 3, 4], "seed {seed}");
+    }
 }
 
 const SAFE: &str = "broker.rack=a\ndefault.replication.factor=3\nmin.insync.replicas=2";

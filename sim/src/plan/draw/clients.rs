@@ -294,6 +294,7 @@ fn draw_admin(cx: &Context<'_>, cluster: &Cluster, config: &Config) -> admin::Se
         ),
         trimmed_topics: Vec::from_iter(is_active.then_some(TRIMMED[0])),
         deleted_topics: Vec::from_iter(is_active.then_some(DELETED)),
+        awaits_brokers: false,
         connection: connection(&mut draws, AGE_MAX),
     }
 }

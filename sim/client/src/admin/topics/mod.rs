@@ -85,6 +85,8 @@ pub struct Topics {
     /// Another client sets throttle rates, so it lists throttled replicas and moves partitions more often.
     throttles: bool,
     tasks: VecDeque<Task>,
+    /// The first task is a listing, which it repeats until that has all brokers.
+    awaits_brokers: bool,
     /// How often the first task was sent. An earlier attempt may already have taken effect.
     attempts: u32,
     /// Until this time, an abandoned DeleteTopics may still delete a new topic of the same name.
@@ -111,7 +113,10 @@ impl Topics {
             settings.does(TaskKind::DeleteRecords) && settings.trimmed_topics.contains(&topic.id)
         };
         Topics {
-            tasks: topics.iter().cloned().map(Task::Create).collect(),
+            tasks: (settings.awaits_brokers.then_some(Task::List).into_iter())
+                .chain(topics.iter().cloned().map(Task::Create))
+                .collect(),
+            awaits_brokers: settings.awaits_brokers,
             trims: topics
                 .iter()
                 .filter(is_trimmed)

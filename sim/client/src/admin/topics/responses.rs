@@ -201,6 +201,13 @@ impl Topics {
                         })
                         .collect();
                     cx.checker.listed("the admin", &listed, &sent.expected);
+                    if self.awaits_brokers {
+                        sender.next_at = cx.now + 20 * MILLISECOND;
+                        self.awaits_brokers = response.brokers.len() < cx.nodes;
+                    }
+                    if self.awaits_brokers {
+                        return;
+                    }
                     self.tasks.pop_front();
                     self.attempts = 0;
                     self.has_final_listing |= sender.is_winding_down;

@@ -67,6 +67,9 @@ pub struct Settings {
     pub trimmed_topics: Vec<TopicNo>,
     /// Topics that it may delete and recreate.
     pub deleted_topics: Vec<TopicNo>,
+    /// It creates the plan's topics only once all brokers serve, so that each gets replicas.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_brokers: bool,
     /// How it connects.
     pub connection: Profile,
 }
