@@ -24,6 +24,9 @@ pub struct Report {
     pub operations: u64,
     /// Simulated time, in milliseconds.
     pub simulated_ms: u64,
+    /// The percentage of the first phase's seconds in which a write with `acks=all` was
+    /// acknowledged. A cluster that commits nothing passes most checks.
+    pub commit_percent: u64,
     /// Faults that took effect, by kind.
     pub faults: BTreeMap<&'static str, u64>,
     /// Rare branches that were reached.

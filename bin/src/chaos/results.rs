@@ -115,6 +115,7 @@ fn to_json(report: &Report, replay: &str, elapsed: Duration) -> Value {
         events: report.events,
         operations: report.figures.acknowledged + report.figures.delivered,
         simulated_ms: report.duration / MILLISECOND,
+        commit_percent: None,
         wall_ms: elapsed.as_millis() as u64,
         faults: report.fault_counts(),
         marks: BTreeMap::new(),

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::print;
 use super::record::{Batch, Record};
 use super::source::read_text;
-use super::summary::Summary;
+use super::summary::{Sections, Summary};
 use crate::exit::{self, Failure};
 
 /// The arguments of `trialog sim merge`.
@@ -15,9 +15,8 @@ pub struct Args {
     /// Directories that `sim run --out` wrote, their parent, or files with the output of `sim run --json`. `-` is stdin.
     #[arg(required = true, value_name = "DIR|FILE")]
     inputs: Vec<PathBuf>,
-    /// Also list the rare branches, APIs and error codes that the seeds reached or missed.
-    #[arg(long)]
-    coverage: bool,
+    #[command(flatten)]
+    sections: Sections,
     /// One JSON object per seed on stdout.
     #[arg(long)]
     json: bool,
@@ -51,7 +50,11 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         true => records
             .values()
             .try_for_each(|record| exit::print(record.json()))?,
-        false => print(summary.text(args.coverage))?,
+        false => print(format_args!(
+            "{}\n\n{}",
+            summary.text(args.sections),
+            summary.counts()
+        ))?,
     }
     for gap in batches
         .iter()

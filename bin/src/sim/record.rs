@@ -22,6 +22,9 @@ pub struct Record {
     pub events: u64,
     pub operations: u64,
     pub simulated_ms: u64,
+    /// Chaos runs and older releases do not measure it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit_percent: Option<u64>,
     pub wall_ms: u64,
     pub faults: BTreeMap<String, u64>,
     pub marks: BTreeMap<String, u64>,
@@ -169,6 +172,7 @@ impl Record {
             events: report.events,
             operations: report.operations,
             simulated_ms: report.simulated_ms,
+            commit_percent: Some(report.commit_percent),
             wall_ms: timed.wall_ms.round() as u64,
             faults: report
                 .faults

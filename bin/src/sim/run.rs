@@ -3,17 +3,20 @@
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
-use trialog_sim::{Report, Verdict};
+use trialog_sim::{Plan, Report, RunOptions, Verdict, World};
 
 use super::pool::{self, Timed};
 use super::record::{Batch, Record, Shard};
 use super::source::{Loaded, Source, unwritable};
-use super::summary::Summary;
-use super::{Seeds, again, print, report};
+use super::summary::{Sections, Summary};
+use super::{Seeds, again, print, report, warn};
 use crate::exit::{self, Failure};
+use crate::signals;
 
 /// The arguments of `trialog sim run`.
 #[derive(clap::Args)]
@@ -37,9 +40,8 @@ pub struct Args {
     /// Number of threads; results do not depend on it. Default: one per core.
     #[arg(long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..))]
     jobs: Option<u16>,
-    /// Also list the rare branches, APIs and error codes that the seeds reached or missed.
-    #[arg(long)]
-    coverage: bool,
+    #[command(flatten)]
+    sections: Sections,
     /// One JSON object per seed on stdout.
     #[arg(long)]
     json: bool,
@@ -49,6 +51,10 @@ pub struct Args {
 
 /// How many failing seeds are rerun to print a failure trace.
 const TRACES_MAX: u64 = 3;
+/// How often the progress is printed if stderr is no terminal.
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
+/// The exit code after a signal, as shells report Ctrl-C. A job's script must not take it for a verdict.
+const INTERRUPTED: u8 = 130;
 
 /// Runs the seeds. The exit code is 1 if an invariant was violated, else 2 if a run was inconclusive.
 pub fn run(args: &Args) -> Result<(), Failure> {
@@ -78,32 +84,42 @@ pub fn run(args: &Args) -> Result<(), Failure> {
             Some(_) => pool::progress(0, "{elapsed}: {pos} seeds, {per_sec}; {msg}"),
             None => pool::progress(
                 ((last - first) / count).saturating_add(1),
-                "{bar:30} {pos}/{len} seeds, {per_sec}, {eta} left; {msg}",
+                "{bar:30} {elapsed}: {pos}/{len} seeds, {eta} left; {msg}",
             ),
         },
+        last_logged: Instant::now(),
         summary: Summary::default(),
     };
+    output.show_progress();
+    output
+        .progress
+        .enable_steady_tick(Duration::from_millis(500));
+    let is_stopped = Arc::new(AtomicBool::new(false));
+    let stop = Arc::clone(&is_stopped);
+    signals::on_stop(move || stop.store(true, Ordering::Relaxed))?;
     pool::silence_panics();
     let start = Instant::now();
     let seeds = shard.seeds([first, last], args.time_limit);
     let run = |seed| {
         let loaded = planner.draw(seed)?;
-        let timed = pool::timed(seed, || trialog_sim::run_plan(&loaded.plan));
-        match args
-            .out
-            .as_deref()
-            .filter(|_| timed.report.violation.is_some())
-        {
-            Some(out) => Ok((
-                save_failure(loaded, &timed.report, &out.join(seed.to_string()))?,
-                timed,
-            )),
-            None => Ok((loaded, timed)),
-        }
+        let Some(timed) = run_unless_stopped(&loaded.plan, &is_stopped) else {
+            return Ok(None);
+        };
+        let loaded = match args.out.as_deref() {
+            Some(out) if timed.report.violation.is_some() => {
+                save_failure(loaded, &timed.report, &out.join(seed.to_string()))?
+            }
+            _ => loaded,
+        };
+        Ok(Some((loaded, timed)))
     };
     let mut outcome = Ok(());
+    let seeds = seeds.take_while(|_| !is_stopped.load(Ordering::Relaxed));
     pool::ordered(seeds, pool::jobs(args.jobs), run, |result| {
-        outcome = result.and_then(|(loaded, timed)| output.add(loaded, &timed));
+        outcome = result.and_then(|run| match run {
+            Some((loaded, timed)) => output.add(loaded, &timed),
+            None => Ok(()),
+        });
         outcome.is_ok()
     });
     output.progress.finish_and_clear();
@@ -115,17 +131,48 @@ pub fn run(args: &Args) -> Result<(), Failure> {
             summary.violated
         ));
     }
-    if !args.json {
-        print(format_args!(
-            "{}\n\n{}",
-            summary.text(args.coverage),
-            summary.speed(start.elapsed().as_secs_f64())
-        ))?;
-    }
     if summary.violated < summary.seeds {
         example.warn_of_skipped_faults(|kind| summary.most_injected(kind));
     }
+    let is_stopped = is_stopped.load(Ordering::Relaxed);
+    if !args.json {
+        print_summary(args, &summary, start.elapsed(), is_stopped)?;
+    }
+    if is_stopped && summary.violated == 0 {
+        return Err(Failure {
+            code: INTERRUPTED,
+            message: String::new(),
+        });
+    }
     summary.verdict()
+}
+
+fn run_unless_stopped(plan: &Plan, is_stopped: &AtomicBool) -> Option<Timed> {
+    let start = Instant::now();
+    let report = pool::or_exit(&format!("with seed {}", plan.seed), || {
+        let mut world = World::new(plan, RunOptions::default());
+        while !is_stopped.load(Ordering::Relaxed) && world.step() {}
+        world.is_over().then(|| world.run())
+    })?;
+    let wall_ms = start.elapsed().as_secs_f64() * 1000.0;
+    Some(Timed { report, wall_ms })
+}
+
+/// The verdict is the last line, where a reader looks for it.
+fn print_summary(
+    args: &Args,
+    summary: &Summary,
+    elapsed: Duration,
+    is_stopped: bool,
+) -> Result<(), Failure> {
+    let mut sections = Vec::new();
+    if summary.seeds > 0 {
+        sections.push(summary.text(args.sections));
+        sections.extend((args.sections.tables).then(|| summary.speed(elapsed.as_secs_f64())));
+    }
+    let prefix = if is_stopped { "stopped after " } else { "" };
+    sections.push(format!("{prefix}{}", summary.counts()));
+    print(sections.join("\n\n"))
 }
 
 fn save_failure(loaded: Loaded, report: &Report, directory: &Path) -> Result<Loaded, Failure> {
@@ -152,6 +199,7 @@ struct Output<'a> {
     batch: Batch,
     results: Option<(PathBuf, File)>,
     progress: ProgressBar,
+    last_logged: Instant,
     summary: Summary,
 }
 
@@ -177,11 +225,20 @@ impl Output<'_> {
         }
         self.summary.add(&record);
         self.progress.inc(1);
+        self.show_progress();
+        Ok(())
+    }
+
+    fn show_progress(&mut self) {
         self.progress.set_message(format!(
             "{} violated, {} inconclusive",
             self.summary.violated, self.summary.inconclusive
         ));
-        Ok(())
+        let is_logged = self.progress.is_hidden() && !self.args.json;
+        if is_logged && self.last_logged.elapsed() >= LOG_INTERVAL {
+            self.last_logged = Instant::now();
+            warn(format_args!("so far {}", self.summary.counts()));
+        }
     }
 }
 
@@ -194,9 +251,10 @@ fn describe(record: &Record, report: &Report) -> String {
     } = record;
     let Some(violation) = &record.violation else {
         return format!(
-            "seed {seed}: {}, hash {hash}, {operations} operations, {} fault types",
+            "seed {seed}: {}, hash {hash}, {operations} operations, {} fault types, commits in {} % of the fault phase",
             report.in_words(),
-            record.faults.len()
+            record.faults.len(),
+            report.commit_percent
         );
     };
     let trace = if record.trace.is_empty() {

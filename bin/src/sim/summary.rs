@@ -11,13 +11,25 @@ use crate::exit::Failure;
 
 /// How many seeds are listed for one invariant.
 const LISTED_MAX: usize = 10;
-const MEASURES: [&str; 5] = [
+const MEASURES: [&str; 6] = [
     "operations",
     "events",
     "simulated seconds",
     "fault types",
     "longest write outage (ms)",
+    "fault phase with commits (%)",
 ];
+
+/// The flags that add sections to a summary.
+#[derive(Clone, Copy, clap::Args)]
+pub struct Sections {
+    /// Also print tables of the seeds' activity, faults and exemptions.
+    #[arg(long)]
+    pub tables: bool,
+    /// Also list the rare branches, APIs and error codes that the seeds reached or missed.
+    #[arg(long)]
+    coverage: bool,
+}
 
 #[derive(Default)]
 pub struct Summary {
@@ -198,6 +210,8 @@ impl Summary {
             .iter_mut()
             .zip(values)
             .for_each(|(all, value)| all.push(value));
+        let [.., commit_percents] = &mut self.measures;
+        commit_percents.extend(record.commit_percent);
         for (kind, count) in &record.faults {
             self.faults
                 .entry(kind.clone())
@@ -238,14 +252,36 @@ impl Summary {
         self.faults.get(kind).map_or(0, |tally| tally.worst.0)
     }
 
-    /// The report. It depends only on the seeds' results.
-    pub fn text(&self, with_coverage: bool) -> String {
+    /// The report before its [verdict](Summary::counts). It depends only on the seeds' results.
+    pub fn text(&self, wanted: Sections) -> String {
+        let seeds = self.seeds;
+        let mut sections = vec![self.risks.text()];
+        if wanted.tables {
+            sections.extend(self.tables());
+        }
+        sections.extend(wanted.coverage.then(|| self.coverage()));
+        sections.extend(self.failures.iter().filter_map(|(invariant, failures)| {
+            let (seed, ViolationRecord { at_ms, message, replay, .. }) = failures.iter().min_by_key(|(_, violation)| violation.at_ms)?;
+            let listed = list(failures.iter().take(LISTED_MAX).map(|(seed, _)| seed.to_string()));
+            let (count, more) = (failures.len(), if failures.len() > LISTED_MAX { ", ..." } else { "" });
+            Some(format!("invariant {invariant} failed in {count} of {seeds} seeds: {listed}{more}\n  earliest in seed {seed}, at {at_ms} ms: {message}\n  replay with: {replay}"))
+        }));
+        sections.join("\n\n")
+    }
+
+    /// The verdict in words.
+    pub fn counts(&self) -> String {
         let Summary {
             seeds,
             violated,
             inconclusive,
             ..
         } = self;
+        let passed = seeds - violated - inconclusive;
+        format!("{seeds} seeds: {passed} passed, {violated} violated, {inconclusive} inconclusive")
+    }
+
+    fn tables(&self) -> Vec<String> {
         let mut spreads = table(&["per seed", "min", "p10", "median", "p90", "max"]);
         for (name, values) in MEASURES.into_iter().zip(&self.measures) {
             spreads.add_row(
@@ -262,24 +298,9 @@ impl Summary {
                 tally.total.to_string(),
             ]
         }));
-        let mut sections = vec![
-            format!(
-                "{seeds} seeds: {} passed, {violated} violated, {inconclusive} inconclusive",
-                seeds - violated - inconclusive
-            ),
-            self.risks.text(),
-            spreads.trim_fmt(),
-            faults.trim_fmt(),
-        ];
-        sections.extend((!self.exemptions.is_empty()).then(|| self.exemptions()));
-        sections.extend(with_coverage.then(|| self.coverage()));
-        sections.extend(self.failures.iter().filter_map(|(invariant, failures)| {
-            let (seed, ViolationRecord { at_ms, message, replay, .. }) = failures.iter().min_by_key(|(_, violation)| violation.at_ms)?;
-            let listed = list(failures.iter().take(LISTED_MAX).map(|(seed, _)| seed.to_string()));
-            let (count, more) = (failures.len(), if failures.len() > LISTED_MAX { ", ..." } else { "" });
-            Some(format!("invariant {invariant} failed in {count} of {seeds} seeds: {listed}{more}\n  earliest in seed {seed}, at {at_ms} ms: {message}\n  replay with: {replay}"))
-        }));
-        sections.join("\n\n")
+        let mut tables = vec![spreads.trim_fmt(), faults.trim_fmt()];
+        tables.extend((!self.exemptions.is_empty()).then(|| self.exemptions()));
+        tables
     }
 
     fn exemptions(&self) -> String {

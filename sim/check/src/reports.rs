@@ -255,6 +255,12 @@ impl Checker {
         self.risk.risk()
     }
 
+    /// How many simulated seconds before `end` have acknowledged a write with `acks=all`.
+    #[must_use]
+    pub fn seconds_with_commits(&self, end: u64) -> u64 {
+        self.risk.seconds_with_commits(end)
+    }
+
     /// A producer of the plan received an acknowledgement for `records`, the first at offset `base`.
     pub fn track_ack(
         &mut self,

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_sim_base::Invariant;
-use trialog_sim_base::clock::MILLISECOND;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::records::RecordId;
 use trialog_sim_model::Model;
@@ -115,6 +115,15 @@ impl Ledger {
                 acks,
                 at,
             }));
+    }
+
+    /// How many simulated seconds before `end` have acknowledged a write with `acks=all`.
+    pub fn seconds_with_commits(&self, end: u64) -> u64 {
+        let commits = self
+            .acks
+            .iter()
+            .filter(|ack| ack.acks == -1 && ack.at < end);
+        BTreeSet::from_iter(commits.map(|ack| ack.at / SECOND)).len() as u64
     }
 
     /// A batch that has waited since `created` is acknowledged.

@@ -28,7 +28,7 @@ mod scenario;
 use trialog_core::config::broker_key;
 use trialog_core::mutant::{self, Mutant};
 use trialog_sim_base::choice::Draws;
-use trialog_sim_base::clock::MILLISECOND;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::hardware::draw_link;
 use trialog_sim_base::machine::{self, Incarnation, Machine};
@@ -57,6 +57,8 @@ pub struct RunOptions {
 pub struct World {
     env: Env,
     minimum: Minimum,
+    /// The length of the first phase, in nanoseconds.
+    duration: u64,
     /// The plan expects that no record of its producers is lost. Pipelines have invariants of their own.
     needs_acks: bool,
     /// The plan expects that of a loss of disks.
@@ -107,6 +109,7 @@ impl World {
         World {
             env,
             minimum: plan.minimum,
+            duration: plan.duration.0,
             needs_acks: plan.expect.is_some()
                 && plan.clients.pipelines.is_empty()
                 && plan.clients.queues.is_empty(),
@@ -202,6 +205,8 @@ impl World {
         let is_reached = |mutant: &Mutant| {
             forks.has_reached(*mutant) || mutants().any(|mutants| mutants.has_reached(*mutant))
         };
+        let faults_end = self.duration.min(env.now).max(1);
+        let commit_seconds = env.host.checker.seconds_with_commits(faults_end);
         let mut report = Report {
             untested,
             seed: env.seed,
@@ -216,6 +221,7 @@ impl World {
             events: env.queue.popped(),
             operations: env.host.checker.operations(),
             simulated_ms: env.now / MILLISECOND,
+            commit_percent: 100 * commit_seconds / faults_end.div_ceil(SECOND),
             faults: env.fault_counts,
             marks: env.marks,
             coverage: env.host.checker.coverage().clone(),

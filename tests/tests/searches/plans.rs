@@ -620,7 +620,8 @@ fn the_shards_of_the_ci_examples_add_up_to_one_run() {
         ),
     );
     assert!(
-        matrix.starts_with("10 seeds: 10 passed") && complete.starts_with(&matrix),
+        matrix.ends_with("\n10 seeds: 10 passed, 0 violated, 0 inconclusive\n")
+            && complete == matrix,
         "{matrix}\n{complete}"
     );
     assert_eq!(job, matrix);
@@ -632,6 +633,22 @@ fn the_shards_of_the_ci_examples_add_up_to_one_run() {
     for field in "events faults hash lacking marks operations simulated_ms story unexercised_apis unexercised_errors verdict violation wall_ms".split(' ') {
         assert!(timed[0].get(field).is_some(), "{field}");
     }
+}
+
+#[test]
+fn a_stopped_run_ends_with_its_verdict() {
+    let home = Home::new();
+    home.write("tiny.json", TINY);
+    let (out, _) = home.run(
+        130,
+        "trialog sim run --plan tiny.json --for 1h --jobs 1 --out runs &
+         until test -s runs/results.jsonl; do sleep 0.1; done; kill $!; wait $!",
+    );
+    let last = out.lines().last().unwrap_or_default();
+    assert!(
+        last.starts_with("stopped after ") && last.ends_with(" 0 violated, 0 inconclusive"),
+        "{out}"
+    );
 }
 
 #[test]

@@ -11,6 +11,8 @@ use trialog_tests::broker::{binary, full_or_smoke, root};
 
 /// The kinds of fault that are injected in some seed.
 const FAULTS: usize = 21;
+/// The median seed must commit in at least this percentage of its fault phase, by the number of nodes.
+const COMMIT_PERCENT_MIN: [(&str, u64); 2] = [("1", 30), ("3", 5)];
 /// A smaller sweep may miss the rarest branches.
 const SEEDS_FOR_ALL_MARKS: usize = 420;
 
@@ -100,6 +102,13 @@ fn seeds_violate_no_invariant() {
         if !ran.status.success() {
             let stderr = String::from_utf8_lossy(&ran.stderr);
             failures.push(format!("--nodes {nodes}: {}: {stderr}", ran.status));
+        }
+        let mut percents = Vec::from_iter(reports.iter().map(|one| one["commit_percent"].as_u64()));
+        percents.sort_unstable();
+        if let Some((_, min)) = COMMIT_PERCENT_MIN.iter().find(|(of, _)| *of == nodes)
+            && percents.get(percents.len() / 2).copied().flatten() < Some(*min)
+        {
+            failures.push(format!("--nodes {nodes}: too few commits: {percents:?}"));
         }
         if nodes == "3" {
             let apis = unexercised_apis(&reports);
