@@ -26,6 +26,8 @@ pub enum Invariant {
     Oversized,
     Late,
     Memory,
+    Bystander,
+    DiskSpace,
     TimestampLookup,
     LeaderEpoch,
     Fencing,
@@ -84,6 +86,8 @@ impl Invariant {
             Invariant::Oversized => "oversized",
             Invariant::Late => "late",
             Invariant::Memory => "memory",
+            Invariant::Bystander => "bystander",
+            Invariant::DiskSpace => "disk-space",
             Invariant::TimestampLookup => "timestamp-lookup",
             Invariant::LeaderEpoch => "leader-epoch",
             Invariant::Fencing => "fencing",
@@ -165,6 +169,12 @@ impl Invariant {
             }
             Invariant::Memory => {
                 "Responses keep to their memory budgets and return what they reserve. Readers take turns, and only an overdue one is closed."
+            }
+            Invariant::Bystander => {
+                "Without a fault, a modest client on its own topic is never rejected or left waiting."
+            }
+            Invariant::DiskSpace => {
+                "No repair or move makes a healthy partition reject writes. In the end, every byte belongs to a live replica or is reported."
             }
             Invariant::TimestampLookup => {
                 "A lookup returns the first record at or after the timestamp."

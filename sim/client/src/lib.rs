@@ -12,6 +12,7 @@ pub mod consumer;
 pub mod generator;
 pub mod group;
 pub mod guest;
+pub mod job;
 mod lookup;
 pub mod misbehaving;
 pub mod names;

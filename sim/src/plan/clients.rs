@@ -15,6 +15,7 @@ use trialog_sim_client::consumer::{self, Consumer};
 use trialog_sim_client::group::assignor::Strategy;
 use trialog_sim_client::group::fuzzer::{self, GroupFuzzer};
 use trialog_sim_client::group::{self, GroupConsumer, Protocol};
+use trialog_sim_client::job::{self, Jobs};
 use trialog_sim_client::misbehaving::MisbehavingClient;
 use trialog_sim_client::pipeline::fuzzer::Fuzzer;
 use trialog_sim_client::pipeline::reader::Reader;
@@ -49,6 +50,12 @@ pub struct Clients {
     pub streams: Vec<Application>,
     /// Clients that send malformed frames.
     pub malformed: Vec<Malformed>,
+    /// Modest clients that the others must not disturb.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub bystanders: Vec<job::Settings>,
+    /// Clients that use new ids all the time.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub churners: Vec<job::Settings>,
     /// Clients that set quotas for the others.
     pub quota_admins: Vec<quotas::Settings>,
     /// Clients that set replication throttles and cordon log directories.
@@ -144,7 +151,9 @@ impl Clients {
             (self.pipelines.iter().flat_map(|pipeline| &pipeline.members))
                 .map(|member| member.id)
                 .collect(),
+            self.churners.iter().map(|client| client.id).collect(),
             self.producers.iter().map(|producer| producer.id).collect(),
+            self.bystanders.iter().map(|client| client.id).collect(),
         ]
     }
 
@@ -178,6 +187,8 @@ impl Clients {
             any_left(&mut application.members, |member| !ids.contains(&member.id))
         });
         self.malformed.retain(|client| !ids.contains(&client.id));
+        self.bystanders.retain(|client| !ids.contains(&client.id));
+        self.churners.retain(|client| !ids.contains(&client.id));
         self.groups
             .retain_mut(|group| any_left(&mut group.members, |member| !ids.contains(&member.id)));
     }
@@ -196,6 +207,8 @@ impl Clients {
             .retain_mut(|fuzzer| any_left(&mut fuzzer.topics, keep_topic));
         self.streams
             .retain_mut(|application| any_left(&mut application.topics, keep_topic));
+        self.bystanders.retain(|client| keep_topic(&client.topic));
+        self.churners.retain(|client| keep_topic(&client.topic));
         self.admin.trimmed_topics.retain(keep_topic);
         self.admin.deleted_topics.retain(keep_topic);
     }
@@ -286,6 +299,14 @@ impl Clients {
                 client.id,
                 Box::new(MisbehavingClient::new(client.interval.0)),
             ));
+        }
+        for (list, role) in [
+            (&self.bystanders, job::Role::Bystander),
+            (&self.churners, job::Role::Churner),
+        ] {
+            for settings in list {
+                clients.push((settings.id, Box::new(Jobs::new(settings.clone(), role))));
+            }
         }
         for settings in &self.quota_admins {
             checker.expect_quotas();

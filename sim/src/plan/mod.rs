@@ -113,6 +113,9 @@ pub struct Plan {
     pub clients: Clients,
     /// The properties that all nodes share.
     pub properties: Properties,
+    /// The disks are finite, and the live logs fill up to this much of them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk_usage_percent: Option<u8>,
     /// Roles and hardware.
     pub cluster: Cluster,
     /// A run that does less is inconclusive.

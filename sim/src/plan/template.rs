@@ -14,7 +14,7 @@ use super::{
 };
 
 /// The top-level fields of a plan file.
-const FIELDS: [&str; 15] = [
+const FIELDS: [&str; 16] = [
     "description",
     "nodes",
     "duration",
@@ -24,6 +24,7 @@ const FIELDS: [&str; 15] = [
     "faults",
     "expect",
     "cluster",
+    "disk_usage_percent",
     "seed",
     "mutant",
     "minimum",
@@ -114,6 +115,7 @@ impl Template {
             clients: draw::clients(cx, &cluster, &topics, &config)?,
             topics,
             properties,
+            disk_usage_percent: root.get("disk_usage_percent").read()?,
             cluster,
             minimum: Minimum::default(),
         };
@@ -122,9 +124,13 @@ impl Template {
             plan.duration.0 >= MILLISECOND,
             "expected 1ms to 24h",
         )?;
+        if let Some(percent) = plan.disk_usage_percent {
+            root.within("disk_usage_percent", percent, 1..=95)?;
+        }
         draw::fit_clocks(cx, &mut plan);
         validate::clients(&plan, &config)?;
         plan.faults = draw::faults(cx, &plan, self.only.as_ref(), &self.without)?;
+        validate::jobs(&plan)?;
         self.check_selection()?;
         let has_default_faults =
             self.only.is_none() && self.without.is_empty() && !root.get("faults").is_written();

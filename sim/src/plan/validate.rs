@@ -1,5 +1,6 @@
 //! Rejects plans that cannot run, or that break an assumption of the checkers. Each error names its field and the allowed values.
 
+mod jobs;
 mod queues;
 
 use std::collections::BTreeSet;
@@ -27,6 +28,7 @@ use super::{
     CLIENT_IDS, Cluster, NodeTarget, Plan, PlanError, PlannedFault, TRANSACTION_TIMEOUT_MS_MAX,
     When,
 };
+pub(super) use jobs::jobs;
 
 type Checked = Result<(), PlanError>;
 

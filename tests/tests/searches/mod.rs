@@ -1,5 +1,6 @@
 //! Long simulations: seeds in bulk, mutants, shrinking, risk tables and reports.
 
+mod neighbours;
 mod plans;
 mod record_cluster;
 mod report;

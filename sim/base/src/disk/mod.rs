@@ -5,6 +5,7 @@
 //! Operations in flight at a crash may or may not take effect. It guarantees no more than the contract: a sync covers only the changes that had
 //! completed when it was issued.
 
+mod capacity;
 pub mod conformance;
 mod contract;
 mod decay;
@@ -23,6 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use trialog_core::ids::{DirId, FileId};
 use trialog_core::io::{DiskDone, DiskError, DiskOp, Entry, Name, Parts};
 
+pub use capacity::Usage;
 use inodes::{Change, Coverage, Directory, File, Inode, index, overwrite};
 pub use journal_volume::WrongMount;
 pub use loss::{Loss, PowerLoss};
@@ -117,6 +119,7 @@ pub struct Disk {
     to_repair: Vec<InodeId>,
     /// A fault other than a crash or a full disk has changed a file or failed an operation.
     was_faulty: bool,
+    capacity: capacity::Capacity,
     rules: rules::Rules,
     volume: journal_volume::JournalVolume,
 }
@@ -144,6 +147,7 @@ impl Disk {
             failed_roots: BTreeSet::new(),
             to_repair: Vec::new(),
             was_faulty: false,
+            capacity: capacity::Capacity::default(),
             rules: rules::Rules::default(),
             volume: journal_volume::JournalVolume::default(),
         }
@@ -588,6 +592,7 @@ impl Disk {
     }
 
     fn apply(&mut self, op: &DiskOp, coverage: &Coverage) -> Result<DiskDone, DiskError> {
+        self.check_capacity(op)?;
         match op {
             DiskOp::MakeDir { parent, name, dir } => {
                 let inode = self.create(*parent, name, Inode::Dir(Directory::default()))?;

@@ -54,6 +54,11 @@ pub fn resolve(plan: &mut Value) -> Result<(), PlanError> {
                 *item = name.into();
             }
         }
+        if let Some(item) = client.get_mut("topic")
+            && let Some(id) = item.as_str().and_then(topic)
+        {
+            *item = id.into();
+        }
         for field in ["topics", "trimmed_topics", "deleted_topics"] {
             for item in items(client.get_mut(field)) {
                 if let Some(id) = item.as_str().and_then(topic) {

@@ -8,13 +8,14 @@ use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::ids::{TopicNo, TopicPartition};
 use trialog_sim_base::text::{self, Nanos};
 use trialog_sim_client::admin::{self, NewTopic, TaskKind};
+use trialog_sim_client::job::Role;
 use trialog_sim_client::{consumer, producer};
 use trialog_sim_env::plan::MetadataVersion;
 use trialog_sim_env::plan::document::Field;
 
 use super::properties::{DELIVERY_TIMEOUT_MS, DISORDER_MS_MAX, producers_expire};
 use super::topics::{DELETED, LOOSE, TRIMMED};
-use super::{Context, Ids, connection, groups, memory, pipelines, queues, streams};
+use super::{Context, Ids, connection, groups, jobs, memory, pipelines, queues, streams};
 use crate::plan::clients::{Clients, Malformed, offsets_expire};
 use crate::plan::validate::{AGE_MAX, producer_age_max};
 use crate::plan::{Cluster, PlanError};
@@ -42,6 +43,8 @@ pub(in crate::plan) fn clients(
         "fuzzers",
         "streams",
         "malformed",
+        "bystanders",
+        "churners",
         "quota_admins",
         "replication_admins",
         "property_admins",
@@ -74,6 +77,8 @@ pub(in crate::plan) fn clients(
         cx.draws("probes", 0).pick(&[0, 100, 400, 400])
     };
     let malformed = list("malformed", if cx.is_custom() { &[0] } else { &[0, 0, 1] })?;
+    let bystanders = list("bystanders", &[0])?;
+    let churners = list("churners", &[0])?;
     // A throttled retry can arrive after its producer has expired. It is then a duplicate in Kafka too (`ProducerStateManager.isProducerExpired`).
     let has_quotas = !cx.is_custom() && !producers_expire(config.set());
     let quota_admins = list(
@@ -110,6 +115,8 @@ pub(in crate::plan) fn clients(
             &members,
             &fuzzers,
             &malformed,
+            &bystanders,
+            &churners,
             &quota_admins,
             &replication_admins,
             &property_admins,
@@ -118,8 +125,15 @@ pub(in crate::plan) fn clients(
         .flatten(),
     )?;
 
+    let topic_ids = Vec::from_iter(topics.iter().map(|topic| topic.id));
+    let mut job_clients = |items: &[Field<'_>], role| {
+        each(items, |item| jobs::client(item, role, &mut ids, &topic_ids))
+    };
+    let bystanders = job_clients(&bystanders, Role::Bystander)?;
+    let churners = job_clients(&churners, Role::Churner)?;
     let (loose, shared): (Vec<_>, Vec<_>) = topics
         .iter()
+        .filter(|topic| bystanders.iter().all(|client| client.topic != topic.id))
         .partition(|topic| topic.id == LOOSE && !cx.is_custom());
     let partitions: Vec<TopicPartition> = shared
         .iter()
@@ -247,6 +261,8 @@ pub(in crate::plan) fn clients(
             .get("events_per_second")
             .read()?
             .unwrap_or_else(|| event_budget(cx)),
+        bystanders,
+        churners,
         admin,
     };
     clients

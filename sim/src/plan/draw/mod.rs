@@ -3,6 +3,7 @@
 mod clients;
 mod faults;
 mod groups;
+mod jobs;
 mod memory;
 mod pipelines;
 mod properties;

@@ -16,6 +16,7 @@ use trialog_sim_model::ledger::{Backlog, Debtor, Obligation, Overdue};
 use trialog_sim_trace::Phase;
 
 use super::audit::audit;
+use super::finite_disks::FiniteDisks;
 use super::inject::ProcessFaults;
 use super::inject::directories::lift_move_limits;
 use super::storage::moving_broker;
@@ -126,6 +127,7 @@ impl Ending {
             Stage::LastRead { .. } if resting => {
                 env.host.checker.finish();
                 audit(env);
+                env.with(|disks: &mut FiniteDisks, env| disks.audit(env));
                 env.host
                     .checker
                     .count_losses(self.expect == Some(Expect::NoLoss));

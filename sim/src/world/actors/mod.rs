@@ -4,6 +4,7 @@ mod api_probes;
 pub mod audit;
 mod compaction;
 pub mod ending;
+mod finite_disks;
 pub mod generated;
 mod guests;
 mod handover;
@@ -50,6 +51,7 @@ pub fn all() -> Vec<Box<dyn Actor<Simulation>>> {
         actor::<tiering::Toggles>(),
         actor::<inject::ProcessFaults>(),
         actor::<property_changes::PropertyChanges>(),
+        actor::<finite_disks::FiniteDisks>(),
     ]
 }
 

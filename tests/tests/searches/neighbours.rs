@@ -1,0 +1,82 @@
+//! What one client or one repair does to its neighbours: bystanders, and disks that are well filled.
+//!
+//! Each plan in `tests/plans` shows a known fault of the broker, so default seeds have neither.
+
+use serde_json::{Value, json};
+use trialog_tests::broker::root;
+
+use super::plans::Home;
+
+fn plan(name: &str) -> Value {
+    let path = root().join(format!("tests/plans/{name}.json"));
+    let text = std::fs::read_to_string(path).expect("a plan");
+    text.parse().expect("JSON")
+}
+
+fn run(code: i32, plan: &Value) -> Value {
+    let home = Home::new();
+    home.write("plan.json", &plan.to_string());
+    home.json(code, "run --plan plan.json").remove(0)
+}
+
+fn assert_violates(plan: &Value, invariant: &str, problem: &str) {
+    let violation = &run(1, plan)["violation"];
+    let message = violation["message"].as_str().expect("a message");
+    assert!(
+        violation["invariant"] == invariant && message.contains(problem),
+        "{violation}"
+    );
+}
+
+#[test]
+fn a_repair_that_fills_the_disk_or_leaves_its_old_log_is_found() {
+    let mut plan = plan("repair-on-a-filled-disk");
+    assert_violates(
+        &plan,
+        "disk-space",
+        "no space for writes to its healthy replica",
+    );
+    plan["disk_usage_percent"] = 20.into();
+    assert_violates(&plan, "disk-space", "does not report them");
+    plan["disk_usage_percent"] = 95.into();
+    plan["faults"] = json!([]);
+    run(0, &plan);
+}
+
+#[test]
+fn a_bystander_that_is_rejected_for_the_ids_of_another_client_is_found() {
+    let mut plan = plan("bystander-beside-new-ids");
+    assert_violates(&plan, "bystander", "gets POLICY_VIOLATION");
+    plan["properties"] = json!({});
+    plan["nodes"] = 3.into();
+    plan["clients"]["churners"] = json!([{"interval": "100ms"}]);
+    run(0, &plan);
+}
+
+#[test]
+fn a_bystander_that_waits_behind_paused_readers_is_found() {
+    let mut plan = plan("bystander-beside-paused-readers");
+    assert_violates(&plan, "bystander", "still waits for the backlog");
+    plan["clients"]["consumers"] = json!([{"stall_percent": 0}]);
+    run(0, &plan);
+}
+
+#[test]
+fn a_bystander_needs_its_own_topic_and_no_faults() {
+    let home = Home::new();
+    for (plan, error) in [
+        (
+            json!({"topics": 1, "clients": {"bystanders": 1, "churners": 1}, "faults": []}),
+            "clients.bystanders[0].topic: expected a topic to which no producer",
+        ),
+        (
+            json!({"topics": 1, "clients": {"bystanders": 1}}),
+            "needs a plan without faults",
+        ),
+        (json!({"disk_usage_percent": 100}), "disk_usage_percent: "),
+    ] {
+        home.write("plan.json", &plan.to_string());
+        let (_, err) = home.run(78, "trialog sim run --plan plan.json --seed 1");
+        assert!(err.contains(error), "{err}");
+    }
+}
