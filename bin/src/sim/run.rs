@@ -234,7 +234,9 @@ impl Output<'_> {
             "{} violated, {} inconclusive",
             self.summary.violated, self.summary.inconclusive
         ));
-        let is_logged = self.progress.is_hidden() && !self.args.json;
+        let is_logged = self.progress.is_hidden()
+            && !self.args.json
+            && self.progress.length() != Some(self.summary.seeds);
         if is_logged && self.last_logged.elapsed() >= LOG_INTERVAL {
             self.last_logged = Instant::now();
             warn(format_args!("so far {}", self.summary.counts()));

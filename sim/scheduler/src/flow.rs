@@ -54,6 +54,7 @@ pub enum State {
 #[derive(Debug)]
 pub struct Request {
     pub transfer: Transfer,
+    pub priority: DiskPriority,
     pub direction: Direction,
     pub bytes: u64,
     /// The limit of the bytes in flight when it was requested.

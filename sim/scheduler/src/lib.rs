@@ -9,9 +9,13 @@
 //! |---|---|
 //! | Always | No write waits more than 600 ms for its start, and no read or paced operation more than 50 ms. That holds beside syncs that never pause, and on a stalled device. |
 //! | A transfer leaves the queue before its timeout | No earlier one still waits, and it is alone or fits into the window. |
+//! | Time passes | No transfer waits that is first in its queue and fits. |
+//! | An urgent sync runs | A transfer that leaves the queue first yields to it, unless its priority is high enough. |
+//! | A commit runs | Reads are limited, and paced operations are at least 1 ms apart. |
 //! | A write completes on a device without bursts | The window is at its minimum, or at most what the device takes in 32 ms. |
 //!
-//! The world has no page cache, and does not check that the transfers keep the device busy.
+//! The world has no page cache, and checks neither that writes are spread over time nor that they
+//! keep the device busy.
 #![forbid(unsafe_code)]
 
 mod device;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use trialog_core::io::DiskPriority;
-use trialog_core::scheduler::{Direction, Scheduler, Wait};
+use trialog_core::scheduler::{Direction, Scheduler, UrgentSync, Wait};
 use trialog_core::time::Instant;
 use trialog_sim_harness::{Checked, Runtime, require};
 
@@ -16,6 +16,7 @@ const SHORT_WAIT_MAX: Duration = Duration::from_millis(50);
 /// After so long in the queue, a transfer may overtake others, and exceed the window.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(500);
 const READ_TIMEOUT: Duration = Duration::from_millis(20);
+const PACE_INTERVAL_MIN: Duration = Duration::from_millis(1);
 const WINDOW_TIME_MAX: Duration = Duration::from_millis(32);
 const WINDOW_BYTES_MIN: u64 = 2 << 20;
 /// The size of a sync or a paced operation.
@@ -27,6 +28,10 @@ pub struct World {
     device: Device,
     flows: [Option<Flow>; NAMES.len()],
     steps: u64,
+    /// By [`Direction`]: a transfer has completed, so the next one yields for about as long.
+    has_completed: [bool; 2],
+    /// The turn of the last paced operation that was requested during a commit.
+    last_paced: Option<Instant>,
     pub transfers: u64,
     pub syncs: u64,
 }
@@ -41,6 +46,8 @@ impl World {
             device,
             flows: Default::default(),
             steps: 0,
+            has_completed: [false; 2],
+            last_paced: None,
             transfers: 0,
             syncs: 0,
         }
@@ -82,6 +89,9 @@ impl World {
                 self.runtime.advance(end);
                 return Ok(());
             };
+            if at > self.runtime.now() {
+                self.check_queues()?;
+            }
             self.runtime.advance(at);
             self.steps += 1;
             let changes = self.scheduler.changes();
@@ -133,6 +143,14 @@ impl World {
                     Progress,
                     "{name} has to wait {wait:?} for the turn of a small operation"
                 );
+                if self.is_syncing(UrgentSync::Commit) {
+                    let last = self.last_paced.replace(turn);
+                    require!(
+                        last.is_none_or(|last| turn - last >= PACE_INTERVAL_MIN),
+                        Late,
+                        "{name} runs a small operation right after another one, beside a commit"
+                    );
+                }
                 Ok((State::Pacing, turn))
             }
             Operation::Transfer(priority, direction, size) => {
@@ -158,10 +176,16 @@ impl World {
             Direction::Write => Some(window_bytes),
         };
         let Some(bytes_max) = bytes_max else {
+            require!(
+                !self.is_syncing(UrgentSync::Commit),
+                Late,
+                "{name} reads without a limit beside a commit"
+            );
             return Ok(self.submit(bytes, None));
         };
         let request = Request {
             transfer: self.scheduler.request(now, priority, direction, bytes),
+            priority,
             direction,
             bytes,
             bytes_max,
@@ -186,6 +210,7 @@ impl World {
         }
         if request.is_admitted() && !was_admitted {
             self.check_admission(name, &request)?;
+            self.check_yield(name, &request)?;
         }
         Ok(match wait {
             Some(Wait::Turn(at) | Wait::Transfers(at) | Wait::Sync(at)) => {
@@ -205,9 +230,11 @@ impl World {
             self.syncs += 1;
             self.scheduler.on_sync_ended(self.runtime.now(), kind);
         }
-        let Some(Request { transfer, .. }) = request else {
+        let Some(request) = request else {
             return Ok(());
         };
+        self.has_completed[request.direction as usize] = true;
+        let transfer = request.transfer;
         self.transfers += 1;
         let scheduler = &mut self.scheduler;
         (self.runtime).call(|cx| scheduler.complete(cx.now.mono, &transfer, cx.mutants))?;
@@ -217,6 +244,47 @@ impl World {
             window <= bytes_max.max(WINDOW_BYTES_MIN),
             Late,
             "after a write of {name}, the window has {window} bytes, so a commit can wait more than {WINDOW_TIME_MAX:?} for the device"
+        );
+        Ok(())
+    }
+
+    fn is_syncing(&self, kind: UrgentSync) -> bool {
+        self.flows.iter().flatten().any(|flow| {
+            flow.operation == Operation::Sync(kind) && matches!(flow.state, State::OnDevice(_))
+        })
+    }
+
+    /// The transfers that have left the queue, and those that have not.
+    fn requests(&self, direction: Direction) -> (Vec<&Request>, Vec<&Request>) {
+        let flows = self.flows.iter().flatten();
+        let requests = flows.filter_map(|flow| flow.request(direction));
+        requests.partition(|request| request.is_admitted())
+    }
+
+    /// A lost wake-up would only cost time, because every wait has a timeout.
+    fn check_queues(&self) -> Checked {
+        for direction in [Direction::Read, Direction::Write] {
+            let (admitted, waiting) = self.requests(direction);
+            let queued = waiting.iter().filter(|request| request.queued.is_some());
+            let first = queued.min_by_key(|request| request.queued);
+            require!(
+                first.is_none_or(|first| !fits(first, &admitted)),
+                Late,
+                "the first transfer of a queue waits, although it fits"
+            );
+        }
+        Ok(())
+    }
+
+    fn check_yield(&self, name: &str, request: &Request) -> Checked {
+        let must_yield = self.is_syncing(UrgentSync::Metadata)
+            || (self.is_syncing(UrgentSync::Commit) && request.priority >= DiskPriority::Bulk);
+        require!(
+            request.wait.is_some()
+                || !must_yield
+                || !self.has_completed[request.direction as usize],
+            Late,
+            "{name} starts a transfer without yielding to an urgent sync"
         );
         Ok(())
     }
@@ -245,27 +313,27 @@ impl World {
         if self.runtime.now() - queued_at >= timeout {
             return Ok(());
         }
-        let flows = self.flows.iter().flatten();
-        let others = flows.filter_map(|flow| flow.request(request.direction));
-        let (admitted, waiting): (Vec<&Request>, Vec<&Request>) =
-            others.partition(|other| other.is_admitted());
+        let (admitted, waiting) = self.requests(request.direction);
         let is_earlier = |other: &&Request| other.queued.is_some() && other.queued < request.queued;
         require!(
             !waiting.iter().any(is_earlier),
             Late,
             "{name} overtakes a transfer that has waited longer"
         );
-        let in_flight: u64 = admitted.iter().map(|other| other.bytes).sum();
-        let Request {
-            bytes, bytes_max, ..
-        } = *request;
         require!(
-            in_flight == 0 || in_flight + bytes <= bytes_max,
+            fits(request, &admitted),
             Late,
-            "{name} adds {bytes} bytes to {in_flight} in flight, but a commit may wait only for {bytes_max}"
+            "{name} adds {} bytes to others in flight, and exceeds the limit of {}",
+            request.bytes,
+            request.bytes_max
         );
         Ok(())
     }
+}
+
+fn fits(request: &Request, admitted: &[&Request]) -> bool {
+    let in_flight: u64 = admitted.iter().map(|other| other.bytes).sum();
+    in_flight == 0 || in_flight + request.bytes <= request.bytes_max
 }
 
 fn cause_of(wait: Option<Wait>) -> &'static str {

@@ -37,7 +37,7 @@ fn a_repair_that_fills_the_disk_or_leaves_its_old_log_is_found() {
         "no space for writes to its healthy replica",
     );
     plan["disk_usage_percent"] = 20.into();
-    assert_violates(&plan, "disk-space", "does not report them");
+    assert_violates(&plan, "disk-space", "-stray, which is none of its replicas");
     plan["disk_usage_percent"] = 95.into();
     plan["faults"] = json!([]);
     run(0, &plan);

@@ -1,14 +1,15 @@
 //! A finite disk that is well filled, whatever the workload writes.
 //!
 //! A fixed size would make every busy run end on a full disk. So each log directory is as large as
-//! an operator would have made it: its live logs have never taken more than a given percentage of
-//! it. Only *surplus* logs can then fill it, which are strays, set-aside logs and the copies of
-//! moves between log directories.
+//! an operator would have made it: the live logs of the machine's fullest one have never taken more
+//! than a given percentage of it. Only *surplus* logs can then fill it, which are strays, set-aside
+//! logs and the copies of moves between log directories.
 //!
 //! For example, at 70 % a directory whose logs have taken up to 700 kB has 1,000 kB. If a repair
 //! sets all those logs aside, the disk is full once it has copied 300 kB.
 //!
-//! The files at the top of a log directory, such as the journal, have space of their own.
+//! The files at the top of a log directory, such as the journal, have space of their own. The
+//! node gets no `Input::DiskUsage`, so it learns of the limit only from a failed write.
 
 use std::collections::BTreeMap;
 
@@ -21,8 +22,8 @@ use super::{Disk, ENTRY_BYTES, InodeId};
 pub(super) struct Capacity {
     /// `None` for a disk without a limit.
     usage_percent: Option<u64>,
-    /// The most bytes that the live logs of each log directory have taken.
-    peak_live_bytes: BTreeMap<usize, u64>,
+    /// The most bytes that the live logs of any log directory have taken.
+    peak_live_bytes: u64,
     /// The log directories in which the last attempt to add bytes has failed.
     shortages: BTreeMap<usize, Usage>,
 }
@@ -84,7 +85,7 @@ impl Disk {
             return Ok(());
         };
         let usage = self.usage(root);
-        let peak = self.capacity.peak_live_bytes.entry(root).or_default();
+        let peak = &mut self.capacity.peak_live_bytes;
         *peak = usage.live_bytes.max(*peak);
         let needed = usage.live_bytes + usage.surplus_bytes() + bytes;
         if usage.surplus.is_empty() || needed <= (*peak + bytes) * 100 / percent {

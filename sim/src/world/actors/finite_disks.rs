@@ -1,6 +1,7 @@
 //! Gives the nodes finite disks if the plan says so, and checks how they use that space.
 
 use trialog_core::ids::NodeId;
+use trialog_core::log::format::names::DELETE_SUFFIX;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::disk::Usage;
 use trialog_sim_base::machine::node_id;
@@ -45,22 +46,37 @@ impl Actor<Simulation> for FiniteDisks {
 }
 
 impl FiniteDisks {
-    /// After the final read, every byte must belong to a live replica or be reported. A node has no
-    /// gauge of surplus logs, so it may not keep any.
+    /// After the final read, every folder must hold a log of its node, or wait for its deletion.
     pub fn audit(&self, env: &mut Env) {
         if self.usage_percent.is_none() {
             return;
         }
         for machine in 0..env.machines.len() {
-            let disk = &env.machines[machine].disk;
-            let mut usages = (0..disk.roots()).map(|root| disk.usage(root));
-            if let Some(usage) = usages.find(|usage| !usage.surplus.is_empty()) {
-                let (node, surplus) = (node_id(machine), describe_surplus(&usage));
-                let message = format!("node {node} keeps {surplus}, and does not report them");
+            if let Some(folder) = leftover(env, machine) {
+                let node = node_id(machine);
+                let message = format!("node {node} keeps {folder}, which is none of its replicas");
                 env.host.checker.violate(Invariant::DiskSpace, message);
             }
         }
     }
+}
+
+fn leftover(env: &Env, machine: MachineId) -> Option<String> {
+    let (store, disk) = (
+        env.machines[machine].node()?.store(),
+        &env.machines[machine].disk,
+    );
+    let logs = store.logs().filter_map(|log| store.view(log));
+    let logs =
+        Vec::from_iter(logs.map(|log| (log.dir, format!("{}-{}", log.topic, log.partition))));
+    let entries = (0..disk.roots()).flat_map(|root| {
+        let names = disk.list(root, &[]).unwrap_or_default();
+        names.into_iter().map(move |name| (root, name))
+    });
+    let mut folders = entries.filter(|(root, name)| disk.list(*root, &[name]).is_some());
+    let (_, name) =
+        folders.find(|folder| !logs.contains(folder) && !folder.1.ends_with(DELETE_SUFFIX))?;
+    Some(name)
 }
 
 /// Describes an in-sync replica that rejects writes because surplus logs have filled its disk.
