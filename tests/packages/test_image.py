@@ -186,7 +186,9 @@ def test_the_module_of_node_creates_its_user_through_zookeeper(engine):
     container.shell(f"kafka-configs --alter --zookeeper localhost:2181 {user}")
     login = "-X security.protocol=SASL_SSL -X sasl.mechanism=SCRAM-SHA-512 -X sasl.username=app"
     login += " -X sasl.password=word -X ssl.ca.location=$1/ca.pem"
-    assert "1 brokers" in engine.shell(f"kcat -L -b 127.0.0.1:9096 {login}", fixtures)
+    # Cargo puts the tests' own librdkafka on that path, which has no TLS.
+    listing = f"env -u LD_LIBRARY_PATH kcat -L -b 127.0.0.1:9096 {login}"
+    assert "1 brokers" in engine.shell(listing, fixtures)
     other = f"kafka-configs --alter --zookeeper=zookeeper:2181 {user}"
     assert "outside this container" in container.shell(other, code=64)
 
