@@ -45,7 +45,7 @@ jobs:
           - roles
           - replication
           - tiered
-          - storage,quorum,groups,transactions
+          - storage,quorum,groups,transactions,backup
         copy: [1, 2]
     env:
       DURATION: ${{ inputs.duration || '4h' }}

@@ -233,7 +233,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The backup of {{ $labels.instance }} lacks the last {{ $value | humanizeDuration }}."
-          description: "Its log has any error. Check the store, and `trialog status` for offline partitions. A long first copy also fires this."
+          description: "`trialog backup list` names the topics that lag, and the log has any error of the store. A long first copy also fires this."
 
       # An open transaction may hold the offsets back for 15 minutes, twice in a row.
       - alert: TrialogCopiedGroupOffsetsOld
@@ -242,7 +242,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The group offsets that {{ $labels.instance }} has copied are {{ $value | humanizeDuration }} old."
-          description: "Consumers would repeat that much after a restore or a forced promotion. Check its log, and the source for open transactions."
+          description: "Consumers would repeat that much after a restore or a forced promotion. Its log names the open transaction, or the topic that lags or is stopped."
 
       # The lag in offsets does not grow while the source is unreachable, but the age does.
       - alert: TrialogMirrorBehind

@@ -1,11 +1,12 @@
 //! Positions in a partition, as users write them, and their lookup with ListOffsets.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::str::FromStr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use trialog_core::wire::ListOffsetsRequest;
 use trialog_core::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use trialog_core::wire::{ListOffsetsRequest, ListOffsetsResponse};
 
 use super::cluster::Client;
 use super::error::{Error, Result};
@@ -167,6 +168,98 @@ pub fn list_available(
     found
 }
 
+/// Makes one attempt to read the offset at `timestamp` of each partition, from all leaders at once.
+/// The results are in the same order.
+pub fn list_each(
+    client: &mut Client,
+    partitions: &[TopicPartition],
+    timestamp: i64,
+) -> Vec<Result<i64>> {
+    let routes = client.route(partitions.to_vec());
+    let by_leader = routes
+        .as_ref()
+        .map(|routes| routes.by_leader.clone())
+        .unwrap_or_default();
+    let requests = by_leader.iter().map(|(broker, led)| {
+        (
+            broker.clone(),
+            request(client, led, timestamp, Isolation::ReadUncommitted),
+        )
+    });
+    let requests = requests.collect();
+    let mut results = BTreeMap::new();
+    for (led, response) in by_leader.values().zip(client.call_each(&requests)) {
+        match response {
+            Ok(response) => results.extend(results_of(&response).map(|(partition, result)| {
+                (partition, result.map_err(|error| client.explain(error)))
+            })),
+            Err(error) => results.extend(
+                led.iter()
+                    .map(|partition| (partition.clone(), Err(Error::retriable(&error.message)))),
+            ),
+        }
+    }
+    let results = Vec::from_iter(partitions.iter().map(|partition| {
+        match (results.remove(partition), &routes) {
+            (Some(Ok(..0)), _) => Err(Error::retriable(format_args!(
+                "{partition} has no offsets yet"
+            ))),
+            (Some(result), _) => result,
+            (None, Err(error)) => Err(Error::retriable(&error.message)),
+            (None, Ok(_)) => Err(Error::retriable(format_args!(
+                "partition {partition} has no leader"
+            ))),
+        }
+    }));
+    if results.iter().any(Result::is_err) {
+        client.reset_routes();
+    }
+    results
+}
+
+fn request(
+    client: &Client,
+    partitions: &[TopicPartition],
+    timestamp: i64,
+    isolation: Isolation,
+) -> ListOffsetsRequest {
+    ListOffsetsRequest {
+        replica_id: -1,
+        isolation_level: isolation as i8,
+        timeout_ms: client.broker_timeout_ms(),
+        topics: by_topic(
+            partitions,
+            |partition| ListOffsetsPartition {
+                partition_index: partition.index,
+                timestamp,
+                ..Default::default()
+            },
+            |name, partitions| ListOffsetsTopic {
+                name,
+                partitions,
+                ..Default::default()
+            },
+        ),
+        ..Default::default()
+    }
+}
+
+fn results_of(
+    response: &ListOffsetsResponse,
+) -> impl Iterator<Item = (TopicPartition, Result<i64>)> {
+    response.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|result| {
+            let partition = TopicPartition::new(&topic.name, result.partition_index);
+            let checked = Error::check(
+                result.error_code,
+                None,
+                format_args!("list the offsets of {partition}"),
+            );
+            (partition, checked.map(|()| result.offset))
+        })
+    })
+}
+
 /// Makes one attempt to look up the partitions that `found` lacks.
 fn list_missing(
     client: &mut Client,
@@ -183,25 +276,7 @@ fn list_missing(
     let routes = client.route(missing)?;
     let mut failure = routes.error;
     for (broker, led) in &routes.by_leader {
-        let request = ListOffsetsRequest {
-            replica_id: -1,
-            isolation_level: isolation as i8,
-            timeout_ms: client.broker_timeout_ms(),
-            topics: by_topic(
-                led,
-                |partition| ListOffsetsPartition {
-                    partition_index: partition.index,
-                    timestamp,
-                    ..Default::default()
-                },
-                |name, partitions| ListOffsetsTopic {
-                    name,
-                    partitions,
-                    ..Default::default()
-                },
-            ),
-            ..Default::default()
-        };
+        let request = request(client, led, timestamp, isolation);
         let response = match client.call(broker, &request) {
             Ok(response) => response,
             Err(error) => {
@@ -209,25 +284,13 @@ fn list_missing(
                 continue;
             }
         };
-        let mut results = std::collections::BTreeMap::new();
-        for topic in &response.topics {
-            results.extend(topic.partitions.iter().map(|result| {
-                (
-                    TopicPartition::new(&topic.name, result.partition_index),
-                    result,
-                )
-            }));
-        }
+        let mut results = BTreeMap::from_iter(results_of(&response));
         for partition in led {
-            let result = results
-                .get(partition)
-                .ok_or_else(|| Error::omitted(partition))?;
-            match Error::check(
-                result.error_code,
-                None,
-                format_args!("list the offsets of {partition}"),
-            ) {
-                Ok(()) => drop(found.insert(partition.clone(), result.offset)),
+            match results
+                .remove(partition)
+                .ok_or_else(|| Error::omitted(partition))?
+            {
+                Ok(offset) => drop(found.insert(partition.clone(), offset)),
                 Err(error) => failure = Some(error),
             }
         }

@@ -68,6 +68,8 @@ pub enum Command {
     Groups(small_world::Args),
     /// Run the transaction coordinator alone, with competing producers and frequent failovers.
     Transactions(small_world::Args),
+    /// Run backups, expiries and restores against a source and a store that misbehave.
+    Backup(small_world::Args),
 }
 
 /// Runs one of them.
@@ -89,6 +91,7 @@ pub fn run(command: Command) -> Result<(), Failure> {
         Command::Replication(args) => small_world::run(&trialog_sim_replication::WORLD, &args),
         Command::Groups(args) => small_world::run(&trialog_sim_groups::WORLD, &args),
         Command::Transactions(args) => small_world::run(&trialog_sim_transactions::WORLD, &args),
+        Command::Backup(args) => small_world::run(&trialog_sim_backup::WORLD, &args),
     };
     outcome.map_err(|Failure { code, message }| Failure {
         code,

@@ -20,6 +20,7 @@ pub const ALL: &[&SmallWorld] = &[
     &trialog_sim_replication::WORLD,
     &trialog_sim_groups::WORLD,
     &trialog_sim_transactions::WORLD,
+    &trialog_sim_backup::WORLD,
 ];
 
 /// The arguments of a small world's command.

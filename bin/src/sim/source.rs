@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use trialog_client::properties::{Override, text};
 use trialog_core::config::effective::is_effective;
 use trialog_core::config::{broker_key, properties, table, unknown};
-use trialog_core::mutant::{self, Mutant};
+use trialog_core::mutant::Mutant;
 use trialog_sim::faults::Fault;
 use trialog_sim::plan::{self, Expect, Incident, PlanError, Properties, SavedFailure};
 use trialog_sim::{Nanos, Plan, Report, Template};
@@ -373,7 +373,7 @@ pub fn plan_path(what: &str) -> PathBuf {
 
 /// The mutant of this name.
 pub fn mutant(name: &str) -> Result<Mutant, String> {
-    let known = mutant::ALL.into_iter().find(|mutant| mutant.name() == name);
+    let known = trialog_sim::mutants::all().find(|mutant| mutant.name() == name);
     known
         .ok_or_else(|| "unknown mutant; `trialog sim mutants --list` prints their names".to_owned())
 }

@@ -115,6 +115,7 @@ pub struct Probe {
     concerns: Vec<ConcernReport>,
     balance: Option<Settings>,
     imports: Option<Sources>,
+    suspensions: Vec<trialog_transfer::restore::Suspension>,
 }
 
 /// One broker's description of its cluster.
@@ -220,7 +221,12 @@ fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<P
                 .ok()
         })
         .and_then(|response| trialog_client::balance::read(&response).ok());
-    let imports = id.and_then(|_| imports::parse(&broker.call(&imports::request()).ok()?).ok());
+    let properties = id.and_then(|_| broker.call(&imports::request()).ok());
+    let imports = properties
+        .as_ref()
+        .and_then(|response| imports::parse(response).ok());
+    let suspensions =
+        properties.and_then(|response| importing::suspensions(&mut broker, &response));
     Ok(Probe {
         log_dirs: response
             .map(|response| response.results)
@@ -231,6 +237,7 @@ fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<P
         concerns: replicas.iter().flat_map(replica_report::read).collect(),
         balance,
         imports,
+        suspensions: suspensions.unwrap_or_default(),
     })
 }
 

@@ -15,5 +15,11 @@ mod session;
 mod text;
 mod time;
 
+impl From<trialog_transfer::io::Error> for crate::exit::Failure {
+    fn from(error: trialog_transfer::io::Error) -> crate::exit::Failure {
+        trialog_transfer::client_error(error).into()
+    }
+}
+
 #[cfg(test)]
 mod tests;

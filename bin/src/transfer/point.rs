@@ -10,23 +10,32 @@ pub const INCOMPLETE: &str = "The backup was behind, so the partitions end at di
 
 #[derive(clap::Args)]
 pub struct When {
-    /// The point with this number. Default: the newest complete one.
+    /// The point with this number. Default: the newest usable one.
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
     point: Option<u64>,
-    /// The newest complete point that was written by this time: 2026-01-01T12:00:00Z, milliseconds
+    /// The newest usable point that was written by this time: 2026-01-01T12:00:00Z, milliseconds
     /// since the epoch, or -15m. A time without a zone is in UTC.
-    #[arg(long, value_name = "TIME", conflicts_with = "point", allow_hyphen_values = true, value_parser = time::parse)]
-    at: Option<i64>,
+    #[arg(long, value_name = "TIME", conflicts_with = "point", allow_hyphen_values = true, value_parser = typed_time)]
+    at: Option<(i64, String)>,
 }
 
 impl When {
     pub fn choice(&self) -> Choice {
-        match (self.point, self.at) {
+        match (self.point, &self.at) {
             (Some(number), _) => Choice::Number(number),
-            (None, Some(time_ms)) => Choice::At(time_ms),
+            (None, Some((time_ms, _))) => Choice::At(*time_ms),
             (None, None) => Choice::Newest,
         }
     }
+
+    /// The value of `--at`, as it was typed.
+    pub fn typed(&self) -> Option<String> {
+        self.at.as_ref().map(|(_, text)| text.clone())
+    }
+}
+
+fn typed_time(text: &str) -> Result<(i64, String), String> {
+    Ok((time::parse(text)?, text.to_owned()))
 }
 
 /// Adds what a point has, and what it lacks.
@@ -46,10 +55,10 @@ pub fn describe(text: &mut Text, point: &Summary) {
         counted(point.acls, "ACL"),
         counted(point.quotas, "quota")
     ));
-    if !point.is_complete {
+    if point.cut_ms.is_none() {
         text.detail(format_args!("It is incomplete. {INCOMPLETE}"));
     }
-    if let Some(time_ms) = point.covers_ms {
+    if let Some(time_ms) = point.cut_ms {
         text.detail(format_args!(
             "It has the records from before {}.",
             utc(time_ms)
@@ -58,6 +67,34 @@ pub fn describe(text: &mut Text, point: &Summary) {
     if let Some(time_ms) = point.groups_ms {
         text.detail(format_args!("Its group offsets are from {}.", utc(time_ms)));
     }
+    if let Some(omission) = &point.omission {
+        text.detail(format_args!(
+            "Its group offsets or ACLs are those of an earlier point: {omission}."
+        ));
+    }
+    let lags = point.lagging.iter().map(|(name, lag)| match lag.covers_ms {
+        Some(time_ms) => format!(
+            "{name} has the records from before {}: {}.",
+            utc(time_ms),
+            lag.cause
+        ),
+        None => format!("{name} is missing: {}.", lag.cause),
+    });
+    text.list(
+        "These topics lag, so they may lack their parts of transactions:",
+        lags,
+    );
+    let splits = point.splits.iter().map(|split| {
+        format!(
+            "producer {} in {}",
+            split.producer_id,
+            split.partitions.join(", ")
+        )
+    });
+    text.list(
+        "These transactions may be committed in some partitions, and aborted in others. Their markers do not identify them, so prefer a point without any:",
+        splits,
+    );
     let holes = point.holes.iter().map(|(partition, offsets)| {
         format!(
             "{partition}: offsets {} to {}",

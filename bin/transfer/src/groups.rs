@@ -1,8 +1,7 @@
 //! Reads and writes the offsets of consumer groups, and the start offsets of share groups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use serde::{Deserialize, Serialize};
 use trialog_client::configs::{self, Operation};
 use trialog_client::{Client, Error, Result, TopicPartition, by_topic, groups, share_groups};
 use trialog_core::metadata::OFFSETS_TOPIC;
@@ -10,48 +9,14 @@ use trialog_core::wire::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use trialog_core::wire::{ApiKey, ErrorCode, OffsetCommitRequest, OffsetFetchRequest, Str};
+use trialog_transfer_core::groups::{Commit, Group, Groups, Kind, Metadata};
 
 use crate::Selection;
-use crate::topics::{self, Properties};
 
 /// A commit becomes one batch, of at most 1 MiB, and each offset may have 4 KiB of metadata.
 const COMMITS_PER_REQUEST: usize = 200;
 /// The first version of OffsetFetch that has `require_stable`.
 const STABLE_VERSION: i16 = 7;
-/// A transaction that is still open this long after a commit was not part of it. The value is the
-/// default of `transaction.max.timeout.ms`.
-pub const MARKER_DELAY_MAX_MS: i64 = 900_000;
-
-/// Groups by id.
-pub type Groups = BTreeMap<String, Group>;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Kind {
-    /// Any group that commits offsets, also a streams group.
-    Consumer,
-    Share,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Group {
-    pub kind: Kind,
-    pub commits: Vec<Commit>,
-    /// Only of a share group, whose isolation level is among them.
-    pub properties: Properties,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Commit {
-    pub topic: String,
-    pub partition: i32,
-    pub offset: i64,
-    /// Kafka Streams keeps its stream time here.
-    pub metadata: String,
-    /// A copied commit has no leader epoch: a consumer would wait forever for the source's.
-    #[serde(skip)]
-    pub has_epoch: bool,
-}
 
 /// What to do about the offsets of a transaction that is not complete (KIP-447).
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -61,7 +26,7 @@ pub enum Pending {
     Await,
 }
 
-/// The result of [`Group::write`].
+/// The result of [`write`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Written {
     All,
@@ -69,16 +34,14 @@ pub enum Written {
     HasMembers,
 }
 
-impl Commit {
-    pub fn topic_partition(&self) -> TopicPartition {
-        topics::partition(&self.topic, self.partition)
-    }
-}
-
 /// The offsets of the selected groups in the selected topics. Fails unless every coordinator responds.
+///
+/// A source may list only the groups with members. So it also reads the `known` ones, and those that
+/// the selection spells out.
 pub fn read_all(
     client: &mut Client,
     selection: &Selection,
+    known: &BTreeSet<String>,
     has_topic: &dyn Fn(&str) -> bool,
     pending: Pending,
 ) -> Result<Groups> {
@@ -101,9 +64,21 @@ pub fn read_all(
         } else {
             Kind::Consumer
         };
-        let group = Group::read_topics(client, &listed.group_id, kind, has_topic, pending)?;
+        let group = read_topics(client, &listed.group_id, kind, has_topic, pending)?;
         if !group.commits.is_empty() {
             all.insert(listed.group_id.to_string(), group);
+        }
+    }
+    let mut unlisted = BTreeSet::from_iter(selection.names());
+    unlisted.extend(known.iter().filter(|id| selection.has(id)).cloned());
+    for listed in &listed {
+        unlisted.remove(listed.group_id.as_str());
+    }
+    for id in unlisted {
+        match read_topics(client, &id, Kind::Consumer, has_topic, pending) {
+            Ok(group) if !group.commits.is_empty() => drop(all.insert(id, group)),
+            Err(error) if error.code != ErrorCode::GROUP_AUTHORIZATION_FAILED => return Err(error),
+            Ok(_) | Err(_) => {}
         }
     }
     Ok(all)
@@ -123,92 +98,83 @@ fn coordinator_epochs(client: &mut Client) -> Result<Vec<i32>> {
     epochs.collect()
 }
 
-impl Group {
-    /// A group that does not exist has no commits.
-    pub fn read(client: &mut Client, id: &str, kind: Kind) -> Result<Group> {
-        Group::read_topics(client, id, kind, &|_| true, Pending::Ignore)
-    }
+/// A group that does not exist has no commits.
+pub fn read(client: &mut Client, id: &str, kind: Kind) -> Result<Group> {
+    read_topics(client, id, kind, &|_| true, Pending::Ignore)
+}
 
-    fn read_topics(
-        client: &mut Client,
-        id: &str,
-        kind: Kind,
-        has_topic: &dyn Fn(&str) -> bool,
-        pending: Pending,
-    ) -> Result<Group> {
-        let id = Str::from(id.to_owned());
-        let commits = match kind {
-            Kind::Consumer => client.retry(|client| read_commits(client, &id, has_topic, pending)),
-            Kind::Share => read_start_offsets(client, &id, has_topic),
-        };
-        let commits = match commits {
-            Err(error) if error.code == ErrorCode::GROUP_ID_NOT_FOUND => Vec::new(),
-            commits => commits?,
-        };
-        let has_properties = kind == Kind::Share && !commits.is_empty();
-        let properties = has_properties
-            .then(|| configs::of_group(client, &id))
-            .transpose()?;
-        let properties = properties
-            .into_iter()
-            .flatten()
-            .filter_map(|(name, value)| Some((name, value?)));
-        Ok(Group {
-            kind,
-            commits,
-            properties: properties.collect(),
-        })
-    }
+fn read_topics(
+    client: &mut Client,
+    id: &str,
+    kind: Kind,
+    has_topic: &dyn Fn(&str) -> bool,
+    pending: Pending,
+) -> Result<Group> {
+    let id = Str::from(id.to_owned());
+    let commits = match kind {
+        Kind::Consumer => client.retry(|client| read_commits(client, &id, has_topic, pending)),
+        Kind::Share => read_start_offsets(client, &id, has_topic),
+    };
+    let commits = match commits {
+        Err(error) if error.code == ErrorCode::GROUP_ID_NOT_FOUND => Vec::new(),
+        commits => commits?,
+    };
+    let has_properties = kind == Kind::Share && !commits.is_empty();
+    let properties = has_properties
+        .then(|| configs::of_group(client, &id))
+        .transpose()?;
+    let properties = properties
+        .into_iter()
+        .flatten()
+        .filter_map(|(name, value)| Some((name, value?)));
+    Ok(Group {
+        kind,
+        commits,
+        properties: properties.collect(),
+    })
+}
 
-    pub fn by_partition(&self) -> BTreeMap<TopicPartition, &Commit> {
-        self.commits
-            .iter()
-            .map(|commit| (commit.topic_partition(), commit))
-            .collect()
+/// Commits the offsets, and reads them back.
+pub fn write(group: &Group, client: &mut Client, id: &str) -> Result<Written> {
+    if group.commits.is_empty() {
+        return Ok(Written::All);
     }
-
-    /// Commits the offsets, and reads them back.
-    pub fn write(&self, client: &mut Client, id: &str) -> Result<Written> {
-        if self.commits.is_empty() {
-            return Ok(Written::All);
+    let id = Str::from(id.to_owned());
+    write_properties(group, client, &id)?;
+    let result = client.retry(|client| {
+        for commits in group.commits.chunks(COMMITS_PER_REQUEST) {
+            write_commits(client, &id, group.kind, commits)?;
         }
-        let id = Str::from(id.to_owned());
-        self.write_properties(client, &id)?;
-        let result = client.retry(|client| {
-            for commits in self.commits.chunks(COMMITS_PER_REQUEST) {
-                write_commits(client, &id, self.kind, commits)?;
+        let stored = read(client, &id, group.kind)?;
+        let stored = stored.by_partition();
+        for (partition, commit) in group.by_partition() {
+            if stored.get(&partition).map(|stored| stored.offset) != Some(commit.offset) {
+                return Err(Error::retriable(format_args!(
+                    "group {id} does not keep offset {} of {partition}",
+                    commit.offset
+                )));
             }
-            let stored = Group::read(client, &id, self.kind)?;
-            let stored = stored.by_partition();
-            for (partition, commit) in self.by_partition() {
-                if stored.get(&partition).map(|stored| stored.offset) != Some(commit.offset) {
-                    return Err(Error::retriable(format_args!(
-                        "group {id} does not keep offset {} of {partition}",
-                        commit.offset
-                    )));
-                }
-            }
-            Ok(())
-        });
-        let has_members = [
-            ErrorCode::UNKNOWN_MEMBER_ID,
-            ErrorCode::REBALANCE_IN_PROGRESS,
-            ErrorCode::NON_EMPTY_GROUP,
-        ];
-        match result {
-            Err(error) if has_members.contains(&error.code) => Ok(Written::HasMembers),
-            result => result.map(|()| Written::All),
         }
+        Ok(())
+    });
+    let has_members = [
+        ErrorCode::UNKNOWN_MEMBER_ID,
+        ErrorCode::REBALANCE_IN_PROGRESS,
+        ErrorCode::NON_EMPTY_GROUP,
+    ];
+    match result {
+        Err(error) if has_members.contains(&error.code) => Ok(Written::HasMembers),
+        result => result.map(|()| Written::All),
     }
+}
 
-    fn write_properties(&self, client: &mut Client, id: &Str) -> Result<()> {
-        if self.properties.is_empty() {
-            return Ok(());
-        }
-        let properties = self.properties.clone().into_iter();
-        let changes = properties.map(|(name, value)| (name, Operation::Set(value)));
-        configs::alter_group(client, id, &changes.collect())
+fn write_properties(group: &Group, client: &mut Client, id: &Str) -> Result<()> {
+    if group.properties.is_empty() {
+        return Ok(());
     }
+    let properties = group.properties.clone().into_iter();
+    let changes = properties.map(|(name, value)| (name, Operation::Set(value)));
+    configs::alter_group(client, id, &changes.collect())
 }
 
 fn read_commits(
@@ -239,7 +205,7 @@ fn read_commits(
                 topic: topic.name.to_string(),
                 partition: partition.partition_index,
                 offset: partition.committed_offset,
-                metadata: partition.metadata.unwrap_or_default().to_string(),
+                metadata: Metadata::new(&partition.metadata.unwrap_or_default()),
                 has_epoch: partition.committed_leader_epoch >= 0,
             }));
         }
@@ -283,7 +249,7 @@ fn write_commits(client: &mut Client, id: &Str, kind: Kind, commits: &[Commit]) 
                 partition_index: partition.index,
                 committed_offset: commits[partition].offset,
                 committed_leader_epoch: -1,
-                committed_metadata: Some(commits[partition].metadata.clone().into()),
+                committed_metadata: Some(commits[partition].metadata.text().into()),
                 ..Default::default()
             },
             |name, partitions| OffsetCommitRequestTopic {

@@ -3,372 +3,388 @@
 //! It is an ordinary consumer without a group. Each fetch names the topic id and the leader epoch,
 //! so no record of a recreated topic, or of another leader's history, is taken unnoticed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use trialog_client::offsets::{EARLIEST, LATEST};
-use trialog_client::{Client, Connection, Error, Result, TopicPartition, address, by_topic};
+use bytes::Bytes;
+use trialog_client::offsets::{self, EARLIEST, LATEST};
+use trialog_client::{Client, Connection, Error, Result, TopicPartition, by_topic};
 use trialog_core::ids::Uuid;
 use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
 use trialog_core::wire::fetch_response::PartitionData;
-use trialog_core::wire::{ApiKey, ErrorCode, FetchRequest, FetchResponse, Str};
-use trialog_cursor::{Cursor, Removals, Run, Stop};
+use trialog_core::wire::{ApiKey, ErrorCode, FetchRequest, Str};
+use trialog_transfer_core::io::{Fetch, Fetched, Leader, Response};
 
-use crate::topics;
+use crate::lanes::Lanes;
+use crate::router::Router;
+use crate::{core_error, now_ms};
 
+/// The longest that a caller should park between two polls.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The responses of all leaders share this, which bounds the memory.
 const POLL_BYTES: usize = 16 << 20;
-const POLL_BYTES_MIN: usize = 256 << 10;
 const PARTITION_BYTES: i32 = 4 << 20;
 const IDLE_WAIT_MS: i32 = 200;
 /// Before KAFKA-15776, a read from tiered storage must complete within the wait of its fetch.
 const BACKLOG_WAIT_MS: i32 = 2000;
-/// A poll that returns less takes at least [`SMALL_POLL_DURATION`], so that records accumulate.
-const SMALL_POLL_BYTES: u64 = 256 << 10;
-const SMALL_POLL_DURATION: Duration = Duration::from_millis(50);
-const METADATA_INTERVAL: Duration = Duration::from_millis(250);
+/// After a response with less, a lane pauses for [`POLL_INTERVAL`], so that records accumulate.
+const SMALL_BYTES: usize = 256 << 10;
+/// A leader that has not responded for this long may have been replaced.
+const DOUBT_AFTER: Duration = Duration::from_secs(3);
 /// The first version of Fetch that has `last_fetched_epoch`. KIP-595.
 const LAST_EPOCH_VERSION: i16 = 12;
 /// The first version of Fetch that names topics by id. KIP-516.
 const TOPIC_IDS_VERSION: i16 = 13;
 
-/// A partition to read.
-pub struct Reading<'a> {
-    pub topic_id: &'a str,
-    pub cursor: &'a mut Cursor,
-    pub removals: Removals,
-}
-
-pub type Readings<'a> = BTreeMap<TopicPartition, Reading<'a>>;
-
-/// The result of a poll. The cursors have already passed the runs.
-#[derive(Default)]
-pub struct Polled {
-    pub runs: BTreeMap<TopicPartition, Run>,
-    pub stops: BTreeMap<TopicPartition, Stop>,
-    /// The partitions with these errors are tried again by the next poll.
-    pub errors: Vec<Error>,
-    pub bytes: u64,
-    out_of_range: Vec<TopicPartition>,
-    is_throttled: bool,
-}
-
 pub struct Reader {
-    client: Client,
-    routes: BTreeMap<TopicPartition, Route>,
-    /// When to read the metadata again, if the last poll had an error.
-    refresh_at: Option<Instant>,
-    polls: u64,
-    /// It shrinks on a slow link, where a full response would exceed the timeout.
-    poll_bytes: usize,
-    is_idle: bool,
+    router: Router,
+    lanes: Lanes<Lane, Round>,
+    /// When each leader got its last request.
+    sent_at: BTreeMap<String, Instant>,
+    /// When to report the partitions without a leader again.
+    report_at: Instant,
 }
 
+/// The results of one request.
 #[derive(Default)]
-struct Route {
-    topic_id: String,
-    leader: Option<String>,
-    leader_epoch: i32,
-    /// The last poll that returned batches. The partition that has waited longest goes first.
-    served: u64,
+struct Round {
+    fetched: Vec<Fetched>,
+    /// Their known leader epochs are too high, as after a rollback of the cluster.
+    rolled_back: Vec<TopicPartition>,
+}
+
+/// The state of the fetches from one leader.
+struct Lane {
+    client: Client,
+    address: String,
+    requests: u64,
+    /// The last request that returned batches. The partition that has waited longest goes first.
+    served: BTreeMap<TopicPartition, u64>,
     /// Since when the leader has returned nothing, although it has more records.
-    starved_since: Option<Instant>,
+    starved_since: BTreeMap<TopicPartition, Instant>,
+    /// It shrinks on a slow link, where a full response would exceed the timeout.
+    max_bytes: usize,
+    is_idle: bool,
+    ready_at: Instant,
 }
 
 impl Reader {
     pub fn new(client: &Client) -> Reader {
         Reader {
+            router: Router::new(client),
+            lanes: Lanes::new(),
+            sent_at: BTreeMap::new(),
+            report_at: Instant::now(),
+        }
+    }
+
+    /// The results that have arrived. The caller takes them before it creates new fetches.
+    pub fn receive(&mut self) -> Vec<Fetched> {
+        let mut all = Vec::new();
+        for Round {
+            fetched,
+            rolled_back,
+        } in self.lanes.finished()
+        {
+            rolled_back
+                .iter()
+                .for_each(|partition| self.router.forget(partition));
+            for failed in fetched.iter().filter(|fetched| fetched.result.is_err()) {
+                self.router.doubt(&failed.fetch.partition);
+            }
+            all.extend(fetched);
+        }
+        all
+    }
+
+    /// Sends the fetches whose leaders are idle. Returns those that fail for want of a leader.
+    pub fn send(&mut self, fetches: Vec<Fetch>) -> Vec<Fetched> {
+        self.router.refresh();
+        let is_reporting = Instant::now() >= self.report_at;
+        let (mut by_leader, mut failed) =
+            (BTreeMap::<String, Vec<(Fetch, Leader)>>::new(), Vec::new());
+        for fetch in fetches {
+            match self.router.route(&fetch.partition, Some(fetch.topic_id)) {
+                Ok(Some((address, leader))) => by_leader
+                    .entry(address.to_owned())
+                    .or_default()
+                    .push((fetch, leader)),
+                Err(error) if is_reporting => failed.push(fetched(
+                    fetch,
+                    Leader::default(),
+                    Err(error.of("at the source,")),
+                )),
+                Ok(None) | Err(_) => {}
+            }
+        }
+        if is_reporting {
+            self.report_at = Instant::now() + POLL_INTERVAL;
+        }
+        let share = POLL_BYTES / by_leader.len().max(1);
+        for (address, fetches) in by_leader {
+            if !self.lanes.is_busy(&address) {
+                self.sent_at.insert(address.clone(), Instant::now());
+                let new = || Lane::new(&self.router.client, &address);
+                self.lanes
+                    .start(&address, new, move |lane| lane.fetch(fetches, share));
+            } else if self.sent_at[&address].elapsed() >= DOUBT_AFTER {
+                fetches
+                    .iter()
+                    .for_each(|(fetch, _)| self.router.doubt(&fetch.partition));
+            }
+        }
+        self.router.refresh();
+        failed
+    }
+}
+
+impl Lane {
+    fn new(client: &Client, address: &str) -> Lane {
+        Lane {
             client: client.duplicate(),
-            routes: BTreeMap::new(),
-            refresh_at: None,
-            polls: 0,
-            poll_bytes: POLL_BYTES,
+            address: address.to_owned(),
+            requests: 0,
+            served: BTreeMap::new(),
+            starved_since: BTreeMap::new(),
+            max_bytes: POLL_BYTES,
             is_idle: false,
+            ready_at: Instant::now(),
         }
     }
 
-    /// Fetches once from each leader.
-    pub fn poll(&mut self, mut readings: Readings) -> Polled {
+    fn fetch(&mut self, mut fetches: Vec<(Fetch, Leader)>, share: usize) -> Round {
+        std::thread::sleep(self.ready_at.saturating_duration_since(Instant::now()));
         let started = Instant::now();
-        let mut polled = Polled::default();
-        self.polls += 1;
-        if self.refresh_at.take_if(|at| *at <= started).is_some() || self.routes.is_empty() {
-            polled.errors.extend(
-                self.refresh_routes(&mut readings)
-                    .err()
-                    .map(|error| error.of("at the source,")),
-            );
-        }
-        let by_leader = self.by_leader(&readings, &mut polled);
-        let max_bytes = (self.poll_bytes / by_leader.len().max(1)) as i32;
-        let requests = Vec::from_iter(by_leader.iter().map(|(leader, partitions)| {
-            let mut request = self.request(partitions, &readings, max_bytes);
-            self.client
-                .with_connection(leader, |connection| send(connection, &mut request))
-                .map(|()| request)
-        }));
-        for ((leader, partitions), request) in by_leader.iter().zip(requests) {
-            let result = request.and_then(|request| {
-                let response = self
-                    .client
-                    .with_connection(leader, Connection::receive::<FetchRequest>)?;
-                self.take_response(&request, response, &mut readings, &mut polled)
-            });
-            // A broker that returns from a snapshot of its disk can have the same leader epoch.
-            for partition in partitions.iter().filter(|_| result.is_err()) {
-                readings
-                    .get_mut(partition)
-                    .expect("it was requested")
-                    .cursor
-                    .on_leader_change();
-            }
-            polled
-                .errors
-                .extend(result.err().map(|error| error.of("at the source,")));
-        }
-        self.explain_out_of_range(&mut readings, &mut polled);
-        self.report_starved(&readings, &mut polled);
-        if !polled.errors.is_empty() {
-            self.refresh_at.get_or_insert(started + METADATA_INTERVAL);
-        }
+        self.requests += 1;
+        self.max_bytes = self.max_bytes.min(share).max(SMALL_BYTES);
+        fetches.sort_by_cached_key(|(fetch, _)| self.served.get(&fetch.partition).copied());
+        let response = self.call(&fetches);
         let is_slow = started.elapsed() > self.client.timeout() / 6;
-        let poll_bytes = if is_slow {
-            self.poll_bytes / 2
-        } else {
-            self.poll_bytes + POLL_BYTES_MIN
+        let (mut partitions, throttle) = match &response {
+            Ok((partitions, throttle)) => (partitions.clone(), *throttle),
+            Err(_) => (BTreeMap::new(), Duration::ZERO),
         };
-        self.poll_bytes = poll_bytes.clamp(POLL_BYTES_MIN, POLL_BYTES);
-        self.is_idle = polled.runs.is_empty();
-        if polled.bytes < SMALL_POLL_BYTES {
-            std::thread::sleep(SMALL_POLL_DURATION.saturating_sub(started.elapsed()));
-        }
-        polled
-    }
-
-    fn refresh_routes(&mut self, readings: &mut Readings) -> Result<()> {
-        self.routes
-            .retain(|partition, _| readings.contains_key(partition));
-        let names = BTreeSet::from_iter(readings.keys().map(|partition| partition.topic.clone()));
-        if names.is_empty() {
-            return Ok(());
-        }
-        self.client.reset_routes();
-        let metadata = self.client.metadata(Some(&Vec::from_iter(names)), false)?;
-        let brokers = metadata.brokers.iter();
-        let brokers = BTreeMap::from_iter(
-            brokers.map(|broker| (broker.node_id, address(&broker.host, broker.port))),
-        );
-        for topic in metadata.topics {
-            let (name, topic_id) = (
-                topic.name.unwrap_or_default().detached(),
-                topic.topic_id.to_string(),
-            );
-            for state in topic.partitions {
-                let partition = TopicPartition::new(&name, state.partition_index);
-                let Some(reading) = readings.get_mut(&partition) else {
-                    continue;
-                };
-                let route = self.routes.entry(partition).or_default();
-                // An isolated broker may still take itself for the leader, and its log for complete.
-                let is_stale = topic.topic_id != Uuid::ZERO
-                    && route.topic_id == topic_id
-                    && state.leader_epoch < route.leader_epoch;
-                let leader = brokers.get(&state.leader_id).cloned();
-                if is_stale {
+        let sizes = partitions
+            .values()
+            .filter_map(|data| Some(data.records.as_ref()?.len()));
+        let bytes: usize = sizes.sum();
+        // A partition waits its turn in full or throttled responses, but should not in others.
+        let has_room = throttle.is_zero() && bytes < self.max_bytes / 16;
+        let (mut round, mut out_of_range) = (Round::default(), Vec::new());
+        let mut starved_since = std::mem::take(&mut self.starved_since);
+        for (fetch, leader) in fetches {
+            let result = match (&response, partitions.remove(&fetch.partition)) {
+                (Err(error), _) => Err(Error {
+                    is_retriable: error.is_retriable,
+                    ..Error::fatal(&error.message)
+                }),
+                (Ok(_), None) => continue,
+                (Ok(_), Some(data)) if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE => {
+                    out_of_range.push((fetch, leader));
                     continue;
                 }
-                if route.leader != leader || route.leader_epoch != state.leader_epoch {
-                    reading.cursor.on_leader_change();
+                (Ok(_), Some(data)) => {
+                    let is_rolled_back = data.error_code == ErrorCode::UNKNOWN_LEADER_EPOCH;
+                    round
+                        .rolled_back
+                        .extend(is_rolled_back.then(|| fetch.partition.clone()));
+                    let since = starved_since.remove(&fetch.partition);
+                    self.take(&fetch, data, since, has_room)
                 }
-                route.topic_id.clone_from(&topic_id);
-                route.leader = leader;
-                route.leader_epoch = state.leader_epoch;
-            }
+            };
+            round.fetched.push(fetched(fetch, leader, result));
         }
-        Ok(())
+        round
+            .fetched
+            .extend(self.explain_out_of_range(out_of_range));
+        self.max_bytes = if is_slow {
+            self.max_bytes / 2
+        } else {
+            self.max_bytes + SMALL_BYTES
+        };
+        self.is_idle = bytes == 0;
+        let pause = if bytes < SMALL_BYTES {
+            POLL_INTERVAL
+        } else {
+            Duration::ZERO
+        };
+        // KIP-219: a throttled client waits, or its next request would time out.
+        self.ready_at = (started + pause).max(Instant::now() + throttle);
+        round
     }
 
-    fn by_leader(
-        &self,
-        readings: &Readings,
-        polled: &mut Polled,
-    ) -> BTreeMap<String, Vec<TopicPartition>> {
-        let mut by_leader: BTreeMap<String, Vec<TopicPartition>> = BTreeMap::new();
-        for (partition, reading) in readings {
-            let route = self
-                .routes
-                .get(partition)
-                .filter(|route| route.topic_id == reading.topic_id);
-            match route.and_then(|route| route.leader.clone()) {
-                Some(leader) => by_leader.entry(leader).or_default().push(partition.clone()),
-                None => polled.errors.push(Error::retriable(format_args!(
-                    "{partition} has no leader at the source"
-                ))),
-            }
-        }
-        for partitions in by_leader.values_mut() {
-            partitions.sort_by_cached_key(|partition| self.routes[partition].served);
-        }
-        by_leader
-    }
-
-    fn request(
-        &self,
-        partitions: &[TopicPartition],
-        readings: &Readings,
-        max_bytes: i32,
-    ) -> FetchRequest {
+    fn call(
+        &mut self,
+        fetches: &[(Fetch, Leader)],
+    ) -> Result<(BTreeMap<TopicPartition, PartitionData>, Duration)> {
+        let by_partition =
+            BTreeMap::from_iter(fetches.iter().map(|entry| (&entry.0.partition, entry)));
         let entry = |partition: &TopicPartition| {
-            let cursor = &readings[partition].cursor;
+            let (fetch, leader) = by_partition[partition];
             FetchPartition {
                 partition: partition.index,
-                current_leader_epoch: self.routes[partition].leader_epoch,
-                fetch_offset: cursor.fetch_offset(),
-                last_fetched_epoch: cursor.last_epoch().unwrap_or(-1),
+                current_leader_epoch: leader.epoch,
+                fetch_offset: fetch.offset,
+                last_fetched_epoch: fetch.last_epoch.unwrap_or(-1),
                 partition_max_bytes: PARTITION_BYTES,
                 ..Default::default()
             }
         };
-        let topic = |topic: Str, partitions: Vec<FetchPartition>| {
-            let reading = &readings[&TopicPartition::new(&topic, partitions[0].partition)];
-            FetchTopic {
-                topic,
-                topic_id: reading.topic_id.parse().unwrap_or(Uuid::ZERO),
-                partitions,
-                ..Default::default()
-            }
-        };
-        let max_wait_ms = if partitions
-            .iter()
-            .any(|partition| self.routes[partition].starved_since.is_some())
-        {
-            BACKLOG_WAIT_MS.min(self.client.broker_timeout_ms())
-        } else if self.is_idle {
-            IDLE_WAIT_MS
-        } else {
-            0
-        };
-        FetchRequest {
-            max_wait_ms,
-            min_bytes: 1,
-            max_bytes,
-            topics: by_topic(partitions, entry, topic),
+        let topic = |topic: Str, partitions: Vec<FetchPartition>| FetchTopic {
+            topic_id: by_partition[&TopicPartition::new(&topic, partitions[0].partition)]
+                .0
+                .topic_id,
+            topic,
+            partitions,
             ..Default::default()
-        }
-    }
-
-    fn take_response(
-        &mut self,
-        request: &FetchRequest,
-        response: FetchResponse,
-        readings: &mut Readings,
-        polled: &mut Polled,
-    ) -> Result<()> {
-        Error::check(response.error_code, None, "fetch")?;
-        polled.is_throttled |= response.throttle_time_ms > 0;
+        };
+        let mut request = FetchRequest {
+            max_wait_ms: match (self.starved_since.is_empty(), self.is_idle) {
+                (false, _) => BACKLOG_WAIT_MS.min(self.client.broker_timeout_ms()),
+                (true, true) => IDLE_WAIT_MS,
+                (true, false) => 0,
+            },
+            min_bytes: 1,
+            max_bytes: self.max_bytes as i32,
+            topics: by_topic(
+                fetches.iter().map(|(fetch, _)| &fetch.partition),
+                entry,
+                topic,
+            ),
+            ..Default::default()
+        };
+        let response = self.client.with_connection(&self.address, |connection| {
+            send(connection, &mut request)?;
+            connection.receive::<FetchRequest>()
+        });
+        let response = response.map_err(|error| error.of("at the source,"))?;
+        Error::check(response.error_code, None, "fetch from the source")?;
         let names = BTreeMap::from_iter(
             request
                 .topics
                 .iter()
                 .map(|topic| (topic.topic_id, &topic.topic)),
         );
+        let mut partitions = BTreeMap::new();
         for topic in response.responses {
             let by_id = names
                 .get(&topic.topic_id)
                 .filter(|_| topic.topic.is_empty());
-            // A name from the response would keep the entire frame in memory.
-            let name = by_id.map_or_else(|| topic.topic.detached(), |name| (*name).clone());
-            for data in topic.partitions {
-                let partition = TopicPartition::new(&name, data.partition_index);
-                if let Some(reading) = readings.get_mut(&partition)
-                    && !polled.runs.contains_key(&partition)
-                {
-                    self.take_partition(partition, reading, data, polled);
-                }
-            }
+            let name = by_id.map_or(&topic.topic, |name| *name);
+            let results = topic.partitions.into_iter();
+            partitions.extend(
+                results.map(|data| (TopicPartition::new(name, data.partition_index), data)),
+            );
         }
-        Ok(())
+        let throttle_ms = u64::try_from(response.throttle_time_ms).unwrap_or(0);
+        Ok((
+            partitions,
+            Duration::from_millis(throttle_ms).min(self.client.timeout() * 10),
+        ))
     }
 
-    fn take_partition(
+    fn take(
         &mut self,
-        partition: TopicPartition,
-        reading: &mut Reading,
+        fetch: &Fetch,
         data: PartitionData,
-        polled: &mut Polled,
-    ) {
-        if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE {
-            return polled.out_of_range.push(partition);
-        }
-        // The epochs of a cluster that was rolled back are lower than the known ones.
-        if data.error_code == ErrorCode::UNKNOWN_LEADER_EPOCH {
-            self.routes.remove(&partition);
-        }
-        if let Err(error) = Error::check(
+        starved_since: Option<Instant>,
+        has_room: bool,
+    ) -> Result<Response> {
+        let partition = &fetch.partition;
+        Error::check(
             data.error_code,
             None,
             format_args!("fetch {partition} from the source"),
-        ) {
-            // Without topic ids, this may be all that shows of a recreated topic.
-            reading.cursor.on_leader_change();
-            return polled.errors.push(self.client.explain(error));
+        )
+        .map_err(|error| self.client.explain(error))?;
+        if data.diverging_epoch.end_offset >= 0 {
+            return Ok(Response::Diverged {
+                end: data.diverging_epoch.end_offset,
+            });
         }
-        let block = data.records.unwrap_or_default().to_bytes();
-        let advanced = match data.diverging_epoch.end_offset {
-            ..0 => reading
-                .cursor
-                .advance(&block, data.high_watermark, reading.removals),
-            end => Err(Stop::Truncated {
-                offset: end.min(reading.cursor.end().saturating_sub(1)),
-            }),
-        };
-        let route = self.routes.entry(partition.clone()).or_default();
-        let is_starved = advanced == Ok(None) && reading.cursor.position() < data.high_watermark;
-        route.starved_since = is_starved.then(|| route.starved_since.unwrap_or_else(Instant::now));
-        match advanced {
-            Ok(None) => {}
-            Ok(Some(run)) => {
-                route.served = self.polls;
-                polled.bytes += run.batches.len() as u64;
-                polled.runs.insert(partition, run);
-            }
-            Err(stop) => drop(polled.stops.insert(partition, stop)),
+        let mut block = data.records.unwrap_or_default().to_bytes();
+        if block.len() < SMALL_BYTES {
+            // A small slice would keep the entire response in memory.
+            block = Bytes::copy_from_slice(&block);
         }
-    }
-
-    /// A partition waits its turn in full or throttled responses, but should not in others.
-    fn report_starved(&self, readings: &Readings, polled: &mut Polled) {
-        if polled.is_throttled || polled.bytes >= (self.poll_bytes / 16) as u64 {
-            return;
-        }
-        for (partition, route) in &self.routes {
-            if route
-                .starved_since
-                .is_some_and(|since| since.elapsed() > self.client.timeout())
-                && let Some(reading) = readings.get(partition)
-            {
-                polled.errors.push(Error::retriable(format_args!("the source returns nothing at offset {} of {partition}, which is below its end", reading.cursor.position())));
-            }
-        }
-    }
-
-    fn explain_out_of_range(&mut self, readings: &mut Readings, polled: &mut Polled) {
-        let partitions = std::mem::take(&mut polled.out_of_range);
-        let starts = topics::available(&mut self.client, &partitions, EARLIEST);
-        let ends = topics::available(&mut self.client, &partitions, LATEST);
-        for partition in partitions {
-            if let (Some(start), Some(end)) = (starts.get(&partition), ends.get(&partition))
-                && let Some(reading) = readings.get_mut(&partition)
-                && let Err(stop) = reading.cursor.on_out_of_range(*start, *end)
-            {
-                polled.stops.insert(partition, stop);
-            } else {
-                polled.errors.push(Error::retriable(format_args!(
-                    "the source rejects the fetch offset of {partition}"
+        if !block.is_empty() {
+            self.served.insert(partition.clone(), self.requests);
+        } else if fetch.offset < data.high_watermark {
+            let since = starved_since.unwrap_or_else(Instant::now);
+            self.starved_since.insert(partition.clone(), since);
+            if has_room && since.elapsed() > self.client.timeout() {
+                return Err(Error::fatal(format_args!(
+                    "the source returns nothing at offset {} of {partition}, which is below its end",
+                    fetch.offset
                 )));
             }
         }
+        Ok(Response::Records {
+            block,
+            high_watermark: data.high_watermark,
+        })
     }
+
+    fn explain_out_of_range(&mut self, fetches: Vec<(Fetch, Leader)>) -> Vec<Fetched> {
+        let partitions = Vec::from_iter(fetches.iter().map(|(fetch, _)| fetch.partition.clone()));
+        let [starts, ends] = [EARLIEST, LATEST]
+            .map(|timestamp| offsets::list_each(&mut self.client, &partitions, timestamp));
+        let results = fetches.into_iter().zip(starts.into_iter().zip(ends));
+        let results = results.map(|((fetch, leader), (start, end))| {
+            let response = start.and_then(|start| {
+                Ok(Response::OutOfRange {
+                    start,
+                    high_watermark: end?,
+                })
+            });
+            fetched(fetch, leader, response)
+        });
+        results.collect()
+    }
+}
+
+fn fetched(fetch: Fetch, leader: Leader, result: Result<Response>) -> Fetched {
+    Fetched {
+        fetch,
+        leader,
+        received_ms: now_ms(),
+        result: result.map_err(core_error),
+    }
+}
+
+/// Fetches the batches of one partition from `offset` on, with retries.
+pub fn fetch_one(
+    client: &mut Client,
+    partition: &TopicPartition,
+    topic_id: Uuid,
+    offset: i64,
+) -> Result<Response> {
+    client.retry(|client| {
+        let mut routes = client.route(vec![partition.clone()])?;
+        let Some((address, _)) = routes.by_leader.pop_first() else {
+            return Err(routes.error.unwrap_or_else(|| Error::omitted(partition)));
+        };
+        let fetch = Fetch {
+            partition: partition.clone(),
+            topic_id,
+            offset,
+            last_epoch: None,
+            created_ms: 0,
+            survey: 0,
+        };
+        let mut lane = Lane::new(client, &address);
+        lane.starved_since.insert(partition.clone(), Instant::now());
+        std::mem::swap(&mut lane.client, client);
+        let fetched = lane
+            .fetch(vec![(fetch, Leader { id: -1, epoch: -1 })], POLL_BYTES)
+            .fetched
+            .pop();
+        std::mem::swap(&mut lane.client, client);
+        fetched
+            .ok_or_else(|| Error::omitted(partition))?
+            .result
+            .map_err(crate::client_error)
+    })
 }
 
 fn send(

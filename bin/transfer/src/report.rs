@@ -1,17 +1,17 @@
 //! How a transfer reports its progress and its problems.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use serde::Serialize;
 use trialog_client::{Error, Result};
+use trialog_transfer_core::io::{Mutants, Progress};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 const REPEAT_INTERVAL: Duration = Duration::from_secs(300);
 /// Errors that end sooner, as those of a leader change do, get no warning.
-const OUTAGE_GRACE: Duration = Duration::from_secs(5);
+pub(crate) const OUTAGE_GRACE: Duration = Duration::from_secs(5);
 /// An outage ends after this time without an error. Not every round tries a failed partition.
 const RECOVERY: Duration = Duration::from_secs(2);
 
@@ -25,33 +25,6 @@ pub trait Observer: Send + Sync {
     fn progress(&self, progress: Progress);
 }
 
-/// The state of a transfer. Times are in ms since the epoch.
-#[derive(Clone, Debug, Default, Serialize)]
-pub struct Progress {
-    /// The size of the batches that this process has read.
-    pub bytes: u64,
-    /// For each topic, the offsets that remain to be copied or verified.
-    pub lag: BTreeMap<String, i64>,
-    /// The topics that need an operator.
-    pub stopped: BTreeSet<String>,
-    /// The offsets that the source deleted before this process could copy them.
-    pub skipped_offsets: i64,
-    /// The mirror, or the newest complete point, has all records from before this time.
-    pub covers_ms: Option<i64>,
-    /// When the group offsets of the mirror, or of that point, were read.
-    pub groups_ms: Option<i64>,
-    /// The number of that point.
-    pub point: Option<u64>,
-}
-
-impl Progress {
-    /// Adds offsets that remain to a topic's lag. Another cluster or a backup supplies them.
-    pub(crate) fn add_lag(&mut self, topic: &str, offsets: Range<i64>) {
-        let lag = self.lag.entry(topic.to_owned()).or_default();
-        *lag = lag.saturating_add(offsets.end.saturating_sub(offsets.start).max(0));
-    }
-}
-
 /// The sum of the lags of partitions, if all are known.
 pub(crate) fn total_lag(mut lags: impl Iterator<Item = Option<i64>>) -> Option<i64> {
     lags.try_fold(0_i64, |total, lag| Some(total.saturating_add(lag?)))
@@ -63,6 +36,7 @@ pub(crate) struct Reporter {
     observer: Arc<dyn Observer>,
     warned: Arc<Mutex<BTreeMap<String, Instant>>>,
     progress_at: Option<Instant>,
+    pub mutants: Mutants,
 }
 
 impl Reporter {
@@ -71,6 +45,7 @@ impl Reporter {
             observer: Arc::clone(observer),
             warned: Arc::default(),
             progress_at: None,
+            mutants: Mutants::NONE,
         }
     }
 
@@ -99,6 +74,57 @@ impl Reporter {
         self.progress_at = Some(Instant::now());
         self.observer.progress(progress);
     }
+}
+
+/// The process, as the decisions see it through a type that has a reporter.
+pub(crate) trait Reporting {
+    fn reporter(&mut self) -> &mut Reporter;
+}
+
+/// Implements `Host` for a type that implements [`Reporting`].
+macro_rules! impl_host {
+    ($name:ty) => {
+        impl trialog_transfer_core::io::Host for $name {
+            fn now_ms(&self) -> i64 {
+                $crate::now_ms()
+            }
+
+            fn uptime_ms(&self) -> i64 {
+                $crate::report::uptime_ms()
+            }
+
+            fn note(&mut self, message: &str) {
+                $crate::report::Reporter::note(self.reporter(), message);
+            }
+
+            fn warn(&mut self, message: &str) {
+                $crate::report::Reporter::warn(self.reporter(), message);
+            }
+
+            fn progress(&mut self, progress: $crate::Progress) {
+                $crate::report::Reporter::progress(self.reporter(), progress);
+            }
+
+            fn mutants(&mut self) -> &mut trialog_transfer_core::io::Mutants {
+                &mut self.reporter().mutants
+            }
+        }
+    };
+}
+
+pub(crate) use impl_host;
+
+impl Reporting for Reporter {
+    fn reporter(&mut self) -> &mut Reporter {
+        self
+    }
+}
+
+impl_host!(Reporter);
+
+pub(crate) fn uptime_ms() -> i64 {
+    static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
+    crate::millis(STARTED.elapsed())
 }
 
 /// A series of errors.

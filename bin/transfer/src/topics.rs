@@ -1,146 +1,108 @@
 //! Describes the topics of a cluster.
 
-use std::collections::BTreeMap;
-
-use serde::{Deserialize, Serialize};
 use trialog_client::offsets::{self, Isolation, Position};
 use trialog_client::{Client, Error, Offsets, Result, TopicPartition};
 use trialog_core::config::log::Source;
 use trialog_core::config::tiering;
 use trialog_core::metadata::Resource;
+use trialog_core::wire::DescribeConfigsRequest;
 use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
-use trialog_core::wire::{DescribeConfigsRequest, Str};
-use trialog_cursor::Removals;
+use trialog_core::wire::describe_configs_response::DescribeConfigsResult;
+use trialog_transfer_core::topic::{ESSENTIAL, Listing, Topic};
 
-pub const TOPICS_PER_REQUEST: usize = 200;
-/// These decide which records a topic accepts and keeps, so another cluster's defaults must not.
-const ESSENTIAL: [&str; 8] = [
-    "cleanup.policy",
-    "delete.retention.ms",
-    "max.compaction.lag.ms",
-    "max.message.bytes",
-    "message.timestamp.type",
-    "min.compaction.lag.ms",
-    "retention.bytes",
-    "retention.ms",
-];
-/// With a shorter `delete.retention.ms`, a topic promises its tombstones to no real consumer.
-const TOMBSTONE_WINDOW_MIN_MS: i64 = 300_000;
+use crate::{client_error, core_error};
 
-pub type Properties = BTreeMap<String, String>;
+const TOPICS_PER_REQUEST: usize = 200;
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Topic {
-    /// Zero before Kafka 2.8.
-    pub id: String,
-    pub partitions: i32,
-    pub replicas: i16,
-    /// The properties that the topic sets.
-    pub overrides: Properties,
-    /// The essential ones among the others.
-    pub inherited: Properties,
+/// Describes the selected topics, except for those that brokers keep their own state in.
+pub fn read(client: &mut Client, is_selected: &dyn Fn(&str) -> bool) -> Result<Listing> {
+    client.retry(|client| {
+        let mut listing = read_once(client, is_selected)?;
+        listing
+            .problems
+            .pop_first()
+            .map_or(Ok(listing), |(_, error)| Err(client_error(error)))
+    })
 }
 
-/// Some topics of a cluster, by name.
-pub struct Listing {
-    pub cluster_id: String,
-    pub topics: BTreeMap<String, Topic>,
+/// As [`read`], but a topic that cannot be described is only a problem of the listing.
+pub fn read_each(client: &mut Client, is_selected: &dyn Fn(&str) -> bool) -> Result<Listing> {
+    client.retry(|client| read_once(client, is_selected))
 }
 
-impl Topic {
-    pub fn property(&self, name: &str) -> Option<&str> {
-        self.overrides
-            .get(name)
-            .or(self.inherited.get(name))
-            .map(String::as_str)
-    }
-
-    /// The value of `retention.ms` or `retention.bytes`, if it can delete anything.
-    pub fn limit(&self, name: &str) -> Option<i64> {
-        let limit = self.property(name)?.parse().ok()?;
-        (limit >= 0 && self.has_policy("delete")).then_some(limit)
-    }
-
-    pub fn is_compacted(&self) -> bool {
-        self.has_policy("compact")
-    }
-
-    /// How far a copy may fall behind before the cleaner can remove a tombstone that it needs.
-    pub fn tombstone_window_ms(&self) -> i64 {
-        let value = self
-            .property("delete.retention.ms")
-            .filter(|_| self.is_compacted());
-        let value = value.and_then(|text| text.parse().ok());
-        value.unwrap_or(i64::MAX).max(TOMBSTONE_WINDOW_MIN_MS)
-    }
-
-    pub fn partitions(&self, name: &str) -> impl Iterator<Item = TopicPartition> + use<> {
-        let name = Str::from(name.to_owned());
-        (0..self.partitions).map(move |index| TopicPartition::new(&name, index))
-    }
-
-    fn has_policy(&self, policy: &str) -> bool {
-        self.property("cleanup.policy")
-            .is_some_and(|list| list.contains(policy))
-    }
-}
-
-impl Listing {
-    /// Describes the selected topics, except for those that brokers keep their own state in.
-    pub fn read(client: &mut Client, is_selected: &dyn Fn(&str) -> bool) -> Result<Listing> {
-        client.retry(|client| {
-            let metadata = client.metadata(None, false)?;
-            let mut topics = BTreeMap::new();
-            for topic in metadata.topics {
-                let name = topic.name.unwrap_or_default().to_string();
-                if topic.is_internal || name == tiering::METADATA_TOPIC || !is_selected(&name) {
-                    continue;
-                }
-                Error::check(
-                    topic.error_code,
-                    None,
-                    format_args!("describe topic {name}"),
-                )?;
-                // A partition has more replicas while it moves.
-                let replicas = topic
-                    .partitions
-                    .iter()
-                    .map(|partition| partition.replica_nodes.len());
-                let described = Topic {
-                    id: topic.topic_id.to_string(),
-                    partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
-                    replicas: i16::try_from(replicas.min().unwrap_or(1)).unwrap_or(i16::MAX),
-                    ..Topic::default()
-                };
-                topics.insert(name, described);
-            }
-            for chunk in Vec::from_iter(&mut topics).chunks_mut(TOPICS_PER_REQUEST) {
-                read_properties(client, chunk)?;
-            }
-            let cluster_id = metadata.cluster_id.unwrap_or_default().to_string();
-            Ok(Listing { cluster_id, topics })
-        })
-    }
-
-    pub fn partitions(&self) -> Vec<TopicPartition> {
-        self.topics
+/// The topics without their properties. Does not retry.
+pub fn read_shapes(client: &mut Client, is_selected: &dyn Fn(&str) -> bool) -> Result<Listing> {
+    let metadata = client.metadata(None, false)?;
+    let mut listing = Listing {
+        cluster_id: metadata.cluster_id.unwrap_or_default().to_string(),
+        ..Listing::default()
+    };
+    for topic in metadata.topics {
+        let name = topic.name.unwrap_or_default().to_string();
+        if topic.is_internal || name == tiering::METADATA_TOPIC || !is_selected(&name) {
+            continue;
+        }
+        if let Err(error) = Error::check(
+            topic.error_code,
+            None,
+            format_args!("describe topic {name}"),
+        ) {
+            listing
+                .problems
+                .insert(name, core_error(client.explain(error)));
+            continue;
+        }
+        // A partition has more replicas while it moves.
+        let replicas = topic
+            .partitions
             .iter()
-            .flat_map(|(name, topic)| topic.partitions(name))
-            .collect()
+            .map(|partition| partition.replica_nodes.len());
+        let described = Topic {
+            id: topic.topic_id.to_string(),
+            partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
+            replicas: i16::try_from(replicas.min().unwrap_or(0)).unwrap_or(i16::MAX),
+            ..Topic::default()
+        };
+        let epochs = topic
+            .partitions
+            .iter()
+            .map(|partition| partition.leader_epoch);
+        listing.epochs.insert(name.clone(), epochs.collect());
+        listing.topics.insert(name, described);
     }
+    Ok(listing)
 }
 
-/// What missing records mean to a copy that could be trusted until `deadline_ms`.
-pub fn removals(deadline_ms: i64) -> Removals {
-    if crate::now_ms() > deadline_ms {
-        Removals::Suspect
-    } else {
-        Removals::Harmless
+fn read_once(client: &mut Client, is_selected: &dyn Fn(&str) -> bool) -> Result<Listing> {
+    let mut listing = read_shapes(client, is_selected)?;
+    for chunk in Vec::from_iter(&mut listing.topics).chunks_mut(TOPICS_PER_REQUEST) {
+        let resources = chunk.iter().map(|(name, _)| DescribeConfigsResource {
+            resource_type: Resource::TOPIC,
+            resource_name: (*name).clone().into(),
+            configuration_keys: None,
+            ..Default::default()
+        });
+        let response = client.call_any(&DescribeConfigsRequest {
+            resources: resources.collect(),
+            ..Default::default()
+        })?;
+        for (name, topic) in chunk {
+            let result = response
+                .results
+                .iter()
+                .find(|result| result.resource_name == name.as_str());
+            if let Err(error) = take_properties(topic, result.ok_or_else(|| Error::omitted(&name))?)
+            {
+                listing
+                    .problems
+                    .insert((*name).clone(), core_error(client.explain(error)));
+            }
+        }
     }
-}
-
-pub fn partition(topic: &str, index: i32) -> TopicPartition {
-    TopicPartition::new(&topic.to_owned().into(), index)
+    listing
+        .topics
+        .retain(|name, _| !listing.problems.contains_key(name));
+    Ok(listing)
 }
 
 /// The log start offset of each partition.
@@ -183,37 +145,19 @@ pub fn available(client: &mut Client, partitions: &[TopicPartition], timestamp: 
     offsets
 }
 
-fn read_properties(client: &mut Client, topics: &mut [(&String, &mut Topic)]) -> Result<()> {
-    let resources = topics.iter().map(|(name, _)| DescribeConfigsResource {
-        resource_type: Resource::TOPIC,
-        resource_name: (*name).clone().into(),
-        configuration_keys: None,
-        ..Default::default()
-    });
-    let response = client.call_any(&DescribeConfigsRequest {
-        resources: resources.collect(),
-        ..Default::default()
-    })?;
-    for (name, topic) in topics {
-        let mut results = response.results.iter();
-        let result = results.find(|result| result.resource_name == name.as_str());
-        let result = result.ok_or_else(|| Error::omitted(&name))?;
-        Error::check(
-            result.error_code,
-            result.error_message.as_ref(),
-            format_args!("describe topic {name}"),
-        )?;
-        for config in result.configs.iter().filter(|config| !config.is_sensitive) {
-            let properties = if config.config_source == Source::Topic as i8 {
-                &mut topic.overrides
-            } else if ESSENTIAL.contains(&config.name.as_str()) {
-                &mut topic.inherited
-            } else {
-                continue;
-            };
-            let value = config.value.as_ref();
-            properties.extend(value.map(|value| (config.name.to_string(), value.to_string())));
-        }
+fn take_properties(topic: &mut Topic, result: &DescribeConfigsResult) -> Result<()> {
+    let action = format_args!("describe topic {}", result.resource_name);
+    Error::check(result.error_code, result.error_message.as_ref(), action)?;
+    for config in result.configs.iter().filter(|config| !config.is_sensitive) {
+        let properties = if config.config_source == Source::Topic as i8 {
+            &mut topic.overrides
+        } else if ESSENTIAL.contains(&config.name.as_str()) {
+            &mut topic.inherited
+        } else {
+            continue;
+        };
+        let value = config.value.as_ref();
+        properties.extend(value.map(|value| (config.name.to_string(), value.to_string())));
     }
     Ok(())
 }

@@ -44,6 +44,8 @@ enum Store {
 enum Creation {
     Created,
     Exists,
+    /// The store cannot do that, and has written nothing.
+    Unsupported,
 }
 
 impl Objects {

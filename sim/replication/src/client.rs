@@ -136,7 +136,7 @@ impl World {
     pub fn delete_records(&mut self, offset: i64) -> Option<()> {
         let partitions = vec![message!(delete_records_request::DeleteRecordsPartition {
             partition_index: self.partition,
-            offset: self.deletion_offset(offset)
+            offset
         })];
         let topics = vec![message!(delete_records_request::DeleteRecordsTopic {
             name: self.topic.clone(),

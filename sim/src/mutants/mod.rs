@@ -7,6 +7,23 @@
 use trialog_core::mutant::Mutant;
 use trialog_sim_base::Invariant;
 
+/// Every mutant, in the order of reports. Those of the transfers follow those of a node.
+pub fn all() -> impl Iterator<Item = Mutant> {
+    let transfers = trialog_transfer_core::Mutant::ALL.iter().copied();
+    trialog_core::mutant::ALL.into_iter().chain(transfers)
+}
+
+const fn named(name: &str) -> Mutant {
+    let (transfers, mut index) = (trialog_transfer_core::Mutant::ALL, 0);
+    while index < transfers.len() {
+        if transfers[index].name().eq_ignore_ascii_case(name) {
+            return transfers[index];
+        }
+        index += 1;
+    }
+    trialog_core::mutant::named(name)
+}
+
 /// Why the default search cannot find the mutant; `None` if it must.
 #[must_use]
 pub fn why_missed(mutant: Mutant) -> Option<&'static str> {
@@ -60,7 +77,7 @@ macro_rules! world {
 macro_rules! bank {
     ($($(#[doc = $doc:literal])+ $name:ident: on $world:tt [$($invariant:ident),*] $(missed $why:literal)?,)+) => {
         pub(super) const ENTRIES: &[super::Entry] = &[$(super::Entry {
-            mutant: trialog_core::mutant::named(stringify!($name)),
+            mutant: super::named(stringify!($name)),
             description: concat!($($doc),+),
             world: world!($world),
             expected: &[$(super::Invariant::$invariant),*],
@@ -97,6 +114,7 @@ mod share;
 mod streams;
 mod tiering;
 mod transactions;
+mod transfer;
 
 fn entries() -> impl Iterator<Item = &'static Entry> {
     let families = [
@@ -128,6 +146,7 @@ fn entries() -> impl Iterator<Item = &'static Entry> {
         streams::ENTRIES,
         tiering::ENTRIES,
         transactions::ENTRIES,
+        transfer::ENTRIES,
     ];
     families.into_iter().flatten()
 }
@@ -145,6 +164,10 @@ mod tests {
     fn every_mutant_has_one_entry() {
         let mut listed: Vec<Mutant> = entries().map(|entry| entry.mutant).collect();
         listed.sort_unstable();
-        assert_eq!(listed, trialog_core::mutant::ALL);
+        let mut known = Vec::from_iter(all());
+        known.sort_unstable();
+        assert_eq!(listed, known);
+        known.dedup_by_key(|mutant| mutant.number);
+        assert_eq!(listed, known, "two packages use the same number");
     }
 }

@@ -1,6 +1,6 @@
 //! How fast Trialog is, in one table, beside Apache Kafka where both do the same: `tests/chore bench [PART…]`.
 //!
-//! Each part measures and returns its lines. Nothing here passes or fails: a person reads the figures.
+//! Each part measures and returns its lines. A person reads the figures; only a few have a limit.
 #![cfg(not(madsim))]
 
 mod acls;
@@ -105,7 +105,7 @@ fn main() {
     if chosen == ["chart"] {
         return chart::draw();
     }
-    let mut names = vec!["datapath", "transfer"];
+    let mut names = vec!["datapath", "transfer", "week"];
     names.extend(PARTS.map(|(name, _)| name));
     let is_chosen = |name| chosen.is_empty() || chosen.iter().any(|part| selects(part, name));
     if let Some(unknown) = chosen
@@ -128,6 +128,10 @@ fn main() {
     if is_chosen("transfer") {
         eprintln!("Measuring transfer");
         lines.extend(transfer::measure(&datapath));
+    }
+    if is_chosen("week") {
+        eprintln!("Measuring week");
+        lines.extend(transfer::measure_week(&datapath));
     }
     if !lines.is_empty() {
         print(lines);

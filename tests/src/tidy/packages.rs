@@ -28,8 +28,9 @@ const HOSTING: &[&str] = &[
 /// A package has only the dependencies that its layer allows, and its manifest does not disable the clippy bans.
 pub fn package_direction(path: &str, manifest: &str) -> Vec<Complaint> {
     let forbidden: &[&str] = match path {
-        _ if path.starts_with("core/") || path == "bin/transfer/cursor/Cargo.toml" => &[
+        _ if path.starts_with("core/") => &[
             "trialog-client",
+            "trialog-transfer",
             "trialog-sim",
             "trialog-net",
             "trialog-tests",
@@ -41,6 +42,8 @@ pub fn package_direction(path: &str, manifest: &str) -> Vec<Complaint> {
             "tempfile",
         ],
         _ if path.starts_with("sim/") && !path.starts_with("sim/testkit/") => &[
+            "trialog-client",
+            "trialog-transfer",
             "trialog-net",
             "trialog-tests",
             "tokio",
@@ -165,7 +168,7 @@ mod tests {
             1
         );
         assert_eq!(
-            package_direction("bin/transfer/cursor/Cargo.toml", client).len(),
+            package_direction("core/transfer/Cargo.toml", client).len(),
             1
         );
         let log = "trialog-log.workspace = true";

@@ -31,6 +31,7 @@ const STD: &[&str] = &[
     "mem",
     "ops",
     "panic",
+    "result",
     "slice",
     "str",
     "sync",
@@ -214,7 +215,7 @@ mod tests {
             ("fn f() { std::env::args() }", "sim/src/a.rs"),
             ("mod dev;", "bin/src/main.rs"),
             ("mod reader;", "bin/transfer/src/lib.rs"),
-            ("mod run;", "bin/transfer/cursor/src/lib.rs"),
+            ("mod run;", "core/transfer/src/lib.rs"),
             ("mod admin;", "core/group/src/lib.rs"),
             ("use std::fs;", "core/log/src/a.rs"),
         ] {
@@ -240,7 +241,7 @@ mod tests {
             ["bin/src/a.rs:1"]
         );
         assert_eq!(restricted_words("sim/base/src/machine.rs", broken), vec![]);
-        for path in ["bin/transfer/src/a.rs", "bin/transfer/cursor/src/a.rs"] {
+        for path in ["bin/transfer/src/a.rs", "core/transfer/src/a.rs"] {
             assert_eq!(restricted_words(path, broken).len(), 1, "{path}");
         }
         let float = "struct S { mean: f64 }";

@@ -502,8 +502,8 @@ fn the_list_of_mutants_shows_the_default_set() {
     assert!(text.contains("\nCutOldMessages (needs --only: "), "{text}");
 
     let (_, json, _) = list(&["--json"]);
-    assert_eq!(text.lines().count(), trialog_core::mutant::ALL.len());
-    assert_eq!(json.lines().count(), trialog_core::mutant::ALL.len());
+    assert_eq!(text.lines().count(), trialog_sim::mutants::all().count());
+    assert_eq!(json.lines().count(), trialog_sim::mutants::all().count());
     for (line, object) in text.lines().zip(json.lines()) {
         let object: serde_json::Value = serde_json::from_str(object).expect("JSON");
         let is_default = !line.contains("needs --only");

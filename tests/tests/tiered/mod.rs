@@ -1,6 +1,6 @@
 //! Tiered storage and backups on real nodes.
 
-mod backup;
+pub mod backup;
 mod cache;
 mod full_disk;
 mod lifecycle;

@@ -7,7 +7,7 @@ mod trial;
 use std::collections::{BTreeMap, BTreeSet};
 
 use comfy_table::{Table, presets};
-use trialog_core::mutant::{self, Mutant};
+use trialog_core::mutant::Mutant;
 use trialog_sim::mutants::{self, SearchWorld};
 use trialog_sim_harness::SmallWorld;
 
@@ -48,7 +48,7 @@ pub struct Args {
 
 /// Prints one line for each mutant.
 fn list(args: &Args) -> Result<(), Failure> {
-    for mutant in mutant::ALL {
+    for mutant in mutants::all() {
         let name = mutant.name();
         let why_missed = mutants::why_missed(mutant);
         if args.json {
@@ -81,12 +81,10 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         return list(args);
     }
     pool::silence_panics();
-    let selected = Vec::from_iter(mutant::ALL.into_iter().filter(
-        |mutant| match args.only.as_slice() {
-            [] => mutants::why_missed(*mutant).is_none(),
-            only => only.contains(mutant),
-        },
-    ));
+    let selected = Vec::from_iter(mutants::all().filter(|mutant| match args.only.as_slice() {
+        [] => mutants::why_missed(*mutant).is_none(),
+        only => only.contains(mutant),
+    }));
     let world = |index: usize| {
         args.world.map_or(mutants::world(selected[index]), |world| {
             SearchWorld::Small(world.name)

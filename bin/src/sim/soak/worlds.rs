@@ -41,6 +41,8 @@ pub enum World {
     Groups,
     /// `sim transactions`
     Transactions,
+    /// `sim backup`
+    Backup,
 }
 
 pub enum Outcome {
@@ -68,7 +70,11 @@ impl World {
             World::Cluster => 6,
             World::Replication => 3,
             World::Single | World::Roles | World::Tiered | World::Storage => 2,
-            World::Scheduler | World::Quorum | World::Groups | World::Transactions => 1,
+            World::Scheduler
+            | World::Quorum
+            | World::Groups
+            | World::Transactions
+            | World::Backup => 1,
         }
     }
 
@@ -84,6 +90,7 @@ impl World {
             World::Replication => {
                 return Ok(run_small(&trialog_sim_replication::WORLD, seed, mutant));
             }
+            World::Backup => return Ok(run_small(&trialog_sim_backup::WORLD, seed, mutant)),
             World::Groups => return Ok(run_small(&trialog_sim_groups::WORLD, seed, mutant)),
             World::Transactions => {
                 return Ok(run_small(&trialog_sim_transactions::WORLD, seed, mutant));

@@ -42,6 +42,7 @@ fn report(settings: Settings, fenced: Option<i32>, replicas: &[&[i32]]) -> Balan
         concerns: Vec::new(),
         balance: Some(settings),
         imports: None,
+        suspensions: Vec::new(),
     };
     let probes = Probes::from([(4, Ok(probe))]);
     let observed = Observed {

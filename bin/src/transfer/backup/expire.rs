@@ -17,8 +17,8 @@ use crate::transfer::time;
 pub struct Args {
     #[command(flatten)]
     location: Location,
-    /// How far back a restore must be able to go, such as 7d. The newest complete point always
-    /// stays.
+    /// How far back a restore must be able to go, such as 7d. The newest intact point always
+    /// stays, and so does one that a restore reads.
     #[arg(long, value_name = "DURATION", value_parser = time::retention)]
     keep: Duration,
     /// Count the points and objects, and delete nothing.
@@ -29,12 +29,12 @@ pub struct Args {
 pub fn run(args: &Args, common: &Common) -> Result<(), Failure> {
     let session = Session::command(common);
     // Write access would create a mistyped directory, or remove temporary files from another one.
-    let read_only = args.location.open(Access::Read, &session)?;
-    let (numbers, _) = backup::list(&read_only, Choice::Newest, 0)?;
+    let mut read_only = args.location.open(Access::Read, &session)?;
+    let (numbers, _) = backup::list(&mut read_only, Choice::Newest, 0)?;
     if numbers.is_empty() {
         return Err(Failure::failed(NO_BACKUP));
     }
-    let (store, removal) = if args.dry_run {
+    let (mut store, removal) = if args.dry_run {
         (read_only, Removal::DryRun)
     } else {
         (
@@ -43,7 +43,7 @@ pub fn run(args: &Args, common: &Common) -> Result<(), Failure> {
         )
     };
     let keep_ms = i64::try_from(args.keep.as_millis()).unwrap_or(i64::MAX);
-    let expiry = backup::expire(&store, time::now_ms() - keep_ms, removal)?;
+    let expiry = backup::expire(&mut store, time::now_ms() - keep_ms, removal)?;
     session.print(&expiry, |expiry| text(expiry, removal))
 }
 
@@ -60,5 +60,11 @@ fn text(expiry: &Expiry, removal: Removal) -> Text {
         counted(expiry.indexes, "index object"),
         expiry.oldest_point
     ));
+    if expiry.shrunk > 0 {
+        text.detail(format_args!(
+            "Of {}, only the needed part stays.",
+            counted(expiry.shrunk, "more data object")
+        ));
+    }
     text
 }

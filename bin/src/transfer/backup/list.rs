@@ -37,9 +37,9 @@ struct Report {
 
 pub fn run(args: &Args, common: &Common) -> Result<(), Failure> {
     let session = Session::command(common);
-    let store = args.location.open(Access::Read, &session)?;
+    let mut store = args.location.open(Access::Read, &session)?;
     let choice = args.when.choice();
-    let (numbers, results) = backup::list(&store, choice, args.limit as usize)?;
+    let (numbers, results) = backup::list(&mut store, choice, args.limit as usize)?;
     let mut report = Report {
         count: numbers.len(),
         first: numbers.first().copied(),
@@ -92,7 +92,7 @@ impl Report {
             ];
             text.escaped_paragraph(&table(header, self.points.iter().map(row)));
         }
-        if self.points.iter().any(|point| !point.is_complete) {
+        if self.points.iter().any(|point| point.cut_ms.is_none()) {
             text.paragraph("A backup that is behind writes incomplete points. A restore uses one only with --point and --allow-incomplete.");
         }
         if let Some(chosen) = self.chosen(choice) {
@@ -114,7 +114,7 @@ impl Report {
                 .iter()
                 .rev()
                 .map(|ended| self.ended_line(ended));
-            text.list("These topics have ended at the source:", lines);
+            text.list("These topics have lost records at the source:", lines);
         }
         text.list("Errors:", self.errors.iter());
         text
@@ -126,7 +126,7 @@ impl Report {
         match choice {
             Choice::Number(number) => points.find(|point| point.point == number),
             Choice::Newest | Choice::At(_) => points
-                .rfind(|point| point.is_complete)
+                .rfind(|point| point.cut_ms.is_some())
                 .or(self.points.last()),
         }
     }
@@ -150,6 +150,8 @@ impl Report {
 fn row(point: &Summary) -> [String; 7] {
     let state = if point.is_complete {
         "complete"
+    } else if point.cut_ms.is_some() {
+        "partial"
     } else {
         "incomplete"
     };

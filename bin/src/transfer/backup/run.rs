@@ -7,6 +7,7 @@ use trialog_transfer::Pattern;
 use trialog_transfer::backup::{self, RunOptions};
 
 use crate::exit::Failure;
+use crate::output::plain;
 use crate::tools::options::Bootstrap;
 use crate::transfer::cluster::Cluster;
 use crate::transfer::flags::{Common, GroupFlags, selection};
@@ -20,7 +21,8 @@ use crate::transfer::{point, time};
 pub struct Args {
     #[command(flatten)]
     location: Location,
-    /// End after one complete point, which has everything that the cluster has now.
+    /// End after one point, which has everything that the cluster has now. The exit code is 1 if a
+    /// topic lags in it.
     #[arg(long)]
     once: bool,
     /// Back up only the topics whose entire name matches this regular expression. Repeatable.
@@ -42,6 +44,10 @@ pub struct Args {
     /// overwritten records expire.
     #[arg(long, value_name = "DURATION", default_value = "1d", value_parser = time::long_interval)]
     recopy_interval: Duration,
+    /// The time in which the backup reads all its objects, to find and repair damage. It notices a
+    /// missing one within an hour.
+    #[arg(long, value_name = "DURATION", default_value = "7d", value_parser = time::long_interval)]
+    scrub_interval: Duration,
     #[command(flatten)]
     metrics: MetricsFlag,
     #[command(flatten, next_help_heading = "Common options")]
@@ -57,6 +63,7 @@ pub fn run(args: &Args, common: &Common) -> Result<(), Failure> {
         with_access: !args.no_access,
         interval: args.interval,
         recopy_interval: args.recopy_interval,
+        scrub_interval: args.scrub_interval,
     };
     let session = if args.once {
         Session::command(common)
@@ -74,5 +81,18 @@ pub fn run(args: &Args, common: &Common) -> Result<(), Failure> {
         let mut text = Text::default();
         point::describe(&mut text, summary);
         text
-    })
+    })?;
+    if summary.is_complete {
+        return Ok(());
+    }
+    let lags = summary
+        .lagging
+        .iter()
+        .map(|(name, lag)| format!("topic {name} lags: {}", lag.cause));
+    let causes = Vec::from_iter(summary.omission.clone().into_iter().chain(lags).take(3));
+    Err(Failure::failed(format_args!(
+        "point {} is not complete: {}.",
+        summary.point,
+        plain(&causes.join("; "))
+    )))
 }

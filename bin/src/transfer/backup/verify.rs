@@ -26,12 +26,12 @@ pub struct Args {
 pub fn run(args: &Args, common: &Common) -> Result<(), Failure> {
     let session = Session::command(common);
     session.serve_metrics(&args.metrics, Family::Verify)?;
-    let store = args.location.open(Access::Read, &session)?;
-    let verdict = backup::verify(&store, args.when.choice())?;
+    let mut store = args.location.open(Access::Read, &session)?;
+    let verdict = backup::verify(&mut store, args.when.choice())?;
     session.print(&verdict, text)?;
     match verdict.damage.first() {
         Some(damage) => Err(Failure::failed(format_args!(
-            "{}. Later points do not repair that: put intact objects back, or start a backup at a new location.",
+            "{}. `trialog backup run` repairs what the source still has. Otherwise put intact objects back, or restore with --accept-gaps.",
             plain(&damage.to_string())
         ))),
         None => Ok(()),

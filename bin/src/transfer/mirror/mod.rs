@@ -38,7 +38,8 @@ enum Command {
     Status(status::Args),
     /// Compare every record of the mirrored topics with the source.
     ///
-    /// In a compacted topic, each key's latest record counts. The exit code is 1 at a difference.
+    /// In a compacted topic, each key's latest record counts. The exit code is 1 at a difference,
+    /// or if a topic is stopped.
     #[command(after_help = "Example: trialog mirror verify --from kafka:9092 -b trialog:9092")]
     Verify(verify::Args),
     /// Copy what is left of topics and group offsets, and accept writes. This cannot be undone.

@@ -104,6 +104,13 @@ fn text(status: &Status, args: &Args) -> Text {
         Some(format!("{}: {why}.", topic.topic))
     });
     text.list("These topics are stopped:", stops);
+    text.list(
+        "Warnings:",
+        status
+            .topics
+            .iter()
+            .filter_map(|topic| topic.doubt.as_ref()),
+    );
     text
 }
 

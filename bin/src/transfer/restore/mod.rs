@@ -3,7 +3,7 @@
 mod show;
 
 use trialog_net::objects::bucket::Access;
-use trialog_transfer::restore::{self, Options, Plan, Scope};
+use trialog_transfer::restore::{self, GroupOffsets, Options, Scope};
 
 use super::cluster::Cluster;
 use super::flags::{Common, GroupFlags, PlacementFlags, topic_name};
@@ -40,17 +40,27 @@ pub struct Args {
     /// Leave out the ACLs and quotas.
     #[arg(long, conflicts_with = "topic")]
     no_access: bool,
-    /// Set the original retention.ms even if it deletes restored records at once. By default, such
-    /// a topic has no time limit.
+    /// Set the original retention even if it deletes restored records at once. By default, such a
+    /// topic has no limit.
     #[arg(long)]
     apply_retention: bool,
     /// Accept a --point that the backup wrote while it was behind.
     #[arg(long, conflicts_with = "at")]
     allow_incomplete: bool,
+    /// Continue after records that the backup has lost. Transactions that are open there are aborted.
+    #[arg(long)]
+    accept_gaps: bool,
+    /// Set only the offsets of the groups, in topics that exist. Stop their consumers first.
+    #[arg(long, conflicts_with_all = ["skip_existing", "accept_gaps", "apply_retention", "set", "replication_factor"])]
+    offsets_only: bool,
+    /// Take the newest group offsets even if a topic lags. A group can then skip input whose output
+    /// that topic lacks.
+    #[arg(long, conflicts_with = "offsets_only")]
+    latest_offsets: bool,
     /// Show the plan, and change nothing.
     #[arg(long, conflicts_with = "metrics")]
     dry_run: bool,
-    /// Create the ACLs and quotas without a prompt for confirmation.
+    /// Create the ACLs and quotas, or replace group offsets, without a prompt for confirmation.
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
@@ -67,10 +77,10 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     let target = Cluster::load(&args.bootstrap)?;
     let session = Session::command(&args.common);
     session.serve_metrics(&args.metrics, Family::Restore)?;
-    let store = args.location.open(Access::Read, &session)?;
+    let mut store = args.location.open(Access::Read, &session)?;
     let target = &mut target.connect(&session)?;
-    let plan = Plan::new(&store, target, options)?;
-    if !plan.summary.is_complete && !args.allow_incomplete {
+    let plan = restore::plan(&mut store, target, options)?;
+    if plan.summary.cut_ms.is_none() && !args.allow_incomplete {
         return Err(Failure::failed(format_args!(
             "point {} is incomplete. {INCOMPLETE} Choose another from `trialog backup list`, or pass --allow-incomplete.",
             plan.summary.point
@@ -84,8 +94,16 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     if changes_access && !args.yes {
         confirm("restore with these ACLs and quotas")?;
     }
+    if args.offsets_only && plan.options.groups.include.is_empty() && !args.yes {
+        confirm("replace the offsets of all these groups")?;
+    }
+    // Only now is it certain that the location has a backup. Without write access, there is no hold.
+    let mut store = args.location.open(Access::Write, &session).unwrap_or(store);
     let planned = Planned::of(&plan);
-    let outcome = restore::run(&store, target, plan).map_err(|error| {
+    let outcome = restore::run(&mut store, target, plan).map_err(|error| {
+        if args.offsets_only {
+            return error.into();
+        }
         Failure::failed(format_args!(
             "{}. Any topic that the restore has created rejects writes until you fix that and run it again.",
             plain(&error.message)
@@ -96,7 +114,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     })?;
     match outcome.damage.first() {
         Some(damage) => Err(Failure::failed(format_args!(
-            "{}. Put intact objects back, and run the command again with --skip-existing. Or delete the damaged topics, and restore them from another --point.",
+            "{}. Run the command again with --skip-existing: after you have put intact objects back, or with --accept-gaps. Or delete the damaged topics, and restore them from another --point.",
             plain(&damage.to_string())
         ))),
         None => Ok(()),
@@ -118,7 +136,15 @@ impl Args {
         };
         Ok(Options {
             choice: self.when.choice(),
+            at: self.when.typed(),
             scope,
+            group_offsets: match (self.offsets_only, self.latest_offsets) {
+                (true, _) => GroupOffsets::Only,
+                (false, true) => GroupOffsets::Latest,
+                (false, false) => GroupOffsets::Safe,
+            },
+            accept_gaps: self.accept_gaps,
+            allow_incomplete: self.allow_incomplete,
             groups: self.groups.selection(),
             placement: self.placement.placement()?,
             skip_existing: self.skip_existing,

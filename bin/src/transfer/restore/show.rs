@@ -5,9 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use indicatif::DecimalBytes;
-use trialog_client::acls::Acl;
-use trialog_transfer::backup::{Access, Quota};
-use trialog_transfer::restore::{Outcome, Plan};
+use trialog_transfer::backup::{Access, Quota, client_acl};
+use trialog_transfer::restore::{GroupOffsets, Outcome, Plan};
 
 use crate::output::{counted, quoted, some_of, table};
 use crate::tools::acl;
@@ -35,6 +34,13 @@ impl Planned {
 pub fn plan(plan: &Plan) -> Text {
     let mut text = Text::default();
     point::describe(&mut text, &plan.summary);
+    if plan.options.group_offsets == GroupOffsets::Only {
+        text.paragraph(format_args!(
+            "The plan is to replace the offsets of these groups: {}.",
+            plan.groups.join(", ")
+        ));
+        return text;
+    }
     text.paragraph(format_args!(
         "The plan is to restore {}.",
         counted(plan.topics.len(), "topic")
@@ -110,7 +116,19 @@ pub fn outcome(outcome: &Outcome, planned: &Planned, flags: &str) -> Text {
         ));
         text.detail("If a group is to read it, stop its consumers and run `trialog group reset`.");
     }
-    add_retention(&mut text, &outcome.suspended_retention, flags);
+    add_retention(
+        &mut text,
+        &outcome.suspended_retention,
+        ("time", "retention.ms"),
+        flags,
+    );
+    add_retention(
+        &mut text,
+        &outcome.suspended_size_limits,
+        ("size", "retention.bytes"),
+        flags,
+    );
+    text.list("The topics have these gaps:", outcome.gaps.iter());
     add_users(&mut text, users);
     if !outcome.topics.is_empty() {
         text.paragraph("The restored topics accept writes. Their clients must restart, because leader epochs, topic ids and producer ids have changed.");
@@ -126,7 +144,7 @@ pub fn outcome(outcome: &Outcome, planned: &Planned, flags: &str) -> Text {
 
 fn add_access(text: &mut Text, access: &Access) {
     if !access.acls.is_empty() {
-        let acls = Vec::from_iter(access.acls.iter().cloned().map(Acl::from));
+        let acls = Vec::from_iter(access.acls.iter().cloned().map(client_acl));
         text.paragraph(format_args!(
             "The restore adds {}, also any that were removed after the point. --no-access leaves out ACLs and quotas.",
             counted(acls.len(), "ACL")
@@ -167,14 +185,19 @@ fn add_users(text: &mut Text, users: &BTreeSet<String>) {
     }
 }
 
-fn add_retention(text: &mut Text, suspended: &BTreeMap<String, i64>, flags: &str) {
+fn add_retention(
+    text: &mut Text,
+    suspended: &BTreeMap<String, i64>,
+    (kind, property): (&str, &str),
+    flags: &str,
+) {
     if !suspended.is_empty() {
-        text.paragraph("These topics have no time limit, because their retention.ms would delete restored records at once. When those may go, run:");
+        text.paragraph(format_args!("These topics have no {kind} limit, because their {property} would delete restored records at once. When those may go, run:"));
     }
-    for (topic, retention_ms) in suspended {
+    for (topic, value) in suspended {
         let separator = if topic.starts_with('-') { "-- " } else { "" };
         text.detail(format_args!(
-            "trialog topic alter{flags} -X retention.ms={retention_ms} {separator}{}",
+            "trialog topic alter{flags} -X {property}={value} {separator}{}",
             quoted(topic)
         ));
     }

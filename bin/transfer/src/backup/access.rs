@@ -1,105 +1,68 @@
-//! The ACLs and quotas of a cluster, and the names of its SCRAM users. It has no secret.
+//! Reads and writes the ACLs and quotas of a cluster, and reads the names of its SCRAM users.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use serde::{Deserialize, Serialize};
 use trialog_client::{Client, Result, acls, quotas, users};
 use trialog_core::wire::{ApiKey, ErrorCode, Str};
+use trialog_transfer_core::backup::{Access, Acl, Quota};
 
 /// The code that matches every value in an ACL filter.
 const ANY: i8 = 1;
 const ACLS_PER_REQUEST: usize = 1000;
 
-/// What decides which clients may use a cluster, and how much.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Access {
-    /// Empty without an authorizer.
-    pub acls: Vec<Acl>,
-    /// The client quotas.
-    pub quotas: Vec<Quota>,
-    /// The SCRAM users. No request returns their keys, so an operator must create them again.
-    pub users: BTreeSet<String>,
+pub fn read(client: &mut Client) -> Result<Access> {
+    let filter = acls::Acl {
+        principal: None,
+        resource_type: ANY,
+        name: None,
+        pattern: ANY,
+        permission: ANY,
+        operation: ANY,
+        host: None,
+    };
+    let acls = if_served(client, ApiKey::DescribeAcls, |client| {
+        acls::list(client, &[filter])
+    })?;
+    let quotas = if_served(client, ApiKey::DescribeClientQuotas, quotas::list)?;
+    let users = if_served(client, ApiKey::DescribeUserScramCredentials, |client| {
+        users::list(client, None)
+    })?;
+    let quotas = quotas.into_iter().map(|(entity, values)| Quota {
+        entity: entity
+            .iter()
+            .map(|(kind, name)| (kind.to_string(), name.as_ref().map(Str::to_string)))
+            .collect(),
+        values: values
+            .iter()
+            .map(|(key, value)| (key.to_string(), value.to_string()))
+            .collect(),
+    });
+    Ok(Access {
+        acls: acls.into_iter().map(saved_acl).collect(),
+        quotas: quotas.collect(),
+        users: users
+            .iter()
+            .map(|credential| credential.user.to_string())
+            .collect(),
+    })
 }
 
-/// An ACL, with Kafka's codes.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[allow(missing_docs)]
-pub struct Acl {
-    pub principal: String,
-    pub host: String,
-    pub resource_type: i8,
-    pub name: String,
-    pub pattern: i8,
-    pub operation: i8,
-    pub permission: i8,
+/// Adds the ACLs to those that the cluster has.
+pub fn write_acls(access: &Access, client: &mut Client) -> Result<()> {
+    let acls = Vec::from_iter(access.acls.iter().cloned().map(client_acl));
+    acls.chunks(ACLS_PER_REQUEST)
+        .try_for_each(|chunk| acls::create(client, chunk))
 }
 
-/// The quotas of one entity.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Quota {
-    /// A name for each entity type. `None` is the default of that type.
-    pub entity: BTreeMap<String, Option<String>>,
-    /// The values as text, because JSON has no infinity.
-    pub values: BTreeMap<String, String>,
-}
-
-impl Access {
-    pub(super) fn read(client: &mut Client) -> Result<Access> {
-        let filter = acls::Acl {
-            principal: None,
-            resource_type: ANY,
-            name: None,
-            pattern: ANY,
-            permission: ANY,
-            operation: ANY,
-            host: None,
-        };
-        let acls = if_served(client, ApiKey::DescribeAcls, |client| {
-            acls::list(client, &[filter])
-        })?;
-        let quotas = if_served(client, ApiKey::DescribeClientQuotas, quotas::list)?;
-        let users = if_served(client, ApiKey::DescribeUserScramCredentials, |client| {
-            users::list(client, None)
-        })?;
-        let quotas = quotas.into_iter().map(|(entity, values)| Quota {
-            entity: entity
-                .iter()
-                .map(|(kind, name)| (kind.to_string(), name.as_ref().map(Str::to_string)))
-                .collect(),
-            values: values
-                .iter()
-                .map(|(key, value)| (key.to_string(), value.to_string()))
-                .collect(),
-        });
-        Ok(Access {
-            acls: acls.into_iter().map(Acl::from).collect(),
-            quotas: quotas.collect(),
-            users: users
-                .iter()
-                .map(|credential| credential.user.to_string())
-                .collect(),
-        })
+pub fn write_quotas(access: &Access, client: &mut Client) -> Result<()> {
+    for Quota { entity, values } in access.quotas.iter().cloned() {
+        let entity = entity
+            .into_iter()
+            .map(|(kind, name)| (kind.into(), name.map(Str::from)));
+        let values = values
+            .into_iter()
+            .map(|(key, value)| (key.into(), value.parse().ok()));
+        quotas::alter(client, &entity.collect(), &values.collect())?;
     }
-
-    /// Adds the ACLs to those that the cluster has.
-    pub(crate) fn write_acls(&self, client: &mut Client) -> Result<()> {
-        let acls = Vec::from_iter(self.acls.iter().cloned().map(acls::Acl::from));
-        acls.chunks(ACLS_PER_REQUEST)
-            .try_for_each(|chunk| acls::create(client, chunk))
-    }
-
-    pub(crate) fn write_quotas(&self, client: &mut Client) -> Result<()> {
-        for Quota { entity, values } in self.quotas.iter().cloned() {
-            let entity = entity
-                .into_iter()
-                .map(|(kind, name)| (kind.into(), name.map(Str::from)));
-            let values = values
-                .into_iter()
-                .map(|(key, value)| (key.into(), value.parse().ok()));
-            quotas::alter(client, &entity.collect(), &values.collect())?;
-        }
-        Ok(())
-    }
+    Ok(())
 }
 
 /// A cluster without the feature has nothing to list. A denied request stays an error.
@@ -115,31 +78,29 @@ fn if_served<T: Default>(
     }
 }
 
-impl From<acls::Acl> for Acl {
-    fn from(acl: acls::Acl) -> Acl {
-        let text = |text: Option<Str>| text.unwrap_or_default().to_string();
-        Acl {
-            principal: text(acl.principal),
-            host: text(acl.host),
-            resource_type: acl.resource_type,
-            name: text(acl.name),
-            pattern: acl.pattern,
-            operation: acl.operation,
-            permission: acl.permission,
-        }
+fn saved_acl(acl: acls::Acl) -> Acl {
+    let text = |text: Option<Str>| text.unwrap_or_default().to_string();
+    Acl {
+        principal: text(acl.principal),
+        host: text(acl.host),
+        resource_type: acl.resource_type,
+        name: text(acl.name),
+        pattern: acl.pattern,
+        operation: acl.operation,
+        permission: acl.permission,
     }
 }
 
-impl From<Acl> for acls::Acl {
-    fn from(acl: Acl) -> acls::Acl {
-        acls::Acl {
-            principal: Some(acl.principal.into()),
-            host: Some(acl.host.into()),
-            resource_type: acl.resource_type,
-            name: Some(acl.name.into()),
-            pattern: acl.pattern,
-            operation: acl.operation,
-            permission: acl.permission,
-        }
+/// The ACL as the client takes it.
+#[must_use]
+pub fn client_acl(acl: Acl) -> acls::Acl {
+    acls::Acl {
+        principal: Some(acl.principal.into()),
+        host: Some(acl.host.into()),
+        resource_type: acl.resource_type,
+        name: Some(acl.name.into()),
+        pattern: acl.pattern,
+        operation: acl.operation,
+        permission: acl.permission,
     }
 }

@@ -1,26 +1,19 @@
-//! The writer of a backup: copies records, and writes a point whenever it has reached a survey.
+//! Drives the writer of a backup. Its surveys and scrubs run on threads of their own.
 
 use std::convert::Infallible;
-use std::sync::mpsc::{self, Receiver};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use trialog_client::{Client, Error, Result};
+use trialog_client::{Client, Result};
+use trialog_transfer_core::backup::{Findings, Role, Settings, Sizes, Summary, Survey, Writer};
+use trialog_transfer_core::io::{self, Host};
 
-use super::catalog::Summary;
-use super::format::{Index, Point};
-use super::goals::Goals;
-use super::histories::{Histories, Role};
-use super::packer::{Lifetime, Packer};
+use super::source::{Repairs, Source};
 use super::store::Store;
-use super::survey::Survey;
-use crate::reader::Reader;
-use crate::report::{Outage, Reporter};
-use crate::{Progress, Selection, now_ms, topics};
+use crate::lanes::Lanes;
+use crate::reader::{POLL_INTERVAL, Reader};
+use crate::{Selection, client_error, millis, now_ms};
 
-/// An incomplete point is written at this many extents, which bounds the memory and an index.
-const EXTENTS_MAX: usize = 200_000;
-/// How long a point waits for the markers that make its group offsets safe.
-const MARKER_WAIT: Duration = Duration::from_secs(3);
+const LANE: &str = "";
 
 /// The settings of a backup.
 #[derive(Clone, Debug)]
@@ -35,278 +28,135 @@ pub struct RunOptions {
     pub interval: Duration,
     /// The least time between two full copies of a compacted partition.
     pub recopy_interval: Duration,
+    /// The time in which the backup reads all its objects, to find damage.
+    pub scrub_interval: Duration,
 }
 
-/// Continues the backup until it has everything that the source has now. Returns that point.
+/// Continues the backup until it has everything that the source has now, except for the topics that
+/// keep failing. Returns that point.
 pub fn run_once(source: Client, store: Store, options: &RunOptions) -> Result<Summary> {
     let timeout = source.timeout();
-    let mut backup = Backup::start(source, store, options, Some(timeout))?;
-    loop {
-        if let Some(summary) = backup.round()?.filter(|_| backup.has_own_groups()) {
-            return Ok(summary);
+    let run = || {
+        let mut backup = Backup::start(source, store, options, Some(timeout))?;
+        loop {
+            if let Some(summary) = backup.round()? {
+                return Ok(summary);
+            }
         }
-    }
+    };
+    run().map_err(client_error)
 }
 
 /// Continues the backup until the process ends. After its start, it retries all errors of requests.
 pub fn run(source: Client, store: Store, options: &RunOptions) -> Result<Infallible> {
-    let mut backup = Backup::start(source, store, options, None)?;
+    let mut backup = Backup::start(source, store, options, None).map_err(client_error)?;
     loop {
-        backup.round()?;
+        backup.round().map_err(client_error)?;
     }
 }
 
 struct Backup<'a> {
     options: &'a RunOptions,
+    is_once: bool,
+    source: Client,
     store: Store,
-    reporter: Reporter,
-    outage: Outage,
-    surveys: Receiver<Result<Survey>>,
-    /// One for each [`Role`].
-    readers: [Reader; 2],
-    histories: Histories,
-    goals: Goals,
-    packer: Packer,
-    /// The time of the group offsets in the point that this process has continued.
-    inherited_groups_ms: Option<i64>,
-    /// What the last point has, and when it was written.
-    progress: Progress,
-    written_at: Instant,
-    /// Since when the next complete point waits only for markers.
-    ready_at: Option<Instant>,
+    writer: Writer,
+    readers: [(Role, Reader); 2],
+    surveys: Lanes<Source, io::Result<Survey>>,
+    scrubs: Lanes<Repairs, io::Result<Findings>>,
+    has_surveyed: bool,
 }
 
 impl<'a> Backup<'a> {
     fn start(
-        mut source: Client,
-        store: Store,
+        source: Client,
+        mut store: Store,
         options: &'a RunOptions,
         timeout: Option<Duration>,
-    ) -> Result<Backup<'a>> {
-        let mut point = continued_point(&store)?;
-        let survey = Survey::read(&mut source, options)?;
-        if point.number == 1 {
-            point.cluster_id.clone_from(&survey.listing.cluster_id);
-        }
-        let store = if timeout.is_some() {
-            store
-        } else {
-            store.without_timeout()
+    ) -> io::Result<Backup<'a>> {
+        let settings = Settings {
+            interval_ms: millis(options.interval),
+            recopy_interval_ms: millis(options.recopy_interval),
+            scrub_interval_ms: millis(options.scrub_interval),
+            once_timeout_ms: timeout.map(millis),
+            sizes: Sizes::default(),
         };
-        let mut backup = Backup {
+        let writer = Writer::start(&mut store, settings, rand::random())?;
+        if timeout.is_none() {
+            store.retry_for_ever();
+        }
+        Ok(Backup {
             options,
-            reporter: store.reporter(),
-            outage: Outage::new(timeout),
-            readers: [Reader::new(&source), Reader::new(&source)],
-            surveys: start_surveys(source, options.clone()),
-            inherited_groups_ms: point.groups_ms,
-            progress: Progress {
-                point: point.last_complete,
-                covers_ms: point.covers_ms,
-                groups_ms: point.groups_ms,
-                ..Progress::default()
-            },
-            histories: Histories::new(point, store.reporter()),
-            goals: Goals::default(),
-            packer: Packer::new(store.clone()),
+            is_once: timeout.is_some(),
+            readers: [Role::Current, Role::Successor].map(|role| (role, Reader::new(&source))),
+            source,
             store,
-            written_at: Instant::now(),
-            ready_at: None,
-        };
-        backup.report();
-        backup.follow(survey)?;
-        Ok(backup)
+            writer,
+            surveys: Lanes::new(),
+            scrubs: Lanes::new(),
+            has_surveyed: false,
+        })
     }
 
-    /// Returns the complete point that it has written, if any.
-    fn round(&mut self) -> Result<Option<Summary>> {
-        match self.surveys.try_recv() {
-            Ok(Ok(survey)) => self.follow(survey)?,
-            Ok(Err(error)) => self.outage.note(Err(error), &self.reporter)?,
-            Err(_) => {}
-        }
-        self.copy(Role::Current)?;
-        if self
-            .histories
-            .point
-            .partitions()
-            .any(|(_, _, saved)| saved.successor.is_some())
-        {
-            self.copy(Role::Successor)?;
-        }
-        let covers_ms = self
-            .goals
-            .review(&mut self.histories.point)
-            .filter(|ms| self.is_point_due(*ms));
-        let extents = self.packer.extents();
-        let is_behind = extents >= EXTENTS_MAX
-            || (extents > 0 && self.written_at.elapsed() >= self.options.interval * 2);
-        let summary = (covers_ms.is_some() || is_behind)
-            .then(|| self.write_point(covers_ms))
-            .transpose()?;
-        if summary.is_some() || self.reporter.is_progress_due() {
-            self.report();
-        }
-        Ok(summary.filter(|summary| summary.is_complete))
-    }
-
-    fn follow(&mut self, survey: Survey) -> Result<()> {
-        let (expected, found) = (&self.histories.point.cluster_id, &survey.listing.cluster_id);
-        if found != expected {
-            return Err(Error::fatal(format_args!(
-                "this backup belongs to cluster {expected}, but the brokers belong to {found}. Give each cluster its own location"
-            )));
-        }
-        if survey.listing.topics.is_empty() {
-            // After a typo or a wiped cluster, an empty point would let all records expire.
-            let error =
-                Error::fatal("there is no topic to back up. Check --topics and the user's ACLs");
-            return self.outage.note(Err(incomplete(error)), &self.reporter);
-        }
-        self.histories.follow(survey.listing.topics);
-        self.histories.start_successors(
-            i64::try_from(self.options.recopy_interval.as_millis()).unwrap_or(i64::MAX),
-        );
-        self.rewind_groups();
-        let result = survey.rest.map(|(access, goal)| {
-            // A user who may read the ACLs sees all groups.
-            if goal.groups.is_empty() && !self.options.with_access {
-                self.reporter
-                    .warn("no group has offsets in the topics. An ACL may hide groups");
+    /// Returns the point with a new cut that it has written, if any.
+    fn round(&mut self) -> io::Result<Option<Summary>> {
+        self.survey()?;
+        self.scrub();
+        for (role, reader) in &mut self.readers {
+            for fetched in reader.receive() {
+                self.writer.on_fetched(&mut self.store, *role, &fetched)?;
             }
-            self.histories.point.access = access;
-            self.goals.push(goal);
-        });
-        self.outage.note(result.map_err(incomplete), &self.reporter)
-    }
-
-    fn copy(&mut self, role: Role) -> Result<()> {
-        let mut polled = self.readers[role as usize].poll(self.histories.readings(role));
-        self.progress.bytes += polled.bytes;
-        for (partition, run) in polled.runs {
-            let history = self.histories.on_run(&partition, role, &run);
-            let point = &self.histories.point;
-            let lifetime = Lifetime::of(&point.topics[partition.topic.as_str()].topic);
-            self.packer.add(point.number, history, lifetime, &run)?;
+            for failed in reader.send(self.writer.fetches(*role, now_ms())) {
+                self.writer.on_fetched(&mut self.store, *role, &failed)?;
+            }
         }
-        for (partition, stop) in polled.stops {
-            self.histories.on_stop(&partition, role, stop);
+        let summary = if self.has_surveyed {
+            self.writer.review(&mut self.store)?
+        } else {
+            None
+        };
+        if self.has_surveyed && (summary.is_some() || self.store.reporter.is_progress_due()) {
+            self.store.progress(self.writer.progress());
         }
-        self.rewind_groups();
-        let stopped = self.histories.stopped.iter();
-        polled.errors.extend(stopped.map(|(partition, stop)| {
-            incomplete(Error::fatal(format_args!(
-                "in {partition}, {stop}. --exclude leaves out a topic"
-            )))
-        }));
-        self.outage
-            .note(Error::most_severe(polled.errors), &self.reporter)
-    }
-
-    fn rewind_groups(&mut self) {
-        for topic in std::mem::take(&mut self.histories.replaced) {
-            self.goals.rewind(&mut self.histories.point, &topic);
+        if summary.is_none() {
+            std::thread::park_timeout(POLL_INTERVAL);
         }
-    }
-
-    fn has_own_groups(&self) -> bool {
-        self.histories.point.groups_ms != self.inherited_groups_ms
-    }
-
-    fn is_point_due(&mut self, covers_ms: i64) -> bool {
-        let point = &self.histories.point;
-        let has_first_groups =
-            self.has_own_groups() && self.progress.groups_ms == self.inherited_groups_ms;
-        let is_new = point.covers_ms != Some(covers_ms) || has_first_groups;
-        if !is_new || point.groups_ms.is_none() || !self.histories.have_every_key() {
-            return false;
-        }
-        let waited = self.ready_at.get_or_insert_with(Instant::now).elapsed();
-        point.groups_ms == Some(covers_ms) || waited >= MARKER_WAIT.min(self.options.interval)
-    }
-
-    fn write_point(&mut self, covers_ms: Option<i64>) -> Result<Summary> {
-        if let Some(covers_ms) = covers_ms {
-            self.histories.complete_point(covers_ms);
-            self.ready_at = None;
-        }
-        let point = &mut self.histories.point;
-        // A search by time needs them in order, also if the clock is set back.
-        point.written_ms = point.written_ms.max(now_ms());
-        point.index.packs = self.packer.finish(point.number)?;
-        self.store.commit(point)?;
-        let summary = Summary::of(point);
-        if point.is_complete() {
-            self.progress.point = Some(point.number);
-            self.progress.covers_ms = point.covers_ms;
-            self.progress.groups_ms = point.groups_ms;
-        }
-        point.index.packs = Vec::new();
-        point.number += 1;
-        self.written_at = Instant::now();
         Ok(summary)
     }
 
-    fn report(&mut self) {
-        let point = &self.histories.point;
-        if let Some((partition, offset)) = self.goals.obstacle(point) {
-            self.reporter.warn(&format!("newer group offsets wait for the open transaction at offset {offset} of {partition}, for up to 15 minutes"));
-        }
-        let mut progress = self.progress.clone();
-        for (name, index, saved) in point.partitions() {
-            let end = self.goals.end(&topics::partition(name, index)).unwrap_or(0);
-            progress.add_lag(name, saved.history.cursor.position()..end);
-        }
-        progress.stopped = self
-            .histories
-            .stopped
-            .keys()
-            .map(|partition| partition.topic.to_string())
-            .collect();
-        progress.skipped_offsets = self.histories.skipped_offsets;
-        self.reporter.progress(progress);
-    }
-}
-
-/// The state of the newest point, with the next number.
-fn continued_point(store: &Store) -> Result<Point> {
-    let newest = store.newest().map_err(|error| {
-        Error::fatal(format_args!(
-            "cannot continue the backup: {}",
-            error.message
-        ))
-    })?;
-    let mut point = match newest {
-        Some(point) => store.put_index(&point).map(|()| point)?,
-        None => Point {
-            backup_id: format!("{:016x}", rand::random::<u64>()),
-            ..Point::default()
-        },
-    };
-    point.number += 1;
-    point.index = Index {
-        backup_id: point.backup_id.clone(),
-        packs: Vec::new(),
-    };
-    Ok(point)
-}
-
-/// Surveys run beside the copying, because they take long with many groups or a dead broker.
-fn start_surveys(mut source: Client, options: RunOptions) -> Receiver<Result<Survey>> {
-    let (sender, surveys) = mpsc::sync_channel(0);
-    std::thread::spawn(move || {
-        let mut started = Instant::now();
-        loop {
-            std::thread::sleep(options.interval.saturating_sub(started.elapsed()));
-            started = Instant::now();
-            if sender.send(Survey::read(&mut source, &options)).is_err() {
-                return;
+    fn survey(&mut self) -> io::Result<()> {
+        for survey in self.surveys.finished() {
+            let is_fatal = self.is_once || (!self.has_surveyed && survey.is_err());
+            match self.writer.on_survey(&mut self.store, survey) {
+                Err(error) if is_fatal || !error.is_retriable => return Err(error),
+                Err(error) => self.store.warn(&format!("{}. Retrying", error.message)),
+                Ok(()) => {}
             }
+            self.has_surveyed = true;
         }
-    });
-    surveys
-}
+        if let Some(request) = self.writer.next_survey(&self.store) {
+            let new = || Source::new(&self.source, self.options, &self.store.reporter);
+            self.surveys.start(LANE, new, |source| request.run(source));
+        }
+        Ok(())
+    }
 
-fn incomplete(error: Error) -> Error {
-    error.of("no complete point can be written:")
+    fn scrub(&mut self) {
+        if let Some(scrub) = self.writer.next_scrub(&self.store) {
+            let new = || Repairs {
+                source: self.source.duplicate(),
+                store: self.store.duplicate(),
+            };
+            self.scrubs.start(LANE, new, |repairs| scrub.run(repairs));
+        }
+        // A single point must not build on damage.
+        let results = if self.is_once {
+            self.scrubs.finish()
+        } else {
+            self.scrubs.finished()
+        };
+        for findings in results {
+            self.writer.on_scrub(&mut self.store, findings);
+        }
+    }
 }

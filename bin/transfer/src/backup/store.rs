@@ -1,33 +1,45 @@
-//! Reads and writes the objects of a backup, with retries.
+//! Reads and writes the objects of a backup, with retries. Threads overlap the requests, each of
+//! which waits for tens of milliseconds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use trialog_client::{Error, Result};
 use trialog_core::wire::Parts;
 use trialog_net::objects::bucket::{Access, Bucket, BucketError, ErrorKind};
+use trialog_transfer_core::io::{self, Error, Found, Result, Unusable};
 
-use super::format::{Document, Index, OBJECT_BYTES_MAX, Point};
 use crate::Observer;
-use crate::report::{Outage, Reporter};
+use crate::report::{OUTAGE_GRACE, Reporter, Reporting};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
+/// How long a write is retried that the caller can do without.
+const OPTIONAL_TIMEOUT: Duration = Duration::from_millis(200);
+const UPLOADS_MAX: usize = 3;
+const DELETIONS_MAX: usize = 16;
+/// Older reads were announced by an operation that has failed.
+const READS_MAX: usize = 64;
 
 /// The location of a backup.
-#[derive(Clone)]
 pub struct Store {
-    bucket: Bucket,
-    /// How long a request is retried. `None` is for ever.
-    timeout: Option<Duration>,
-    reporter: Reporter,
+    requests: Requests,
+    pub(crate) reporter: Reporter,
+    reads: VecDeque<(String, Range<u64>, JoinHandle<Found<Bytes>>)>,
+    uploads: VecDeque<JoinHandle<Result<()>>>,
 }
 
-/// An object, or a phrase that says why it is unusable, such as "is missing".
-pub(crate) type Found<T> = std::result::Result<T, String>;
+#[derive(Clone)]
+struct Requests {
+    bucket: Bucket,
+    timeout: Duration,
+    /// A service retries everything but a read for ever: only one object may be unreadable.
+    is_patient: bool,
+    reporter: Reporter,
+}
 
 impl Store {
     /// See [`Bucket::open`].
@@ -37,156 +49,193 @@ impl Store {
         access: Access,
         timeout: Duration,
         observer: &Arc<dyn Observer>,
-    ) -> Result<Store> {
-        Ok(Store {
-            bucket: Bucket::open(url, settings, access).map_err(Error::fatal)?,
-            timeout: Some(timeout),
+    ) -> trialog_client::Result<Store> {
+        Ok(Store::new(Requests {
+            bucket: Bucket::open(url, settings, access).map_err(trialog_client::Error::fatal)?,
+            timeout,
+            is_patient: false,
             reporter: Reporter::new(observer),
-        })
-    }
-
-    pub(crate) fn reporter(&self) -> Reporter {
-        self.reporter.clone()
-    }
-
-    pub(super) fn without_timeout(self) -> Store {
-        Store {
-            timeout: None,
-            ..self
-        }
-    }
-
-    pub(super) fn list(&self, folder: &str) -> Result<Vec<String>> {
-        self.retry("list", folder, || self.bucket.list(folder))
-    }
-
-    /// The numbers of the points or indexes, in order.
-    pub(super) fn numbers<D: Document>(&self) -> Result<Vec<u64>> {
-        let names = self.list(D::FOLDER)?;
-        let numbers = names
-            .iter()
-            .filter(|name| name.len() == 12)
-            .filter_map(|name| name.parse().ok());
-        Ok(numbers.collect())
-    }
-
-    pub(super) fn read(&self, key: &str, range: Range<u64>) -> Result<Found<Bytes>> {
-        self.retry("read", key, || match self.bucket.get(key, range.clone()) {
-            Err(error) if error.kind == ErrorKind::NotFound => Ok(Err("is missing".to_owned())),
-            result => result.map(Ok),
-        })
-    }
-
-    pub(super) fn document<D: Document>(&self, number: u64) -> Result<Found<D>> {
-        Ok(self
-            .read(&D::key(number), 0..OBJECT_BYTES_MAX)?
-            .and_then(|object| D::decode(&object)))
-    }
-
-    pub(crate) fn point(&self, number: u64) -> Result<Point> {
-        let is_consistent = |point: &Point| {
-            let mut topics = point.topics.values();
-            point.number == number
-                && topics.all(|saved| {
-                    usize::try_from(saved.topic.partitions) == Ok(saved.partitions.len())
-                })
-        };
-        let why = match self.document::<Point>(number)? {
-            Ok(point) if is_consistent(&point) => return Ok(point),
-            Ok(_) => "is damaged: it contradicts its name or itself".to_owned(),
-            Err(why) => why,
-        };
-        Err(Error::fatal(format_args!("{} {why}", Point::key(number))))
-    }
-
-    /// While its point exists, an index has a second copy there.
-    pub(super) fn index(&self, number: u64, backup_id: &str) -> Result<Found<Index>> {
-        let index = match self.document::<Index>(number)? {
-            Err(why) => self
-                .document::<Point>(number)?
-                .map(|point| point.index)
-                .map_err(|_| why),
-            index => index,
-        };
-        Ok(index.and_then(|index| {
-            let is_ours = index.backup_id == backup_id;
-            is_ours
-                .then_some(index)
-                .ok_or_else(|| "belongs to another backup".to_owned())
         }))
     }
 
-    pub(super) fn put(&self, key: &str, data: &Parts) -> Result<()> {
-        self.retry("write", key, || self.bucket.put(key, data.clone()))
+    fn new(requests: Requests) -> Store {
+        Store {
+            reporter: requests.reporter.clone(),
+            requests,
+            reads: VecDeque::new(),
+            uploads: VecDeque::new(),
+        }
     }
 
-    /// Writes a point, unless another process has written it, and then its index.
-    pub(super) fn commit(&self, point: &Point) -> Result<()> {
-        let exists = |key: &str| self.retry("read", key, || self.bucket.exists(key));
-        let (key, object) = (Point::key(point.number), Bytes::from(point.encode()));
-        // After a long pause of this process, another one's point of this number may have expired.
-        let previous = Point::key(point.number - 1);
-        if point.number > 1 && !exists(&previous)? {
-            return Err(Error::fatal(format_args!(
-                "{previous} has disappeared from the backup, so this process stops"
-            )));
+    /// The same location, for another thread.
+    pub(super) fn duplicate(&self) -> Store {
+        Store::new(Requests {
+            is_patient: false,
+            ..self.requests.clone()
+        })
+    }
+
+    pub(super) fn retry_for_ever(&mut self) {
+        self.requests.is_patient = true;
+    }
+
+    fn finish_uploads(&mut self, remaining: usize) -> Result<()> {
+        let count = self.uploads.len().saturating_sub(remaining);
+        self.uploads.drain(..count).try_for_each(join)
+    }
+}
+
+impl Reporting for Store {
+    fn reporter(&mut self) -> &mut Reporter {
+        &mut self.reporter
+    }
+}
+
+crate::report::impl_host!(Store);
+
+impl io::Store for Store {
+    fn list(&mut self, folder: &str) -> Result<Vec<String>> {
+        self.requests
+            .run("list", folder, |bucket| bucket.list(folder))
+    }
+
+    fn exists(&mut self, key: &str) -> Result<bool> {
+        self.requests.run("read", key, |bucket| bucket.exists(key))
+    }
+
+    fn prefetch(&mut self, key: &str, range: Range<u64>) {
+        let (requests, owned, part) = (self.requests.clone(), key.to_owned(), range.clone());
+        self.reads
+            .drain(..self.reads.len().saturating_sub(READS_MAX));
+        self.reads.push_back((
+            key.to_owned(),
+            range,
+            thread::spawn(move || requests.read(&owned, &part)),
+        ));
+    }
+
+    fn read(&mut self, key: &str, range: Range<u64>) -> Result<Found<Bytes>> {
+        let started = self
+            .reads
+            .iter()
+            .position(|(other, part, _)| other == key && *part == range);
+        Ok(match started.and_then(|index| self.reads.remove(index)) {
+            Some((_, _, read)) => join(read),
+            None => self.requests.read(key, &range),
+        })
+    }
+
+    fn put(&mut self, key: &str, data: Parts) -> Result<()> {
+        self.requests.put(key, &data)
+    }
+
+    fn try_put(&mut self, key: &str, data: Parts) -> Result<()> {
+        Requests {
+            timeout: OPTIONAL_TIMEOUT,
+            is_patient: false,
+            ..self.requests.clone()
         }
+        .put(key, &data)
+    }
+
+    fn put_new(&mut self, key: &str, data: Bytes) -> Result<Bytes> {
         // Some stores ignore the condition. And an attempt that timed out may have succeeded.
-        if !exists(&key)? {
-            self.retry("write", &key, || {
-                match self.bucket.put_new(&key, object.clone().into()) {
-                    Err(error) if error.kind == ErrorKind::Exists => Ok(()),
-                    result => result,
+        self.requests.run("write", key, |bucket| {
+            if bucket.exists(key)? {
+                return Ok(());
+            }
+            match bucket.put_new(key, data.clone().into()) {
+                Err(error) if error.kind == ErrorKind::Exists => Ok(()),
+                Err(error) if error.kind == ErrorKind::Unsupported => {
+                    self.reporter.warn("the store has no conditional writes, so a second backup at this location can damage it unnoticed");
+                    bucket.put(key, data.clone().into())
                 }
-            })?;
-        }
-        if self.read(&key, 0..OBJECT_BYTES_MAX)? != Ok(object) {
-            return Err(Error::fatal(format_args!(
-                "another process has written {key}, so this one stops. Run only one backup for each location"
-            )));
-        }
-        self.put_index(point)
+                result => result,
+            }
+        })?;
+        self.requests.run("read", key, |bucket| {
+            bucket.get(key, 0..data.len() as u64 + 1)
+        })
     }
 
-    pub(super) fn put_index(&self, point: &Point) -> Result<()> {
-        self.put(&Index::key(point.number), &point.index.encode().into())
+    fn start_put(&mut self, key: String, data: Parts) -> Result<()> {
+        let requests = self.requests.clone();
+        self.uploads
+            .push_back(thread::spawn(move || requests.put(&key, &data)));
+        self.finish_uploads(UPLOADS_MAX)
     }
 
-    /// Replaces a missing or damaged index by the copy in its point, before that expires.
-    pub(super) fn repair_index(&self, number: u64) -> Result<()> {
-        if self.document::<Index>(number)?.is_err()
-            && let Ok(point) = self.document::<Point>(number)?
-        {
-            self.put_index(&point)?;
-        }
-        Ok(())
+    fn finish_puts(&mut self) -> Result<()> {
+        self.finish_uploads(0)
     }
 
-    pub(super) fn delete(&self, key: &str) -> Result<()> {
-        self.retry("delete", key, || self.bucket.delete(key))
+    fn delete(&mut self, keys: Vec<String>) -> Result<()> {
+        let requests = &self.requests;
+        let delete = |key: &String| requests.run("delete", key, |bucket| bucket.delete(key));
+        thread::scope(|scope| {
+            let chunks = keys.chunks(keys.len().div_ceil(DELETIONS_MAX).max(1));
+            let jobs = Vec::from_iter(
+                chunks.map(|keys| scope.spawn(move || keys.iter().try_for_each(delete))),
+            );
+            jobs.into_iter()
+                .try_for_each(|job| job.join().expect("a panic ends the process"))
+        })
+    }
+}
+
+impl Requests {
+    fn read(&self, key: &str, range: &Range<u64>) -> Found<Bytes> {
+        let result = self.retry("read", key, false, |bucket| bucket.get(key, range.clone()));
+        result.map_err(|error| match error.kind {
+            ErrorKind::NotFound => Unusable::Missing,
+            _ => Unusable::Unreadable(error.cause),
+        })
+    }
+
+    fn put(&self, key: &str, data: &Parts) -> Result<()> {
+        self.run("write", key, |bucket| bucket.put(key, data.clone()))
+    }
+
+    fn run<T>(
+        &self,
+        verb: &str,
+        key: &str,
+        attempt: impl Fn(&Bucket) -> std::result::Result<T, BucketError>,
+    ) -> Result<T> {
+        self.retry(verb, key, self.is_patient, attempt)
+            .map_err(|error| {
+                Error::fatal(format_args!("cannot {verb} {key} of the backup: {error}"))
+            })
     }
 
     fn retry<T>(
         &self,
         verb: &str,
         key: &str,
-        attempt: impl Fn() -> std::result::Result<T, BucketError>,
-    ) -> Result<T> {
-        let (mut outage, mut backoff) = (Outage::new(self.timeout), BACKOFF_MIN);
+        is_patient: bool,
+        attempt: impl Fn(&Bucket) -> std::result::Result<T, BucketError>,
+    ) -> std::result::Result<T, BucketError> {
+        let (started, mut backoff) = (Instant::now(), BACKOFF_MIN);
         loop {
-            let error = match attempt() {
+            let error = match attempt(&self.bucket) {
                 Ok(value) => return Ok(value),
-                Err(error) => Error {
-                    is_retriable: error.kind == ErrorKind::Failed,
-                    ..Error::fatal(format_args!(
-                        "cannot {verb} {key} of the backup: {}",
-                        error.cause
-                    ))
-                },
+                Err(error) => error,
             };
-            outage.note(Err(error), &self.reporter)?;
-            std::thread::sleep(backoff);
+            let is_retriable = error.kind == ErrorKind::Failed;
+            if !is_patient && (!is_retriable || started.elapsed() >= self.timeout) {
+                return Err(error);
+            }
+            if !is_retriable || started.elapsed() >= OUTAGE_GRACE {
+                self.reporter.warn(&format!(
+                    "cannot {verb} {key} of the backup: {error}. Retrying"
+                ));
+            }
+            thread::sleep(backoff);
             backoff = BACKOFF_MAX.min(backoff * 2);
         }
     }
+}
+
+fn join<T>(job: JoinHandle<T>) -> T {
+    job.join().expect("a panic ends the process")
 }

@@ -1,195 +1,272 @@
-//! Joins the reader to the writer. Each round imports what the previous one has fetched.
+//! Joins the reader to the writers. Each broker of either cluster proceeds at its own pace.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use trialog_client::{Client, Error, Result, TopicPartition};
-use trialog_cursor::{Cursor, Removals, Run, Stop};
+use trialog_transfer_core::io::Fetched;
+use trialog_transfer_core::io::Response;
+use trialog_transfer_core::mirror::{Comparison, Followed, Pending, compare_logs};
+use trialog_transfer_core::topic::partition;
 
-use crate::reader::{Reader, Reading};
+use crate::lanes::Lanes;
+use crate::reader::{self, POLL_INTERVAL, Reader};
 use crate::report::Reporter;
-use crate::target::imports::Import;
-use crate::target::writer::Writer;
-use crate::topics::{self, Topic};
+use crate::router::Router;
+use crate::target::writer::{self, Writer};
+use crate::{client_error, now_ms, topics};
 
 /// The delay between two attempts to open partitions.
 const OPEN_INTERVAL: Duration = Duration::from_millis(250);
+/// Nothing more is fetched for a broker of the target while so much waits for it.
+const WAITING_BYTES_MAX: usize = 4 << 20;
 
-/// A topic that is being copied.
-pub struct Followed {
-    pub source: Topic,
-    pub import: Import,
-    /// The partitions whose end in the target is known, by index.
-    open: BTreeMap<i32, Open>,
-    /// The committed end of each partition before its last failed import.
-    last_ends: BTreeMap<i32, i64>,
-}
-
-struct Open {
-    cursor: Cursor,
-    /// Fetched, and not imported yet.
-    run: Option<Run>,
-}
+/// The topics that are being copied. No thread sends a request while it has the lock.
+#[derive(Clone, Default)]
+pub struct Topics(Arc<Mutex<BTreeMap<String, Followed>>>);
 
 pub struct Copier {
-    pub topics: BTreeMap<String, Followed>,
+    pub topics: Topics,
     pub bytes: u64,
     pub skipped_offsets: i64,
+    reporter: Reporter,
     reader: Reader,
-    writer: Writer,
+    router: Router,
+    writers: Lanes<Writer, Done>,
+    /// The partitions in a writer's job, each with the start of its import, which identifies that.
+    busy: BTreeMap<TopicPartition, i64>,
+    /// The sizes of the runs that wait.
+    waiting: BTreeMap<TopicPartition, usize>,
     open_at: Instant,
 }
 
-impl Followed {
-    pub fn new(source: Topic, import: Import) -> Followed {
-        Followed {
-            source,
-            import,
-            open: BTreeMap::new(),
-            last_ends: BTreeMap::new(),
+/// The work for one broker of the target.
+#[derive(Default)]
+struct Job {
+    closed: Vec<TopicPartition>,
+    runs: BTreeMap<TopicPartition, Pending>,
+}
+
+struct Done {
+    job: Job,
+    opened: BTreeMap<TopicPartition, (i64, Bytes)>,
+    committed: Vec<TopicPartition>,
+    result: Result<()>,
+}
+
+impl Topics {
+    pub fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Followed>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Compares the logs in which nothing else shows that a topic without an id is the same.
+    pub fn compare(&self, source: &mut Client, target: &mut Client) -> Result<()> {
+        let uncompared = Vec::from_iter(self.lock().iter().flat_map(|(name, topic)| {
+            topic
+                .uncompared()
+                .into_iter()
+                .map(|index| partition(name, index))
+        }));
+        for partition in uncompared {
+            let partitions = std::slice::from_ref(&partition);
+            let start = topics::starts(source, partitions)?[&partition]
+                .max(topics::starts(target, partitions)?[&partition]);
+            let read = |client: &mut Client, offset| match reader::fetch_one(
+                client,
+                &partition,
+                trialog_core::ids::Uuid::ZERO,
+                offset,
+            )? {
+                Response::Records { block, .. } => Ok::<_, Error>(block),
+                Response::Diverged { .. } | Response::OutOfRange { .. } => Ok(Bytes::new()),
+            };
+            let original = read(source, start)?;
+            let first = trialog_core::wire::batch::BatchHeader::decode(&original);
+            let comparison = match first {
+                Ok(header) => {
+                    compare_logs(&original, &read(target, header.base_offset.0.max(start))?)
+                }
+                Err(_) => Comparison::Unknown,
+            };
+            if let Some(topic) = self.lock().get_mut(partition.topic.as_str()) {
+                topic.on_compared(partition.index, comparison);
+            }
         }
-    }
-
-    /// The committed end of a partition in the target.
-    pub fn end(&self, index: i32) -> Option<i64> {
-        let open = self.open.get(&index)?;
-        Some(open.run.as_ref().map_or(open.cursor.end(), |run| run.from))
-    }
-
-    pub fn last_known_end(&self, index: i32) -> Option<i64> {
-        self.end(index).or(self.last_ends.get(&index).copied())
-    }
-
-    pub fn has_reached(&self, index: i32, offset: i64) -> bool {
-        self.end(index) >= Some(offset) && self.open[&index].cursor.has_reached(offset)
-    }
-
-    fn readings(&mut self, name: &str) -> impl Iterator<Item = (TopicPartition, Reading<'_>)> {
-        let since = self.import.covers_ms.unwrap_or(self.import.started_ms);
-        let removals = if self.import.accepts_gaps {
-            Removals::Harmless
-        } else {
-            topics::removals(since.saturating_add(self.source.tombstone_window_ms()))
-        };
-        let (topic_id, is_stopped) = (&self.source.id, self.import.stop.is_some());
-        self.open
-            .iter_mut()
-            .filter(move |_| !is_stopped)
-            .map(move |(index, open)| {
-                let cursor = &mut open.cursor;
-                (
-                    topics::partition(name, *index),
-                    Reading {
-                        topic_id,
-                        cursor,
-                        removals,
-                    },
-                )
-            })
+        Ok(())
     }
 }
 
 impl Copier {
-    pub fn new(source: &Client, target: &Client) -> Copier {
+    pub fn new(source: &Client, target: &Client, reporter: &Reporter) -> Copier {
         Copier {
-            topics: BTreeMap::new(),
+            topics: Topics::default(),
             bytes: 0,
             skipped_offsets: 0,
+            reporter: reporter.clone(),
             reader: Reader::new(source),
-            writer: Writer::new(target),
+            router: Router::new(target),
+            writers: Lanes::new(),
+            busy: BTreeMap::new(),
+            waiting: BTreeMap::new(),
             open_at: Instant::now(),
         }
     }
 
-    /// Copies what it can. The error concerns some partitions, which the next round tries again.
-    pub fn round(&mut self, reporter: &Reporter) -> Result<()> {
-        self.open_partitions();
-        let mut runs = BTreeMap::new();
-        for (name, topic) in &mut self.topics {
-            let open = topic.open.iter_mut();
-            runs.extend(open.filter_map(|(index, open)| {
-                Some((topics::partition(name, *index), open.run.take()?))
-            }));
+    /// Copies what it can. The error concerns some partitions, which a later round tries again.
+    pub fn round(&mut self) -> Result<()> {
+        let (shared, mut errors) = (self.topics.clone(), Vec::new());
+        std::thread::park_timeout(POLL_INTERVAL);
+        let topics = &mut *shared.lock();
+        for done in self.writers.finished() {
+            errors.extend(self.on_done(topics, done).err());
         }
-        let written = Vec::from_iter(
-            runs.iter()
-                .map(|(partition, run)| (partition.clone(), run.from)),
+        for fetched in self.reader.receive() {
+            errors.extend(self.on_fetched(topics, &fetched).err());
+        }
+        self.router.refresh();
+        errors.extend(self.start_jobs(topics).err());
+        let full = self.full_brokers(topics);
+        let mut fetches = Vec::from_iter(
+            topics
+                .iter()
+                .flat_map(|(name, topic)| topic.fetches(name, now_ms())),
         );
-        let (committed, mut polled) = std::thread::scope(|scope| {
-            let writing = scope.spawn(|| self.writer.write(runs));
-            let readings = self
-                .topics
-                .iter_mut()
-                .flat_map(|(name, topic)| topic.readings(name));
-            let polled = self.reader.poll(readings.collect());
-            (writing.join().expect("a panic ends the process"), polled)
+        fetches.retain(|fetch| {
+            matches!(self.router.route(&fetch.partition, None), Ok(Some((broker, _))) if !full.contains(broker))
         });
-        for (partition, end) in written
-            .iter()
-            .filter(|(partition, _)| !committed.contains(partition))
-        {
-            let topic = self.topic(partition);
-            topic.open.remove(&partition.index);
-            topic.last_ends.insert(partition.index, *end);
+        for failed in self.reader.send(fetches) {
+            errors.extend(self.on_fetched(topics, &failed).err());
         }
-        for (partition, run) in polled.runs {
-            if let Some(open) = self.topic(&partition).open.get_mut(&partition.index) {
-                open.run = Some(run);
+        self.router.refresh();
+        Error::most_severe(errors)
+    }
+
+    fn on_fetched(
+        &mut self,
+        topics: &mut BTreeMap<String, Followed>,
+        fetched: &Fetched,
+    ) -> Result<()> {
+        let partition = &fetched.fetch.partition;
+        let Some(topic) = topics.get_mut(partition.topic.as_str()) else {
+            return Ok(());
+        };
+        let bytes = topic
+            .on_fetched(&mut self.reporter, fetched)
+            .map_err(client_error)?;
+        self.bytes += bytes as u64;
+        self.skipped_offsets = self
+            .skipped_offsets
+            .saturating_add(std::mem::take(&mut topic.skipped_offsets));
+        if bytes > 0 {
+            self.waiting.insert(partition.clone(), bytes);
+        }
+        Ok(())
+    }
+
+    fn on_done(&mut self, topics: &mut BTreeMap<String, Followed>, mut done: Done) -> Result<()> {
+        for partition in done.job.closed.iter().chain(done.job.runs.keys()) {
+            let started_ms = self.busy.remove(partition);
+            let topic = topics.get_mut(partition.topic.as_str());
+            let Some(topic) = topic.filter(|topic| Some(topic.import.started_ms) == started_ms)
+            else {
+                continue;
+            };
+            let is_committed = done.committed.binary_search(partition).is_ok();
+            if let Some((end, tail)) = done.opened.remove(partition) {
+                topic.on_opened(partition.index, end, &tail);
+            } else if let Some(pending) = done.job.runs.get(partition).filter(|_| is_committed) {
+                topic.on_imported(partition.index, pending.run.to);
+            } else {
+                topic.on_import_failed(partition.index);
+                self.router.doubt(partition);
             }
         }
-        for (partition, stop) in polled.stops {
-            self.on_stop(&partition, stop, reporter);
-        }
-        self.bytes += polled.bytes;
-        polled.errors.extend(self.writer.take_error().err());
-        Error::most_severe(polled.errors)
+        done.result
     }
 
-    fn open_partitions(&mut self) {
-        if Instant::now() < self.open_at {
-            return;
-        }
-        let closed = self.topics.iter().flat_map(|(name, topic)| {
-            topic
-                .source
-                .partitions(name)
-                .filter(|partition| !topic.open.contains_key(&partition.index))
-        });
-        for (partition, cursor) in self.writer.open(closed.collect()) {
-            self.topic(&partition)
-                .open
-                .insert(partition.index, Open { cursor, run: None });
-        }
-        self.open_at = Instant::now() + OPEN_INTERVAL;
-    }
-
-    fn on_stop(&mut self, partition: &TopicPartition, stop: Stop, reporter: &Reporter) {
-        let topic = self.topic(partition);
-        let Some(Open { cursor, .. }) = topic.open.get_mut(&partition.index) else {
-            return;
-        };
-        match stop {
-            // A first copy begins in the oldest segments, which retention is about to delete.
-            Stop::Overtaken { from, to }
-                if topic.import.accepts_gaps || topic.import.covers_ms.is_none() =>
-            {
-                let has_begun = topic.import.covers_ms.is_some() || cursor.has_last_batch();
-                cursor.skip_to(to);
-                self.writer.note_hole(partition);
-                if has_begun {
-                    self.skipped_offsets =
-                        self.skipped_offsets.saturating_add(to.saturating_sub(from));
-                    reporter.warn(&format!("{partition} continues, although {stop}"));
+    fn start_jobs(&mut self, topics: &mut BTreeMap<String, Followed>) -> Result<()> {
+        let (mut jobs, mut result) = (BTreeMap::<String, Job>::new(), Ok(()));
+        let is_opening = Instant::now() >= self.open_at;
+        for (name, topic) in topics {
+            let closed = (0..topic.source.partitions)
+                .filter(|index| is_opening && topic.end(*index).is_none());
+            for index in Vec::from_iter(closed.chain(topic.importable())) {
+                let partition = partition(name, index);
+                let broker = match self.router.route(&partition, None) {
+                    Ok(Some((broker, _)))
+                        if !self.writers.is_busy(broker) && !self.busy.contains_key(&partition) =>
+                    {
+                        broker
+                    }
+                    Ok(_) => continue,
+                    Err(error) => {
+                        result = Err(error);
+                        continue;
+                    }
+                };
+                let job = jobs.entry(broker.to_owned()).or_default();
+                self.busy.insert(partition.clone(), topic.import.started_ms);
+                match topic.take_run(index) {
+                    Some(pending) => drop(job.runs.insert(partition, pending)),
+                    None => job.closed.push(partition),
                 }
             }
-            Stop::Truncated { .. } => topic.import.stop = Some((partition.index, stop)),
-            _ => topic.import.stop = topic.import.stop.or(Some((partition.index, stop))),
         }
+        for (broker, job) in jobs {
+            if !job.closed.is_empty() {
+                self.open_at = Instant::now() + OPEN_INTERVAL;
+            }
+            let new = || Writer::new(&self.router.client);
+            self.writers
+                .start(&broker, new, move |writer| job.run(writer));
+        }
+        result
     }
 
-    fn topic(&mut self, partition: &TopicPartition) -> &mut Followed {
-        self.topics
-            .get_mut(partition.topic.as_str())
-            .expect("a round removes no topic")
+    /// The brokers of the target that enough waits for.
+    fn full_brokers(&mut self, topics: &BTreeMap<String, Followed>) -> BTreeSet<String> {
+        self.waiting.retain(|partition, _| {
+            topics
+                .get(partition.topic.as_str())
+                .is_some_and(|topic| topic.is_waiting(partition.index))
+        });
+        let mut sizes = BTreeMap::<String, usize>::new();
+        for (partition, bytes) in &self.waiting {
+            if let Ok(Some((broker, _))) = self.router.route(partition, None) {
+                *sizes.entry(broker.to_owned()).or_default() += bytes;
+            }
+        }
+        sizes.retain(|_, bytes| *bytes >= WAITING_BYTES_MAX);
+        sizes.into_keys().collect()
+    }
+}
+
+impl Job {
+    fn run(self, writer: &mut Writer) -> Done {
+        let (mut blocks, mut errors) = (BTreeMap::new(), Vec::new());
+        for (partition, Pending { run, is_after_hole }) in &self.runs {
+            let needs_aborts = *is_after_hole && run.from > 0;
+            let aborts = needs_aborts.then(|| writer::aborts(&mut writer.client, partition));
+            match aborts
+                .transpose()
+                .and_then(|aborts| writer::blocks(partition, run, &aborts.unwrap_or_default()))
+            {
+                Ok(own) => drop(blocks.insert(partition.clone(), own)),
+                Err(error) => errors.push(error),
+            }
+        }
+        let (committed, opened) = (writer.write(&blocks), writer.open(&self.closed));
+        errors.extend(writer.take_error().err());
+        if !errors.is_empty() {
+            writer.client.reset_routes();
+        }
+        Done {
+            job: self,
+            opened,
+            committed,
+            result: Error::most_severe(errors),
+        }
     }
 }

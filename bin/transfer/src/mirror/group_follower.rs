@@ -1,63 +1,41 @@
 //! Keeps the target's group offsets close to the source's, on a thread of its own.
-//!
-//! A forced promotion can come at any time. So, as in a backup, an offset is copied only when the
-//! target has the records and markers that its application wrote before it committed that offset.
-//! The target's own offsets cannot show that, because the aborts of that promotion advance them too.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
-use trialog_client::offsets::{Isolation, LATEST, Position};
-use trialog_client::{Client, Result, TopicPartition};
+use trialog_client::offsets::{EARLIEST, Isolation, LATEST, Position};
+use trialog_client::{Client, Result};
+use trialog_transfer_core::groups::{Groups, MARKER_DELAY_MAX_MS};
+use trialog_transfer_core::io::Mutants;
+use trialog_transfer_core::mirror::{Coverage, Gate, Stage};
+use trialog_transfer_core::topic::Listing;
 
-use super::copier::Copier;
-use super::offsets::{self, Stage};
-use super::{RunOptions, at_source, source_topic};
-use crate::groups::{self, MARKER_DELAY_MAX_MS, Pending};
-use crate::now_ms;
+use super::{RunOptions, at_source, offsets, source_topic};
+use crate::groups::{self, Pending};
 use crate::report::Reporter;
 use crate::target::imports;
-use crate::topics::{self, Listing};
+use crate::{now_ms, topics};
 
 const POLL_DELAY: Duration = Duration::from_millis(250);
+/// Offsets that are held for less, as during the first copy of a small topic, get no warning.
+const HOLD_GRACE: Duration = Duration::from_secs(60);
 
-/// The time that each running topic covers. The first copy of a large topic takes hours, so it is
-/// absent, and does not hold back the offsets of others.
+/// The result of the last review.
 #[derive(Clone, Default)]
-pub struct Coverage(Arc<Mutex<BTreeMap<String, i64>>>);
+pub struct SharedCoverage(Arc<Mutex<Coverage>>);
 
-impl Coverage {
-    pub fn update(&self, copier: &Copier) {
-        let running = copier
-            .topics
-            .iter()
-            .filter(|(_, topic)| topic.import.stop.is_none());
-        let times =
-            running.filter_map(|(name, topic)| Some((name.clone(), topic.import.covers_ms?)));
-        *self.times() = times.collect();
+impl SharedCoverage {
+    pub fn set(&self, coverage: Coverage) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = coverage;
     }
 
-    /// The time that all these partitions cover. `None` if one has been stopped or promoted.
-    fn of(&self, partitions: &[TopicPartition]) -> Option<i64> {
-        let times = self.times();
-        partitions.iter().try_fold(i64::MAX, |min, partition| {
-            Some(min.min(*times.get(partition.topic.as_str())?))
-        })
+    fn get(&self) -> Coverage {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
-
-    fn times(&self) -> MutexGuard<'_, BTreeMap<String, i64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// How a pass over the groups ends.
-#[derive(PartialEq)]
-enum Pass {
-    Complete,
-    /// A topic has ended, and may lack outputs. The next pass reads the offsets again.
-    Abandoned,
 }
 
 pub struct GroupFollower {
@@ -65,7 +43,7 @@ pub struct GroupFollower {
     pub target: Client,
     pub options: RunOptions,
     pub reporter: Reporter,
-    pub coverage: Coverage,
+    pub coverage: SharedCoverage,
 }
 
 impl GroupFollower {
@@ -74,63 +52,83 @@ impl GroupFollower {
         let copied_ms = Arc::new(AtomicI64::new(0));
         let shared = Arc::clone(&copied_ms);
         std::thread::spawn(move || {
+            let mut copied_at = Instant::now();
             loop {
                 std::thread::sleep(self.options.interval);
                 let time_ms = now_ms();
                 match self.copy(time_ms) {
-                    Ok(Pass::Abandoned) => {}
-                    Ok(Pass::Complete) => shared.store(time_ms, Ordering::Relaxed),
-                    Err(error) => self.reporter.warn(&format!(
-                        "group offsets are not copied: {}. Retrying",
-                        error.message
+                    Ok(None) => {
+                        copied_at = Instant::now();
+                        shared.store(time_ms, Ordering::Relaxed);
+                    }
+                    Ok(Some(topic)) if copied_at.elapsed() >= HOLD_GRACE => self.reporter.warn(&format!(
+                        "group offsets do not advance while topic {topic} is stopped or in its first copy, because it may lack their outputs. --exclude leaves out a topic"
                     )),
+                    Ok(Some(_)) => {}
+                    Err(error) => self.reporter.warn(&format!("group offsets are not copied: {}. Retrying", error.message)),
                 }
             }
         });
         copied_ms
     }
 
-    fn copy(&mut self, time_ms: i64) -> Result<Pass> {
+    /// Returns the topic that holds the offsets back, if any does.
+    fn copy(&mut self, time_ms: i64) -> Result<Option<String>> {
         let is_selected = |name: &str| self.options.topics.has(name);
+        let known = offsets::known_groups(&mut self.target)?;
         let groups = groups::read_all(
             &mut self.source,
             &self.options.groups,
+            &known,
             &is_selected,
             Pending::Ignore,
-        )
-        .map_err(at_source)?;
+        );
+        let groups = groups.map_err(at_source)?;
         if groups.is_empty() {
-            return Ok(Pass::Complete);
+            return Ok(None);
         }
         // The topics are read later, so that no offset belongs to a recreated one.
-        let listing = Listing::read(&mut self.source, &is_selected).map_err(at_source)?;
-        if self.await_outputs(&listing, time_ms).map_err(at_source)? == Pass::Abandoned {
-            return Ok(Pass::Abandoned);
-        }
+        let listing = topics::read_each(&mut self.source, &is_selected).map_err(at_source)?;
+        let held = self.await_outputs(&listing, time_ms).map_err(at_source)?;
+        self.write(
+            &listing,
+            groups,
+            if held.is_some() {
+                Stage::Holding
+            } else {
+                Stage::Mirroring
+            },
+        )?;
+        Ok(held)
+    }
+
+    fn write(&mut self, listing: &Listing, groups: Groups, stage: Stage) -> Result<()> {
         let mut partitions = Vec::new();
         for (name, import) in imports::read(&mut self.target)? {
-            if let (Ok(topic), None) = (source_topic(&listing, &name, &import), import.stop) {
+            if let Ok(topic) = source_topic(listing, &name, &import) {
                 partitions.extend(topic.partitions(&name));
             }
         }
-        let ends = topics::available(&mut self.target, &partitions, LATEST);
-        offsets::copy(
-            &mut self.source,
-            &mut self.target,
-            groups,
-            &ends,
-            Stage::Mirroring,
-        )?;
-        Ok(Pass::Complete)
+        // Without any offset, a group could start at the end after a forced promotion.
+        let limit = if stage == Stage::Holding {
+            EARLIEST
+        } else {
+            LATEST
+        };
+        let limits = topics::available(&mut self.target, &partitions, limit);
+        offsets::copy(&mut self.source, &mut self.target, groups, &limits, stage).map(drop)
     }
 
     /// Waits until the source has ended its present transactions, and the copy covers that time.
-    fn await_outputs(&mut self, listing: &Listing, time_ms: i64) -> Result<Pass> {
+    fn await_outputs(&mut self, listing: &Listing, time_ms: i64) -> Result<Option<String>> {
+        let coverage = self.coverage.get();
+        let names = listing.topics.keys().chain(listing.problems.keys());
+        let names = Vec::from_iter(names.filter(|name| coverage.is_mirrored(name)).cloned());
         let mut partitions = listing.partitions();
-        partitions.retain(|partition| self.coverage.times().contains_key(partition.topic.as_str()));
+        partitions.retain(|partition| coverage.is_mirrored(&partition.topic));
         let mut unstable = topics::ends(&mut self.source, &partitions)?;
-        let mut stable_ms = time_ms;
-        while let Some(covers_ms) = self.coverage.of(&partitions) {
+        let (mut stable_ms, mut mutants) = (time_ms, Mutants::NONE);
+        loop {
             if !unstable.is_empty() && now_ms() - time_ms < MARKER_DELAY_MAX_MS {
                 let awaited = Vec::from_iter(unstable.keys().cloned());
                 let stable = topics::list(
@@ -141,11 +139,14 @@ impl GroupFollower {
                 )?;
                 unstable.retain(|partition, end| stable[partition] < *end);
                 stable_ms = now_ms();
-            } else if covers_ms > stable_ms {
-                return Ok(Pass::Complete);
+            } else {
+                match self.coverage.get().gate(&names, stable_ms, &mut mutants) {
+                    Gate::Open => return Ok(None),
+                    Gate::Held(topic) => return Ok(Some(topic)),
+                    Gate::Wait => {}
+                }
             }
             std::thread::sleep(POLL_DELAY);
         }
-        Ok(Pass::Abandoned)
     }
 }

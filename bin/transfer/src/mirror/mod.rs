@@ -11,17 +11,19 @@ mod status;
 mod verify;
 
 use trialog_client::Error;
-use trialog_cursor::Stop;
+use trialog_transfer_core::Stop;
+use trialog_transfer_core::import::Import;
+use trialog_transfer_core::topic::{Listing, Topic};
 
 pub use promote::{PromoteOptions, Promotion, force_promote, promote};
 pub use run::{RunOptions, run};
 pub use status::{PartitionStatus, Status, TopicStatus, status};
 pub use verify::{PartitionVerdict, verify};
 
-use crate::target::imports::Import;
-use crate::topics::{Listing, Topic};
-
 const SOURCE_PREFIX: &str = "mirror:";
+/// Begins the note that a mirror cannot copy a topic, because the target has an ordinary one.
+const BLOCKED_PREFIX: &str = "trialog.mirror.blocked.";
+const BLOCKED: &str = "it is not mirrored, because an ordinary topic of that name existed here. Delete that topic, and the mirror copies it";
 
 /// The beginning of the source name of each topic of this cluster.
 fn cluster_prefix(source: &Listing) -> String {
@@ -40,8 +42,14 @@ fn source_topic<'a>(source: &'a Listing, name: &str, import: &Import) -> Result<
             import.source
         ));
     }
+    if let Some(error) = source.problems.get(name) {
+        return Err(format!("at the source, {}", error.message));
+    }
+    let is_older = epochs(source, name)
+        .zip(import.epochs)
+        .is_some_and(|(now, saved)| now < saved);
     match source.topics.get(name) {
-        Some(topic) if source_name(source, topic) == import.source => Ok(topic),
+        Some(topic) if source_name(source, topic) == import.source && !is_older => Ok(topic),
         Some(_) => Err(format!(
             "it was deleted and created again at the source. {}",
             choices(name)
@@ -51,6 +59,44 @@ fn source_topic<'a>(source: &'a Listing, name: &str, import: &Import) -> Result<
             choices(name)
         )),
     }
+}
+
+/// The sum of the leader epochs of a topic without an id, if all are known.
+fn epochs(source: &Listing, name: &str) -> Option<i64> {
+    source
+        .topics
+        .get(name)
+        .filter(|topic| topic.uuid() == trialog_core::ids::Uuid::ZERO)?;
+    source
+        .epochs
+        .get(name)?
+        .iter()
+        .map(|epoch| (*epoch >= 0).then_some(i64::from(*epoch)))
+        .sum()
+}
+
+/// Why the saved state says that a topic is stopped.
+fn saved_stop(name: &str, import: &Import) -> Option<String> {
+    import
+        .stop
+        .map(|stop| explain_stop(name, stop))
+        .or_else(|| import.problem.clone())
+}
+
+/// What a mirror cannot tell about a topic.
+fn doubt(name: &str, import: &Import) -> Option<String> {
+    import.unverified.map(|index| format!(
+        "the source has no topic ids, and has compacted partition {index} during a pause of the mirror. So the mirror cannot tell whether topic {name} was created again: check with `trialog mirror verify`"
+    ))
+}
+
+/// The topics that a mirror has noted as blocked.
+fn blocked(target: &mut trialog_client::Client) -> Result<Vec<String>, Error> {
+    let notes = crate::target::notes::read(target)?;
+    Ok(notes
+        .iter()
+        .filter_map(|name| Some(name.strip_prefix(BLOCKED_PREFIX)?.to_owned()))
+        .collect())
 }
 
 /// Two clusters often share the cluster id of an example, but never a topic id.
@@ -72,7 +118,7 @@ fn require_distinct(source: &Listing, target: &Listing) -> Result<(), Error> {
 /// The reason for a stop, and what the operator can do.
 fn explain_stop(name: &str, (index, stop): (i32, Stop)) -> String {
     let advice = match stop {
-        Stop::Truncated { .. } => choices(name),
+        Stop::Truncated { .. } | Stop::Unverified { .. } => choices(name),
         Stop::Overtaken { .. } | Stop::Compacted { .. } => format!(
             "To continue without them, restart the mirror with --accept-gaps {name}. To copy it again, delete the topic here"
         ),

@@ -3,17 +3,12 @@
 use std::collections::BTreeSet;
 
 use trialog_client::{Client, Error, Offsets, Result, TopicPartition};
+use trialog_transfer_core::groups::{Commit, Group, Groups, Kind};
+use trialog_transfer_core::mirror::{Stage, leave_unwritten};
 
 use super::at_source;
-use crate::groups::{self, Commit, Group, Groups, Kind, Pending, Written};
+use crate::groups::{self, Pending, Written};
 use crate::{Selection, topics};
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Stage {
-    Mirroring,
-    /// The last copy. Afterwards, no offset of the source may be missing.
-    Promotion,
-}
 
 /// The ids of the groups with offsets in the topics.
 #[derive(Default)]
@@ -22,6 +17,14 @@ pub struct Copied {
     pub equal: Vec<String>,
     /// They have consumed in the target, and keep some offsets of their own.
     pub kept: Vec<String>,
+}
+
+/// The groups of the target. A source may no longer list one that was copied.
+pub fn known_groups(target: &mut Client) -> Result<BTreeSet<String>> {
+    Ok(trialog_client::groups::list(target)?
+        .iter()
+        .map(|group| group.group_id.to_string())
+        .collect())
 }
 
 /// Copies the offsets in the partitions of `ends`, at most up to those. An error spares other groups.
@@ -60,14 +63,18 @@ pub fn copy(
 /// `auto.offset.reset=latest` would skip every record.
 pub fn raise_to_starts(target: &mut Client, partitions: &[TopicPartition]) -> Result<()> {
     let starts = topics::starts(target, partitions)?;
-    for (id, mut group) in
-        groups::read_all(target, &Selection::default(), &|_| true, Pending::Ignore)?
-    {
+    for (id, mut group) in groups::read_all(
+        target,
+        &Selection::default(),
+        &BTreeSet::new(),
+        &|_| true,
+        Pending::Ignore,
+    )? {
         group.commits.retain_mut(|commit| {
             let start = starts.get(&commit.topic_partition()).copied().unwrap_or(0);
             std::mem::replace(&mut commit.offset, start) < start
         });
-        group.write(target, &id)?;
+        groups::write(&group, target, &id)?;
     }
     Ok(())
 }
@@ -83,18 +90,19 @@ struct Pass<'a> {
 
 impl Pass<'_> {
     fn copy(&mut self, id: String, mut group: Group) -> Result<()> {
-        let stored = Group::read(self.target, &id, group.kind)?;
-        let stored = stored.by_partition();
+        let stored_group = groups::read(self.target, &id, group.kind)?;
+        let stored = stored_group.by_partition();
         let stored = |commit: &Commit| stored.get(&commit.topic_partition()).copied();
         let is_below =
             |commit: &Commit| stored(commit).is_some_and(|old| commit.offset < old.offset);
         // An offset follows a reset at the source. But another process may have copied a newer one.
         let mut reset = BTreeSet::new();
         if group.kind == Kind::Consumer
+            && self.stage != Stage::Holding
             && !self.moved.contains(&id)
             && group.commits.iter().any(is_below)
         {
-            let present = Group::read(self.source, &id, group.kind).map_err(at_source)?;
+            let present = groups::read(self.source, &id, group.kind).map_err(at_source)?;
             reset.extend(
                 present
                     .commits
@@ -103,22 +111,14 @@ impl Pass<'_> {
                     .map(Commit::topic_partition),
             );
         }
-        let unwritten =
-            Vec::from_iter(group.commits.extract_if(.., |commit| match stored(commit) {
-                None => false,
-                // A consumer with a manual assignment is no member, but its commits have a leader epoch.
-                Some(old) if commit.offset < old.offset => {
-                    old.has_epoch || !reset.contains(&commit.topic_partition())
-                }
-                Some(old) if commit.offset > old.offset => {
-                    old.has_epoch && self.stage == Stage::Mirroring
-                }
-                // A promotion repeats the commit, which restarts `offsets.retention.minutes`.
-                Some(old) => {
-                    old.has_epoch || self.moved.contains(&id) || self.stage == Stage::Mirroring
-                }
-            }));
-        let has_members = group.write(self.target, &id)? == Written::HasMembers;
+        let unwritten = leave_unwritten(
+            &mut group,
+            &stored_group,
+            &reset,
+            self.moved.contains(&id),
+            self.stage,
+        );
+        let has_members = groups::write(&group, self.target, &id)? == Written::HasMembers;
         if has_members
             && let Some(missing) = group.commits.iter().find(|commit| stored(commit).is_none())
         {

@@ -6,20 +6,20 @@ use std::time::Duration;
 
 use serde::Serialize;
 use trialog_client::offsets::{Isolation, Position};
-use trialog_client::{Client, Error, Offsets, Result, admin};
-use trialog_cursor::Stop;
+use trialog_client::{Client, Error, Offsets, Result};
+use trialog_transfer_core::import::Imports;
+use trialog_transfer_core::mirror::{Followed, Stage};
+use trialog_transfer_core::topic::Listing;
+use trialog_transfer_core::{Blueprint, Purpose, Stop};
 
-use super::copier::{Copier, Followed};
-use super::offsets::{self, Stage};
+use super::copier::Copier;
 use super::review::follow_starts;
-use super::{SOURCE_PREFIX, at_source, explain_stop, source_topic};
+use super::{SOURCE_PREFIX, at_source, doubt, explain_stop, offsets, source_topic};
 use crate::groups::{self, Pending};
 use crate::report::{Outage, Reporter};
-use crate::target::completion;
-use crate::target::imports::{self, Imports};
-use crate::target::topics::{Blueprint, Purpose, await_listing};
-use crate::topics::{self, Listing};
-use crate::{Observer, Placement, Progress, Selection};
+use crate::target::topics::{apply, await_listing};
+use crate::target::{completion, imports};
+use crate::{Observer, Placement, Progress, Selection, topics};
 
 /// The settings of a promotion.
 #[derive(Clone, Debug)]
@@ -58,8 +58,8 @@ pub fn promote(
     let mut reporter = Reporter::new(observer);
     let imports = mirrored(&mut target, names)?;
     let is_named = |name: &str| imports.contains_key(name);
-    let listing = Listing::read(&mut source, &is_named).map_err(at_source)?;
-    let mut copier = start_copier(&source, &mut target, &listing, &imports)?;
+    let listing = topics::read(&mut source, &is_named).map_err(at_source)?;
+    let mut copier = start_copier(&source, &mut target, &listing, &imports, &reporter)?;
     let partitions = listing.partitions();
     let ends = topics::ends(&mut source, &partitions).map_err(at_source)?;
 
@@ -73,11 +73,26 @@ pub fn promote(
     };
     require_quiet(&mut source)?;
     require_stable(&mut source, &ends)?;
-    catch_up(&mut copier, &ends, target.timeout(), &mut reporter)?;
+    catch_up(&mut copier, &mut source, &mut target, &ends, &mut reporter)?;
+    let doubts = Vec::from_iter(
+        copier
+            .topics
+            .lock()
+            .iter()
+            .filter_map(|(name, topic)| doubt(name, &topic.import)),
+    );
+    doubts.iter().for_each(|doubt| reporter.warn(doubt));
+    let known = offsets::known_groups(&mut target)?;
     let starts = topics::starts(&mut source, &partitions).map_err(at_source)?;
-    follow_starts(&mut target, &copier, &starts)?;
-    let groups = groups::read_all(&mut source, &options.groups, &is_named, Pending::Await)
-        .map_err(at_source)?;
+    follow_starts(&mut target, &copier.topics, &starts)?;
+    let groups = groups::read_all(
+        &mut source,
+        &options.groups,
+        &known,
+        &is_named,
+        Pending::Await,
+    )
+    .map_err(at_source)?;
     if groups.is_empty() {
         reporter.warn("no group has offsets in these topics at the source. An ACL may hide groups");
     }
@@ -101,8 +116,14 @@ pub fn promote(
         Ok(write) => write.map(|write| format!("{write}. This cluster lacks those records: stop their producer, and send them again")),
         Err(error) => Some(format!("later writes cannot be ruled out: {}", error.message)),
     };
-    for (id, later) in groups::read_all(&mut source, &options.groups, &is_named, Pending::Ignore)
-        .unwrap_or_default()
+    for (id, later) in groups::read_all(
+        &mut source,
+        &options.groups,
+        &known,
+        &is_named,
+        Pending::Ignore,
+    )
+    .unwrap_or_default()
     {
         if groups.get(&id).map(|group| group.by_partition()) != Some(later.by_partition()) {
             reporter.warn(&format!(
@@ -163,19 +184,38 @@ fn start_copier(
     target: &mut Client,
     listing: &Listing,
     imports: &Imports,
+    reporter: &Reporter,
 ) -> Result<Copier> {
-    let mut copier = Copier::new(source, target);
+    let copier = Copier::new(source, target, reporter);
     for (name, existing) in await_listing(target, imports)?.topics {
         let import = imports[&name].clone();
         let topic = source_topic(listing, &name, &import).map_err(|why| stopped(&name, &why))?;
         if let Some(stop) = import.stop {
             return Err(stopped(&name, &explain_stop(&name, stop)));
         }
-        if existing.partitions < topic.partitions {
-            admin::add_partitions(target, &name.clone().into(), topic.partitions)?;
+        // The properties may have changed since a mirror last ran.
+        let properties = import.set.clone().unwrap_or_default();
+        let mut blueprint = Blueprint::new(
+            topic,
+            &Placement {
+                properties,
+                ..Placement::default()
+            },
+            Purpose::Mirror,
+        );
+        let changes = Vec::from_iter(blueprint.changes(&existing).into_keys());
+        if import.set.is_none() && !changes.is_empty() {
+            reporter.warn(&format!(
+                "topic {name} keeps its {}, which may come from --set, but differs at the source",
+                changes.join(", ")
+            ));
+            blueprint.topic.overrides.clone_from(&existing.overrides);
+            blueprint.topic.inherited.clear();
         }
+        apply(&blueprint, target, &name, &existing)?;
         copier
             .topics
+            .lock()
             .insert(name, Followed::new(topic.clone(), import));
     }
     Ok(copier)
@@ -184,13 +224,16 @@ fn start_copier(
 /// This also compares the last batch of each partition with the source.
 fn catch_up(
     copier: &mut Copier,
+    source: &mut Client,
+    target: &mut Client,
     ends: &Offsets,
-    timeout: Duration,
     reporter: &mut Reporter,
 ) -> Result<()> {
-    let mut outage = Outage::new(Some(timeout));
+    let mut outage = Outage::new(Some(target.timeout()));
     loop {
-        outage.note(copier.round(reporter), reporter)?;
+        outage.note(copier.round(), reporter)?;
+        copier.topics.compare(source, target)?;
+        let topics = copier.topics.lock();
         let mut progress = Progress {
             bytes: copier.bytes,
             ..Progress::default()
@@ -198,7 +241,7 @@ fn catch_up(
         let mut is_complete = true;
         for (partition, &end) in ends {
             let (name, index) = (partition.topic.as_str(), partition.index);
-            let topic = &copier.topics[name];
+            let topic = &topics[name];
             let copied = topic.end(index).unwrap_or(0);
             let has_reached = topic.has_reached(index, end);
             // A source that has lost exactly one offset returns neither an error nor a batch.

@@ -4,29 +4,42 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_client::offsets::{EARLIEST, LATEST};
 use trialog_client::{Client, Offsets, Result, deletion};
-use trialog_cursor::Stop;
+use trialog_transfer_core::import::{Import, Imports};
+use trialog_transfer_core::mirror::{Coverage, Followed};
+use trialog_transfer_core::topic::{Listing, Topic, is_purged_by_streams};
+use trialog_transfer_core::{Blueprint, Purpose, Stop};
 
-use super::copier::{Copier, Followed};
+use super::copier::Topics;
+use super::group_follower::SharedCoverage;
 use super::{
-    RunOptions, at_source, cluster_prefix, explain_stop, require_distinct, source_name,
-    source_topic,
+    BLOCKED, BLOCKED_PREFIX, RunOptions, at_source, cluster_prefix, doubt, epochs, explain_stop,
+    require_distinct, source_name, source_topic,
 };
 use crate::report::{Reporter, total_lag};
-use crate::target::imports::{self, Import, Imports};
-use crate::target::topics::{Blueprint, Purpose, await_listing};
-use crate::topics::{self, Listing, Topic};
-use crate::{Progress, now_ms};
+use crate::target::topics::{apply, await_listing, create};
+use crate::target::{imports, notes};
+use crate::{Progress, now_ms, topics};
 
-/// Each saved state is a record in the metadata log, so a topic's progress is saved this rarely.
+/// Each saved state is a record in the metadata log, so a topic's progress is saved this rarely. A
+/// short `delete.retention.ms` needs it more often, but never more than the second allows.
 const SAVE_INTERVAL_MS: i64 = 600_000;
+const SAVE_INTERVAL_MIN_MS: i64 = 75_000;
 
-pub struct Reviewer<'a> {
+pub struct Reviewer {
+    pub findings: Findings,
+    pub coverage: SharedCoverage,
     source: Client,
     target: Client,
-    options: &'a RunOptions,
+    options: RunOptions,
     reporter: Reporter,
-    /// An entry for each topic of the copier.
+    topics: Topics,
+    /// An entry for each of those topics.
     tracked: BTreeMap<String, Tracked>,
+}
+
+/// What the last review has found.
+#[derive(Clone, Default)]
+pub struct Findings {
     /// The topics that were promoted. One that is then deleted must not return.
     promoted: BTreeSet<String>,
     /// Why each of the other selected topics is not copied.
@@ -40,49 +53,98 @@ struct Tracked {
     target_id: String,
     /// The state in the cluster's property.
     saved: Import,
-    /// A time, and the ends that the source had just after it, until the copy has reached them.
-    goal: Option<(i64, Vec<i64>)>,
 }
 
-impl<'a> Reviewer<'a> {
-    pub fn new(
-        source: Client,
-        target: Client,
-        options: &'a RunOptions,
-        reporter: &Reporter,
-    ) -> Reviewer<'a> {
-        Reviewer {
-            source,
-            target,
-            options,
-            reporter: reporter.clone(),
-            tracked: BTreeMap::new(),
-            promoted: BTreeSet::new(),
-            problems: BTreeMap::new(),
-            starts: Offsets::new(),
-            ends: Offsets::new(),
+impl Findings {
+    pub fn progress(&self, topics: &BTreeMap<String, Followed>) -> Progress {
+        let covers_ms = topics.values().map(|topic| topic.import.covers_ms).min();
+        Progress {
+            lag: topics
+                .iter()
+                .map(|(name, topic)| (name.clone(), self.lag(name, topic)))
+                .collect(),
+            stopped: self.stopped(topics).into_keys().collect(),
+            covers_ms: covers_ms.unwrap_or_else(|| (!self.promoted.is_empty()).then(now_ms)),
+            ..Progress::default()
         }
     }
 
-    pub fn review(&mut self, copier: &mut Copier) -> Result<()> {
-        let time_ms = now_ms();
-        let is_selected = |name: &str| self.options.topics.has(name);
+    /// The last known lag stands in while an offset of either side is unknown.
+    fn lag(&self, name: &str, topic: &Followed) -> i64 {
+        let lags = topic.source.partitions(name).map(|partition| {
+            let is_new = topic.import.lag_ms == 0;
+            let copied = topic
+                .last_known_end(partition.index)
+                .or(is_new.then_some(0))?
+                .max(*self.starts.get(&partition)?);
+            Some(self.ends.get(&partition)?.saturating_sub(copied).max(0))
+        });
+        total_lag(lags).unwrap_or(topic.import.lag)
+    }
+
+    fn stopped(&self, topics: &BTreeMap<String, Followed>) -> BTreeMap<String, String> {
+        let stops = topics.iter().filter_map(|(name, topic)| {
+            Some((name.clone(), explain_stop(name, topic.import.stop?)))
+        });
+        stops.chain(self.problems.clone()).collect()
+    }
+}
+
+impl Reviewer {
+    pub fn new(
+        source: &Client,
+        target: &Client,
+        options: &RunOptions,
+        topics: &Topics,
+        reporter: &Reporter,
+    ) -> Reviewer {
+        Reviewer {
+            findings: Findings::default(),
+            coverage: SharedCoverage::default(),
+            source: source.duplicate(),
+            target: target.duplicate(),
+            options: options.clone(),
+            reporter: reporter.clone(),
+            topics: topics.clone(),
+            tracked: BTreeMap::new(),
+        }
+    }
+
+    pub fn review(&mut self) -> Result<()> {
+        let (time_ms, selection) = (now_ms(), self.options.topics.clone());
+        let is_selected = |name: &str| selection.has(name);
         let mut imports = imports::read(&mut self.target)?;
         imports.retain(|name, _| is_selected(name));
-        let source = Listing::read(&mut self.source, &is_selected);
-        let mut target = Listing::read(&mut self.target, &is_selected)?;
-        self.forget_ended(copier, &imports, &target);
+        let source = topics::read_each(&mut self.source, &is_selected);
+        let mut target = topics::read(&mut self.target, &is_selected)?;
+        self.forget_ended(&imports, &target);
         // A forced promotion reports the lag at the time when the source was lost.
         let source = source
             .map_err(at_source)
-            .or_else(|error| self.save(copier, 1).and(Err(error)))?;
+            .or_else(|error| self.save(1).and(Err(error)))?;
         require_distinct(&source, &target)?;
-        if source.topics.is_empty() {
+        if source.topics.is_empty() && source.problems.is_empty() {
             self.reporter
                 .warn("no topic of the source matches --topics. An ACL may hide topics");
         }
-        self.problems.clear();
+        let undescribed = source
+            .problems
+            .iter()
+            .filter(|(name, _)| !target.topics.contains_key(*name));
+        self.findings.problems = undescribed
+            .map(|(name, error)| (name.clone(), error.message.clone()))
+            .collect();
         self.start_topics(&source, &mut target, &mut imports)?;
+        let mut ordinary = self.findings.promoted.clone();
+        ordinary.extend(
+            target
+                .topics
+                .keys()
+                .filter(|name| !imports.contains_key(*name))
+                .cloned(),
+        );
+        self.find_blocked(&source, &ordinary)?;
+        let mut failed = Imports::new();
         for (name, import) in imports {
             let is_ours = import.source.starts_with(&cluster_prefix(&source));
             let Some(existing) = target
@@ -93,44 +155,53 @@ impl<'a> Reviewer<'a> {
                 continue;
             };
             let result = source_topic(&source, &name, &import).and_then(|topic| {
-                self.follow(copier, &name, topic, existing, import)
-                    .map_err(|error| error.message)
+                self.follow(
+                    &name,
+                    topic,
+                    epochs(&source, &name),
+                    existing,
+                    import.clone(),
+                )
+                .map_err(|error| error.message)
             });
             if let Err(problem) = result {
-                copier.topics.remove(&name);
+                self.topics.lock().remove(&name);
                 self.tracked.remove(&name);
-                self.problems.insert(name, problem);
+                if is_ours && import.problem.as_ref() != Some(&problem) {
+                    failed.insert(
+                        name.clone(),
+                        Import {
+                            problem: Some(problem.clone()),
+                            ..import
+                        },
+                    );
+                }
+                self.findings.problems.insert(name, problem);
             }
         }
-        self.measure(copier, time_ms);
-        for (name, why) in self.stopped(copier) {
-            self.reporter
-                .warn(&format!("topic {name} is stopped: {why}"));
-        }
-        self.save(copier, SAVE_INTERVAL_MS)?;
-        follow_starts(&mut self.target, copier, &self.starts)
-    }
-
-    pub fn progress(&self, copier: &Copier) -> Progress {
-        let topics = copier.topics.iter();
-        Progress {
-            bytes: copier.bytes,
-            lag: topics
-                .clone()
-                .map(|(name, topic)| (name.clone(), self.lag(name, topic)))
-                .collect(),
-            stopped: self.stopped(copier).into_keys().collect(),
-            skipped_offsets: copier.skipped_offsets,
-            covers_ms: topics
-                .map(|(_, topic)| topic.import.covers_ms)
-                .min()
-                .unwrap_or_else(|| (!self.promoted.is_empty()).then(now_ms)),
-            ..Progress::default()
-        }
+        let compared = self.topics.compare(&mut self.source, &mut self.target);
+        self.measure(time_ms);
+        let topics = self.topics.lock();
+        self.coverage.set(Coverage::new(&topics, ordinary, time_ms));
+        let stopped = self.findings.stopped(&topics).into_iter();
+        let mut warnings =
+            Vec::from_iter(stopped.map(|(name, why)| format!("topic {name} is stopped: {why}")));
+        warnings.extend(
+            topics
+                .iter()
+                .filter_map(|(name, topic)| doubt(name, &topic.import)),
+        );
+        drop(topics);
+        warnings
+            .iter()
+            .for_each(|warning| self.reporter.warn(warning));
+        self.save(SAVE_INTERVAL_MS)?;
+        follow_starts(&mut self.target, &self.topics, &self.findings.starts)?;
+        imports::write(&mut self.target, &failed).and(compared)
     }
 
     /// Drops the topics that were promoted or deleted here.
-    fn forget_ended(&mut self, copier: &mut Copier, imports: &Imports, target: &Listing) {
+    fn forget_ended(&mut self, imports: &Imports, target: &Listing) {
         self.tracked.retain(|name, tracked| {
             let is_same = target
                 .topics
@@ -138,13 +209,54 @@ impl<'a> Reviewer<'a> {
                 .is_some_and(|topic| topic.id == tracked.target_id);
             if is_same && !imports.contains_key(name) {
                 self.reporter.note(&format!("topic {name} was promoted"));
-                self.promoted.insert(name.clone());
+                self.findings.promoted.insert(name.clone());
             }
             is_same && imports.contains_key(name)
         });
-        copier
-            .topics
+        self.topics
+            .lock()
             .retain(|name, _| self.tracked.contains_key(name));
+    }
+
+    /// Notes the ordinary topics that never had a record here, although their source has. No
+    /// promotion has made those, but perhaps a client that started too early.
+    fn find_blocked(&mut self, source: &Listing, ordinary: &BTreeSet<String>) -> Result<()> {
+        let mut blocked = BTreeSet::from_iter(super::blocked(&mut self.target)?);
+        let mut partitions = source.partitions();
+        let unexplained =
+            |name: &str| ordinary.contains(name) && !self.findings.promoted.contains(name);
+        partitions.retain(|partition| unexplained(&partition.topic));
+        blocked.retain(|name| unexplained(name) && source.topics.contains_key(name));
+        let [there, here] = [&mut self.source, &mut self.target].map(|client| {
+            let ends = topics::available(client, &partitions, LATEST).into_iter();
+            let mut sums = BTreeMap::<String, i64>::new();
+            ends.for_each(|(partition, end)| {
+                *sums.entry(partition.topic.to_string()).or_default() |= end
+            });
+            sums
+        });
+        blocked.extend(
+            there
+                .into_iter()
+                .filter(|(name, ends)| *ends > 0 && here.get(name) == Some(&0))
+                .map(|(name, _)| name),
+        );
+        let is_replaced = |note: &str| {
+            note.strip_prefix(BLOCKED_PREFIX)
+                .is_some_and(|name| self.options.topics.has(name))
+        };
+        notes::replace(
+            &mut self.target,
+            &is_replaced,
+            blocked
+                .iter()
+                .map(|name| format!("{BLOCKED_PREFIX}{name}"))
+                .collect(),
+        )?;
+        self.findings
+            .problems
+            .extend(blocked.into_iter().map(|name| (name, BLOCKED.to_owned())));
+        Ok(())
     }
 
     /// Creates the topics that the target lacks, and adds them to `target` and `imports`.
@@ -156,7 +268,7 @@ impl<'a> Reviewer<'a> {
     ) -> Result<()> {
         let mut new = Imports::new();
         for (name, topic) in source.topics.iter().filter(|(name, _)| {
-            !target.topics.contains_key(*name) && !self.promoted.contains(*name)
+            !target.topics.contains_key(*name) && !self.findings.promoted.contains(*name)
         }) {
             let import = Import {
                 source: source_name(source, topic),
@@ -176,11 +288,14 @@ impl<'a> Reviewer<'a> {
         imports::write(&mut self.target, &unmarked)?;
         imports.extend(unmarked);
         new.retain(|name, _| {
-            let created =
-                self.blueprint(&source.topics[name])
-                    .create(&mut self.target, name, &self.reporter);
+            let created = create(
+                &self.blueprint(&source.topics[name]),
+                &mut self.target,
+                name,
+                &self.reporter,
+            );
             created
-                .map_err(|error| self.problems.insert(name.clone(), error.message))
+                .map_err(|error| self.findings.problems.insert(name.clone(), error.message))
                 .is_ok()
         });
         if !new.is_empty() {
@@ -192,7 +307,9 @@ impl<'a> Reviewer<'a> {
             source
                 .topics
                 .keys()
-                .filter(|name| !imports.contains_key(*name) && !self.promoted.contains(*name))
+                .filter(|name| {
+                    !imports.contains_key(*name) && !self.findings.promoted.contains(*name)
+                })
                 .cloned(),
         );
         if !ordinary.is_empty() {
@@ -203,42 +320,51 @@ impl<'a> Reviewer<'a> {
 
     fn follow(
         &mut self,
-        copier: &mut Copier,
         name: &str,
         source: &Topic,
+        epochs: Option<i64>,
         existing: &Topic,
         saved: Import,
     ) -> Result<()> {
         let blueprint = self.blueprint(source);
-        blueprint.apply(&mut self.target, name, existing)?;
-        let is_changed = copier
+        apply(&blueprint, &mut self.target, name, existing)?;
+        let known = self
             .topics
+            .lock()
             .get(name)
-            .is_none_or(|topic| topic.source.overrides != source.overrides);
-        let topic = copier.topics.entry(name.to_owned()).or_insert_with(|| {
+            .map(|topic| topic.source.overrides == source.overrides);
+        if known.is_none() {
             self.reporter.note(&format!("mirroring topic {name}"));
-            Followed::new(
-                source.clone(),
-                Import {
-                    stop: None,
-                    ..saved.clone()
-                },
-            )
-        });
-        if is_changed && !blueprint.omitted.is_empty() {
+        }
+        if known != Some(true) && !blueprint.omitted.is_empty() {
             self.reporter.warn(&format!(
                 "topic {name} does not get these properties, unless --set names them: {}",
                 blueprint.omitted.join(", ")
             ));
         }
+        let mut topics = self.topics.lock();
+        let topic = topics.entry(name.to_owned()).or_insert_with(|| {
+            Followed::new(
+                source.clone(),
+                Import {
+                    stop: None,
+                    problem: None,
+                    ..saved.clone()
+                },
+            )
+        });
+        let (import, chosen) = (&mut topic.import, &self.options.placement.properties);
         topic.source.clone_from(source);
-        topic.import.retention = blueprint.retention();
-        let names = topic.import.retention.keys();
-        topic.import.chosen = names
-            .filter(|name| self.options.placement.properties.contains_key(*name))
+        import.retention = blueprint.retention();
+        import.chosen = import
+            .retention
+            .keys()
+            .filter(|name| chosen.contains_key(*name))
             .cloned()
             .collect();
-        topic.import.accepts_gaps = is_purged_by_streams(name)
+        import.set = Some(chosen.clone());
+        import.epochs = epochs.or(import.epochs);
+        import.accepts_gaps = is_purged_by_streams(name)
             || self
                 .options
                 .accept_gaps
@@ -246,68 +372,60 @@ impl<'a> Reviewer<'a> {
                 .any(|pattern| pattern.matches(name));
         // A new process finds every other stop again, if it still applies.
         if matches!(saved.stop, Some((_, Stop::Truncated { .. }))) {
-            topic.import.stop = saved.stop;
+            import.stop = saved.stop;
         }
         let target_id = existing.id.clone();
-        self.tracked.entry(name.to_owned()).or_insert(Tracked {
-            target_id,
-            saved,
-            goal: None,
-        });
+        self.tracked
+            .entry(name.to_owned())
+            .or_insert(Tracked { target_id, saved });
         Ok(())
     }
 
     /// Reads the source's offsets, and updates the progress of each topic that has them all.
-    fn measure(&mut self, copier: &mut Copier, time_ms: i64) {
+    fn measure(&mut self, time_ms: i64) {
         let partitions = Vec::from_iter(
-            copier
-                .topics
+            self.topics
+                .lock()
                 .iter()
                 .flat_map(|(name, topic)| topic.source.partitions(name)),
         );
-        self.starts = topics::available(&mut self.source, &partitions, EARLIEST);
-        self.ends = topics::available(&mut self.source, &partitions, LATEST);
-        for (name, topic) in &mut copier.topics {
+        let findings = &mut self.findings;
+        findings.starts = topics::available(&mut self.source, &partitions, EARLIEST);
+        findings.ends = topics::available(&mut self.source, &partitions, LATEST);
+        for (name, topic) in self.topics.lock().iter_mut() {
             let ends = topic
                 .source
                 .partitions(name)
-                .map(|partition| self.ends.get(&partition).copied());
-            let present = ends
-                .collect::<Option<Vec<i64>>>()
-                .map(|ends| (time_ms, ends));
-            if present.is_some() {
-                topic.import.lag = self.lag(name, topic);
+                .map(|partition| findings.ends.get(&partition).copied());
+            let ends = ends.collect::<Option<Vec<i64>>>();
+            if ends.is_some() {
+                topic.import.lag = findings.lag(name, topic);
                 topic.import.lag_ms = time_ms;
             }
-            let tracked = self.tracked.get_mut(name).expect("each topic is tracked");
-            for (time_ms, ends) in [tracked.goal.take(), present].into_iter().flatten() {
-                if topic.import.stop.is_none()
-                    && (0..)
-                        .zip(&ends)
-                        .all(|(index, end)| topic.has_reached(index, *end))
-                {
-                    topic.import.covers_ms = Some(time_ms);
-                    tracked.goal = None;
-                } else {
-                    tracked.goal.get_or_insert((time_ms, ends));
-                }
-            }
+            topic.on_ends(time_ms, ends);
         }
     }
 
     /// Saves the states that have changed in more than their progress, or are `interval_ms` old.
-    fn save(&mut self, copier: &Copier, interval_ms: i64) -> Result<()> {
-        let due = copier.topics.iter().filter(|(name, topic)| {
+    fn save(&mut self, interval_ms: i64) -> Result<()> {
+        let topics = self.topics.lock();
+        let due = topics.iter().filter(|(name, topic)| {
             let (saved, import) = (&self.tracked[*name].saved, &topic.import);
-            import.lag_ms.saturating_sub(saved.lag_ms)
-                >= interval_ms.min(topic.source.tombstone_window_ms() / 4)
-                || import.stop != saved.stop
-                || (&import.retention, &import.chosen) != (&saved.retention, &saved.chosen)
-                || import.accepts_gaps != saved.accepts_gaps
-                || import.covers_ms.is_some() != saved.covers_ms.is_some()
+            let interval_ms =
+                interval_ms.min((topic.source.tombstone_window_ms() / 4).max(SAVE_INTERVAL_MIN_MS));
+            let covers_ms = import.covers_ms.map(|ms| saved.covers_ms.unwrap_or(ms));
+            !(0..interval_ms).contains(&import.lag_ms.saturating_sub(saved.lag_ms))
+                || *saved
+                    != Import {
+                        lag: saved.lag,
+                        lag_ms: saved.lag_ms,
+                        covers_ms,
+                        ..import.clone()
+                    }
         });
         let mut due =
             Imports::from_iter(due.map(|(name, topic)| (name.clone(), topic.import.clone())));
+        drop(topics);
         imports::write(&mut self.target, &due)?;
         for (name, tracked) in &mut self.tracked {
             if let Some(import) = due.remove(name) {
@@ -317,41 +435,27 @@ impl<'a> Reviewer<'a> {
         Ok(())
     }
 
-    /// The last known lag stands in while an offset of either side is unknown.
-    fn lag(&self, name: &str, topic: &Followed) -> i64 {
-        let lags = topic.source.partitions(name).map(|partition| {
-            let is_new = topic.import.lag_ms == 0;
-            let copied = topic
-                .last_known_end(partition.index)
-                .or(is_new.then_some(0))?
-                .max(*self.starts.get(&partition)?);
-            Some(self.ends.get(&partition)?.saturating_sub(copied).max(0))
-        });
-        total_lag(lags).unwrap_or(topic.import.lag)
-    }
-
-    fn stopped(&self, copier: &Copier) -> BTreeMap<String, String> {
-        let stops = copier.topics.iter().filter_map(|(name, topic)| {
-            Some((name.clone(), explain_stop(name, topic.import.stop?)))
-        });
-        stops.chain(self.problems.clone()).collect()
-    }
-
     fn blueprint(&self, topic: &Topic) -> Blueprint {
         Blueprint::new(topic, &self.options.placement, Purpose::Mirror)
     }
 }
 
 /// Deletes the records that the source has deleted. A topic that is or will be stopped keeps its own.
-pub fn follow_starts(target: &mut Client, copier: &Copier, source_starts: &Offsets) -> Result<()> {
+pub fn follow_starts(
+    target: &mut Client,
+    followed: &Topics,
+    source_starts: &Offsets,
+) -> Result<()> {
     let mut starts = source_starts.clone();
+    let followed = followed.lock();
     starts.retain(|partition, start| {
-        let topic = copier.topics.get(partition.topic.as_str());
+        let topic = followed.get(partition.topic.as_str());
         *start > 0
             && topic.is_some_and(|topic| {
                 topic.import.stop.is_none() && topic.has_reached(partition.index, *start)
             })
     });
+    drop(followed);
     let present = topics::available(target, &Vec::from_iter(starts.keys().cloned()), EARLIEST);
     starts.retain(|partition, start| {
         present
@@ -359,15 +463,4 @@ pub fn follow_starts(target: &mut Client, copier: &Copier, source_starts: &Offse
             .is_some_and(|present| present < start)
     });
     deletion::delete_records(target, &starts).map(drop)
-}
-
-/// Kafka Streams deletes the records of a repartition topic as soon as it has processed them. Those
-/// of a foreign-key join have other names.
-fn is_purged_by_streams(topic: &str) -> bool {
-    let joins = ["-subscription-registration-", "-subscription-response-"];
-    let is_of_join = topic.ends_with("-topic")
-        && joins
-            .iter()
-            .any(|part| topic.to_ascii_lowercase().contains(part));
-    topic.ends_with("-repartition") || is_of_join
 }

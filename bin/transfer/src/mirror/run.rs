@@ -1,18 +1,18 @@
-//! The service: copies records, reviews the topics between rounds, and copies group offsets beside.
+//! The service: copies records. Two other threads review the topics, and copy group offsets.
 
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use trialog_client::{Client, Result};
 
 use super::copier::Copier;
-use super::group_follower::{Coverage, GroupFollower};
+use super::group_follower::GroupFollower;
 use super::review::Reviewer;
 use crate::report::{Outage, Reporter};
 use crate::target::imports;
-use crate::{Observer, Pattern, Placement, Progress, Selection};
+use crate::{Observer, Pattern, Placement, Progress, Selection, client_error};
 
 /// The settings of a mirror.
 #[derive(Clone, Debug)]
@@ -36,37 +36,48 @@ pub fn run(
     options: &RunOptions,
     observer: &Arc<dyn Observer>,
 ) -> Result<Infallible> {
-    options.placement.check()?;
+    options.placement.check().map_err(client_error)?;
     imports::require_support(&mut target)?;
     let mut reporter = Reporter::new(observer);
-    let mut copier = Copier::new(&source, &target);
-    let mut reviewer = Reviewer::new(source.duplicate(), target.duplicate(), options, &reporter);
-    reviewer.review(&mut copier)?;
-    let coverage = Coverage::default();
-    coverage.update(&copier);
+    let mut copier = Copier::new(&source, &target, &reporter);
+    let mut reviewer = Reviewer::new(&source, &target, options, &copier.topics, &reporter);
+    reviewer.review()?;
     let groups_ms = GroupFollower {
-        coverage: coverage.clone(),
+        coverage: reviewer.coverage.clone(),
         source,
         target,
         options: options.clone(),
         reporter: reporter.clone(),
     }
     .start();
+    let findings = Arc::new(Mutex::new(reviewer.findings.clone()));
+    let (shared, warner, interval) = (Arc::clone(&findings), reporter.clone(), options.interval);
+    std::thread::spawn(move || {
+        loop {
+            std::thread::sleep(interval);
+            if let Err(error) = reviewer.review() {
+                warner.warn(&format!("{}. Retrying", error.message));
+            }
+            shared
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .clone_from(&reviewer.findings);
+        }
+    });
     let mut outage = Outage::new(None);
     loop {
-        let reviewed_at = Instant::now();
-        while reviewed_at.elapsed() < options.interval {
-            outage.note(copier.round(&reporter), &reporter)?;
-            if reporter.is_progress_due() {
-                reporter.progress(Progress {
-                    groups_ms: Some(groups_ms.load(Ordering::Relaxed)).filter(|ms| *ms > 0),
-                    ..reviewer.progress(&copier)
-                });
-            }
+        outage.note(copier.round(), &reporter)?;
+        if reporter.is_progress_due() {
+            let progress = findings
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .progress(&copier.topics.lock());
+            reporter.progress(Progress {
+                bytes: copier.bytes,
+                skipped_offsets: copier.skipped_offsets,
+                groups_ms: Some(groups_ms.load(Ordering::Relaxed)).filter(|ms| *ms > 0),
+                ..progress
+            });
         }
-        if let Err(error) = reviewer.review(&mut copier) {
-            reporter.warn(&format!("{}. Retrying", error.message));
-        }
-        coverage.update(&copier);
     }
 }

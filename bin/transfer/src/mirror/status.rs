@@ -3,13 +3,20 @@
 use serde::Serialize;
 use trialog_client::offsets::{EARLIEST, LATEST};
 use trialog_client::{Client, Offsets, Result, TopicPartition};
-use trialog_cursor::Stop;
+use trialog_transfer_core::Stop;
+use trialog_transfer_core::import::Import;
+use trialog_transfer_core::topic::{Listing, Topic};
 
-use super::{SOURCE_PREFIX, explain_stop, require_distinct, source_topic};
+use super::{
+    BLOCKED, SOURCE_PREFIX, blocked, doubt, explain_stop, require_distinct, saved_stop,
+    source_topic,
+};
 use crate::report::total_lag;
-use crate::target::imports::{self, Import};
-use crate::topics::{self, Listing, Topic};
-use crate::{Selection, fetch, now_ms};
+use crate::target::imports;
+use crate::{Selection, fetch, now_ms, topics};
+
+/// A running mirror reports at least every ten minutes.
+const REPORT_AGE_MAX_MS: i64 = 25 * 60_000;
 
 /// The mirrored topics of a cluster.
 #[derive(Debug, Serialize)]
@@ -27,6 +34,8 @@ pub struct TopicStatus {
     pub topic: String,
     /// Why it cannot continue, and what to do.
     pub stopped: Option<String>,
+    /// What the mirror cannot tell about it.
+    pub doubt: Option<String>,
     /// The sum over its partitions, if all are available.
     pub lag: Option<i64>,
     /// The lag that a mirror has last saved. A running one does that at least every ten minutes.
@@ -65,12 +74,14 @@ struct Source {
 pub fn status(source: Result<Client>, mut target: Client, selection: &Selection) -> Result<Status> {
     let mut imports = imports::read(&mut target)?;
     imports.retain(|name, import| selection.has(name) && import.source.starts_with(SOURCE_PREFIX));
+    let mut blocked = blocked(&mut target)?;
+    blocked.retain(|name| selection.has(name) && !imports.contains_key(name));
     let is_mirrored = |name: &str| imports.contains_key(name);
-    let existing = Listing::read(&mut target, &is_mirrored)?;
+    let existing = topics::read(&mut target, &is_mirrored)?;
     // The source is read later, so its ends cannot be lower unless it was truncated.
     let ends = topics::available(&mut target, &existing.partitions(), LATEST);
     let mut source = source.and_then(|mut client| {
-        let listing = Listing::read(&mut client, &is_mirrored)?;
+        let listing = topics::read_each(&mut client, &is_mirrored)?;
         require_distinct(&listing, &existing)?;
         let starts = topics::available(&mut client, &listing.partitions(), EARLIEST);
         let ends = topics::available(&mut client, &listing.partitions(), LATEST);
@@ -90,8 +101,22 @@ pub fn status(source: Result<Client>, mut target: Client, selection: &Selection)
             source.as_mut().ok(),
         )
     });
+    let mut topics = Vec::from_iter(topics);
+    let ordinary = topics::read(&mut target, &|name| {
+        blocked.iter().any(|other| other == name)
+    })?;
+    topics.extend(ordinary.topics.into_keys().map(|topic| TopicStatus {
+        topic,
+        stopped: Some(BLOCKED.to_owned()),
+        doubt: None,
+        lag: None,
+        reported_lag: 0,
+        reported_ms: 0,
+        partitions: Vec::new(),
+    }));
+    topics.sort_by(|a, b| a.topic.cmp(&b.topic));
     Ok(Status {
-        topics: topics.collect(),
+        topics,
         source_error: source.err().map(|error| error.message),
     })
 }
@@ -130,9 +155,10 @@ fn describe(
         }
         status
     }));
-    let stop = import
-        .stop
-        .or_else(|| partitions.iter().find_map(|status| status.stop(import)));
+    let stop = partitions.iter().find_map(|status| status.stop(import));
+    let lag = total_lag(partitions.iter().map(|status| status.lag)).filter(|_| existing.is_some());
+    let is_abandoned =
+        lag > Some(0) && now_ms() - import.lag_ms.max(import.started_ms) > REPORT_AGE_MAX_MS;
     let is_missing = || {
         existing
             .is_none()
@@ -140,10 +166,18 @@ fn describe(
     };
     TopicStatus {
         topic: name.to_owned(),
+        doubt: doubt(name, import),
         stopped: problem
+            .or_else(|| saved_stop(name, import))
             .or(stop.map(|stop| explain_stop(name, stop)))
-            .or_else(is_missing),
-        lag: total_lag(partitions.iter().map(|status| status.lag)).filter(|_| existing.is_some()),
+            .or_else(is_missing)
+            .or_else(|| {
+                is_abandoned.then(|| {
+                    "no mirror has reported on it for 25 minutes. Start `trialog mirror run`"
+                        .to_owned()
+                })
+            }),
+        lag,
         reported_lag: import.lag,
         reported_ms: import.lag_ms,
         partitions,

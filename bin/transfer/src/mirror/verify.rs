@@ -6,13 +6,15 @@ use std::sync::Arc;
 use serde::Serialize;
 use trialog_client::offsets::Isolation;
 use trialog_client::{Client, Error, Result, TopicPartition};
+use trialog_transfer_core::topic::Listing;
 
 use super::records::{Record, Records};
-use super::{SOURCE_PREFIX, at_source, require_distinct};
+use super::{
+    BLOCKED, SOURCE_PREFIX, at_source, blocked, require_distinct, saved_stop, source_topic,
+};
 use crate::report::Reporter;
 use crate::target::imports;
-use crate::topics::{self, Listing};
-use crate::{Observer, Progress, Selection};
+use crate::{Observer, Progress, Selection, topics};
 
 /// The comparison of one partition.
 #[derive(Debug, Default, Serialize)]
@@ -42,11 +44,15 @@ pub fn verify(
 ) -> Result<Vec<PartitionVerdict>> {
     let mut imports = imports::read(&mut target)?;
     imports.retain(|_, import| import.source.starts_with(SOURCE_PREFIX));
+    let blocked = blocked(&mut target)?;
+    let is_blocked =
+        |name: &str| !imports.contains_key(name) && blocked.iter().any(|other| other == name);
     let is_selected = |name: &str| {
-        selection.has(name) && (imports.contains_key(name) || !selection.include.is_empty())
+        selection.has(name)
+            && (imports.contains_key(name) || is_blocked(name) || !selection.include.is_empty())
     };
-    let copies = Listing::read(&mut target, &is_selected)?;
-    let originals = Listing::read(&mut source, &is_selected).map_err(at_source)?;
+    let copies = topics::read(&mut target, &is_selected)?;
+    let originals = topics::read(&mut source, &is_selected).map_err(at_source)?;
     require_distinct(&originals, &copies)?;
     let (partitions, mut verdicts) = match_partitions(&originals, &copies)?;
     let starts = topics::starts(&mut target, &partitions)?;
@@ -84,7 +90,20 @@ pub fn verify(
             is_compacted.then(LatestValues::default),
             remaining,
         )?;
-        verdict.difference = verdict.difference.or(bounds);
+        let stopped = match imports.get(name) {
+            Some(import) => source_topic(&originals, name, import)
+                .err()
+                .or_else(|| saved_stop(name, import))
+                .map(|why| format!("the topic is stopped: {why}")),
+            None if is_blocked(name) => Some(BLOCKED.to_owned()),
+            None => (verdict.lag > 0).then(|| {
+                format!(
+                    "the topic is not being mirrored, and lacks the source's offsets from {} on",
+                    verdict.end
+                )
+            }),
+        };
+        verdict.difference = verdict.difference.or(bounds).or(stopped);
         verdicts.push(verdict);
         *verifier.lag(partition) = remaining;
     }

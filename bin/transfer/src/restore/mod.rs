@@ -1,8 +1,9 @@
-//! Writes a point of a backup into a running cluster. It only reads the backup.
+//! Writes a point of a backup into a running cluster. Of the backup, it changes only its hold.
 
-mod plan;
 mod records;
+mod retention;
 mod run;
 
-pub use plan::{Options, Plan, PlannedTopic, Scope};
-pub use run::{Outcome, run};
+pub use retention::Suspension;
+pub use run::{Outcome, plan, run};
+pub use trialog_transfer_core::restore::{GroupOffsets, Options, Plan, Scope};

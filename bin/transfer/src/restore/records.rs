@@ -1,126 +1,105 @@
-//! Imports the extents of a point, from the end that each partition of the target has.
+//! The requests with which a restore imports records.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use trialog_client::{Client, Error, Offsets, Result, TopicPartition};
-use trialog_cursor::{Cursor, Removals, Run};
+use trialog_client::{Client, Error, TopicPartition};
+use trialog_transfer_core::io::{self, Result};
+use trialog_transfer_core::{Abort, restore};
 
-use super::Plan;
-use crate::backup::extents::Extents;
-use crate::backup::{Damage, Store};
-use crate::report::{Outage, Reporter};
-use crate::target::writer::Writer;
+use crate::backup::Store;
+use crate::core_error;
+use crate::lanes::Lanes;
+use crate::report::Outage;
+use crate::target::writer::{self, Writer};
 
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Returns the damage, before which its partitions end, and the bytes that were read.
-pub fn restore(store: &Store, target: &Client, plan: &Plan) -> Result<(Vec<Damage>, u64)> {
-    let partitions = plan.partitions();
-    let mut importer = Importer {
-        writer: Writer::new(target),
-        starts: partitions
-            .iter()
-            .map(|(partition, saved)| (partition.clone(), saved.offsets().start))
-            .collect(),
-        cursors: BTreeMap::new(),
-        timeout: target.timeout(),
-        reporter: store.reporter(),
-    };
-    // This opens every partition, and gives those without records their offsets.
-    let empty = partitions.iter().map(|(partition, saved)| {
-        let offsets = saved.offsets();
-        let to = if offsets.is_empty() { offsets.end } else { 0 };
-        (
-            partition.clone(),
-            Run {
-                from: 0,
-                to,
-                batches: Bytes::new(),
-            },
-        )
-    });
-    importer.import(empty.collect())?;
-    let mut extents = Extents::default();
-    for (partition, saved) in partitions {
-        let position = importer.cursors[&partition].position();
-        extents.request(partition, &saved.history, position..saved.offsets().end);
-    }
-    extents.read(store, &plan.point, |runs| importer.import(runs))
+pub struct Target<'a> {
+    store: &'a mut Store,
+    client: Client,
+    lanes: Lanes<Writer, (Vec<TopicPartition>, trialog_client::Result<()>)>,
+    outage: Outage,
 }
 
-struct Importer {
-    writer: Writer,
-    starts: Offsets,
-    /// The partitions whose end is known. An error removes a partition.
-    cursors: BTreeMap<TopicPartition, Cursor>,
-    timeout: Duration,
-    reporter: Reporter,
-}
-
-impl Importer {
-    /// Returns once the target has committed all `extents`.
-    fn import(&mut self, mut extents: BTreeMap<TopicPartition, Run>) -> Result<()> {
-        let mut outage = Outage::new(Some(self.timeout));
-        loop {
-            let closed = extents
-                .keys()
-                .filter(|partition| !self.cursors.contains_key(partition));
-            for (partition, mut cursor) in self.writer.open(closed.cloned().collect()) {
-                cursor.skip_to(self.starts[&partition]);
-                self.cursors.insert(partition, cursor);
-            }
-            let mut runs = BTreeMap::new();
-            for (partition, extent) in &extents {
-                if let Some(cursor) = self.cursors.get_mut(partition) {
-                    let run = new_part(cursor, extent).map_err(|why| {
-                        Error::fatal(format_args!("cannot restore {partition}: {why}"))
-                    })?;
-                    runs.extend(run.map(|run| (partition.clone(), run)));
-                }
-            }
-            let written = Vec::from_iter(runs.keys().cloned());
-            let committed = self.writer.write(runs);
-            for partition in written
-                .iter()
-                .filter(|partition| !committed.contains(partition))
-            {
-                self.cursors.remove(partition);
-            }
-            extents.retain(|partition, _| !self.cursors.contains_key(partition));
-            let Some(partition) = extents.keys().next() else {
-                return Ok(());
-            };
-            outage.note(
-                self.writer.take_error().and(Err(Error::omitted(partition))),
-                &self.reporter,
-            )?;
-            std::thread::sleep(RETRY_DELAY);
+impl<'a> Target<'a> {
+    pub fn new(store: &'a mut Store, client: &Client) -> Target<'a> {
+        Target {
+            store,
+            client: client.duplicate(),
+            lanes: Lanes::new(),
+            outage: Outage::new(Some(client.timeout())),
         }
     }
 }
 
-/// The part of `extent` that the target lacks.
-fn new_part(cursor: &mut Cursor, extent: &Run) -> std::result::Result<Option<Run>, String> {
-    if extent.from > cursor.position() {
-        return Err(format!(
-            "the cluster has lost the records from offset {} on. Run the command again",
-            cursor.position()
-        ));
+impl restore::Target for Target<'_> {
+    fn store(&mut self) -> &mut dyn io::Store {
+        self.store
     }
-    if extent.to <= cursor.end() {
-        return Ok(None);
+
+    fn open(
+        &mut self,
+        mut partitions: Vec<TopicPartition>,
+    ) -> Result<BTreeMap<TopicPartition, (i64, Bytes)>> {
+        let (mut writer, mut opened) = (Writer::new(&self.client), BTreeMap::new());
+        let result = self.client.retry(|_| {
+            opened.extend(writer.open(&partitions));
+            partitions.retain(|partition| !opened.contains_key(partition));
+            writer.take_error()?;
+            partitions
+                .first()
+                .map_or(Ok(()), |partition| Err(Error::omitted(partition)))
+        });
+        result.map(|()| opened).map_err(core_error)
     }
-    let run = cursor
-        .advance(&extent.batches, extent.to, Removals::Harmless)
-        .map_err(|stop| stop.to_string())?;
-    if cursor.end() != extent.to {
-        return Err(format!(
-            "an extent of the backup ends at offset {} instead of {}",
-            cursor.end(),
-            extent.to
-        ));
+
+    fn open_transactions(&mut self, partition: &TopicPartition) -> Result<Vec<Abort>> {
+        self.client
+            .retry(|client| writer::aborts(client, partition))
+            .map_err(core_error)
     }
-    Ok(run)
+
+    fn import(
+        &mut self,
+        mut blocks: BTreeMap<TopicPartition, Vec<Bytes>>,
+    ) -> Result<Vec<TopicPartition>> {
+        let mut failed = blocks.clone();
+        let routes = self
+            .client
+            .retry(|client| client.route(blocks.keys().cloned().collect()));
+        let routes = routes.map_err(core_error)?;
+        for (leader, partitions) in routes.by_leader {
+            let own = BTreeMap::from_iter(
+                partitions
+                    .iter()
+                    .filter_map(|partition| blocks.remove_entry(partition)),
+            );
+            let new = || Writer::new(&self.client);
+            self.lanes.start(&leader, new, move |writer| {
+                (writer.write(&own), writer.take_error())
+            });
+        }
+        let (mut errors, count) = (Vec::from_iter(routes.error), failed.len());
+        for (committed, result) in self.lanes.finish() {
+            failed.retain(|partition, _| committed.binary_search(partition).is_err());
+            errors.extend(result.err());
+        }
+        // A cluster that is slow, as under a quota, has no outage.
+        if failed.len() < count {
+            self.outage = Outage::new(Some(self.client.timeout()));
+        }
+        if !failed.is_empty() {
+            errors.push(Error::retriable(
+                "the cluster does not acknowledge an import",
+            ));
+            self.outage
+                .note(Error::most_severe(errors), &self.store.reporter)
+                .map_err(core_error)?;
+            self.client.reset_routes();
+            std::thread::sleep(RETRY_DELAY);
+        }
+        Ok(failed.into_keys().collect())
+    }
 }

@@ -2,17 +2,18 @@
 //!
 //! It aborts their open transactions, sets their retention, and removes the import property.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use trialog_client::configs::{self, Operation};
 use trialog_client::transactions;
 use trialog_client::{Client, Result, TopicPartition};
 use trialog_core::metadata::import::PRODUCER_ID_MIN;
-use trialog_cursor::Run;
+use trialog_transfer_core::Run;
+use trialog_transfer_core::import::Imports;
 
-use super::imports::{self, Imports};
-use super::writer::Writer;
+use super::imports;
+use super::writer::{self, Writer};
 
 /// Aborts the open transactions, sets the retention, and ends the imports. It can be repeated until
 /// that last step. Returns the number of abort markers.
@@ -42,23 +43,25 @@ fn import_aborts(client: &mut Client, partitions: &[TopicPartition]) -> Result<u
     let mut writer = Writer::new(client);
     let mut aborted = 0;
     client.retry(|client| {
-        let mut counts: BTreeMap<TopicPartition, usize> = BTreeMap::new();
-        for transaction in transactions::open_in(client, partitions)? {
-            *counts.entry(transaction.partition).or_default() += 1;
-        }
-        // The markers take the offsets of a hole after the end.
-        let mut holes = BTreeMap::new();
-        for (partition, cursor) in writer.open(counts.keys().cloned().collect()) {
-            writer.note_hole(&partition);
+        let open = transactions::open_in(client, partitions)?.into_iter();
+        let open = BTreeSet::from_iter(open.map(|transaction| transaction.partition));
+        let (mut blocks, mut counts) = (BTreeMap::new(), BTreeMap::new());
+        for (partition, (from, _)) in writer.open(&Vec::from_iter(open)) {
+            // The markers take the offsets of a hole after the end.
+            let aborts = writer::aborts(client, &partition)?;
             let run = Run {
-                from: cursor.end(),
-                to: cursor.end().saturating_add(counts[&partition] as i64),
+                from,
+                to: from.saturating_add(aborts.len() as i64),
                 batches: Bytes::new(),
             };
-            holes.insert(partition, run);
+            blocks.insert(
+                partition.clone(),
+                writer::blocks(&partition, &run, &aborts)?,
+            );
+            counts.insert(partition, aborts.len());
         }
         aborted += writer
-            .write(holes)
+            .write(&blocks)
             .iter()
             .map(|partition| counts[partition])
             .sum::<usize>();

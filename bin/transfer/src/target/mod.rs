@@ -2,5 +2,6 @@
 
 pub mod completion;
 pub mod imports;
+pub mod notes;
 pub mod topics;
 pub mod writer;

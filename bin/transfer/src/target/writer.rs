@@ -1,7 +1,8 @@
 //! Sends imports to the leaders of the target. It never repeats one: after an error, the caller
 //! opens the partition again, and continues from the end that the leader reports.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use trialog_client::{Client, Connection, Error, Result, TopicPartition, by_topic, transactions};
@@ -9,22 +10,42 @@ use trialog_core::metadata::import;
 use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
 use trialog_core::wire::produce_response::PartitionProduceResponse;
 use trialog_core::wire::{ErrorCode, ProduceRequest};
-use trialog_cursor::{Abort, Cursor, Run};
+use trialog_transfer_core::{Abort, Run};
 
 use super::imports;
 use crate::fetch;
 
 /// A request takes no further partition beyond this size.
 const REQUEST_BYTES: usize = 1 << 20;
+const IN_FLIGHT_MAX: usize = 16;
 
 /// The records of one request.
 type Blocks = BTreeMap<TopicPartition, Bytes>;
 
 pub struct Writer {
-    client: Client,
+    pub client: Client,
     errors: Vec<Error>,
-    /// The partitions whose next run begins with offsets that the source has deleted.
-    holes: BTreeSet<TopicPartition>,
+    /// So many requests may be in flight. Under a quota, all but the first would time out.
+    window: usize,
+    /// KIP-219: until then, the broker reads no request.
+    throttled_until: Instant,
+}
+
+/// The transactions that are open in a partition. Does not retry.
+pub fn aborts(client: &mut Client, partition: &TopicPartition) -> Result<Vec<Abort>> {
+    let open = transactions::open_in(client, std::slice::from_ref(partition))?;
+    let aborts = open.iter().map(|open| Abort {
+        producer_id: open.producer_id,
+        producer_epoch: i16::try_from(open.producer_epoch).unwrap_or(i16::MAX),
+        coordinator_epoch: open.coordinator_epoch.max(0),
+    });
+    Ok(aborts.collect())
+}
+
+/// See [`Run::imports_after`].
+pub fn blocks(partition: &TopicPartition, run: &Run, aborts: &[Abort]) -> Result<Vec<Bytes>> {
+    run.imports_after(aborts)
+        .map_err(|stop| Error::fatal(format_args!("cannot import {partition}: {stop}")))
 }
 
 impl Writer {
@@ -32,47 +53,39 @@ impl Writer {
         Writer {
             client: client.duplicate(),
             errors: Vec::new(),
-            holes: BTreeSet::new(),
+            window: 1,
+            throttled_until: Instant::now(),
         }
     }
 
-    /// Returns a cursor at the committed end of each partition, unless that had an error.
-    pub fn open(&mut self, partitions: Vec<TopicPartition>) -> BTreeMap<TopicPartition, Cursor> {
+    /// The committed end of each partition without an error, and its last batch unless that is deleted.
+    pub fn open(
+        &mut self,
+        partitions: &[TopicPartition],
+    ) -> BTreeMap<TopicPartition, (i64, Bytes)> {
         let empty = partitions
-            .into_iter()
-            .map(|partition| (partition, vec![Bytes::new()]));
-        let mut cursors = BTreeMap::new();
+            .iter()
+            .map(|partition| (partition.clone(), vec![Bytes::new()]));
+        let mut opened = BTreeMap::new();
         for (partition, response) in self.import(&empty.collect()) {
-            self.holes.remove(&partition);
             let end = response.base_offset;
             let tail = if response.log_start_offset < end {
+                self.await_quota();
                 fetch::batch_at(&mut self.client, &partition, end.saturating_sub(1))
             } else {
                 Ok(Bytes::new())
             };
             match tail {
-                Ok(tail) => drop(cursors.insert(partition, Cursor::after_import(end, &tail))),
+                Ok(tail) => drop(opened.insert(partition, (end, tail))),
                 Err(error) => self.note(error),
             }
         }
-        cursors
+        opened
     }
 
-    /// Appends the runs. Returns the partitions in which they are committed.
-    pub fn write(&mut self, runs: BTreeMap<TopicPartition, Run>) -> BTreeSet<TopicPartition> {
-        let mut imports = BTreeMap::new();
-        for (partition, run) in runs {
-            match self.blocks(&partition, &run) {
-                Ok(blocks) => drop(imports.insert(partition, blocks)),
-                Err(error) => self.note(error),
-            }
-        }
-        self.import(&imports).into_keys().collect()
-    }
-
-    /// The partition's next run skips offsets, which may have had the markers of open transactions.
-    pub fn note_hole(&mut self, partition: &TopicPartition) {
-        self.holes.insert(partition.clone());
+    /// Appends the blocks. Returns the sorted partitions in which all are committed.
+    pub fn write(&mut self, imports: &BTreeMap<TopicPartition, Vec<Bytes>>) -> Vec<TopicPartition> {
+        self.import(imports).into_keys().collect()
     }
 
     /// The worst error since the last call.
@@ -81,44 +94,24 @@ impl Writer {
             .inspect_err(|_| self.client.reset_routes())
     }
 
-    fn blocks(&mut self, partition: &TopicPartition, run: &Run) -> Result<Vec<Bytes>> {
-        let mut aborts = Vec::new();
-        if self.holes.remove(partition) && run.from > 0 {
-            let open = transactions::open_in(&mut self.client, std::slice::from_ref(partition))?;
-            aborts.extend(open.iter().map(|open| Abort {
-                producer_id: open.producer_id,
-                producer_epoch: i16::try_from(open.producer_epoch).unwrap_or(i16::MAX),
-                coordinator_epoch: open.coordinator_epoch.max(0),
-            }));
-        }
-        run.imports_after(&aborts)
-            .map_err(|stop| Error::fatal(format_args!("cannot import {partition}: {stop}")))
-    }
-
     /// Returns the last response of each partition whose blocks were all accepted.
     fn import(
         &mut self,
         imports: &BTreeMap<TopicPartition, Vec<Bytes>>,
     ) -> BTreeMap<TopicPartition, PartitionProduceResponse> {
+        if imports.is_empty() {
+            return BTreeMap::new();
+        }
+        self.await_quota();
         let routes = self.client.route(imports.keys().cloned().collect());
         let routes = routes.map_err(|error| self.note(error)).unwrap_or_default();
         self.errors.extend(routes.error);
-        let timeout_ms = self.client.broker_timeout_ms();
-        // A leader appends the requests of a connection in order, and they share its syncs.
-        let sent = Vec::from_iter(routes.by_leader.iter().map(|(leader, partitions)| {
-            let requests = pack(partitions, imports);
-            self.client.with_connection(leader, |connection| {
-                for blocks in &requests {
-                    connection.send(&request(blocks, timeout_ms))?;
-                }
-                Ok(requests.len())
-            })
-        }));
-        let mut accepted: BTreeMap<TopicPartition, Vec<PartitionProduceResponse>> = BTreeMap::new();
-        for (leader, sent) in routes.by_leader.keys().zip(sent) {
-            let received = sent
-                .and_then(|count| (0..count).try_for_each(|_| self.receive(leader, &mut accepted)));
-            self.errors.extend(received.err());
+        let mut accepted = BTreeMap::new();
+        for (leader, partitions) in &routes.by_leader {
+            if let Err(error) = self.send_all(leader, &pack(partitions, imports), &mut accepted) {
+                self.window = 1;
+                self.errors.push(error);
+            }
         }
         let complete = imports.iter().filter_map(|(partition, blocks)| {
             let mut responses = accepted
@@ -129,6 +122,34 @@ impl Writer {
         complete.collect()
     }
 
+    /// A leader appends the requests of a connection in order, and they share its syncs.
+    fn send_all(
+        &mut self,
+        leader: &str,
+        requests: &[Blocks],
+        accepted: &mut BTreeMap<TopicPartition, Vec<PartitionProduceResponse>>,
+    ) -> Result<()> {
+        let (timeout_ms, mut sent) = (self.client.broker_timeout_ms(), 0);
+        for received in 0..requests.len() {
+            self.await_quota();
+            while sent < requests.len().min(received + self.window) {
+                self.client.with_connection(leader, |connection| {
+                    connection.send(&request(&requests[sent], timeout_ms))
+                })?;
+                sent += 1;
+            }
+            self.receive(leader, accepted)?;
+        }
+        Ok(())
+    }
+
+    fn await_quota(&self) {
+        std::thread::sleep(
+            self.throttled_until
+                .saturating_duration_since(Instant::now()),
+        );
+    }
+
     fn receive(
         &mut self,
         leader: &str,
@@ -137,6 +158,13 @@ impl Writer {
         let response = self
             .client
             .with_connection(leader, Connection::receive::<ProduceRequest>)?;
+        let throttle_ms = u64::try_from(response.throttle_time_ms).unwrap_or(0);
+        self.throttled_until = Instant::now() + Duration::from_millis(throttle_ms);
+        self.window = if throttle_ms > 0 {
+            1
+        } else {
+            IN_FLIGHT_MAX.min(self.window + 1)
+        };
         for topic in response.responses {
             for result in topic.partition_responses {
                 let partition = TopicPartition::new(&topic.name, result.index);

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, DirEntry, File};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -72,7 +73,13 @@ impl BlockingDirectory {
         in_root(root, || {
             create_below(root, folder)?;
             let staged = unique_staging_path(&path);
-            let written = write(&File::create_new(&staged)?, 0, data);
+            // A backup has the records and the ACLs of a cluster.
+            let file = File::options()
+                .write(true)
+                .create_new(true)
+                .mode(0o600)
+                .open(&staged)?;
+            let written = write(&file, 0, data);
             let result = written.and_then(|()| publish(&staged, &path));
             // After a rename it is gone already. If it stays, a sweep removes it.
             let _ = fs::remove_file(&staged);

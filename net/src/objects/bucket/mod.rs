@@ -56,6 +56,8 @@ pub enum ErrorKind {
     NotFound,
     /// [`Bucket::put_new`] found an object.
     Exists,
+    /// [`Bucket::put_new`] needs conditional writes, which the store lacks.
+    Unsupported,
     /// The credentials, the permissions or the [`Access`] do not allow it.
     Denied,
     /// Anything else, such as a timeout, or a missing bucket or directory.
@@ -115,6 +117,10 @@ impl Bucket {
         let creation = self.store.put_new(parse_key(key)?, data);
         match creation.map_err(error_of)? {
             Creation::Created => Ok(()),
+            Creation::Unsupported => Err(BucketError::new(
+                ErrorKind::Unsupported,
+                "the store has no conditional writes",
+            )),
             Creation::Exists => Err(BucketError::new(
                 ErrorKind::Exists,
                 "the object exists already",

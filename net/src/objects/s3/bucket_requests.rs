@@ -37,9 +37,8 @@ impl S3 {
         match (result, outcome) {
             (Ok(_), _) => Ok(Creation::Created),
             (Err(_), Some(outcome)) if outcome.is_key_taken => Ok(Creation::Exists),
-            (Err(Error::NotImplemented { .. }), _) => Err(Failure::other(
-                "conditional writes are turned off. Unset AWS_CONDITIONAL_PUT",
-            )),
+            (Err(_), Some(outcome)) if outcome.is_unsupported => Ok(Creation::Unsupported),
+            (Err(Error::NotImplemented { .. }), _) => Ok(Creation::Unsupported),
             (Err(error), outcome) => Err(explain(&error, outcome)),
         }
     }

@@ -32,6 +32,8 @@ pub struct Outcome {
     pub needs_checksum: bool,
     /// A write with `If-None-Match` has found an object.
     pub is_key_taken: bool,
+    /// The server does not implement a part of the request.
+    pub is_unsupported: bool,
 }
 
 /// Runs a call of the library, and returns the outcome of its last HTTP exchange too. That may have
@@ -58,6 +60,7 @@ impl HttpService for Inspector {
             is_empty: false,
             needs_checksum: false,
             is_key_taken: false,
+            is_unsupported: false,
         });
         let (mut head, body) = self.0.call(request).await?.into_parts();
         record(outcome(&server, &head, ""));
@@ -132,6 +135,7 @@ fn outcome(server: &str, head: &Parts, document: &str) -> Outcome {
         needs_checksum: status == 400 && document.to_ascii_lowercase().contains("content-md5"),
         // Some servers send 304. A 409 means only that another write was running, which may fail.
         is_key_taken: matches!(status, 304 | 412),
+        is_unsupported: status == 501,
     }
 }
 

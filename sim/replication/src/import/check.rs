@@ -16,6 +16,7 @@ use trialog_core::node::Node;
 use trialog_core::wire::batch::{self, BatchView, HEADER_LEN, header_and_body};
 use trialog_core::wire::fetch_response::PartitionData;
 use trialog_core::wire::{ErrorCode, FetchRequest, ProduceRequest};
+use trialog_core::work::decoded;
 use trialog_sim_base::net::{ConnRole, conn_role};
 use trialog_sim_base::records;
 use trialog_sim_harness::{Checked, require};
@@ -257,12 +258,47 @@ impl Imports {
     }
 }
 
+/// Whether `batch` has the producer of `original`, and exactly its records from a later offset on.
+fn is_rest_of(batch: &BatchView, original: &BatchView) -> bool {
+    let describe = |view: &BatchView| {
+        let (header, opened) = (&view.header, decoded::Batch::open(view).ok()?);
+        let mut records = Vec::new();
+        for record in opened.records() {
+            let record = record.ok()?;
+            let contents = [record.key, record.value].map(|bytes| bytes.map(<[u8]>::to_vec));
+            records.extend((record.offset >= batch.header.base_offset.0).then_some((
+                record.offset,
+                record.timestamp,
+                contents,
+            )));
+        }
+        let producer = (
+            header.producer_id,
+            header.producer_epoch,
+            header.is_transactional(),
+        );
+        Some((producer, header.next_offset(), records))
+    };
+    describe(batch).is_some_and(|rest| Some(rest) == describe(original))
+}
+
 /// Whether the two differ only in the leader epoch, the shift of the producer id, and the CRC.
 fn is_import_of(batch: &BatchView, original: &Batch) -> bool {
     let mut header = original.header;
     header.leader_epoch = batch.header.leader_epoch;
     if header.producer_id.0 >= 0 {
         header.producer_id.0 += PRODUCER_ID_MIN;
+    }
+    if batch.header.base_offset > header.base_offset {
+        let bytes = header_and_body(&mut header, &original.bytes[HEADER_LEN..]);
+        return is_rest_of(
+            batch,
+            &BatchView {
+                header,
+                bytes,
+                at: 0,
+            },
+        );
     }
     header_and_body(&mut header, &original.bytes[HEADER_LEN..]) == batch.bytes
 }

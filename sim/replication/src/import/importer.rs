@@ -6,11 +6,11 @@ use bytes::Bytes;
 use trialog_core::ids::ConnId;
 use trialog_core::metadata::import::ACKS;
 use trialog_core::wire::{ErrorCode, FetchRequest, ProduceRequest};
-use trialog_cursor::{Cursor, Removals, Stop};
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::{Invariant, records};
 use trialog_sim_model::traffic::Reply;
+use trialog_transfer_core::{Cursor, Removals, Stop};
 
 use super::check::{fetched, report};
 use super::source::Source;
@@ -159,7 +159,7 @@ impl World {
 
     /// Deletes what the source has deleted, once the target has committed that far.
     fn follow_log_start(&mut self, log_start: i64, committed_end: i64) -> Option<()> {
-        let start = self.deletion_offset(self.imports()?.source.start);
+        let start = self.imports()?.source.start;
         (log_start < start && start <= committed_end).then_some(())?;
         self.delete_records(start)
     }

@@ -21,9 +21,8 @@
 //! | The faults end | The import completes within 60 s. |
 //! | At the end | Each replica serves all records and markers of the source that were not deleted, unless a permitted rollback has followed the promotion. |
 //!
-//! The source never truncates, and its log start stays. In a topic that permits rollbacks,
-//! DeleteRecords never moves the log start into an imported batch: a rollback could make that
-//! offset the log end, where no import can continue.
+//! The source never truncates, and its log start stays. A rollback can leave the target empty at a
+//! log start inside a batch. The import then continues with the rest of that batch.
 
 mod check;
 mod importer;
@@ -91,7 +90,7 @@ impl World {
     /// Ends the faults, completes the import, and opens the topic for ordinary writes.
     pub fn promote(&mut self) -> Option<()> {
         self.env.host.imports.as_mut()?.source.end_transactions();
-        let start = self.deletion_offset(self.imports()?.source.start);
+        let start = self.imports()?.source.start;
         self.repeat("the import is not complete", |world| {
             world.recover()?;
             // An idle importer does not notice a rollback.
@@ -113,19 +112,6 @@ impl World {
         })?;
         self.take_steps();
         Some(())
-    }
-
-    /// The offset of a DeleteRecords request that aims at `offset`.
-    ///
-    /// A lagging replica restarts at its leader's log start. If a rollback elects it while it is
-    /// empty, the log ends there, and no import can continue inside a batch. So in a topic that
-    /// permits rollbacks, the log start stays at the start of a batch.
-    pub fn deletion_offset(&self, offset: i64) -> i64 {
-        let rules = self.env.host.model.topics.rules(0);
-        self.imports()
-            .filter(|_| rules.unclean || rules.loose_flush)
-            .and_then(|imports| imports.source.batch_within(offset..offset + 1))
-            .map_or(offset, |batch| batch.header.base_offset.0)
     }
 
     /// Reads the imported part of an in-sync replica that has the offsets `start..end`. Returns

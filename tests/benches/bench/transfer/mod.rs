@@ -3,6 +3,8 @@
 //! Every rate counts the bytes of the source's batches. The time of a copy includes the start of
 //! its process and the creation of its topic. CPU time and memory are those of the command alone.
 
+#[path = "../../../tests/tiered/backup/harness/generated.rs"]
+mod generated;
 mod process;
 
 use std::process::Command;
@@ -10,6 +12,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use trialog_tests::broker::{Broker, Kind, Setup, binary, root, run};
+use trialog_tests::client::now_ms;
 
 use self::process::Metered;
 use crate::Line;
@@ -33,6 +36,37 @@ pub fn measure(settings: &Settings) -> Vec<Line> {
     let source = Source::start(settings.scaled(MANY_PARTITIONS));
     lines.extend(continuous_backup(&source, settings));
     lines
+}
+
+/// Restores a week of points, each with a record for 100 partitions. Its memory must stay in bounds.
+pub fn measure_week(settings: &Settings) -> Vec<Line> {
+    const PARTITIONS: i32 = 100;
+    const RSS_MB_MAX: f64 = 256.0;
+    let points = settings.scaled((7 * 86_400_000 / generated::INTERVAL_MS) as u64) as i64;
+    let directory = tempfile::tempdir().expect("a directory");
+    generated::write(
+        directory.path(),
+        points,
+        PARTITIONS,
+        100,
+        now_ms() - points * generated::INTERVAL_MS,
+    );
+    let (_home, target) = Setup::serve(Kind::Trialog);
+    let mut restore = Metered::start(trialog(&target, "restore").arg(directory.path()), TIMEOUT);
+    restore.run_to_end();
+    let end = target
+        .client()
+        .offset_of(generated::TOPIC, PARTITIONS - 1, -1);
+    assert_eq!(end.expect("a response"), (0, points));
+    assert!(
+        restore.peak_rss_mb <= RSS_MB_MAX,
+        "the restore has used {} MB",
+        restore.peak_rss_mb
+    );
+    let bytes = points as f64 * f64::from(PARTITIONS) * 170.0;
+    restore
+        .into_lines(&format!("restore of {points} points"), bytes)
+        .into()
 }
 
 /// A single node with the topic.

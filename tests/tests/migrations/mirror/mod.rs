@@ -6,4 +6,5 @@ mod other_software;
 mod pair;
 mod promotion;
 mod site;
+mod sources;
 mod stops;

@@ -87,7 +87,7 @@ fn no_object_has_a_password_or_a_scram_key() {
 }
 
 /// All objects, each followed by its JSON if it has any.
-fn decompressed(backup: &Backup) -> Vec<u8> {
+pub fn decompressed(backup: &Backup) -> Vec<u8> {
     let mut content = Vec::new();
     for (key, object) in backup.objects() {
         content.extend_from_slice(&object);

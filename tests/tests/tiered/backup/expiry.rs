@@ -4,7 +4,7 @@ use serde_json::json;
 use trialog_tests::broker::full_or_smoke;
 use trialog_tests::wait::until;
 
-use super::harness::{Backup, Service, Topics, now_ms, start_node};
+use super::harness::{Backup, Service, Topics, generated, now_ms, start_node};
 
 #[test]
 fn deleted_records_are_freed_with_the_last_point_that_has_them() {
@@ -18,7 +18,7 @@ fn deleted_records_are_freed_with_the_last_point_that_has_them() {
     backup.run_once(&node);
 
     let objects = backup.objects();
-    let expiry = json!({"oldest_point": 3, "points": 2, "objects": 1, "indexes": 1});
+    let expiry = json!({"oldest_point": 3, "points": 2, "objects": 1, "indexes": 1, "shrunk": 0});
     assert_eq!(backup.json("backup expire --keep 1h")["oldest_point"], 1);
     assert_eq!(backup.json("backup expire --keep 1ms --dry-run"), expiry);
     assert_eq!(backup.objects(), objects);
@@ -99,4 +99,54 @@ fn every_remaining_point_is_intact_while_a_backup_runs() {
     }
     assert!(deleted_objects > 0);
     service.process.stop();
+}
+
+#[test]
+fn a_few_needed_records_do_not_keep_a_large_object() {
+    let node = start_node();
+    let backup = Backup::temporary();
+    node.create_numbered("kept", 20);
+    node.create_numbered("purged", 5000);
+    backup.run_once(&node);
+    node.cli().text("topic delete-records purged --before end");
+    backup.run_once(&node);
+    assert_eq!(backup.expire()["shrunk"], 1);
+    let needed = backup.json("backup verify")["bytes"]
+        .as_u64()
+        .expect("a size");
+    let objects = backup
+        .objects()
+        .into_iter()
+        .filter(|(key, _)| key.starts_with("data/"));
+    assert!(objects.map(|(_, object)| object.len() as u64).sum::<u64>() <= 2 * needed);
+    backup.run_once(&node);
+    backup.restore(&node, "--topic kept --as restored");
+    node.assert_numbered("restored", 0..20);
+}
+
+#[test]
+fn the_objects_of_a_restore_follow_its_data_and_not_the_number_of_points() {
+    let (node, backup, points) = (start_node(), Backup::temporary(), full_or_smoke(2000, 300));
+    generated::write(
+        &backup.path(""),
+        points,
+        1,
+        1200,
+        now_ms() - points * generated::INTERVAL_MS,
+    );
+    backup.expire();
+    let objects = backup.objects().len();
+    assert!(objects < 70, "{objects}");
+    backup.restore(&node, "");
+    assert_eq!(node.read(generated::TOPIC).records.len() as i64, points);
+}
+
+#[test]
+fn a_clock_that_was_a_year_ahead_affects_only_its_own_points() {
+    let (node, backup) = (start_node(), Backup::temporary());
+    generated::write(&backup.path(""), 2, 1, 10, now_ms() + 365 * 86_400_000);
+    node.create_numbered("t", 2);
+    assert!(backup.run_once(&node)["written_ms"].as_i64() <= Some(now_ms()));
+    assert_eq!(backup.json("backup verify --at -1ms")["point"], 3);
+    assert_eq!(backup.expire()["oldest_point"], 3);
 }

@@ -100,6 +100,12 @@ fn group_offsets_wait_for_an_open_transaction_and_records_do_not() {
     assert_eq!(backup.restore(&target, "")["aborted"], 1);
     assert_eq!(target.committed("g", "input"), Some(1));
     target.assert_numbered("input", 0..4);
+    backup.restore(&target, "--topic input --as alone");
+    assert_eq!(
+        target.committed("g", "alone"),
+        Some(2),
+        "only the topic with the transaction lags"
+    );
     target.append("output", 2..3);
     assert_eq!(target.read("output").values(), ["<record 2>"]);
 
@@ -112,4 +118,35 @@ fn group_offsets_wait_for_an_open_transaction_and_records_do_not() {
     assert_eq!(backup.restore(&target, "")["aborted"], 0);
     assert_eq!(target.committed("g", "input"), Some(2));
     assert_eq!(target.read("output").values(), ["result"]);
+}
+
+#[test]
+fn group_offsets_are_restored_alone() {
+    let node = start_node();
+    let backup = Backup::temporary();
+    node.create_numbered("t", 5);
+    node.commit("g", "t", 3);
+    node.commit("other", "t", 1);
+    backup.run_once(&node);
+    node.cli().text("group delete g");
+    node.commit("other", "t", 4);
+    for (flags, code, advice) in [
+        ("--skip-existing --groups g", 1, "--offsets-only"),
+        (
+            "--offsets-only --groups typo",
+            1,
+            "no offsets of the selected groups",
+        ),
+        ("--offsets-only", 64, "--yes"),
+    ] {
+        backup.spawn_restore(&node, flags).fails(code, advice);
+    }
+    assert_eq!(
+        backup.restore(&node, "--offsets-only --groups g")["groups"],
+        json!(["g"])
+    );
+    assert_eq!(
+        [node.committed("g", "t"), node.committed("other", "t")],
+        [Some(3), Some(4)]
+    );
 }

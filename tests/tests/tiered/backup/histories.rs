@@ -5,9 +5,9 @@ use std::process::Command;
 
 use serde_json::json;
 use trialog_tests::broker::run;
-use trialog_tests::wait::TIMEOUT;
+use trialog_tests::wait::{TIMEOUT, until};
 
-use super::harness::{Backup, Service, Topics, start_node};
+use super::harness::{Backup, Service, Topics, start_node, start_node_with};
 
 #[test]
 fn the_error_for_a_deleted_topic_names_the_point_that_has_it() {
@@ -126,4 +126,54 @@ fn records_that_were_deleted_before_their_backup_are_reported() {
     node.assert_numbered("after", 5..7);
     backup.restore(&node, "--topic t --as before --point 1");
     node.assert_numbered("before", 0..2);
+}
+
+#[test]
+fn the_last_point_before_a_purge_is_named() {
+    let node = start_node_with(&[
+        ("log.retention.check.interval.ms", "50"),
+        ("log.initial.task.delay.ms", "0"),
+    ]);
+    let backup = Backup::temporary();
+    let purges = [
+        ("by-request", "topic delete-records by-request --before end"),
+        ("by-size", "topic alter by-size -X retention.bytes=1"),
+        ("by-time", "topic alter by-time -X retention.ms=1"),
+    ];
+    for (topic, _) in purges {
+        node.create_topic(topic, 1, &[("segment.ms", "1")]);
+        node.append(topic, 0..2);
+        node.cli().pipe(&format!("produce {topic}"), "last");
+    }
+    backup.run_once(&node);
+    for (topic, command) in purges {
+        node.cli().text(command);
+        until("the records are deleted", || {
+            node.client()
+                .offset_of(topic, 0, -2)
+                .is_ok_and(|(_, start)| start > 0)
+        });
+    }
+    backup.run_once(&node);
+    backup.run_once(&node);
+
+    let ended = &backup.json("backup list")["points"][2]["ended"];
+    for (index, (topic, _)) in purges.into_iter().enumerate() {
+        assert_eq!(
+            json!([
+                ended[index]["topic"],
+                ended[index]["cause"],
+                ended[index]["last_point"]
+            ]),
+            json!([topic, "purged", 1])
+        );
+        let mut restore =
+            backup.spawn_restore(&node, &format!("--topic {topic} --as new --dry-run"));
+        assert_eq!(restore.wait(), 0);
+        assert!(
+            restore.stderr().contains("pass --point 1"),
+            "{}",
+            restore.stderr()
+        );
+    }
 }

@@ -2,13 +2,17 @@
 
 mod access;
 mod apache_kafka;
+mod cuts;
 mod damage;
 mod disaster;
 mod expiry;
 mod groups;
-mod harness;
+pub mod harness;
 mod histories;
 mod outage;
 mod points;
+mod repair;
+mod simulation;
+mod sources;
 mod stored_format;
 mod topics;

@@ -60,7 +60,7 @@ fn a_backup_ages_during_an_outage_and_catches_up() {
 }
 
 #[test]
-fn a_restore_and_a_verification_retry_their_reads_and_write_nothing() {
+fn a_restore_and_a_verification_retry_their_reads_and_write_only_a_hold() {
     let mock = Mock::http();
     let node = start_node();
     let backup = Backup::s3(&mock.endpoint());
@@ -68,8 +68,12 @@ fn a_restore_and_a_verification_retry_their_reads_and_write_nothing() {
     backup.run_once(&node);
     node.cli().text("topic delete t");
     let writes = || {
-        [Operation::Put, Operation::CreateUpload, Operation::Delete]
-            .map(|operation| mock.requests(operation).len())
+        [Operation::Put, Operation::CreateUpload, Operation::Delete].map(|operation| {
+            mock.requests(operation)
+                .iter()
+                .filter(|request| !request.path.contains("/holds/"))
+                .count()
+        })
     };
     let data_reads = || {
         mock.requests(Operation::Get)

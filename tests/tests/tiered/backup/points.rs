@@ -1,11 +1,12 @@
 //! How points are written, listed and chosen, and which process may write them.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use serde_json::json;
 use trialog_tests::broker::{CLUSTER_ID, binary, run};
-use trialog_tests::wait::TIMEOUT;
+use trialog_tests::wait::{TIMEOUT, until};
 
 use super::harness::{Backup, Service, Topics, result, start_node};
 
@@ -26,6 +27,13 @@ fn each_run_copies_only_new_records_and_each_point_can_be_chosen() {
         json!({"t": [{"start": 0, "end": 6}, {"start": 0, "end": 0}]})
     );
     assert_eq!(backup.occurrences("<record "), 6);
+    for key in backup.objects().keys() {
+        let mode = fs::metadata(backup.path(key))
+            .expect(key)
+            .permissions()
+            .mode();
+        assert_eq!(mode & 0o777, 0o600, "{key}");
+    }
     assert_eq!(
         backup.json("backup list --limit 2"),
         json!({"count": 3, "first": 1, "last": 3, "points": [second, third], "errors": []})
@@ -120,4 +128,34 @@ fn a_mistyped_pattern_writes_no_empty_point() {
         ))
         .fails(1, "no topic to back up");
     assert_eq!(backup.json("backup list")["count"], 1);
+}
+
+#[test]
+fn a_killed_restore_keeps_its_point_through_an_expiry_and_completes_under_a_quota() {
+    let node = start_node();
+    let backup = Backup::temporary();
+    node.create_topic("t", 1, &[]);
+    node.cli()
+        .pipe("produce t", ("x".repeat(100_000) + "\n").repeat(80));
+    backup.run_once(&node);
+    node.cli()
+        .text("quota set --client-id slow producer_byte_rate=250kB");
+    let flags = "--topic t --as restored --at -1ms -X client.id=slow --timeout 9s";
+    let end = || {
+        node.client()
+            .offset_of("restored", 0, -1)
+            .expect("a response")
+            .1
+    };
+    let restore = backup.spawn_restore(&node, flags);
+    until("the restore has imported records", || end() > 0);
+    drop(restore);
+    assert!(end() < 80, "the kill came too late");
+
+    node.cli().text("topic delete-records t --before end");
+    backup.run_once(&node);
+    assert_eq!(backup.expire()["oldest_point"], 1);
+    assert_eq!(backup.restore(&node, flags)["point"], 1);
+    assert_eq!(node.read("restored").records.len(), 80);
+    assert_eq!(backup.expire()["oldest_point"], 2);
 }

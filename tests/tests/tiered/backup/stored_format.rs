@@ -1,4 +1,4 @@
-//! Every release must restore the backup in `tests/golden/backup-1`. The text beside it is what
+//! Every release must restore the backups in `tests/golden/backup-*`. The text beside each is what
 //! librdkafka read from its source.
 //!
 //! `TRIALOG_REWRITE=1 tests/chore test stored_format::` writes both, but only if the text is
@@ -6,23 +6,66 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
-use trialog_tests::broker::root;
+use trialog_tests::broker::{previous_release, root, run};
+use trialog_tests::wait::TIMEOUT;
 
-use super::harness::{AUTHORIZER, Backup, Topics, sample, start_node_with};
+use super::harness::{AUTHORIZER, Backup, Topics, sample, start_node, start_node_with};
 
 #[test]
 fn a_backup_of_format_1_is_restored() {
-    let directory = root().join("tests/golden/backup-1");
+    check_restore(1);
+}
+
+#[test]
+fn a_backup_of_format_2_is_restored() {
+    check_restore(2);
+}
+
+#[test]
+#[ignore = "needs previous"]
+fn a_backup_of_the_previous_release_continues() {
+    let (node, backup) = (start_node(), Backup::temporary());
+    node.create_numbered("t", 2);
+    node.commit("g", "t", 1);
+    let mut previous = Command::new(previous_release());
+    run(
+        previous
+            .args(["backup", "run", "--once", "-b", &node.bootstrap()])
+            .arg(backup.path("")),
+        TIMEOUT,
+    );
+    node.append("t", 2..4);
+    assert_eq!(backup.run_once(&node)["point"], 2);
+    assert_eq!(backup.occurrences("<record "), 4);
+    backup.expire();
+    backup.restore(&node, "--topic t --as restored");
+    node.assert_numbered("restored", 0..4);
+    assert_eq!(node.committed("g", "restored"), Some(1));
+}
+
+fn check_restore(version: u8) {
+    let directory = root().join(format!("tests/golden/backup-{version}"));
     let text = directory.with_extension("txt");
     if std::env::var_os("TRIALOG_REWRITE").is_some() && !text.exists() {
         fs::write(&text, generate(&directory)).expect("a writable tree");
     }
     let expected = fs::read_to_string(text).expect("the text of the stored backup");
-    let backup = Backup::directory(&directory);
+    // A restore writes its hold.
+    let backup = Backup::temporary();
+    run(
+        Command::new("cp")
+            .arg("-R")
+            .args([directory.join("."), backup.path("")]),
+        TIMEOUT,
+    );
     let objects = backup.objects();
     for (key, object) in &objects {
-        assert!(object.starts_with(b"trialog-backup 1 "), "{key}");
+        assert!(
+            object.starts_with(format!("trialog-backup {version} ").as_bytes()),
+            "{key}"
+        );
     }
 
     let target = start_node_with(&AUTHORIZER);
@@ -58,6 +101,13 @@ fn generate(directory: &Path) -> String {
     source
         .cli()
         .text("group reset workers --share --topic orders:0 --to 3");
+    // The lost object gets a rest, and the later points merge indexes.
+    fs::remove_file(backup.path(&backup.data_key(1))).expect("an object");
+    source.create_numbered("merged", 1);
+    for offset in 1..16 {
+        backup.run_once(&source);
+        source.append("merged", offset..offset + 1);
+    }
     backup.run_once(&source);
     sample::describe(&source)
 }

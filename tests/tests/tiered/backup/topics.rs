@@ -115,4 +115,17 @@ fn retention_that_would_delete_restored_records_is_suspended() {
     });
     target.assert_numbered("old", 0..2);
     target.assert_numbered("recent", 0..2);
+
+    let note = "has suspended retention.ms=3600000 of old,";
+    target.cli().await_status(&[], note, |status| {
+        status.code == 0 && status.stdout.contains(note)
+    });
+    target
+        .cli()
+        .text("topic alter old -X retention.ms=86400000");
+    target
+        .cli()
+        .await_status(&[], "the note is gone", |status| {
+            !status.stdout.contains("suspended")
+        });
 }

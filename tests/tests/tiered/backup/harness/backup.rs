@@ -48,7 +48,10 @@ impl Backup {
     pub fn spawn(&self, arguments: &str) -> Process {
         let mut command = Command::new(binary());
         command.args(arguments.split_whitespace());
-        command.args(["--timeout", "100s", "--json"]).arg(&self.url);
+        if !arguments.contains("--timeout") {
+            command.args(["--timeout", "100s"]);
+        }
+        command.arg("--json").arg(&self.url);
         if let Some(endpoint) = &self.endpoint {
             command.envs(s3_variables(endpoint));
         }

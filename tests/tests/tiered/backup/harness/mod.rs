@@ -1,7 +1,9 @@
 //! What the tests of backups share.
 
 mod backup;
+pub mod generated;
 mod node;
+pub mod proxy;
 pub mod reader;
 pub mod sample;
 mod service;

@@ -1,0 +1,146 @@
+//! The requests with which a backup surveys its source, and repairs itself from there.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use trialog_client::offsets::{self, EARLIEST, LATEST};
+use trialog_client::{Client, TopicPartition};
+use trialog_core::ids::Uuid;
+use trialog_transfer_core::backup::{self, Access, Bound, Repairer};
+use trialog_transfer_core::groups::Groups;
+use trialog_transfer_core::import::RESTORE_PREFIX;
+use trialog_transfer_core::io::{self, Error, Response, Result};
+use trialog_transfer_core::topic::Listing;
+
+use super::{RunOptions, Store, access};
+use crate::groups::{self, Pending};
+use crate::report::{Reporter, Reporting};
+use crate::target::imports;
+use crate::{core_error, reader, topics};
+
+pub struct Source {
+    client: Client,
+    options: RunOptions,
+    reporter: Reporter,
+    /// The topics that are half restored. They are left out.
+    restoring: BTreeSet<String>,
+}
+
+pub struct Repairs {
+    pub source: Client,
+    pub store: Store,
+}
+
+impl Source {
+    pub fn new(client: &Client, options: &RunOptions, reporter: &Reporter) -> Source {
+        Source {
+            client: client.duplicate(),
+            options: options.clone(),
+            reporter: reporter.clone(),
+            restoring: BTreeSet::new(),
+        }
+    }
+}
+
+impl Reporting for Source {
+    fn reporter(&mut self) -> &mut Reporter {
+        &mut self.reporter
+    }
+}
+
+crate::report::impl_host!(Source);
+
+impl backup::Source for Source {
+    fn listing(&mut self) -> Result<Listing> {
+        let is_selected = |name: &str| self.options.topics.has(name);
+        let mut listing = topics::read_each(&mut self.client, &is_selected).map_err(core_error)?;
+        self.restoring.clear();
+        // Managed clusters do not show their properties, and have no imports.
+        for (name, import) in imports::read(&mut self.client).unwrap_or_default() {
+            if import.source.starts_with(RESTORE_PREFIX) {
+                listing.topics.remove(&name);
+                listing.problems.remove(&name);
+                self.restoring.insert(name);
+            } else if let Some(topic) = listing.topics.get_mut(&name) {
+                topic.overrides.extend(import.retention);
+            }
+        }
+        Ok(listing)
+    }
+
+    fn shapes(&mut self) -> Result<BTreeMap<String, (String, i32)>> {
+        let is_selected =
+            |name: &str| self.options.topics.has(name) && !self.restoring.contains(name);
+        let listing = self
+            .client
+            .retry(|client| topics::read_shapes(client, &is_selected));
+        let topics = listing.map_err(core_error)?.topics.into_iter();
+        Ok(topics
+            .map(|(name, topic)| (name, (topic.id, topic.partitions)))
+            .collect())
+    }
+
+    fn groups(&mut self, known: &BTreeSet<String>) -> Result<Groups> {
+        let RunOptions {
+            topics,
+            groups,
+            with_access,
+            ..
+        } = &self.options;
+        let all = groups::read_all(
+            &mut self.client,
+            groups,
+            known,
+            &|name| topics.has(name),
+            Pending::Ignore,
+        );
+        // A user who may read the ACLs sees all groups.
+        if !with_access && all.as_ref().is_ok_and(Groups::is_empty) {
+            self.reporter
+                .warn("no group has offsets in the topics. An ACL may hide groups");
+        }
+        all.map_err(core_error)
+    }
+
+    fn access(&mut self) -> Result<Access> {
+        let access = self
+            .options
+            .with_access
+            .then(|| access::read(&mut self.client));
+        access
+            .unwrap_or_else(|| Ok(Access::default()))
+            .map_err(|error| {
+                Error::fatal(format_args!(
+                    "{}. --no-access leaves out ACLs, quotas and user names",
+                    error.message
+                ))
+            })
+    }
+
+    fn offsets(&mut self, partitions: &[TopicPartition], bound: Bound) -> Vec<Result<i64>> {
+        let timestamp = if bound == Bound::Start {
+            EARLIEST
+        } else {
+            LATEST
+        };
+        let offsets = offsets::list_each(&mut self.client, partitions, timestamp);
+        offsets
+            .into_iter()
+            .map(|offset| offset.map_err(core_error))
+            .collect()
+    }
+}
+
+impl Repairer for Repairs {
+    fn store(&mut self) -> &mut dyn io::Store {
+        &mut self.store
+    }
+
+    fn fetch(
+        &mut self,
+        partition: &TopicPartition,
+        topic_id: Uuid,
+        offset: i64,
+    ) -> Result<Response> {
+        reader::fetch_one(&mut self.source, partition, topic_id, offset).map_err(core_error)
+    }
+}

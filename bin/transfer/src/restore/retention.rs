@@ -1,0 +1,104 @@
+//! Suspends the retention that would delete restored records at once, and notes that in the cluster.
+
+use std::collections::BTreeMap;
+
+use trialog_client::{Client, Result, TopicPartition};
+use trialog_transfer_core::import::Imports;
+use trialog_transfer_core::restore::Plan;
+
+use crate::target::notes;
+use crate::{fetch, now_ms};
+
+const PREFIX: &str = "trialog.suspended.";
+
+/// A limit that a restore has lifted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Suspension {
+    /// The topic's name.
+    pub topic: String,
+    /// `retention.ms` or `retention.bytes`.
+    pub property: &'static str,
+    /// The original value.
+    pub value: i64,
+}
+
+impl Suspension {
+    /// Parses the name of a cluster property.
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Suspension> {
+        let name = name.strip_prefix(PREFIX)?;
+        ["retention.ms", "retention.bytes"]
+            .into_iter()
+            .find_map(|property| {
+                let (value, topic) = name
+                    .strip_prefix(property)?
+                    .strip_prefix('.')?
+                    .split_once('.')?;
+                Some(Suspension {
+                    topic: topic.to_owned(),
+                    property,
+                    value: value.parse().ok()?,
+                })
+            })
+    }
+
+    /// The name of the cluster property that notes it.
+    #[must_use]
+    pub fn name(&self) -> String {
+        format!("{PREFIX}{}.{}.{}", self.property, self.value, self.topic)
+    }
+}
+
+/// Takes those limits from the imports. `sizes` has the size of each restored partition.
+pub fn suspend(
+    target: &mut Client,
+    plan: &Plan,
+    sizes: &BTreeMap<TopicPartition, u64>,
+    imports: &mut Imports,
+) -> Result<Vec<Suspension>> {
+    let mut suspensions = Vec::new();
+    for (name, import) in imports.iter_mut().filter(|_| !plan.options.apply_retention) {
+        let planned = &plan.topics[name];
+        let topic = &planned.blueprint.topic;
+        // The oldest record has expired, or cannot be examined.
+        let time = topic.limit("retention.ms").filter(|retention_ms| {
+            topic
+                .partitions(name)
+                .zip(&planned.offsets)
+                .any(|(partition, offsets)| {
+                    let oldest = target.retry(|target| {
+                        fetch::first_timestamp(target, &partition, offsets.clone())
+                    });
+                    !oldest
+                        .is_ok_and(|oldest| oldest.is_none_or(|ms| now_ms() - ms < *retention_ms))
+                })
+        });
+        // A restored compacted topic is larger than its source until the cleaner has run.
+        let size = topic.limit("retention.bytes").filter(|bytes| {
+            let exceeds = |partition| {
+                sizes
+                    .get(&partition)
+                    .is_some_and(|size| *size > bytes.unsigned_abs())
+            };
+            topic.is_compacted() || topic.partitions(name).any(exceeds)
+        });
+        for (property, value) in [("retention.ms", time), ("retention.bytes", size)] {
+            if let Some(value) = value {
+                import.retention.remove(property);
+                suspensions.push(Suspension {
+                    topic: name.clone(),
+                    property,
+                    value,
+                });
+            }
+        }
+    }
+    let is_replaced =
+        |name: &str| Suspension::parse(name).is_some_and(|old| imports.contains_key(&old.topic));
+    notes::replace(
+        target,
+        &is_replaced,
+        suspensions.iter().map(Suspension::name).collect(),
+    )?;
+    Ok(suspensions)
+}

@@ -1,0 +1,312 @@
+//! Finds and describes the points of a backup.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use serde::Serialize;
+
+use super::format::{Document, Index};
+use super::point::{Ended, Point, Split};
+use crate::io::{Error, Result, Store, Unusable};
+
+pub const NO_BACKUP: &str = "there is no backup at this location";
+
+/// Which point to use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Choice {
+    /// The newest one with a cut.
+    Newest,
+    /// This one, even without a cut.
+    Number(u64),
+    /// The newest one with a cut, and without a record from after this time, in ms since the epoch.
+    At(i64),
+}
+
+/// A description of a point. Times are in ms since the epoch.
+#[derive(Clone, Debug, Serialize)]
+pub struct Summary {
+    /// Its number.
+    pub point: u64,
+    /// The source's id.
+    pub cluster_id: String,
+    /// False if the backup was behind in any topic, or could not read the groups or ACLs.
+    #[serde(rename = "complete")]
+    pub is_complete: bool,
+    /// It has no record from after this time.
+    pub written_ms: i64,
+    /// If it is complete, it has all records from before this time.
+    pub covers_ms: Option<i64>,
+    /// The same for the topics that do not lag. Without a cut, its partitions end at different
+    /// times, and may lack keys.
+    pub cut_ms: Option<i64>,
+    /// When its group offsets were read that are safe with every topic.
+    pub groups_ms: Option<i64>,
+    /// The offsets of each topic's partitions.
+    pub topics: BTreeMap<String, Vec<Range<i64>>>,
+    /// The topics that end earlier than the others, or hold back group offsets.
+    pub lagging: BTreeMap<String, Lag>,
+    /// The transactions that were committing at the cut, and that their markers do not identify.
+    pub splits: Vec<Split>,
+    /// Why its group offsets or ACLs are those of an earlier point.
+    pub omission: Option<String>,
+    /// The number of groups.
+    pub groups: usize,
+    /// The number of ACLs.
+    pub acls: usize,
+    /// The number of entities with quotas.
+    pub quotas: usize,
+    /// By partition, the last offsets that the source deleted before any point had them.
+    pub holes: BTreeMap<String, Range<i64>>,
+    /// The topics whose records only earlier points have, oldest first.
+    pub ended: Vec<Ended>,
+}
+
+/// A topic that is behind in a point.
+#[derive(Clone, Debug, Serialize)]
+pub struct Lag {
+    /// The point has its records from before this time. `None` if it has none.
+    pub covers_ms: Option<i64>,
+    /// The reason, as a clause.
+    pub cause: String,
+}
+
+impl Summary {
+    pub(crate) fn of(point: &Point) -> Summary {
+        let topics = point.contents().into_iter().map(|(name, cut)| {
+            let partitions = cut.partitions.into_iter();
+            (name, partitions.map(|cut| cut.offsets).collect())
+        });
+        let holes = point.partitions().filter_map(|(name, index, saved)| {
+            let hole = saved.hole.clone()?;
+            Some((format!("{name}-{index}"), hole))
+        });
+        let shared = point.last_cut.as_ref().filter(|_| point.has_cut());
+        let lagging = point.topics.iter().filter_map(|(name, saved)| {
+            let lag = Lag {
+                covers_ms: saved.cut.as_ref().map(|cut| cut.covers_ms),
+                cause: shared.and(saved.lag.clone())?,
+            };
+            Some((name.clone(), lag))
+        });
+        let newer = point.newer_groups.as_ref();
+        Summary {
+            point: point.number,
+            cluster_id: point.cluster_id.clone(),
+            is_complete: point.is_complete(),
+            written_ms: point.written_ms,
+            covers_ms: point.covers_ms.filter(|_| point.is_complete()),
+            cut_ms: shared.map(|shared| shared.time_ms),
+            groups_ms: point.groups_ms,
+            topics: topics.collect(),
+            lagging: lagging.collect(),
+            splits: shared
+                .map(|shared| shared.splits.clone())
+                .unwrap_or_default(),
+            omission: shared.and_then(|shared| shared.omission.clone()),
+            groups: newer.map_or(&point.groups, |newer| &newer.groups).len(),
+            acls: point.access.acls.len(),
+            quotas: point.access.quotas.len(),
+            holes: holes.collect(),
+            ended: point.ended.clone(),
+        }
+    }
+}
+
+/// Returns the numbers of all points, and descriptions of the last `limit` up to `until`. A point
+/// that cannot be read is an error in that list.
+pub fn list(
+    store: &mut dyn Store,
+    until: Choice,
+    limit: usize,
+) -> Result<(Vec<u64>, Vec<Result<Summary>>)> {
+    let all = numbers(store)?;
+    let count = match until {
+        Choice::Newest => all.len(),
+        Choice::Number(last) => all.partition_point(|number| *number <= last),
+        Choice::At(time_ms) => count_until(store, &all, time_ms)?,
+    };
+    let shown = all[count.saturating_sub(limit)..count].iter();
+    let summaries = shown
+        .map(|number| Ok(Summary::of(&point(store, *number)?)))
+        .collect();
+    Ok((all, summaries))
+}
+
+/// The numbers of the points. An index shows that a newer one has been lost, which then counts.
+pub fn numbers(store: &mut dyn Store) -> Result<Vec<u64>> {
+    let last_index = Index::numbers(store)?.pop();
+    let mut numbers = Point::numbers(store)?;
+    numbers.extend(last_index.filter(|index| Some(index) > numbers.last()));
+    Ok(numbers)
+}
+
+pub fn point(store: &mut dyn Store, number: u64) -> Result<Point> {
+    let why = match Point::read(store, number)? {
+        Ok(point) if point.number == number => return Ok(point),
+        Ok(_) => Unusable::damaged("it contradicts its name"),
+        Err(why) => why,
+    };
+    Err(why.of(&Point::key(number)))
+}
+
+/// The last of these points, with a cut or not.
+pub fn newest(store: &mut dyn Store, numbers: &[u64]) -> Result<Option<Point>> {
+    let Some(&number) = numbers.last() else {
+        return Ok(None);
+    };
+    point(store, number).map(Some).map_err(|error| {
+        Error::fatal(format_args!(
+            "{}. To fall back to the point before, delete {} and {}, or restore with --point",
+            error.message,
+            Point::key(number),
+            Index::key(number)
+        ))
+    })
+}
+
+pub fn choose(store: &mut dyn Store, choice: Choice) -> Result<Point> {
+    let numbers = numbers(store)?;
+    let last = match choice {
+        Choice::Number(number) if !numbers.contains(&number) => {
+            return Err(Error::fatal(format_args!(
+                "{} is missing: that point has expired or was never written, unless it is lost. See `trialog backup list`",
+                Point::key(number)
+            )));
+        }
+        Choice::Number(number) => return point(store, number),
+        Choice::Newest => newest(store, &numbers)?.ok_or_else(|| Error::fatal(NO_BACKUP))?,
+        Choice::At(time_ms) => last_until(store, &numbers, time_ms)?.ok_or_else(|| {
+            Error::fatal("the backup has no point from before that time. See `trialog backup list`")
+        })?,
+    };
+    match last.last_cut_point() {
+        Some(number) if number == last.number => Ok(last),
+        Some(number) => point(store, number),
+        None => Err(Error::fatal(format_args!(
+            "the backup has no complete point up to point {}. See `trialog backup list`",
+            last.number
+        ))),
+    }
+}
+
+/// The last point that was written by `time_ms`.
+pub fn last_until(store: &mut dyn Store, numbers: &[u64], time_ms: i64) -> Result<Option<Point>> {
+    let (earlier, later) = numbers.split_at(count_until(store, numbers, time_ms)?);
+    // If the next point is damaged, its time is unknown, and it may be the requested one.
+    if let Some(next) = later.first() {
+        point(store, *next)?;
+    }
+    earlier
+        .last()
+        .map(|number| point(store, *number))
+        .transpose()
+}
+
+/// How many of the points end with the last one that was written by `time_ms`.
+///
+/// The times rise between two steps of the clock. A time before a step was wrong if it is still in
+/// the future. Otherwise the later ones may be wrong, so they count as no earlier.
+fn count_until(store: &mut dyn Store, numbers: &[u64], time_ms: i64) -> Result<usize> {
+    let mut steps = Vec::new();
+    for number in numbers.iter().rev().take(3) {
+        if let Ok(point) = Point::read(store, *number)? {
+            steps = point.clock_steps;
+            break;
+        }
+    }
+    let now_ms = store.now_ms();
+    let mut end = numbers.len();
+    let mut starts = vec![0];
+    for step in steps {
+        let start = numbers.partition_point(|number| *number < step.point);
+        if step.previous_ms > time_ms && step.previous_ms <= now_ms {
+            end = start;
+            break;
+        }
+        starts.push(start);
+    }
+    for start in starts.into_iter().rev() {
+        let start = start.min(end);
+        let count = search(store, &numbers[start..end], time_ms)?;
+        if count > 0 {
+            return Ok(start + count);
+        }
+        end = start;
+    }
+    Ok(0)
+}
+
+/// A binary search, because a week has 20,000 points.
+fn search(store: &mut dyn Store, numbers: &[u64], time_ms: i64) -> Result<usize> {
+    let mut range = 0..numbers.len();
+    while !range.is_empty() {
+        let middle = range.start.midpoint(range.end);
+        if written_ms(store, &numbers[middle..range.end])?.is_some_and(|ms| ms <= time_ms) {
+            range.start = middle + 1;
+        } else {
+            range.end = middle;
+        }
+    }
+    Ok(range.start)
+}
+
+/// The time of the first intact point among `numbers`. The damaged ones before it are no later.
+fn written_ms(store: &mut dyn Store, numbers: &[u64]) -> Result<Option<i64>> {
+    for number in numbers {
+        match Point::read(store, *number)? {
+            Ok(point) => return Ok(Some(point.written_ms)),
+            Err(why) => store.warn(&why.of(&Point::key(*number)).message),
+        }
+    }
+    Ok(None)
+}
+
+/// While its point exists, an index has a second copy there.
+pub fn index(
+    store: &mut dyn Store,
+    number: u64,
+    backup_id: &str,
+) -> Result<crate::io::Found<Index>> {
+    let index = match Index::read(store, number)? {
+        Err(_) => match Point::read(store, number)? {
+            Ok(point) => Ok(point.index),
+            // An expiry may just have repaired the index, and deleted the point.
+            Err(_) => Index::read(store, number)?,
+        },
+        index => index,
+    };
+    Ok(index.and_then(|index| {
+        let foreign = || Unusable::Damaged("belongs to another backup".to_owned());
+        (index.backup_id == backup_id)
+            .then_some(index)
+            .ok_or_else(foreign)
+    }))
+}
+
+/// The numbers of the indexes that a point needs, oldest first.
+pub fn chain(store: &mut dyn Store, point: &Point) -> Result<Vec<u64>> {
+    if let Some(chain) = &point.chain {
+        return Ok(chain.iter().map(|link| link.0).collect());
+    }
+    let first = point
+        .partitions()
+        .map(|(_, _, saved)| saved.history.first_point)
+        .min();
+    let mut numbers = [Index::numbers(store)?, Point::numbers(store)?].concat();
+    numbers.retain(|number| (first.unwrap_or(u64::MAX)..=point.number).contains(number));
+    numbers.sort_unstable();
+    numbers.dedup();
+    Ok(numbers)
+}
+
+/// Fails unless the store can return a point. Only then does another failure concern one object.
+pub fn require_readable(store: &mut dyn Store, number: u64) -> Result<()> {
+    let key = Point::key(number);
+    match store.read(&key, 0..1)? {
+        Ok(_) => Ok(()),
+        Err(Unusable::Missing) => Err(Error::fatal(format_args!(
+            "point {number} has expired while it was read. Use a later point"
+        ))),
+        Err(why) => Err(why.of(&key)),
+    }
+}

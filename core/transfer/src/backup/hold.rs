@@ -1,0 +1,91 @@
+//! Keeps a point from expiring while a restore reads it.
+//!
+//! A restore writes its hold, and then checks that the point exists. An expiry deletes points, and
+//! then lists the holds again before it deletes data. So one of the two sees the other.
+
+use super::catalog;
+use crate::io::{Result, Store};
+
+const FOLDER: &str = "holds";
+/// The hold of a killed restore lasts this long, so that the restore can continue.
+const LIFETIME_MS: i64 = 24 * 3_600_000;
+const RENEWAL_INTERVAL_MS: i64 = 3_600_000;
+
+/// The object `holds/POINT-DEADLINE-OWNER`. Its name says everything.
+pub struct Hold {
+    point: u64,
+    /// The same in each run of one restore.
+    owner: u64,
+    renew_at_ms: i64,
+    is_stored: bool,
+}
+
+/// A hold in the store.
+pub struct Listed {
+    pub key: String,
+    pub point: u64,
+    pub deadline_ms: i64,
+    owner: u64,
+}
+
+impl Hold {
+    /// Holds a point. With a store that is read-only, it only warns.
+    pub fn take(store: &mut dyn Store, point: u64, owner: u64) -> Result<Hold> {
+        let mut hold = Hold {
+            point,
+            owner,
+            renew_at_ms: i64::MIN,
+            is_stored: false,
+        };
+        hold.renew(store);
+        catalog::require_readable(store, point)?;
+        Ok(hold)
+    }
+
+    /// Extends it if that is due.
+    pub(crate) fn renew(&mut self, store: &mut dyn Store) {
+        if store.uptime_ms() < self.renew_at_ms {
+            return;
+        }
+        self.renew_at_ms = store.uptime_ms() + RENEWAL_INTERVAL_MS;
+        let (point, deadline_ms) = (self.point, store.now_ms() + LIFETIME_MS);
+        let key = format!("{FOLDER}/{point:012}-{deadline_ms}-{:016x}", self.owner);
+        match store.try_put(&key, b"trialog-backup 2 hold\n".to_vec().into()) {
+            Ok(()) => self.is_stored = true,
+            Err(error) => store.warn(&format!(
+                "{}. Without that hold, `trialog backup expire` can delete point {point} during the restore",
+                error.message
+            )),
+        }
+    }
+
+    /// Removes the holds of all runs of this restore. If that fails, they lapse.
+    pub fn release(self, store: &mut dyn Store) {
+        if !self.is_stored {
+            return;
+        }
+        let own = list(store)
+            .into_iter()
+            .flatten()
+            .filter(|hold| hold.owner == self.owner);
+        if let Err(error) = store.delete(own.map(|hold| hold.key).collect()) {
+            store.warn(&format!(
+                "{}. Point {} cannot expire for a day",
+                error.message, self.point
+            ));
+        }
+    }
+}
+
+pub fn list(store: &mut dyn Store) -> Result<Vec<Listed>> {
+    let holds = store.list(FOLDER)?.into_iter().filter_map(|name| {
+        let mut fields = name.split('-');
+        Some(Listed {
+            point: fields.next()?.parse().ok()?,
+            deadline_ms: fields.next()?.parse().ok()?,
+            owner: u64::from_str_radix(fields.next()?, 16).ok()?,
+            key: format!("{FOLDER}/{name}"),
+        })
+    });
+    Ok(holds.collect())
+}

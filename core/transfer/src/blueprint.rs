@@ -1,0 +1,176 @@
+//! The partitions, replicas and properties that the topic of an import gets.
+//!
+//! Retention is unlimited until an import is complete. Otherwise old records would be deleted as
+//! they arrive. Only the source's log start moves that of the topic meanwhile.
+
+use std::collections::BTreeMap;
+
+use trialog_base::config::table;
+
+use crate::io::{Error, Result};
+use crate::topic::{Properties, Topic};
+
+const RETENTION: [&str; 2] = ["retention.bytes", "retention.ms"];
+const UNLIMITED: &str = "-1";
+
+/// What the operator chooses for the new topics.
+#[derive(Clone, Debug, Default)]
+pub struct Placement {
+    /// The default is the source's, or the number of brokers if that is lower.
+    pub replication_factor: Option<i16>,
+    /// Topic properties that replace those of the source.
+    pub properties: Properties,
+}
+
+/// Which properties are copied.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// Another cluster chooses its own durability and tiering.
+    Mirror,
+    /// The topic was the cluster's own.
+    Restore,
+}
+
+/// A topic as the target should have it.
+pub struct Blueprint {
+    /// With its final retention.
+    pub topic: Topic,
+    /// The source's properties that are not copied, as `name=value`.
+    pub omitted: Vec<String>,
+    /// The operator's choice.
+    pub replication_factor: Option<i16>,
+    purpose: Purpose,
+}
+
+impl Purpose {
+    fn copies(self, name: &str) -> bool {
+        // `flush.*` makes Kafka safer, and Trialog less safe. The throttles name brokers.
+        let is_harmful = name.starts_with("flush.") || name.ends_with(".throttled.replicas");
+        let is_local = name == "min.insync.replicas"
+            || name.starts_with("remote.")
+            || name.starts_with("local.");
+        !is_harmful && (self == Purpose::Restore || !is_local)
+    }
+}
+
+impl Placement {
+    /// Checks the names and values of the properties.
+    pub fn check(&self) -> Result<()> {
+        let mut properties = self.properties.iter();
+        match properties.find(|(name, value)| !is_valid(name, value)) {
+            Some((name, value)) => Err(Error::fatal(format_args!(
+                "{name}={value} is no valid topic property"
+            ))),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Blueprint {
+    /// The copy of `source`.
+    #[must_use]
+    pub fn new(source: &Topic, placement: &Placement, purpose: Purpose) -> Blueprint {
+        let mut topic = translated(source);
+        let mut omitted = Vec::new();
+        for properties in [&mut topic.overrides, &mut topic.inherited] {
+            properties.retain(|name, _| !placement.properties.contains_key(name));
+            let unfit = properties.extract_if(.., |name, value| {
+                !purpose.copies(name) || !is_valid(name, value)
+            });
+            omitted.extend(unfit.map(|(name, value)| format!("{name}={value}")));
+        }
+        topic.overrides.extend(placement.properties.clone());
+        Blueprint {
+            topic,
+            omitted,
+            replication_factor: placement.replication_factor,
+            purpose,
+        }
+    }
+
+    /// The properties that the completion of the import sets.
+    #[must_use]
+    pub fn retention(&self) -> Properties {
+        let values =
+            RETENTION.map(|name| Some((name.to_owned(), self.topic.property(name)?.to_owned())));
+        values.into_iter().flatten().collect()
+    }
+
+    /// The replication factor in a cluster of so many brokers. -1 is the cluster's default.
+    #[must_use]
+    pub fn replicas(&self, brokers: i16) -> i16 {
+        let original = Some(self.topic.replicas.min(brokers)).filter(|replicas| *replicas > 0);
+        self.replication_factor.or(original).unwrap_or(-1)
+    }
+
+    /// The properties with which the topic is created.
+    #[must_use]
+    pub fn initial_properties(&self) -> Properties {
+        let mut properties = self.topic.overrides.clone();
+        properties.extend(RETENTION.map(|name| (name.to_owned(), UNLIMITED.to_owned())));
+        properties
+    }
+
+    /// The properties to set in the `existing` topic. `None` deletes one.
+    #[must_use]
+    pub fn changes(&self, existing: &Topic) -> BTreeMap<String, Option<String>> {
+        let overrides = self.topic.overrides.iter();
+        let overrides =
+            overrides.filter(|(name, value)| existing.overrides.get(*name) != Some(value));
+        let inherited = self.topic.inherited.iter();
+        let inherited = inherited.filter(|(name, value)| existing.property(name) != Some(value));
+        let set = overrides.chain(inherited);
+        let mut changes =
+            BTreeMap::from_iter(set.map(|(name, value)| (name.clone(), Some(value.clone()))));
+        let removed = existing
+            .overrides
+            .keys()
+            .filter(|name| self.purpose.copies(name) && self.topic.property(name).is_none());
+        changes.extend(removed.map(|name| (name.clone(), None)));
+        // A value that is set stays, because another process may be completing the import.
+        for name in RETENTION {
+            changes.remove(name);
+            if !existing.overrides.contains_key(name) {
+                changes.insert(name.to_owned(), Some(UNLIMITED.to_owned()));
+            }
+        }
+        changes
+    }
+}
+
+/// Expresses the properties of other software in those of Kafka 4.
+fn translated(source: &Topic) -> Topic {
+    const DIFFERENCE: &str = "message.timestamp.difference.max.ms";
+    let (mut topic, never) = (source.clone(), i64::MAX.to_string());
+    for properties in [&mut topic.overrides, &mut topic.inherited] {
+        properties.remove(DIFFERENCE);
+        if let Some(value) = properties.get_mut("delete.retention.ms")
+            && value.starts_with('-')
+        {
+            value.clone_from(&never);
+        }
+    }
+    // KIP-937: the older limit applies in each direction whose own limit is unset.
+    for name in [
+        "message.timestamp.after.max.ms",
+        "message.timestamp.before.max.ms",
+    ] {
+        if let Some(difference) = source.property(DIFFERENCE)
+            && source.property(name).is_none_or(|value| value == never)
+        {
+            topic.overrides.remove(name);
+            topic
+                .inherited
+                .insert(name.to_owned(), difference.to_owned());
+        }
+    }
+    topic
+}
+
+fn is_valid(name: &str, value: &str) -> bool {
+    table::position(&table::TOPIC, name)
+        .is_some_and(|index| table::TOPIC[index].parse(value).is_ok())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,7 @@
+//! The decisions of a mirror: how far each topic is copied, and which group offsets are safe.
+
+mod followed;
+mod offsets;
+
+pub use followed::{Comparison, Followed, Pending, compare_logs};
+pub use offsets::{Coverage, Gate, Stage, leave_unwritten};

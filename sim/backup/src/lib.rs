@@ -1,0 +1,92 @@
+//! A small world for the decisions of backups, restores and mirrors: `trialog sim backup`.
+//!
+//! It runs `trialog-transfer-core` against models of a source, a store and a target. Producers write
+//! between any two requests, and a transaction gets its markers one by one.
+//!
+//! | Part | Faults |
+//! |---|---|
+//! | The source | Compaction, deleted records, truncation, recreated topics, topics that are offline or forbidden. A fifth of the seeds have no topic ids. |
+//! | The store | Lost, corrupt and archived objects. |
+//! | The commands | Kills at any write, long pauses, a clock that is a year ahead, imports with an unknown outcome, and an expiry during a restore. |
+//!
+//! | When | Must hold |
+//! |---|---|
+//! | `verify` accepts a point | It restores, and equals the source at its cut. |
+//! | A point is restored, even with gaps | No aborted record is visible. A transaction is complete or absent, or the point names it. No group skips input whose output is missing. |
+//! | No object was damaged | `verify` accepts every point. |
+//! | Points expire | The point for that time stays, and so does an intact point of each topic. |
+//! | A mirror copies group offsets | It has their outputs. |
+//! | The faults end | The next point is complete and intact. |
+//!
+//! Without topic ids, a topic is recreated only while no backup runs. All markers are written before
+//! a pause of 15 minutes, and no point object is damaged.
+#![forbid(unsafe_code)]
+
+mod actions;
+mod check;
+mod mirror;
+mod restore;
+mod source;
+mod store;
+mod world;
+
+use std::collections::BTreeMap;
+
+use trialog_sim_base::clock::SECOND;
+use trialog_sim_base::{Subject, Violation};
+use trialog_sim_harness::{Checked, Detail, Plan, Report, SmallWorld, catch_panic};
+
+use world::World;
+
+/// The entry points of this world.
+pub static WORLD: SmallWorld = SmallWorld {
+    name: "backup",
+    run,
+    explain,
+};
+
+const ACTIONS: u16 = 80;
+/// A short trace has so many of the last notes.
+const SHORT_TRACE_LINES: usize = 50;
+
+fn run(plan: &Plan) -> Report {
+    let mut world = World::new(plan);
+    let outcome = run_actions(&mut world, plan);
+    Report {
+        hash: world.hash.value(),
+        last_action: world.action,
+        operations: world.source.records,
+        counts: BTreeMap::from([("points", world.points), ("restores", world.restores)]),
+        marks: BTreeMap::new(),
+        mattered: world.mutants.mattered(),
+        violation: outcome.err().map(|(invariant, message)| Violation {
+            invariant,
+            at: world.elapsed_ms().unsigned_abs() * (SECOND / 1000),
+            message,
+            subject: Subject::Node,
+        }),
+    }
+}
+
+fn explain(plan: &Plan, _: &Report, detail: Detail) -> Vec<String> {
+    let mut world = World::new(plan);
+    world.notes = Some(vec![world.source.to_string()]);
+    world.detail = detail;
+    // The report already has the outcome.
+    let _ = run_actions(&mut world, plan);
+    let mut notes = world.notes.unwrap_or_default();
+    if detail == Detail::Decisions {
+        notes.drain(1..notes.len().saturating_sub(SHORT_TRACE_LINES).max(1));
+    }
+    notes
+}
+
+fn run_actions(world: &mut World, plan: &Plan) -> Checked {
+    catch_panic("a transfer", || {
+        for (action, draws) in plan.streams(ACTIONS) {
+            (world.action, world.draws) = (action, draws);
+            world.act()?;
+        }
+        world.finish()
+    })?
+}

@@ -1,0 +1,222 @@
+//! Runs a restore into a model of the target, and reads the result as a consumer does.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use trialog_core::wire::batch::{self, BatchView};
+use trialog_core::work::decoded;
+use trialog_sim_harness::{Checked, require};
+use trialog_transfer_core::backup::{self, Choice, Hold};
+use trialog_transfer_core::import::Imports;
+use trialog_transfer_core::io::{Host, Result, Store, TopicPartition};
+use trialog_transfer_core::restore::{self, GroupOffsets, Options, Plan, Restored, Scope, Target};
+use trialog_transfer_core::topic::Listing;
+use trialog_transfer_core::{Abort, Placement, Selection};
+
+use crate::actions::{Action, failed, survived};
+use crate::source::Record;
+use crate::world::World;
+
+/// A log of the target.
+#[derive(Default)]
+pub struct Copy(Vec<BatchView>);
+
+/// What a consumer finds in a [`Copy`].
+#[derive(Default)]
+pub struct Contents {
+    /// Each record, and whether `read_committed` shows it.
+    pub records: BTreeMap<i64, (Record, bool)>,
+    /// Whether each marker commits.
+    pub markers: BTreeMap<i64, bool>,
+    /// The offsets of the open transactions, by producer id.
+    open: BTreeMap<i64, Vec<i64>>,
+}
+
+impl Copy {
+    pub fn end(&self) -> i64 {
+        self.0
+            .last()
+            .map_or(0, |batch| batch.header.next_offset().0)
+    }
+
+    pub fn append(&mut self, block: &Bytes) {
+        for batch in batch::batches(block) {
+            let batch = batch.expect("an import has complete batches");
+            assert!(
+                batch.crc_holds() && batch.header.base_offset.0 == self.end(),
+                "an import continues its log"
+            );
+            self.0.push(batch);
+        }
+    }
+
+    pub fn contents(&self) -> Contents {
+        let mut contents = Contents::default();
+        for batch in self.0.iter().filter(|batch| batch.header.count > 0) {
+            let (header, opened) = (
+                &batch.header,
+                decoded::Batch::open(batch).expect("it is intact"),
+            );
+            for record in opened.records().map(|record| record.expect("it is intact")) {
+                let key = *record
+                    .key
+                    .and_then(<[u8]>::last)
+                    .expect("each record has a key");
+                if header.is_control() {
+                    contents.markers.insert(record.offset, key == 1);
+                    for offset in contents
+                        .open
+                        .remove(&header.producer_id.0)
+                        .unwrap_or_default()
+                    {
+                        contents
+                            .records
+                            .entry(offset)
+                            .and_modify(|(_, is_visible)| *is_visible = key == 1);
+                    }
+                    continue;
+                }
+                let value = record
+                    .value
+                    .and_then(|value| value.try_into().ok())
+                    .map(u64::from_be_bytes);
+                contents
+                    .records
+                    .insert(record.offset, ((key, value), !header.is_transactional()));
+                if header.is_transactional() {
+                    contents
+                        .open
+                        .entry(header.producer_id.0)
+                        .or_default()
+                        .push(record.offset);
+                }
+            }
+        }
+        contents
+    }
+}
+
+impl World {
+    /// Verifies a point, restores it, and checks the result.
+    pub fn restore(&mut self, point: u64) -> Checked {
+        let verdict = backup::verify(self, Choice::Number(point)).map_err(failed)?;
+        let is_intact = verdict.damage.is_empty();
+        require!(
+            is_intact || self.objects.was_damaged,
+            Lost,
+            "no object was damaged, but in point {point}, {}",
+            verdict.damage[0]
+        );
+        let options = Options {
+            choice: Choice::Number(point),
+            at: None,
+            scope: Scope::Cluster,
+            groups: Selection::default(),
+            group_offsets: GroupOffsets::Safe,
+            placement: Placement::default(),
+            skip_existing: false,
+            with_access: true,
+            apply_retention: false,
+            accept_gaps: !is_intact,
+            allow_incomplete: false,
+        };
+        self.target.clear();
+        self.restores += 1;
+        let (plan, restored) = loop {
+            let result = self.run_restore(options.clone());
+            self.objects.is_held = false;
+            let result = survived(result).map_err(|(_, why)| {
+                (
+                    trialog_sim_base::Invariant::Lost,
+                    format!("in the restore of point {point}, {why}"),
+                )
+            });
+            if let Some(result) = result? {
+                break result;
+            }
+        };
+        require!(
+            !is_intact || restored.damage.is_empty(),
+            Lost,
+            "`verify` accepts point {point}, but {}",
+            restored.damage[0]
+        );
+        // An interrupted run has reported the offsets that its abort markers took.
+        self.check_restore(&plan, &verdict.damage)
+            .map_err(|(invariant, what)| (invariant, format!("in point {point}, {what}")))
+    }
+
+    fn run_restore(&mut self, options: Options) -> Result<(Plan, Restored)> {
+        let plan = Plan::new(self, &Imports::new(), &Listing::default(), options)?;
+        let mut hold = Hold::take(self, plan.summary.point, 0)?;
+        let mut restored = Restored::default();
+        self.objects.is_held = true;
+        restore::import_records(self, &plan, &mut hold, &mut restored)?;
+        self.objects.is_held = false;
+        hold.release(self);
+        self.note(&format!(
+            "point {} is restored, with {} gaps",
+            plan.summary.point,
+            restored.damage.len()
+        ));
+        Ok((plan, restored))
+    }
+}
+
+impl Target for World {
+    fn store(&mut self) -> &mut dyn Store {
+        self
+    }
+
+    fn open(
+        &mut self,
+        partitions: Vec<TopicPartition>,
+    ) -> Result<BTreeMap<TopicPartition, (i64, Bytes)>> {
+        let opened = partitions.into_iter().map(|partition| {
+            let copy = self.target.entry(partition.clone()).or_default();
+            (
+                partition,
+                (
+                    copy.end(),
+                    copy.0
+                        .last()
+                        .map(|batch| batch.bytes.clone())
+                        .unwrap_or_default(),
+                ),
+            )
+        });
+        Ok(opened.collect())
+    }
+
+    fn open_transactions(&mut self, partition: &TopicPartition) -> Result<Vec<Abort>> {
+        let open = self.target[partition].contents().open.into_keys();
+        Ok(open
+            .map(|producer_id| Abort {
+                producer_id,
+                producer_epoch: 0,
+                coordinator_epoch: 0,
+            })
+            .collect())
+    }
+
+    fn import(
+        &mut self,
+        blocks: BTreeMap<TopicPartition, Vec<Bytes>>,
+    ) -> Result<Vec<TopicPartition>> {
+        let mut failed = Vec::new();
+        for (partition, blocks) in blocks {
+            let (is_failing, copy) = (
+                self.suffers(Action::Kill, 10),
+                self.target.entry(partition.clone()).or_default(),
+            );
+            let count = copy.0.len();
+            blocks.iter().for_each(|block| copy.append(block));
+            if is_failing {
+                copy.0
+                    .truncate(self.draws.between(count as u64, copy.0.len() as u64) as usize);
+                failed.push(partition);
+            }
+        }
+        self.survive().map(|()| failed)
+    }
+}

@@ -1,0 +1,45 @@
+//! Known bugs in the decisions of backups, restores and mirrors.
+
+bank! {
+    /// An expiry keeps only the objects of the newest point, although older points remain.
+    ExpireNeededObject: on backup [Lost],
+
+    /// An expiry deletes the point that a restore is reading.
+    ExpireHeldPoint: on backup [Lost],
+
+    /// An expiry deletes the last intact point of a topic whose later points are damaged.
+    ExpireLastGoodPoint: on backup [Lost],
+
+    /// Each partition of a point ends wherever its copy does, which splits transactions.
+    EndPointAtCopiedOffset: on backup [Atomicity],
+
+    /// A point keeps the commit markers of a transaction that lacks others.
+    KeepSplitCommit: on backup [Atomicity],
+
+    /// A point ends before the values for which the cleaner has removed earlier ones.
+    CutBeforeLatestValues: on backup [Compaction],
+
+    /// A point takes the offsets of a survey without checking that the source still has the copy.
+    CutUnconfirmedHistory: on backup [InconsistentOffset, Lost],
+
+    /// A point has group offsets whose transaction lacks a marker.
+    SaveUnsafeGroupOffsets: on backup [GroupSkip],
+
+    /// A copy that is behind by more than `delete.retention.ms` continues, and lacks tombstones.
+    TrustCleanedOffsets: on backup [Compaction, Atomicity, Lost],
+
+    /// A copy continues in a recreated topic that has no id.
+    TrustTopicWithoutId: on backup [InconsistentOffset, Lost, Compaction],
+
+    /// A restore leaves a transaction open across a gap that had its abort marker.
+    KeepTransactionAcrossGap: on backup [Atomicity],
+
+    /// A backup does not repair an object that it has found damaged.
+    IgnoreDamagedObject: on backup [Damaged],
+
+    /// After a clock was ahead, all later points keep its time.
+    KeepFutureTime: on backup [TimestampLookup, InconsistentOffset],
+
+    /// A mirror copies group offsets although a topic with their outputs is stopped.
+    MirrorOffsetsPastStoppedTopic: on backup [GroupSkip],
+}
