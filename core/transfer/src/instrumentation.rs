@@ -1,6 +1,7 @@
 //! The mutants of this package. The numbers order reports, and are unique across packages.
 
 trialog_base::mutants! {
+    MirrorOffsetsPastStoppedTopic = 749,
     ExpireNeededObject = 750,
     ExpireHeldPoint = 751,
     ExpireLastGoodPoint = 752,
@@ -14,5 +15,4 @@ trialog_base::mutants! {
     KeepTransactionAcrossGap = 760,
     IgnoreDamagedObject = 761,
     KeepFutureTime = 762,
-    MirrorOffsetsPastStoppedTopic = 763,
 }
