@@ -19,7 +19,7 @@ use super::{hold, scrub};
 use crate::io::{Error, Result, Store, Unusable};
 use crate::{Mutant, Run};
 
-/// An expiry reads this much of a point to see whether it is intact.
+/// An expiry reads the packs of the points that it deletes, and this much of the others.
 const INSPECTED_BYTES: u64 = 256 << 20;
 
 /// Whether an expiry changes the backup.
@@ -107,7 +107,7 @@ fn choose_oldest(store: &mut dyn Store, points: &[u64], time_ms: i64) -> Result<
         oldest = cut_until(store, points, held)?.map_or(0, |point| point.number);
     }
     if oldest > points[0] {
-        let intact = last_intact(store, points, &newest)?;
+        let intact = last_intact(store, points, &newest, oldest)?;
         mutate!(store.mutants(), Mutant::ExpireLastGoodPoint => let intact = None);
         if let Some(intact) = intact.filter(|intact| *intact < oldest) {
             store.warn(&format!("point {intact} stays, because later points are damaged. `trialog backup run` repairs them"));
@@ -131,7 +131,13 @@ fn cut_until(store: &mut dyn Store, points: &[u64], number: u64) -> Result<Optio
 }
 
 /// The oldest among the last intact points of the topics that the newest cut cannot restore.
-fn last_intact(store: &mut dyn Store, points: &[u64], newest: &Point) -> Result<Option<u64>> {
+/// `first_kept` is the oldest point that would stay by its age.
+fn last_intact(
+    store: &mut dyn Store,
+    points: &[u64],
+    newest: &Point,
+    first_kept: u64,
+) -> Result<Option<u64>> {
     let mut oldest = None;
     // For each topic, the point to look at next.
     let mut candidates = BTreeMap::from_iter(
@@ -152,7 +158,7 @@ fn last_intact(store: &mut dyn Store, points: &[u64], newest: &Point) -> Result<
         let partitions = cuts.iter().flat_map(|(_, cut)| &cut.partitions);
         let needs = partitions.map(|cut| (cut.history, cut.offsets.clone()));
         let needs = needs.filter(|(_, offsets)| !offsets.is_empty()).collect();
-        let damage = find_damage(store, &point, &needs, points[0])?;
+        let damage = find_damage(store, &point, &needs, points[0], first_kept)?;
         for (name, cut) in cuts {
             let mut next = None;
             for first in cut
@@ -213,10 +219,17 @@ fn find_damage(
     point: &Point,
     needs: &Needs,
     first: u64,
+    first_kept: u64,
 ) -> Result<BTreeMap<HistoryId, FirstDamage>> {
+    // Damage in a pack of an expiring point spares only points that are about to be deleted.
     // It reads the older packs last, because their damage concerns nearly all points.
     let after = format!("{:012}", first + 1);
-    let inspection = scrub::inspect(store, point, needs, &after, &|_| INSPECTED_BYTES)?;
+    let reading = scrub::Reading {
+        after: &after,
+        through_point: first_kept,
+        budget: &|_| INSPECTED_BYTES,
+    };
+    let inspection = scrub::inspect(store, point, needs, &reading)?;
     let lost = inspection
         .lost_links
         .last()

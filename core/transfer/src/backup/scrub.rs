@@ -79,7 +79,12 @@ impl Scrub {
             let bytes = u128::from(total) * share / self.interval_ms.max(1) as u128;
             self.bytes_min.max(bytes as u64)
         };
-        let inspection = inspect(store, &point, &point.needs(), &self.previous.pack, &budget)?;
+        let reading = Reading {
+            after: &self.previous.pack,
+            through_point: 0,
+            budget: &budget,
+        };
+        let inspection = inspect(store, &point, &point.needs(), &reading)?;
         let (mut damaged, mut unused_links) = (
             BTreeSet::from_iter(inspection.gaps.into_keys()),
             inspection.unused_links,
@@ -107,15 +112,23 @@ impl Scrub {
     }
 }
 
-/// Checks that all needed extents have an object. Also reads the packs that follow the name `after`,
-/// and then the first ones, up to the `budget` for their total size.
+/// The packs that an inspection reads: those that follow the name `after`, and then the first ones.
+pub struct Reading<'a> {
+    pub after: &'a str,
+    /// The packs that follow `after` are all read up to this point's, whatever the budget.
+    pub through_point: u64,
+    /// Returns the bytes of the others to read, given the total size.
+    pub budget: &'a dyn Fn(u64) -> u64,
+}
+
+/// Checks that all needed extents have an object, and reads some of those.
 pub fn inspect(
     store: &mut dyn Store,
     point: &Point,
     needs: &Needs,
-    after: &str,
-    budget: &dyn Fn(u64) -> u64,
+    reading: &Reading<'_>,
 ) -> Result<Inspection> {
+    let Reading { after, budget, .. } = *reading;
     let stored = store.list(Pack::FOLDER)?;
     let exists = |name: &String| stored.binary_search(name).is_ok();
     let mut inspection = Inspection::default();
@@ -156,10 +169,14 @@ pub fn inspect(
     let (earlier, later): (Vec<_>, Vec<_>) =
         sizes.iter().partition(|(name, _)| name.as_str() <= after);
     for (name, bytes) in later.into_iter().chain(earlier) {
-        if budget == 0 {
-            break;
+        let is_required = name.as_str() > after
+            && Pack::point_of(name).is_some_and(|number| number <= reading.through_point);
+        if !is_required {
+            if budget == 0 {
+                break;
+            }
+            budget = budget.saturating_sub(*bytes);
         }
-        budget = budget.saturating_sub(*bytes);
         inspection.last_read.clone_from(name);
         chosen.insert(name);
     }
