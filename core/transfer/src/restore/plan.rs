@@ -164,6 +164,10 @@ impl Plan {
                 .ok_or_else(|| missing(&plan.point, &from))?;
             plan.add_topic(store, imports, cluster, name, from, cut)?;
         }
+        // Only a point of format 1 has a cut without a survey.
+        if (plan.point.last_cut.as_ref()).is_some_and(|cut| cut.survey == 0) {
+            store.warn("release 0.6.0 wrote this point. Its partitions end at different times, so any transaction near its end may be split");
+        }
         plan.choose_groups(store)?;
         Ok(plan)
     }
@@ -309,9 +313,12 @@ impl Plan {
         self.offsets = std::mem::take(&mut point.groups);
         self.groups_ms = point.groups_ms;
         if let Some(newer) = point.newer_groups.take() {
-            let lagging = restored
-                .iter()
-                .find(|name| point.topics[**name].groups_survey < newer.survey);
+            // An earlier run may have restored a skipped topic, with the output that it lacks.
+            let mut names = restored.iter().copied().chain(&self.skipped);
+            let lagging = names.find(|name| {
+                let saved = point.topics.get(*name);
+                saved.is_some_and(|saved| saved.groups_survey < newer.survey)
+            });
             if let Some(name) = lagging.filter(|_| options.group_offsets == GroupOffsets::Safe) {
                 store.warn(&format!("the group offsets are from before the lag of topic {name}, and newer groups begin at the log start. --latest-offsets takes newer ones, with which a group can skip input whose output that topic lacks"));
                 add_starts(&mut self.offsets, newer.groups);
