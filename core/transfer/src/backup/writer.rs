@@ -43,7 +43,7 @@ const CLOCK_STEPS_MAX: usize = 64;
 pub struct Settings {
     /// The time between two points.
     pub interval_ms: i64,
-    /// The least time between two full copies of a compacted partition.
+    /// The minimum time between two full copies of a compacted partition.
     pub recopy_interval_ms: i64,
     /// The time in which the scrubs read all objects.
     pub scrub_interval_ms: i64,
