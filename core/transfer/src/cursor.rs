@@ -27,6 +27,9 @@ pub struct Cursor {
     position: i64,
     /// The last batch, if it ends at `position`.
     last: Option<Fingerprint>,
+    /// The CRC that the source's batch before `position` had, also if a cleaner had rewritten it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    last_crc: Option<u32>,
     /// The source's leader epoch of the last batch, if it is known.
     epoch: Option<i32>,
     /// The present leader of the source has been seen to have `last`.
@@ -39,10 +42,15 @@ pub struct Cursor {
     /// The copy is an empty log, which may end inside a batch of the source.
     #[serde(skip)]
     is_emptied: bool,
+    /// A fetch below `position` has found the source's high watermark. So the next is at `position`,
+    /// which a truncated log rejects, unlike a new leader whose high watermark only lags.
+    #[serde(skip)]
+    is_probing: bool,
     /// The sender of the last response.
     #[serde(skip)]
     leader: Option<Leader>,
-    /// When its request was created. `None` if it only repeated the last batch.
+    /// When its request was created, because a response may wait for a suspended process. `None` if
+    /// it only repeated the last batch.
     #[serde(skip)]
     fetched_ms: Option<i64>,
     /// Only in format 1: the first offset of each open transaction, by producer id.
@@ -143,11 +151,14 @@ impl Cursor {
 
     /// The next request.
     pub(crate) fn fetch(&self, partition: TopicPartition, topic_id: Uuid, now_ms: i64) -> Fetch {
-        let is_repeated = self.last.is_some() && self.is_unobserved(topic_id, now_ms);
+        let is_repeated = self.needs_proof(topic_id)
+            && (!self.is_compared || self.is_unobserved(topic_id, now_ms));
         Fetch {
             partition,
             topic_id,
-            offset: if is_repeated {
+            offset: if self.is_probing {
+                self.position
+            } else if is_repeated {
                 self.position - 1
             } else {
                 self.fetch_offset()
@@ -180,10 +191,20 @@ impl Cursor {
         {
             self.on_leader_change();
         }
-        if (fetch.offset, fetch.last_epoch) != (self.fetch_offset(), self.last_epoch()) {
+        let is_proof = self.needs_proof(fetch.topic_id) && !self.is_compared;
+        let offset = if self.is_probing {
+            self.position
+        } else if is_proof {
+            self.position - 1
+        } else {
+            self.fetch_offset()
+        };
+        if (fetch.offset, fetch.last_epoch) != (offset, self.last_epoch()) {
             return Ok(Step::Ignored);
         }
+        let is_probe = std::mem::take(&mut self.is_probing);
         match *response {
+            Response::Records { .. } if is_probe => Ok(Step::Ignored),
             Response::Diverged { end } => Err(Stop::Truncated {
                 offset: end.min(self.end.saturating_sub(1)),
             }),
@@ -191,7 +212,16 @@ impl Cursor {
                 start,
                 high_watermark,
             } => {
+                let had_batch = self.last.is_some() || self.last_crc.is_some();
                 self.on_out_of_range(start, high_watermark)?;
+                if is_proof && !is_probe && start == self.position {
+                    if had_batch {
+                        return Err(Stop::Unverified { offset: self.end });
+                    }
+                    // The log still starts where it did, so no other topic has records below.
+                    self.trust_source();
+                    return Ok(Step::Ignored);
+                }
                 Ok(Step::Failed(Error::retriable(format_args!(
                     "the source rejects the fetch offset of {}",
                     fetch.partition
@@ -211,6 +241,7 @@ impl Cursor {
                 mutate!(mutants, Mutant::TrustCleanedOffsets => let removals = Removals::Harmless);
                 let is_repeat = fetch.offset < self.position;
                 let run = self.advance(block, high_watermark, removals)?;
+                self.is_probing = is_repeat && high_watermark <= fetch.offset;
                 self.fetched_ms = (run.is_some() || !is_repeat).then_some(fetch.created_ms);
                 if !is_auditing && self.fetch_offset() == self.position {
                     self.exposure.on_response(
@@ -223,6 +254,14 @@ impl Cursor {
                 Ok(Step::Continued(run))
             }
         }
+    }
+
+    /// Whether the offset before `position` must show that a topic without an id is the same.
+    fn needs_proof(&self, topic_id: Uuid) -> bool {
+        topic_id == Uuid::ZERO
+            && self.exposure.audit_offset().is_none()
+            && self.position > 0
+            && !self.is_emptied
     }
 
     /// Whether a topic without an id may have been created again since the last fetch.
@@ -243,8 +282,14 @@ impl Cursor {
                 offset: self.end.saturating_sub(1),
             });
         }
-        if self.is_compared || self.end == 0 || self.is_emptied {
+        if self.is_compared || self.position == 0 || self.is_emptied {
             self.is_compared = true;
+            return Ok(());
+        }
+        let is_unchanged = first.as_ref().is_some_and(|batch| {
+            batch.header.next_offset().0 == self.position && Some(batch.header.crc) == self.last_crc
+        });
+        if is_unchanged {
             return Ok(());
         }
         let unverified = Stop::Unverified { offset: self.end };
@@ -281,6 +326,7 @@ impl Cursor {
         }
         if start == self.position {
             self.last = None;
+            self.last_crc = None;
         }
         // Kafka also returns the error for an epoch that its log no longer knows.
         self.epoch = None;
@@ -385,6 +431,7 @@ impl Cursor {
     fn pass(&mut self, batch: &BatchView) {
         let header = &batch.header;
         self.last = Fingerprint::of_source(batch);
+        self.last_crc = Some(header.crc);
         if self.last.is_some() {
             self.exposure.on_batch(header, self.position);
         }

@@ -7,7 +7,7 @@ use trialog_wire::ids::Uuid;
 
 use super::GAP_MAX;
 use crate::io::{Fetched, Leader, Mutants, Response};
-use crate::tests::{Control, block, cleaned, control, edited, idempotent, plain, shifted};
+use crate::tests::{Control, block, cleaned, control, edited, header, idempotent, plain, shifted};
 use crate::topic::partition;
 use crate::{Cursor, Removals, Run, Stop};
 
@@ -364,4 +364,83 @@ fn a_slow_first_copy_holds_if_the_source_still_has_its_records() {
         );
         assert_eq!(cursor.has_reached(5), expected.is_ok());
     }
+}
+
+/// Copies a log without a topic id up to its end, with 2 s for each fetch and two batches in each.
+fn copy_slowly(cursor: &mut Cursor, start: i64, batches: &[Bytes]) -> Result<(), Stop> {
+    let end = |batch: &Bytes| header(batch).next_offset().0;
+    let high_watermark = batches.last().map_or(start, end);
+    // As after a restart.
+    cursor.on_leader_change();
+    for now_ms in (0..40_000).step_by(2000) {
+        let fetch = cursor.fetch(partition("t", 0), Uuid::ZERO, now_ms);
+        let first = batches.partition_point(|batch| end(batch) <= fetch.offset);
+        let response = if fetch.offset < start {
+            Response::OutOfRange {
+                start,
+                high_watermark,
+            }
+        } else {
+            let block = block(&batches[first..batches.len().min(first + 2)]);
+            Response::Records {
+                block,
+                high_watermark,
+            }
+        };
+        let fetched = Fetched {
+            fetch,
+            leader: Leader::default(),
+            received_ms: now_ms + 2000,
+            result: Ok(response),
+        };
+        cursor.on_fetched(&fetched, i64::MAX, &mut Mutants::default())?;
+    }
+    assert_eq!(cursor.end(), high_watermark);
+    Ok(())
+}
+
+#[test]
+fn without_topic_ids_slow_fetches_copy_cleaned_batches_and_detect_another_topic() {
+    let log = [0, 2, 4, 6, 8].map(|base| cleaned(&plain(base..base + 2), i32::from(base != 4)));
+    let mut cursor = Cursor::default();
+    assert_eq!(copy_slowly(&mut cursor, 0, &log), Ok(()));
+    let other = edited(&log[4], |header| header.max_timestamp += 1);
+    assert_eq!(
+        copy_slowly(&mut cursor, 0, &[other]),
+        Err(Stop::Unverified { offset: 10 })
+    );
+}
+
+#[test]
+fn without_topic_ids_the_log_start_identifies_an_emptied_partition() {
+    let mut emptied = Cursor::default();
+    emptied.skip_to(5);
+    assert_eq!(copy_slowly(&mut emptied, 5, &[]), Ok(()));
+    assert_eq!(copy_slowly(&mut emptied.clone(), 5, &[plain(5..7)]), Ok(()));
+    assert_eq!(
+        copy_slowly(&mut emptied, 0, &[plain(0..5), plain(5..7)]),
+        Err(Stop::Unverified { offset: 5 })
+    );
+}
+
+#[test]
+fn an_idle_log_that_lacks_only_the_last_offset_is_a_truncation() {
+    let fetch = |cursor: &Cursor| cursor.fetch(partition("t", 0), Uuid::METADATA_TOPIC, 0);
+    let [mut cursor, _] = uncompared(plain(4..5));
+    // A new leader whose high watermark lags responds to both fetches.
+    for offset in [4, 5, 4] {
+        assert_eq!(fetch(&cursor).offset, offset);
+        respond(&mut cursor, 0, &[], 4).unwrap();
+    }
+    let fetched = Fetched {
+        fetch: fetch(&cursor),
+        leader: Leader::default(),
+        received_ms: 0,
+        result: Ok(Response::OutOfRange {
+            start: 0,
+            high_watermark: 4,
+        }),
+    };
+    let result = cursor.on_fetched(&fetched, 1000, &mut Mutants::default());
+    assert_eq!(result.err(), Some(Stop::Truncated { offset: 4 }));
 }
