@@ -64,6 +64,9 @@ pub fn describe(text: &mut Text, point: &Summary) {
             utc(time_ms)
         ));
     }
+    if point.has_unknown_splits {
+        text.detail("Release 0.6.0 has copied its records. Their partitions end at different times, so any transaction near the end may be split.");
+    }
     if let Some(time_ms) = point.groups_ms {
         text.detail(format_args!("Its group offsets are from {}.", utc(time_ms)));
     }

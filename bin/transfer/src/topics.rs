@@ -5,9 +5,9 @@ use trialog_client::{Client, Error, Offsets, Result, TopicPartition};
 use trialog_core::config::log::Source;
 use trialog_core::config::tiering;
 use trialog_core::metadata::Resource;
-use trialog_core::wire::DescribeConfigsRequest;
 use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
 use trialog_core::wire::describe_configs_response::DescribeConfigsResult;
+use trialog_core::wire::{DescribeConfigsRequest, ErrorCode, Str};
 use trialog_transfer_core::topic::{ESSENTIAL, Listing, Topic};
 
 use crate::{client_error, core_error};
@@ -71,6 +71,37 @@ pub fn read_shapes(client: &mut Client, is_selected: &dyn Fn(&str) -> bool) -> R
         listing.topics.insert(name, described);
     }
     Ok(listing)
+}
+
+/// Adds those of the topics `names` to the problems that are not deleted. A listing omits a topic
+/// that the user may not describe, and only a request by name tells the two apart.
+pub fn add_hidden(client: &mut Client, names: &[Str], listing: &mut Listing) -> Result<()> {
+    if names.is_empty() {
+        return Ok(());
+    }
+    for topic in client
+        .retry(|client| client.metadata(Some(names), false))?
+        .topics
+    {
+        if topic.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION {
+            continue;
+        }
+        let name = topic.name.unwrap_or_default().to_string();
+        let error = match Error::check(
+            topic.error_code,
+            None,
+            format_args!("describe topic {name}"),
+        ) {
+            Ok(()) => Error::retriable("it appeared while the topics were read"),
+            Err(error) => {
+                let mut error = client.explain(error);
+                error.message += ". If it is deleted, pass --exclude";
+                error
+            }
+        };
+        listing.problems.insert(name, core_error(error));
+    }
+    Ok(())
 }
 
 fn read_once(client: &mut Client, is_selected: &dyn Fn(&str) -> bool) -> Result<Listing> {

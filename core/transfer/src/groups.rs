@@ -1,6 +1,8 @@
 //! The offsets of consumer groups, and the start offsets of share groups.
 
 use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::Range;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -52,6 +54,16 @@ pub struct Commit {
     /// A copied commit has no leader epoch: a consumer would wait forever for the source's.
     #[serde(skip)]
     pub has_epoch: bool,
+}
+
+/// Input that a group will not read, because its offset is raised to the log start.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[allow(missing_docs)]
+pub struct SkippedInput {
+    pub group: String,
+    pub topic: String,
+    pub partition: i32,
+    pub offsets: Range<i64>,
 }
 
 /// The text of a commit. A long one is compressed, in memory too: 4 KiB of zero bytes would take
@@ -124,6 +136,22 @@ impl Commit {
     #[must_use]
     pub fn topic_partition(&self) -> TopicPartition {
         topic::partition(&self.topic, self.partition)
+    }
+}
+
+impl fmt::Display for SkippedInput {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let SkippedInput {
+            group,
+            topic,
+            partition,
+            offsets,
+        } = self;
+        let (first, last) = (offsets.start, offsets.end.saturating_sub(1));
+        write!(
+            f,
+            "group {group} skips offsets {first} to {last} of {topic}-{partition}"
+        )
     }
 }
 

@@ -1,6 +1,10 @@
 //! The mutants of this package. The numbers order reports, and are unique across packages.
 
 trialog_base::mutants! {
+    MoveLogStartDuringLag = 744,
+    ForgetSplitOfLaggingTopic = 745,
+    IgnoreRevokedCommit = 746,
+    IgnoreLagOfSkippedTopic = 747,
     MirrorOffsetsPastStoppedTopic = 749,
     ExpireNeededObject = 750,
     ExpireHeldPoint = 751,

@@ -6,13 +6,14 @@ use trialog_sim_base::Invariant;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_harness::{Checked, enabled_actions, require};
 use trialog_transfer_core::backup::{
-    self, Choice, Removal, Role, Settings, Sizes, Summary, Survey, Writer,
+    self, Choice, Findings, Removal, Role, Settings, Sizes, Summary, Survey, Writer,
 };
-use trialog_transfer_core::io::{Error, Fetched, Host, Result};
+use trialog_transfer_core::groups::MARKER_DELAY_MAX_MS;
+use trialog_transfer_core::io::{Error, Fetched, Host, Response, Result};
 
-use crate::source::{NAMES, State};
+use crate::source::{NAMES, State, input};
 use crate::store::KILLED;
-use crate::world::{World, YEAR_MS};
+use crate::world::{DAY_MS, HOUR_MS, World};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
@@ -30,6 +31,8 @@ pub enum Action {
     Kill,
     Pause,
     Clock,
+    Hang,
+    LateMarker,
 }
 
 /// The running `backup run`.
@@ -53,11 +56,13 @@ pub fn enabled(seed: u64) -> Vec<Action> {
             (Action::DeleteRecords, 2, 2),
             (Action::Truncate, 1, 4),
             (Action::Recreate, 1, 2),
-            (Action::Outage, 2, 3),
+            (Action::Outage, 2, 2),
             (Action::Damage, 2, 3),
             (Action::Kill, 1, 2),
             (Action::Pause, 3, 2),
-            (Action::Clock, 1, 6),
+            (Action::Clock, 1, 5),
+            (Action::Hang, 1, 10),
+            (Action::LateMarker, 1, 4),
         ],
     )
 }
@@ -75,6 +80,14 @@ pub fn failed(error: Error) -> (Invariant, String) {
         Invariant::Progress,
         format!("a command fails: {}", error.message),
     )
+}
+
+/// The time of a topic's cut, if the point has one.
+pub fn covers_ms(summary: &Summary, topic: &str) -> Option<i64> {
+    summary
+        .lagging
+        .get(topic)
+        .map_or(summary.cut_ms, |lag| lag.covers_ms)
 }
 
 impl World {
@@ -100,11 +113,16 @@ impl World {
                 self.recreate();
             }
             Action::Outage => {
-                let (name, state) = (
-                    self.draws.pick(&NAMES),
+                // No backup can notice a topic that was always hidden.
+                let hidden = if self.written.is_empty() {
+                    State::Forbidden
+                } else {
+                    State::Hidden
+                };
+                let name = self.draws.pick(&NAMES);
+                let state =
                     self.draws
-                        .pick(&[State::Offline, State::Forbidden, State::Online]),
-                );
+                        .pick(&[State::Offline, State::Forbidden, hidden, State::Online]);
                 self.source.topics.iter_mut().for_each(|(other, (_, old))| {
                     *old = if other == name { state } else { State::Online }
                 });
@@ -138,7 +156,19 @@ impl World {
             Action::Clock => {
                 self.kill();
                 self.settle();
-                self.skew_ms = YEAR_MS - self.skew_ms;
+                let ahead_ms = self.draws.pick(&[5 * HOUR_MS, 365 * DAY_MS]);
+                self.skew_ms = if self.skew_ms == 0 { ahead_ms } else { 0 };
+            }
+            Action::Hang => self.hang(),
+            Action::LateMarker => {
+                self.commit_with_late_marker();
+                let points = self.points;
+                for _ in 0..20 {
+                    if self.points < points + 2 {
+                        self.copy(None)?;
+                    }
+                }
+                self.source.late = None;
             }
         }
         Ok(())
@@ -151,8 +181,58 @@ impl World {
         self.kill();
         self.settle();
         (self.is_calm, self.skew_ms) = (true, 0);
+        let mut summary = self.run_once()?;
+        let has_hung = self.enabled.contains(&Action::Hang);
+        if has_hung || (self.is_slow && self.draws.one_in(2)) {
+            self.kill();
+            self.delete_all_records();
+            summary = self.run_once()?;
+        }
+        // A log start moves with safe group offsets, and those wait for the transaction below it.
+        for _ in 0..2 {
+            if has_hung && !summary.lagging.is_empty() {
+                self.kill();
+                self.time_ms += MARKER_DELAY_MAX_MS;
+                summary = self.run_once()?;
+            }
+        }
+        require!(
+            summary.lagging.is_empty(),
+            Progress,
+            "without faults, topics still lag: {:?}",
+            summary.lagging
+        );
+        let verdict = backup::verify(self, Choice::Newest).map_err(failed)?;
+        require!(
+            verdict.damage.is_empty(),
+            Damaged,
+            "the backup has not repaired itself: {}",
+            verdict.damage[0]
+        );
+        if self.enabled.contains(&Action::Clock) {
+            // The time of a clock that was hours ahead has then passed.
+            self.time_ms += 6 * HOUR_MS;
+            for summary in self.cut_points()? {
+                self.check_lookup(&summary)?;
+            }
+        }
+        self.expire()?;
+        self.restore_any()
+    }
+
+    /// Whether a point has the present topic of the group's input.
+    pub fn has_cut_of_input(&mut self) -> bool {
+        let created_ms = self.source.log(&input()).created_ms;
+        let mut times = self
+            .written
+            .values()
+            .filter_map(|summary| covers_ms(summary, NAMES[0]));
+        times.any(|ms| self.true_ms(ms) >= created_ms)
+    }
+
+    fn run_once(&mut self) -> Checked<Summary> {
         for _ in 0..1000 {
-            if let Some(summary) = self.copy(Some(30_000))? {
+            if let Some(summary) = self.copy(Some(10_000))? {
                 require!(
                     summary.is_complete,
                     Progress,
@@ -160,15 +240,7 @@ impl World {
                     summary.point,
                     summary.lagging
                 );
-                let verdict = backup::verify(self, Choice::Newest).map_err(failed)?;
-                require!(
-                    verdict.damage.is_empty(),
-                    Damaged,
-                    "the backup has not repaired itself: {}",
-                    verdict.damage[0]
-                );
-                self.expire()?;
-                return self.restore_any();
+                return Ok(summary);
             }
         }
         Err((
@@ -184,15 +256,27 @@ impl World {
 
     /// Runs one round of the backup, and checks the point that it writes.
     fn copy(&mut self, once_timeout_ms: Option<i64>) -> Checked<Option<Summary>> {
-        self.time_ms += self.draws.pick(&[1, 50, 300]);
-        let result = self.round(once_timeout_ms);
+        self.time_ms += self.draws.pick(&[1, 50, 300]) + if self.is_slow { 1000 } else { 0 };
+        self.skews.insert(self.now_ms(), self.skew_ms);
+        let mut has_found_damage = false;
+        let result = self.round(once_timeout_ms, &mut has_found_damage);
+        require!(
+            self.objects.was_damaged || !has_found_damage,
+            Damaged,
+            "no object was damaged, but a scrub has partitions copied again"
+        );
         let Some(summary) = survived(result)? else {
             self.kill();
+            // The process may have written its point.
+            let (_, mut newest) = backup::list(self, Choice::Newest, 1).map_err(failed)?;
+            if let Some(summary) = newest.pop() {
+                self.on_point(summary.map_err(failed)?);
+            }
             return Ok(None);
         };
         if let Some(summary) = &summary {
             self.points += 1;
-            self.dated_point = (self.skew_ms == 0).then_some(summary.point);
+            self.on_point(summary.clone());
             let lagging = Vec::from_iter(summary.lagging.keys());
             self.note(&format!(
                 "point {} has {:?}. Lagging: {lagging:?}",
@@ -203,7 +287,29 @@ impl World {
         Ok(summary)
     }
 
-    fn round(&mut self, once_timeout_ms: Option<i64>) -> Result<Option<Summary>> {
+    fn on_point(&mut self, summary: Summary) {
+        let Some(cut_ms) = summary
+            .cut_ms
+            .filter(|_| !self.written.contains_key(&summary.point))
+        else {
+            return;
+        };
+        // A backup keeps input for a topic that lags by less than a day, on the backup's clock.
+        let previous = self.written.values().next_back().unwrap_or(&summary);
+        let is_overdue = |name: &String| {
+            covers_ms(previous, name).is_some_and(|ms| (cut_ms - ms).abs() >= DAY_MS)
+        };
+        if summary.lagging.keys().any(is_overdue) {
+            self.source.lose_input();
+        }
+        self.written.insert(summary.point, summary);
+    }
+
+    fn round(
+        &mut self,
+        once_timeout_ms: Option<i64>,
+        has_found_damage: &mut bool,
+    ) -> Result<Option<Summary>> {
         let mut backup = match self.backup.take() {
             Some(backup) => backup,
             None => self.start_backup(once_timeout_ms)?,
@@ -220,7 +326,13 @@ impl World {
             writer.on_survey(self, survey)?;
         }
         if let Some(scrub) = writer.next_scrub(self) {
+            if self.suffers(Action::Outage, 2) {
+                let first = self.objects.reads + self.draws.below(12);
+                self.objects.outage = first..first + self.draws.between(1, 6);
+            }
             let findings = scrub.run(self);
+            self.objects.outage = 0..0;
+            *has_found_damage = findings.as_ref().is_ok_and(Findings::has_damage);
             if let Err(error) = &findings
                 && error.message == KILLED
             {
@@ -234,7 +346,14 @@ impl World {
                     .iter()
                     .any(|(other, sent)| *other == role && sent.fetch.partition == fetch.partition);
                 if !is_sent && !self.draws.one_in(5) {
-                    fetched.push((role, self.fetch(fetch)));
+                    let result = self.fetch(fetch);
+                    if let Ok(Response::OutOfRange { start, .. }) = result.result
+                        && result.fetch.partition == input()
+                        && result.fetch.offset < start
+                    {
+                        self.source.lose_input();
+                    }
+                    fetched.push((role, result));
                 }
             }
         }
@@ -283,19 +402,36 @@ impl World {
     }
 
     fn restore_any(&mut self) -> Checked {
-        let present = Choice::At(self.time_ms);
-        if let Some(expected) = self.dated_point.filter(|_| self.skew_ms == 0) {
-            let found = backup::verify(self, present).map(|verdict| verdict.point.point);
-            require!(
-                found == Ok(expected),
-                TimestampLookup,
-                "the point for the present time is {found:?} instead of {expected}"
-            );
-        }
         let points = self.cut_points()?;
-        self.draws
-            .choose(points)
-            .map_or(Ok(()), |summary| self.restore(summary.point))
+        let Some(summary) = self.draws.choose(points) else {
+            return Ok(());
+        };
+        self.check_lookup(&summary)?;
+        self.restore(summary.point)
+    }
+
+    /// Checks that the time of a point finds it, unless a clock is or was wrong for that.
+    fn check_lookup(&mut self, summary: &Summary) -> Checked {
+        let (point, time_ms) = (summary.point, self.true_ms(summary.written_ms));
+        if self.skew_ms != 0 || summary.cut_ms.is_some_and(|ms| self.true_ms(ms) != ms) {
+            return Ok(());
+        }
+        let (numbers, mut found) = backup::list(self, Choice::At(time_ms), 1).map_err(failed)?;
+        let found = found
+            .pop()
+            .transpose()
+            .map_err(failed)?
+            .map(|found| found.point);
+        // Without a point from before it, a clock that was ahead looks like a later one that is behind.
+        let (_, mut oldest) = backup::list(self, Choice::Number(numbers[0]), 1).map_err(failed)?;
+        let oldest_ms = oldest.remove(0).map_err(failed)?.written_ms;
+        let is_ambiguous = self.true_ms(oldest_ms) != oldest_ms && oldest_ms <= self.time_ms;
+        require!(
+            found == Some(point) || (found.is_none() && is_ambiguous),
+            TimestampLookup,
+            "the time of point {point} finds {found:?}"
+        );
+        Ok(())
     }
 
     fn expire(&mut self) -> Checked {

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use trialog_sim_harness::{Checked, require};
-use trialog_transfer_core::backup::Damage;
+use trialog_transfer_core::backup::{Damage, Summary};
 use trialog_transfer_core::io::TopicPartition;
-use trialog_transfer_core::restore::Plan;
+use trialog_transfer_core::restore::{Plan, Scope};
 
-use crate::actions::Action;
+use crate::actions::covers_ms;
 use crate::restore::Contents;
-use crate::source::{GROUP, Log, NAMES, PIPELINE, Record};
+use crate::source::{GROUP, Log, NAMES, PIPELINE, Record, Transaction, input};
 use crate::world::World;
 
 /// One restored partition.
@@ -29,6 +29,16 @@ struct Restored<'a> {
 struct Part<'a> {
     restored: &'a Restored<'a>,
     is_visible: bool,
+}
+
+/// Where the restored group continues.
+struct Position {
+    /// The transaction that has committed its offset, which a restore may have raised since.
+    consumed: Option<usize>,
+    /// The log start, or the first offset of lost input that the plan names.
+    first_offset: i64,
+    /// The [`Log::created_ms`] of its input.
+    created_ms: i64,
 }
 
 /// Each record with its offset and its transaction.
@@ -61,19 +71,39 @@ impl Restored<'_> {
     }
 }
 
+impl Position {
+    /// Whether the group will not read all input of the transaction with this index.
+    fn skips(&self, index: usize, transaction: &Transaction) -> bool {
+        let is_below_start = transaction
+            .input
+            .as_ref()
+            .is_some_and(|(offsets, created_ms)| {
+                *created_ms == self.created_ms
+                    && !offsets.is_empty()
+                    && offsets.start < self.first_offset
+            });
+        self.consumed >= Some(index) || is_below_start
+    }
+}
+
 impl World {
-    pub fn check_restore(&self, plan: &Plan, damage: &[Damage]) -> Checked {
+    /// Checks the result of consecutive restores of one point. The last has the group's input.
+    pub fn check_restore(&self, plans: &[Plan], damage: &[Damage]) -> Checked {
+        let plan = plans.last().expect("a restore");
         let (summary, mut all) = (&plan.summary, Vec::new());
         for name in NAMES {
-            let covers_ms = summary
-                .lagging
-                .get(name)
-                .map_or(summary.cut_ms, |lag| lag.covers_ms);
-            let Some((planned, time_ms)) = plan.topics.get(name).zip(covers_ms) else {
+            let covers_ms = covers_ms(summary, name);
+            require!(
+                covers_ms.is_some() == summary.topics.contains_key(name),
+                Lost,
+                "topic {name} is missing, but not named as lagging"
+            );
+            let planned = plans.iter().find_map(|plan| plan.topics.get(name));
+            let Some((planned, time_ms)) = planned.zip(covers_ms) else {
                 require!(
-                    covers_ms.is_none(),
+                    covers_ms.is_none() || matches!(plan.options.scope, Scope::Topics(_)),
                     Lost,
-                    "topic {name} is missing, but not named as lagging"
+                    "topic {name} is not restored"
                 );
                 continue;
             };
@@ -105,6 +135,7 @@ impl World {
             }
         }
         let mut parts = BTreeMap::<usize, Vec<Part>>::new();
+        let mut position = None;
         for restored in &all {
             let logs = self.source.logs[&restored.partition].iter();
             let mut results = logs
@@ -114,6 +145,9 @@ impl World {
             let log = results.fold(first, |found, next| {
                 found.or_else(|error| next.map_err(|_| error))
             })?;
+            if restored.partition == input() {
+                position = self.position(plan, restored, log);
+            }
             for (offset, _, transaction) in
                 records(log).filter(|(offset, ..)| *offset >= restored.offsets.start)
             {
@@ -138,24 +172,41 @@ impl World {
                 }
             }
         }
+        parts.iter().try_for_each(|(index, parts)| {
+            self.check_visibility(*index, parts, position.as_ref())?;
+            self.check_atomicity(summary, *index, parts)
+        })
+    }
+
+    fn position(&self, plan: &Plan, restored: &Restored, log: &Log) -> Option<Position> {
         let commit = plan
             .groups
             .first()
-            .and_then(|_| plan.group(GROUP).commits.pop());
-        let commit = commit.filter(|commit| commit.offset > plan.topics[NAMES[0]].offsets[0].start);
-        let consumed = commit.and_then(|commit| commit.metadata.text().parse::<usize>().ok());
-        parts
-            .iter()
-            .try_for_each(|(index, parts)| self.check_transaction(plan, *index, parts, consumed))
+            .and_then(|_| plan.group(GROUP).commits.pop())?;
+        let start = restored.offsets.start;
+        let is_lost = self
+            .source
+            .lost_input
+            .get(&log.created_ms)
+            .is_some_and(|lost| start <= *lost);
+        let named = plan.skipped_input.first().filter(|_| is_lost);
+        Some(Position {
+            consumed: commit
+                .metadata
+                .text()
+                .parse()
+                .ok()
+                .filter(|_| commit.offset > start),
+            first_offset: named.map_or(start, |skipped| skipped.offsets.start),
+            created_ms: log.created_ms,
+        })
     }
 
-    /// `consumed` is the transaction that has committed the restored offset of the group.
-    fn check_transaction(
+    fn check_visibility(
         &self,
-        plan: &Plan,
         index: usize,
         parts: &[Part],
-        consumed: Option<usize>,
+        position: Option<&Position>,
     ) -> Checked {
         let transaction = &self.source.transactions[index];
         let (producer, is_committed) = (transaction.producer, transaction.outcome == Some(true));
@@ -178,45 +229,76 @@ impl World {
                     "{partition} hides transaction {index}, which was complete before the cut"
                 );
                 require!(
-                    producer != PIPELINE || consumed < Some(index),
+                    producer != PIPELINE
+                        || !position.is_some_and(|position| position.skips(index, transaction)),
                     GroupSkip,
                     "the group skips the input of transaction {index}, whose output {partition} lacks"
                 );
             }
         }
-        let shared = parts.iter().filter(|part| !part.restored.is_lagging);
-        let states = BTreeSet::from_iter(
-            shared.map(|part| (part.is_visible, part.restored.partition.to_string())),
-        );
-        if states.first().map(|state| state.0) != states.last().map(|state| state.0) {
-            let is_named = plan
-                .summary
-                .splits
-                .iter()
-                .any(|split| split.producer_id == producer as i64);
+        Ok(())
+    }
+
+    /// The topics with the shared cut must agree, and so must the partitions of each lagging topic.
+    fn check_atomicity(&self, summary: &Summary, index: usize, parts: &[Part]) -> Checked {
+        let transaction = &self.source.transactions[index];
+        let mut by_cut = BTreeMap::<_, BTreeSet<_>>::new();
+        for Part {
+            restored,
+            is_visible,
+        } in parts
+        {
+            let lagging = restored
+                .is_lagging
+                .then_some(restored.partition.topic.as_str());
+            by_cut
+                .entry(lagging)
+                .or_default()
+                .insert((*is_visible, restored.partition.to_string()));
+        }
+        for states in by_cut.values() {
+            if states.first().map(|state| state.0) == states.last().map(|state| state.0) {
+                continue;
+            }
+            let producer = transaction.producer;
             require!(
-                is_named,
+                summary
+                    .splits
+                    .iter()
+                    .any(|split| split.producer_id == producer as i64),
                 Atomicity,
                 "transaction {index} is split, and the point does not say so: {states:?}"
             );
-            // A cleaner may have acted on the commit, and a new copy of a partition forgets markers.
-            let excuses = [
-                Action::Clean,
-                Action::Truncate,
-                Action::Recreate,
-                Action::Outage,
-                Action::Damage,
-                Action::Pause,
-            ];
-            let is_excused =
-                !self.source.has_ids || excuses.iter().any(|action| self.enabled.contains(action));
+            let is_excused = !self.source.bumps_epoch[producer]
+                || self.may_be_cleaned(index)
+                || self.has_lagged_since_commit(transaction, summary.point);
             require!(
-                is_excused || !self.source.bumps_epoch[producer],
+                is_excused,
                 Atomicity,
                 "transaction {index} is split, although its markers identify it: {states:?}"
             );
         }
         Ok(())
+    }
+
+    /// Whether a log with its marker lacks records, perhaps because the cleaner acted on the commit.
+    fn may_be_cleaned(&self, index: usize) -> bool {
+        let partitions = self.source.transactions[index].partitions.iter();
+        let mut logs = partitions.flat_map(|partition| &self.source.logs[partition]);
+        logs.any(|log| log.marker(index).is_some() && log.is_cleaned())
+    }
+
+    /// Whether a point before `point` may have had its markers in some topics while another lagged.
+    /// The backup then takes it for complete, and forgets those markers.
+    fn has_lagged_since_commit(&self, transaction: &Transaction, point: u64) -> bool {
+        self.written.range(..=point).any(|(_, summary)| {
+            let mut topics = transaction
+                .partitions
+                .iter()
+                .map(|partition| partition.topic.as_str());
+            Some(self.true_ms(summary.written_ms)) >= transaction.decided_ms
+                && topics.any(|name| covers_ms(summary, name) != summary.cut_ms)
+        })
     }
 
     /// Checks that a restored partition is this version of the log at its cut.
@@ -274,8 +356,14 @@ impl World {
             }
             let is_visible = transaction.is_none_or(|index| {
                 let marker = log.marker(index).filter(|marker| *marker < offsets.end);
-                self.source.transactions[index].outcome == Some(true)
-                    && marker.is_some_and(|marker| contents.markers.get(&marker) != Some(&false))
+                let transaction = &self.source.transactions[index];
+                // Only a transaction that lacked a marker at the cut may be absent, in all its parts.
+                let is_revoked = |marker: i64| {
+                    transaction.completed_ms.is_none_or(|ms| ms >= times.0)
+                        && contents.markers.get(&marker) == Some(&false)
+                };
+                transaction.outcome == Some(true)
+                    && marker.is_some_and(|marker| !is_revoked(marker))
             });
             expected.extend(is_visible.then_some(record));
         }

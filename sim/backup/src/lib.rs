@@ -5,21 +5,22 @@
 //!
 //! | Part | Faults |
 //! |---|---|
-//! | The source | Compaction, deleted records, truncation, recreated topics, topics that are offline or forbidden. A fifth of the seeds have no topic ids. |
-//! | The store | Lost, corrupt and archived objects. |
-//! | The commands | Kills at any write, long pauses, a clock that is a year ahead, imports with an unknown outcome, and an expiry during a restore. |
+//! | The source | Compaction, deleted records, truncation, recreated topics, late markers, hanging transactions, topics that are offline, forbidden or hidden. A fifth of the seeds have no topic ids. |
+//! | The store | Lost, corrupt and archived objects, and an outage during a scrub. |
+//! | The commands | Kills at any write, long pauses, slow fetches, a clock that is hours or a year ahead, imports with an unknown outcome, and an expiry during a restore. |
 //!
 //! | When | Must hold |
 //! |---|---|
 //! | `verify` accepts a point | It restores, and equals the source at its cut. |
-//! | A point is restored, even with gaps | No aborted record is visible. A transaction is complete or absent, or the point names it. No group skips input whose output is missing. |
-//! | No object was damaged | `verify` accepts every point. |
+//! | A point is restored, even with gaps, in parts or in several runs | No aborted record is visible. A transaction is complete or absent, or the point names it. No group skips input whose output is missing, unless the backup could not keep that input and the plan names it. |
+//! | No object was damaged | `verify` accepts every point, and no scrub finds damage. |
+//! | The clock is right | The time of a point finds that point. |
 //! | Points expire | The point for that time stays, and so does an intact point of each topic. |
 //! | A mirror copies group offsets | It has their outputs. |
-//! | The faults end | The next point is complete and intact. |
+//! | The faults end | The next point is complete and intact. Soon no topic lags. |
 //!
-//! Without topic ids, a topic is recreated only while no backup runs. All markers are written before
-//! a pause of 15 minutes, and no point object is damaged.
+//! Without topic ids, a topic is recreated only while no backup runs. All markers that do not hang
+//! are written before a pause of 15 minutes, and no point object is damaged.
 #![forbid(unsafe_code)]
 
 mod actions;

@@ -5,16 +5,17 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use trialog_core::wire::batch::{self, BatchView};
 use trialog_core::work::decoded;
+use trialog_sim_base::Invariant;
 use trialog_sim_harness::{Checked, require};
 use trialog_transfer_core::backup::{self, Choice, Hold};
 use trialog_transfer_core::import::Imports;
 use trialog_transfer_core::io::{Host, Result, Store, TopicPartition};
 use trialog_transfer_core::restore::{self, GroupOffsets, Options, Plan, Restored, Scope, Target};
-use trialog_transfer_core::topic::Listing;
+use trialog_transfer_core::topic::{Listing, Topic};
 use trialog_transfer_core::{Abort, Placement, Selection};
 
 use crate::actions::{Action, failed, survived};
-use crate::source::Record;
+use crate::source::{NAMES, Record};
 use crate::world::World;
 
 /// A log of the target.
@@ -107,7 +108,7 @@ impl World {
             "no object was damaged, but in point {point}, {}",
             verdict.damage[0]
         );
-        let options = Options {
+        let mut options = Options {
             choice: Choice::Number(point),
             at: None,
             scope: Scope::Cluster,
@@ -122,44 +123,95 @@ impl World {
         };
         self.target.clear();
         self.restores += 1;
-        let (plan, restored) = loop {
-            let result = self.run_restore(options.clone());
-            self.objects.is_held = false;
-            let result = survived(result).map_err(|(_, why)| {
-                (
-                    trialog_sim_base::Invariant::Lost,
-                    format!("in the restore of point {point}, {why}"),
-                )
-            });
-            if let Some(result) = result? {
-                break result;
-            }
+        let (mut cluster, mut plans) = (Listing::default(), Vec::new());
+        // It restores all topics, all but one, or that one and then the others.
+        let single = self.draws.pick(&NAMES[1..]);
+        let scope = |is_single: bool| {
+            let names = verdict
+                .point
+                .topics
+                .keys()
+                .filter(|name| (*name == single) == is_single);
+            Scope::Topics(names.map(|name| (name.clone(), name.clone())).collect())
         };
-        require!(
-            !is_intact || restored.damage.is_empty(),
-            Lost,
-            "`verify` accepts point {point}, but {}",
-            restored.damage[0]
-        );
+        let is_divisible =
+            verdict.point.topics.len() > 1 && verdict.point.topics.contains_key(single);
+        match self.draws.below(3) {
+            0 if is_divisible => options.scope = scope(false),
+            1 if is_divisible => {
+                let first = Options {
+                    scope: scope(true),
+                    ..options.clone()
+                };
+                plans.push(self.complete_restore(first, &mut cluster, is_intact)?);
+                options.skip_existing = true;
+            }
+            _ => {}
+        }
+        plans.push(self.complete_restore(options, &mut cluster, is_intact)?);
         // An interrupted run has reported the offsets that its abort markers took.
-        self.check_restore(&plan, &verdict.damage)
+        self.check_restore(&plans, &verdict.damage)
             .map_err(|(invariant, what)| (invariant, format!("in point {point}, {what}")))
     }
 
-    fn run_restore(&mut self, options: Options) -> Result<(Plan, Restored)> {
-        let plan = Plan::new(self, &Imports::new(), &Listing::default(), options)?;
+    /// Repeats a restore until it is not killed. A repetition relies on the state in the cluster.
+    fn complete_restore(
+        &mut self,
+        mut options: Options,
+        cluster: &mut Listing,
+        is_intact: bool,
+    ) -> Checked<Plan> {
+        let (choice, mut imports) = (options.choice, Imports::new());
+        loop {
+            let result = Plan::new(self, &imports, cluster, options.clone()).and_then(|plan| {
+                for name in plan.topics.keys() {
+                    imports.insert(name.clone(), plan.import(name, self.time_ms));
+                    cluster.topics.insert(name.clone(), Topic::default());
+                }
+                Ok((self.run_restore(&plan)?, plan))
+            });
+            self.objects.is_held = false;
+            let result = survived(result).map_err(|(_, why)| {
+                (
+                    Invariant::Lost,
+                    format!("in the restore of {choice:?}, {why}"),
+                )
+            })?;
+            let Some((restored, plan)) = result else {
+                options.choice = Choice::Newest;
+                options.accept_gaps = false;
+                continue;
+            };
+            let point = plan.summary.point;
+            require!(
+                choice == Choice::Number(point),
+                InconsistentOffset,
+                "the restore of {choice:?} continues with point {point}"
+            );
+            require!(
+                !is_intact || restored.damage.is_empty(),
+                Lost,
+                "`verify` accepts point {point}, but {}",
+                restored.damage[0]
+            );
+            return Ok(plan);
+        }
+    }
+
+    fn run_restore(&mut self, plan: &Plan) -> Result<Restored> {
         let mut hold = Hold::take(self, plan.summary.point, 0)?;
         let mut restored = Restored::default();
         self.objects.is_held = true;
-        restore::import_records(self, &plan, &mut hold, &mut restored)?;
+        restore::import_records(self, plan, &mut hold, &mut restored)?;
         self.objects.is_held = false;
         hold.release(self);
         self.note(&format!(
-            "point {} is restored, with {} gaps",
+            "point {} is restored into {:?}, with {} gaps",
             plan.summary.point,
+            plan.topics.keys(),
             restored.damage.len()
         ));
-        Ok((plan, restored))
+        Ok(restored)
     }
 }
 

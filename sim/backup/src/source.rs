@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::Range;
 
 use bytes::Bytes;
 use trialog_core::ids::{LeaderEpoch, Offset, ProducerId, Uuid};
@@ -24,6 +25,8 @@ pub const NAMES: [&str; 3] = ["orders", "payments", "balances"];
 pub const GROUP: &str = "pipeline";
 /// The producer that commits the offsets of the group in its transactions.
 pub const PIPELINE: usize = 0;
+/// The producer whose transactions never get a marker. KIP-664.
+const HANGING: usize = 3;
 const KEYS: u64 = 4;
 
 /// A key, and a value that is unique or a tombstone.
@@ -48,6 +51,8 @@ pub struct Log {
     pub batches: Vec<Batch>,
     pub start: i64,
     pub ended_ms: Option<i64>,
+    /// When the topic was created. It identifies the topic also without an id.
+    pub created_ms: i64,
     /// The first offset of each leader epoch after the first.
     epochs: Vec<i64>,
 }
@@ -57,14 +62,19 @@ pub enum State {
     Online,
     Offline,
     Forbidden,
+    /// The user may not even describe it.
+    Hidden,
 }
 
 pub struct Transaction {
     pub producer: usize,
     epoch: i16,
-    partitions: BTreeSet<TopicPartition>,
+    pub partitions: BTreeSet<TopicPartition>,
     /// Whether it commits, once that is decided.
     pub outcome: Option<bool>,
+    pub decided_ms: Option<i64>,
+    /// The offsets that its commit has consumed, and the [`Log::created_ms`] of their log.
+    pub input: Option<(Range<i64>, i64)>,
     /// The markers that remain. `None` stands for that of the group's offsets.
     pending: Vec<Option<TopicPartition>>,
     /// When it got its last marker.
@@ -74,7 +84,7 @@ pub struct Transaction {
 pub struct Source {
     pub has_ids: bool,
     /// For each producer, whether each of its transactions has its own epoch. KIP-890.
-    pub bumps_epoch: [bool; 3],
+    pub bumps_epoch: [bool; 4],
     pub topics: BTreeMap<String, (Topic, State)>,
     /// The last of each is the present one.
     pub logs: BTreeMap<TopicPartition, Vec<Log>>,
@@ -82,6 +92,30 @@ pub struct Source {
     /// The group's offset, and the transaction that has committed it.
     pub commit: Option<(i64, usize)>,
     pub records: u64,
+    /// The markers of the group's producer wait in this partition.
+    pub late: Option<TopicPartition>,
+    /// For each [`Log::created_ms`] of the group's input, the offset below which no backup could keep it.
+    pub lost_input: BTreeMap<i64, i64>,
+}
+
+/// The partition that the group reads.
+pub fn input() -> TopicPartition {
+    partition(NAMES[0], 0)
+}
+
+impl Transaction {
+    fn new(producer: usize, epoch: i16) -> Transaction {
+        Transaction {
+            producer,
+            epoch,
+            partitions: BTreeSet::new(),
+            outcome: None,
+            decided_ms: None,
+            input: None,
+            pending: Vec::new(),
+            completed_ms: None,
+        }
+    }
 }
 
 impl Batch {
@@ -101,6 +135,11 @@ impl Log {
         markers
             .find(|batch| batch.transaction == Some(transaction))
             .map(|batch| batch.base)
+    }
+
+    /// Whether the cleaner has removed anything.
+    pub fn is_cleaned(&self) -> bool {
+        self.batches.iter().any(|batch| batch.is_removed)
     }
 
     fn read(&self, offset: i64, last_epoch: Option<i32>, count: usize) -> Response {
@@ -136,12 +175,14 @@ impl Source {
     pub fn new(draws: &mut Draws) -> Source {
         let mut source = Source {
             has_ids: !draws.one_in(5),
-            bumps_epoch: [(); 3].map(|()| !draws.one_in(3)),
+            bumps_epoch: [(); 4].map(|()| !draws.one_in(3)),
             topics: BTreeMap::new(),
             logs: BTreeMap::new(),
             transactions: Vec::new(),
             commit: None,
             records: 0,
+            late: None,
+            lost_input: BTreeMap::new(),
         };
         for name in NAMES {
             let policy = if name == NAMES[2] && !draws.one_in(4) {
@@ -194,6 +235,29 @@ impl Source {
         last.filter(|index| self.transactions[*index].completed_ms.is_none())
     }
 
+    /// Notes that a backup cannot keep the input that is deleted by now.
+    pub fn lose_input(&mut self) {
+        let Log {
+            created_ms, start, ..
+        } = *self.log(&input());
+        self.lost_input.insert(created_ms, start);
+    }
+
+    /// Returns the index of the new transaction.
+    fn begin(&mut self, producer: usize) -> usize {
+        let earlier = self
+            .transactions
+            .iter()
+            .filter(|other| other.producer == producer);
+        let epoch = if self.bumps_epoch[producer] {
+            earlier.count() as i16
+        } else {
+            0
+        };
+        self.transactions.push(Transaction::new(producer, epoch));
+        self.transactions.len() - 1
+    }
+
     fn new_id(&self, draws: &mut Draws) -> String {
         let id = if self.has_ids {
             u128::from(draws.word()) << 8 | 0xff
@@ -207,7 +271,9 @@ impl Source {
         match self.topic(partition).1 {
             State::Online => Ok(()),
             State::Offline => Err(Error::retriable(format_args!("{partition} has no leader"))),
-            State::Forbidden => Err(Error::fatal(format_args!("{partition} is forbidden"))),
+            State::Forbidden | State::Hidden => {
+                Err(Error::fatal(format_args!("{partition} is forbidden")))
+            }
         }
     }
 }
@@ -247,25 +313,8 @@ impl World {
             return;
         }
         let Some(index) = self.source.unfinished(producer) else {
-            let earlier = self
-                .source
-                .transactions
-                .iter()
-                .filter(|other| other.producer == producer);
-            let epoch = if self.source.bumps_epoch[producer] {
-                earlier.count() as i16
-            } else {
-                0
-            };
-            let transaction = Transaction {
-                producer,
-                epoch,
-                partitions: BTreeSet::new(),
-                outcome: None,
-                pending: Vec::new(),
-                completed_ms: None,
-            };
-            return self.source.transactions.push(transaction);
+            self.source.begin(producer);
+            return;
         };
         let transaction = &mut self.source.transactions[index];
         if transaction.outcome.is_some() {
@@ -277,6 +326,47 @@ impl World {
             transaction.partitions.insert(partition.clone());
             self.append(&partition, Some(index), false);
         }
+    }
+
+    /// Commits the group's offset with an output in each topic. One marker waits in `late`.
+    pub fn commit_with_late_marker(&mut self) {
+        self.settle();
+        let index = self.source.begin(PIPELINE);
+        for partition in NAMES.map(|name| partition(name, 0)) {
+            self.append(&partition, Some(index), false);
+            self.source.transactions[index].partitions.insert(partition);
+        }
+        self.decide(index, true);
+        self.source.late = Some(partition(self.draws.pick(&NAMES[1..]), 0));
+        while self.source.transactions[index].pending.len() > 1 {
+            self.write_marker(index);
+        }
+    }
+
+    /// Writes a record that arrives after the abort marker of its transaction.
+    pub fn hang(&mut self) {
+        let partition = self.any_partition();
+        if !self.source.topic(&partition).0.is_compacted() {
+            self.source.transactions.push(Transaction {
+                partitions: [partition.clone()].into(),
+                outcome: Some(false),
+                completed_ms: Some(self.time_ms),
+                ..Transaction::new(HANGING, 0)
+            });
+            self.append(&partition, Some(self.source.transactions.len() - 1), false);
+            self.note(&format!("a transaction hangs in {partition}"));
+        }
+    }
+
+    /// Lets retention delete all that it can.
+    pub fn delete_all_records(&mut self) {
+        for partition in Vec::from_iter(self.source.logs.keys().cloned()) {
+            if !self.source.topic(&partition).0.is_compacted() {
+                let log = self.source.log(&partition);
+                log.start = log.end();
+            }
+        }
+        self.note("retention deletes all records");
     }
 
     /// Brings all topics online, and ends all transactions.
@@ -345,11 +435,19 @@ impl World {
         }
     }
 
+    /// Kafka Streams deletes the input that it has committed, and retention may empty a partition.
     pub fn delete_records(&mut self) {
-        let partition = self.any_partition();
+        let commit = self.source.commit.filter(|_| self.draws.one_in(2));
+        let partition = if commit.is_some() {
+            input()
+        } else {
+            self.any_partition()
+        };
         if !self.source.topic(&partition).0.is_compacted() {
             let log = self.source.log(&partition);
-            log.start = self.draws.between(log.start as u64, log.end() as u64) as i64;
+            let any = self.draws.between(log.start as u64, log.end() as u64) as i64;
+            let start = commit.map_or(self.draws.pick(&[any, any, i64::MAX]), |(offset, _)| offset);
+            log.start = start.clamp(log.start, log.end());
             let start = log.start;
             self.note(&format!("{partition} starts at offset {start}"));
         }
@@ -398,7 +496,10 @@ impl World {
                 .logs
                 .entry(partition.clone())
                 .or_default()
-                .push(Log::default());
+                .push(Log {
+                    created_ms: self.time_ms,
+                    ..Log::default()
+                });
             // The offsets of the copy are then valid in the new log.
             while regrows && self.source.log(&partition).end() < end + 5 {
                 self.append(&partition, None, false);
@@ -445,6 +546,7 @@ impl World {
     fn decide(&mut self, index: usize, commits: bool) {
         let transaction = &mut self.source.transactions[index];
         transaction.outcome = Some(commits);
+        transaction.decided_ms = Some(self.time_ms);
         transaction.pending = transaction
             .partitions
             .iter()
@@ -457,11 +559,21 @@ impl World {
     fn write_marker(&mut self, index: usize) {
         let transaction = &self.source.transactions[index];
         let next = self.draws.index(transaction.pending.len());
+        let late = self
+            .source
+            .late
+            .as_ref()
+            .filter(|_| transaction.producer == PIPELINE);
         match transaction.pending[next].clone() {
+            Some(partition) if late == Some(&partition) => return,
             Some(partition) if self.source.topic(&partition).1 == State::Offline => return,
             Some(partition) => self.append(&partition, Some(index), true),
             None if transaction.producer == PIPELINE && transaction.outcome == Some(true) => {
-                self.source.commit = Some((self.source.log(&partition(NAMES[0], 0)).end(), index));
+                let previous = self.source.commit.map_or(0, |(offset, _)| offset);
+                let log = self.source.log(&input());
+                let (offsets, created_ms) = (previous.max(log.start)..log.end(), log.created_ms);
+                self.source.commit = Some((offsets.end, index));
+                self.source.transactions[index].input = Some((offsets, created_ms));
             }
             None => {}
         }
@@ -550,11 +662,14 @@ impl World {
 }
 
 impl backup::Source for World {
-    fn listing(&mut self) -> Result<Listing> {
+    fn listing(&mut self, known: &BTreeSet<String>) -> Result<Listing> {
         self.meanwhile();
         let mut listing = Listing::default();
         for (name, (topic, state)) in &self.source.topics {
-            if *state == State::Forbidden {
+            if *state == State::Hidden && !known.contains(name) {
+                continue;
+            }
+            if matches!(state, State::Forbidden | State::Hidden) {
                 listing
                     .problems
                     .insert(name.clone(), Error::fatal("it is forbidden"));
@@ -576,29 +691,35 @@ impl backup::Source for World {
         self.meanwhile();
         let topics = self.source.topics.iter();
         Ok(topics
+            .filter(|(_, (_, state))| *state != State::Hidden)
             .map(|(name, (topic, _))| (name.clone(), (topic.id.clone(), topic.partitions)))
             .collect())
     }
 
     fn groups(&mut self, _: &BTreeSet<String>) -> Result<Groups> {
         self.meanwhile();
-        let groups = self.source.commit.map(|(offset, transaction)| {
-            let metadata = Metadata::new(&transaction.to_string());
-            let commit = Commit {
-                topic: NAMES[0].to_owned(),
-                offset,
-                metadata,
-                ..Commit::default()
-            };
-            (
-                GROUP.to_owned(),
-                Group {
-                    kind: Kind::Consumer,
-                    commits: vec![commit],
-                    properties: BTreeMap::new(),
-                },
-            )
-        });
+        let is_visible = self.source.topic(&input()).1 != State::Hidden;
+        let groups = self
+            .source
+            .commit
+            .filter(|_| is_visible)
+            .map(|(offset, transaction)| {
+                let metadata = Metadata::new(&transaction.to_string());
+                let commit = Commit {
+                    topic: NAMES[0].to_owned(),
+                    offset,
+                    metadata,
+                    ..Commit::default()
+                };
+                (
+                    GROUP.to_owned(),
+                    Group {
+                        kind: Kind::Consumer,
+                        commits: vec![commit],
+                        properties: BTreeMap::new(),
+                    },
+                )
+            });
         Ok(groups.into_iter().collect())
     }
 
@@ -610,6 +731,9 @@ impl backup::Source for World {
         let offsets = partitions.iter().map(|partition| {
             self.meanwhile();
             self.source.require_online(partition)?;
+            if bound == Bound::Start && *partition == input() && !self.has_cut_of_input() {
+                self.source.lose_input();
+            }
             let log = self.source.log(partition);
             Ok(if bound == Bound::Start {
                 log.start

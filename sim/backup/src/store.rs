@@ -27,17 +27,22 @@ pub struct Objects {
     pub was_damaged: bool,
     /// A restore holds its point, so an expiry may run between its reads.
     pub is_held: bool,
+    /// The store fails the reads with these numbers. The next one has number `reads`.
+    pub outage: Range<u64>,
+    pub reads: u64,
 }
 
 impl World {
     /// Loses, corrupts or archives a data object or an index.
     pub fn damage(&mut self) {
-        let keys = self
-            .objects
-            .stored
-            .keys()
-            .filter(|key| key.starts_with("data/") || key.starts_with("indexes/"));
-        let Some(key) = self.draws.choose(keys).cloned() else {
+        // The newest data is in few points, so that earlier ones stay intact.
+        let (folders, count) = self.draws.pick(&[
+            (&["data/", "indexes/"][..], usize::MAX),
+            (&["data/"][..], 3),
+        ]);
+        let keys = self.objects.stored.keys().rev();
+        let keys = keys.filter(|key| folders.iter().any(|folder| key.starts_with(folder)));
+        let Some(key) = self.draws.choose(keys.take(count)).cloned() else {
             return;
         };
         let fault = self.draws.pick(&["lost", "corrupt", "archived"]);
@@ -89,7 +94,10 @@ impl Store for World {
             let _ = backup::expire(self, now_ms, Removal::Delete);
             self.objects.is_held = true;
         }
+        let is_down = self.objects.outage.contains(&self.objects.reads);
+        self.objects.reads += 1;
         Ok(match self.objects.stored.get(key) {
+            _ if is_down => Err(Unusable::Unreadable("the store is down".to_owned())),
             None => Err(Unusable::Missing),
             Some(_) if self.objects.archived.contains(key) => {
                 Err(Unusable::Unreadable("it is archived".to_owned()))
@@ -115,7 +123,6 @@ impl Store for World {
     fn put_new(&mut self, key: &str, data: Bytes) -> Result<Bytes> {
         if !self.exists(key)? {
             self.put(key, data.into())?;
-            self.dated_point = None;
         }
         Ok(self.objects.stored[key].clone())
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::hash::RollingHash;
 use trialog_sim_harness::{Detail, Plan};
+use trialog_transfer_core::backup::Summary;
 use trialog_transfer_core::io::{Host, Mutants, Progress, TopicPartition};
 
 use crate::actions::{self, Action, Backup};
@@ -14,7 +15,8 @@ use crate::source::Source;
 use crate::store::Objects;
 
 const START_MS: i64 = 1_767_225_600_000;
-pub const YEAR_MS: i64 = 365 * 24 * 3_600_000;
+pub const HOUR_MS: i64 = 3_600_000;
+pub const DAY_MS: i64 = 24 * HOUR_MS;
 
 pub struct World {
     pub seed: u64,
@@ -28,6 +30,10 @@ pub struct World {
     /// The true time, and how far the clock of the backup's host is ahead.
     pub time_ms: i64,
     pub skew_ms: i64,
+    /// The skew of each round of the backup, by the time on that clock.
+    pub skews: BTreeMap<i64, i64>,
+    /// Each round of the backup takes more than a second.
+    pub is_slow: bool,
     /// The faults have ended.
     pub is_calm: bool,
     pub source: Source,
@@ -38,8 +44,8 @@ pub struct World {
     pub target: BTreeMap<TopicPartition, Copy>,
     pub points: u64,
     pub restores: u64,
-    /// The newest point with a cut, if the clock was right for it.
-    pub dated_point: Option<u64>,
+    /// Every point with a cut, also those that have expired.
+    pub written: BTreeMap<u64, Summary>,
 }
 
 impl World {
@@ -56,6 +62,8 @@ impl World {
             detail: Detail::Decisions,
             time_ms: START_MS,
             skew_ms: 0,
+            skews: BTreeMap::new(),
+            is_slow: Draws::new(plan.seed, "slow", 0).one_in(if source.has_ids { 10 } else { 2 }),
             is_calm: false,
             mirror: Mirror::new(&source, START_MS),
             source,
@@ -64,7 +72,7 @@ impl World {
             target: BTreeMap::new(),
             points: 0,
             restores: 0,
-            dated_point: None,
+            written: BTreeMap::new(),
         }
     }
 
@@ -74,12 +82,8 @@ impl World {
 
     /// The true time of one that the backup has stored.
     pub fn true_ms(&self, stored_ms: i64) -> i64 {
-        stored_ms
-            - if stored_ms > START_MS + YEAR_MS / 2 {
-                YEAR_MS
-            } else {
-                0
-            }
+        let round = self.skews.range(..=stored_ms).next_back();
+        stored_ms - round.map_or(0, |(_, skew_ms)| *skew_ms)
     }
 
     /// Whether a fault happens that this seed enables.

@@ -25,6 +25,18 @@ bank! {
     /// A point has group offsets whose transaction lacks a marker.
     SaveUnsafeGroupOffsets: on backup [GroupSkip],
 
+    /// While a topic lags, a point drops the input that the older group offsets need.
+    MoveLogStartDuringLag: on backup [GroupSkip],
+
+    /// A point no longer names a split transaction in the cut that a lagging topic keeps.
+    ForgetSplitOfLaggingTopic: on backup [Atomicity],
+
+    /// A topic whose commit marker becomes an abort gets the group offsets of that transaction.
+    IgnoreRevokedCommit: on backup [GroupSkip],
+
+    /// A restore with `--skip-existing` ignores the lag of the topics that an earlier run restored.
+    IgnoreLagOfSkippedTopic: on backup [GroupSkip],
+
     /// A copy that is behind by more than `delete.retention.ms` continues, and lacks tombstones.
     TrustCleanedOffsets: on backup [Compaction, Atomicity, Lost],
 
@@ -42,4 +54,5 @@ bank! {
 
     /// A mirror copies group offsets although a topic with their outputs is stopped.
     MirrorOffsetsPastStoppedTopic: on backup [GroupSkip],
+
 }

@@ -68,6 +68,10 @@ pub fn plan(plan: &Plan) -> Text {
         ]
     });
     text.table(["topic", "from", "partitions", "offsets", "action"], rows);
+    text.list(
+        "The source has deleted this input, and the point may lack its output. An earlier --point may have both:",
+        plan.skipped_input.iter(),
+    );
     text.list(OMITTED, omitted_properties(plan).iter());
     add_access(&mut text, &plan.access);
     add_users(&mut text, &plan.access.users);

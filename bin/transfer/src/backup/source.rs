@@ -50,9 +50,16 @@ impl Reporting for Source {
 crate::report::impl_host!(Source);
 
 impl backup::Source for Source {
-    fn listing(&mut self) -> Result<Listing> {
+    fn listing(&mut self, known: &BTreeSet<String>) -> Result<Listing> {
         let is_selected = |name: &str| self.options.topics.has(name);
         let mut listing = topics::read_each(&mut self.client, &is_selected).map_err(core_error)?;
+        let vanished = known.iter().filter(|name| {
+            is_selected(name)
+                && !listing.topics.contains_key(*name)
+                && !listing.problems.contains_key(*name)
+        });
+        let vanished = Vec::from_iter(vanished.map(|name| name.clone().into()));
+        topics::add_hidden(&mut self.client, &vanished, &mut listing).map_err(core_error)?;
         self.restoring.clear();
         // Managed clusters do not show their properties, and have no imports.
         for (name, import) in imports::read(&mut self.client).unwrap_or_default() {

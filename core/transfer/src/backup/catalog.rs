@@ -6,8 +6,8 @@ use std::ops::Range;
 use serde::Serialize;
 
 use super::format::{Document, Index};
-use super::point::{Ended, Point, Split};
-use crate::io::{Error, Result, Store, Unusable};
+use super::point::{ClockStep, Ended, Point, Split};
+use crate::io::{Error, Found, Result, Store, Unusable};
 
 pub const NO_BACKUP: &str = "there is no backup at this location";
 
@@ -47,6 +47,9 @@ pub struct Summary {
     pub lagging: BTreeMap<String, Lag>,
     /// The transactions that were committing at the cut, and that their markers do not identify.
     pub splits: Vec<Split>,
+    /// Release 0.6.0 has ended the partitions of a topic at different times, so `splits` is partial.
+    #[serde(rename = "unknown_splits")]
+    pub has_unknown_splits: bool,
     /// Why its group offsets or ACLs are those of an earlier point.
     pub omission: Option<String>,
     /// The number of groups.
@@ -89,6 +92,8 @@ impl Summary {
             Some((name.clone(), lag))
         });
         let newer = point.newer_groups.as_ref();
+        // Only format 1 has cuts without a survey.
+        let mut cuts = point.topics.values().filter_map(|saved| saved.cut.as_ref());
         Summary {
             point: point.number,
             cluster_id: point.cluster_id.clone(),
@@ -102,6 +107,7 @@ impl Summary {
             splits: shared
                 .map(|shared| shared.splits.clone())
                 .unwrap_or_default(),
+            has_unknown_splits: shared.is_some() && cuts.any(|cut| cut.survey == 0),
             omission: shared.and_then(|shared| shared.omission.clone()),
             groups: newer.map_or(&point.groups, |newer| &newer.groups).len(),
             acls: point.access.acls.len(),
@@ -202,10 +208,26 @@ pub fn last_until(store: &mut dyn Store, numbers: &[u64], time_ms: i64) -> Resul
         .transpose()
 }
 
-/// How many of the points end with the last one that was written by `time_ms`.
+/// The step of the clock from the time of `point`'s predecessor back to `now_ms`.
 ///
-/// The times rise between two steps of the clock. A time before a step was wrong if it is still in
-/// the future. Otherwise the later ones may be wrong, so they count as no earlier.
+/// Suppose that a run at 10:00 is two hours ahead. The times are then 09:59, 12:00 and 10:01: the
+/// step goes back into a gap that is as long as itself. A clock that is behind finds no such gap.
+pub fn clock_step(
+    store: &mut dyn Store,
+    numbers: &[u64],
+    point: &Point,
+    now_ms: i64,
+) -> Result<ClockStep> {
+    let ordered = in_order(store, numbers, &point.clock_steps, i64::MAX)?;
+    let count = search(store, &ordered, now_ms)?;
+    Ok(ClockStep {
+        point: point.number,
+        previous_ms: point.written_ms,
+        was_ahead: gap_ms(store, &ordered, count)? >= point.written_ms.saturating_sub(now_ms),
+    })
+}
+
+/// How many of the points end with the last one that was written by `time_ms`.
 fn count_until(store: &mut dyn Store, numbers: &[u64], time_ms: i64) -> Result<usize> {
     let mut steps = Vec::new();
     for number in numbers.iter().rev().take(3) {
@@ -214,26 +236,57 @@ fn count_until(store: &mut dyn Store, numbers: &[u64], time_ms: i64) -> Result<u
             break;
         }
     }
+    let ordered = in_order(store, numbers, &steps, time_ms)?;
+    let count = search(store, &ordered, time_ms)?;
+    let last = ordered[..count].last();
+    Ok(numbers.partition_point(|number| Some(number) <= last))
+}
+
+/// The points for a search for `time_ms`. Their times rise.
+///
+/// The times before a step were wrong if they followed a jump, or are still in the future.
+/// Otherwise the later ones may be wrong, so they count as no earlier.
+fn in_order(
+    store: &mut dyn Store,
+    numbers: &[u64],
+    steps: &[ClockStep],
+    time_ms: i64,
+) -> Result<Vec<u64>> {
     let now_ms = store.now_ms();
-    let mut end = numbers.len();
-    let mut starts = vec![0];
-    for step in steps {
-        let start = numbers.partition_point(|number| *number < step.point);
-        if step.previous_ms > time_ms && step.previous_ms <= now_ms {
-            end = start;
+    let (mut ordered, mut later) = (Vec::new(), numbers);
+    for &ClockStep {
+        point,
+        previous_ms,
+        was_ahead,
+    } in steps
+    {
+        let earlier;
+        (earlier, later) = later.split_at(later.partition_point(|number| *number < point));
+        ordered.extend(earlier);
+        if ordered.is_empty() {
+            continue;
+        }
+        let Some(next_ms) = written_ms(store, later)? else {
             break;
+        };
+        if !was_ahead && previous_ms > time_ms && previous_ms <= now_ms {
+            store.warn(&format!("the backup's clock went back before point {point}, so no later point counts as written by that time. See `trialog backup list`"));
+            return Ok(ordered);
         }
-        starts.push(start);
+        let count = search(store, &ordered, next_ms)?;
+        ordered.truncate(count);
     }
-    for start in starts.into_iter().rev() {
-        let start = start.min(end);
-        let count = search(store, &numbers[start..end], time_ms)?;
-        if count > 0 {
-            return Ok(start + count);
-        }
-        end = start;
-    }
-    Ok(0)
+    ordered.extend(later);
+    Ok(ordered)
+}
+
+/// The time between the first `count` points and the others, or 0 if it is unknown.
+fn gap_ms(store: &mut dyn Store, numbers: &[u64], count: usize) -> Result<i64> {
+    let Some(last) = count.checked_sub(1) else {
+        return Ok(0);
+    };
+    let times = written_ms(store, &numbers[last..])?.zip(written_ms(store, &numbers[count..])?);
+    Ok(times.map_or(0, |(from_ms, to_ms)| to_ms.saturating_sub(from_ms)))
 }
 
 /// A binary search, because a week has 20,000 points.
@@ -262,11 +315,7 @@ fn written_ms(store: &mut dyn Store, numbers: &[u64]) -> Result<Option<i64>> {
 }
 
 /// While its point exists, an index has a second copy there.
-pub fn index(
-    store: &mut dyn Store,
-    number: u64,
-    backup_id: &str,
-) -> Result<crate::io::Found<Index>> {
+pub fn index(store: &mut dyn Store, number: u64, backup_id: &str) -> Result<Found<Index>> {
     let index = match Index::read(store, number)? {
         Err(_) => match Point::read(store, number)? {
             Ok(point) => Ok(point.index),
@@ -299,6 +348,26 @@ pub fn chain(store: &mut dyn Store, point: &Point) -> Result<Vec<u64>> {
     Ok(numbers)
 }
 
+/// Repeats a read that the store has failed, because an outage is no damage, even if it ends just
+/// now. Fails if the store cannot return the point `number` either.
+pub fn read_despite_outage<T>(
+    store: &mut dyn Store,
+    number: u64,
+    read: impl Fn(&mut dyn Store) -> Result<T>,
+    has_failed: impl Fn(&T) -> bool,
+) -> Result<T> {
+    let found = read(store)?;
+    if !has_failed(&found) {
+        return Ok(found);
+    }
+    require_readable(store, number)?;
+    read(store)
+}
+
+pub fn is_unreadable<T>(found: &Found<T>) -> bool {
+    matches!(found, Err(Unusable::Unreadable(_)))
+}
+
 /// Fails unless the store can return a point. Only then does another failure concern one object.
 pub fn require_readable(store: &mut dyn Store, number: u64) -> Result<()> {
     let key = Point::key(number);
@@ -310,3 +379,6 @@ pub fn require_readable(store: &mut dyn Store, number: u64) -> Result<()> {
         Err(why) => Err(why.of(&key)),
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -10,8 +10,8 @@ use super::readings::Readings;
 use super::survey::Marks;
 use super::transactions::{self, Party};
 use crate::Mutant;
-use crate::io::{Host, Mutants};
-use crate::topic::is_purged_by_streams;
+use crate::io::{Host, Mutants, Offsets};
+use crate::topic::{is_purged_by_streams, partition};
 
 /// The offsets that one survey has read after `time_ms`.
 pub struct Cut {
@@ -86,6 +86,8 @@ impl Cut {
             .last_cut
             .as_ref()
             .map(|shared| shared.survey);
+        let held = readings.held_starts(&histories.point, names, self);
+        mutate!(host.mutants(), Mutant::MoveLogStartDuringLag => let held = Offsets::new());
         let topics = histories.point.topics.iter_mut();
         let mut topics = Vec::from_iter(topics.filter(|(name, _)| names.contains(*name)));
         let (mut revoked, mut revoking) = (Vec::new(), BTreeSet::new());
@@ -120,9 +122,13 @@ impl Cut {
             {
                 let starts = starts.filter(|(survey, _)| *survey >= saved.history.first_survey);
                 if let Some(offsets) = starts.and_then(|(_, offsets)| offsets.get(index)) {
-                    saved.start = saved.start.max(offsets.start.min(marks.end));
+                    let limit = held.get(&partition(name, index as i32));
+                    let limit = limit.map_or(marks.end, |limit| marks.end.min(*limit));
+                    saved.start = saved.start.max(offsets.start.min(limit));
                 }
+                let start = saved.first_offset();
                 let history = &mut saved.history;
+                history.ledger.forget_below(start);
                 if history.covers_ms.replace(self.time_ms).is_none() {
                     history.initial_bytes = history.bytes;
                 }
@@ -130,7 +136,7 @@ impl Cut {
                 mutate!(host.mutants(), Mutant::EndPointAtCopiedOffset => let end = history.cursor.end());
                 partitions.push(PartitionCut {
                     history: history.id,
-                    offsets: saved.first_offset()..end,
+                    offsets: start..end,
                     revoked: revoked.next().expect("each partition is a party"),
                 });
             }

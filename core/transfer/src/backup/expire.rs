@@ -13,14 +13,12 @@ use trialog_wire::batch;
 use super::catalog::{self, NO_BACKUP};
 use super::extents::Walk;
 use super::format::{Document, HistoryId, Index, Pack};
+use super::hold;
 use super::packs::{self, REST_SUFFIX, Runs};
-use super::point::{Needs, Point};
-use super::{hold, scrub};
+use super::point::{Needs, Point, TopicCut};
+use super::scrub::Inspection;
 use crate::io::{Error, Result, Store, Unusable};
 use crate::{Mutant, Run};
-
-/// An expiry reads the packs of the points that it deletes, and this much of the others.
-const INSPECTED_BYTES: u64 = 256 << 20;
 
 /// Whether an expiry changes the backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,7 +105,8 @@ fn choose_oldest(store: &mut dyn Store, points: &[u64], time_ms: i64) -> Result<
         oldest = cut_until(store, points, held)?.map_or(0, |point| point.number);
     }
     if oldest > points[0] {
-        let intact = last_intact(store, points, &newest, oldest)?;
+        let damaged = damaged_topics(store, points, oldest)?;
+        let intact = last_intact(store, points, &newest, &damaged)?;
         mutate!(store.mutants(), Mutant::ExpireLastGoodPoint => let intact = None);
         if let Some(intact) = intact.filter(|intact| *intact < oldest) {
             store.warn(&format!("point {intact} stays, because later points are damaged. `trialog backup run` repairs them"));
@@ -130,35 +129,69 @@ fn cut_until(store: &mut dyn Store, points: &[u64], number: u64) -> Result<Optio
     Ok(None)
 }
 
-/// The oldest among the last intact points of the topics that the newest cut cannot restore.
-/// `first_kept` is the oldest point that would stay by its age.
+/// The topics that an expiring point may restore, although the point `first_kept` cannot.
+///
+/// It skips the packs that the first point has too, because their damage spares none of the points
+/// between. So successive expiries read each pack once.
+fn damaged_topics(store: &mut dyn Store, points: &[u64], first_kept: u64) -> Result<Vec<String>> {
+    let Some(point) = cut_until(store, points, first_kept)? else {
+        return Ok(Vec::new());
+    };
+    let shared =
+        Point::read(store, points[0])?.map(|first| needs_of(cuts_of(&first).values().copied()));
+    let shared = shared.unwrap_or_default();
+    let is_new = |pack: &Pack| {
+        Pack::point_of(&pack.name).is_none_or(|number| number > points[0])
+            || pack.extents.iter().any(|extent| {
+                shared
+                    .get(&extent.history)
+                    .is_none_or(|offsets| extent.to > offsets.end)
+            })
+    };
+    let mut cuts = cuts_of(&point);
+    let damage = find_damage(store, &point, &needs_of(cuts.values().copied()), &is_new)?;
+    cuts.retain(|_, cut| {
+        cut.partitions
+            .iter()
+            .any(|cut| damage.contains_key(&cut.history))
+    });
+    Ok(cuts.into_keys().map(str::to_owned).collect())
+}
+
+fn cuts_of(point: &Point) -> BTreeMap<&str, &TopicCut> {
+    let topics = point.topics.iter();
+    topics
+        .filter_map(|(name, saved)| Some((name.as_str(), saved.cut.as_ref()?)))
+        .collect()
+}
+
+fn needs_of<'a>(cuts: impl Iterator<Item = &'a TopicCut>) -> Needs {
+    let partitions = cuts.flat_map(|cut| &cut.partitions);
+    let needs = partitions.map(|cut| (cut.history, cut.offsets.clone()));
+    needs.filter(|(_, offsets)| !offsets.is_empty()).collect()
+}
+
+/// The oldest among the last intact points of these topics, apart from deleted ones.
 fn last_intact(
     store: &mut dyn Store,
     points: &[u64],
     newest: &Point,
-    first_kept: u64,
+    topics: &[String],
 ) -> Result<Option<u64>> {
     let mut oldest = None;
+    let names = topics
+        .iter()
+        .filter(|name| newest.topics.contains_key(*name));
     // For each topic, the point to look at next.
-    let mut candidates = BTreeMap::from_iter(
-        newest
-            .topics
-            .keys()
-            .map(|name| (name.as_str(), newest.number)),
-    );
+    let mut candidates = BTreeMap::from_iter(names.map(|name| (name.as_str(), newest.number)));
     while let Some(number) = candidates.values().max().copied()
         && let Some(point) = cut_until(store, points, number)?
     {
         let due = candidates.extract_if(.., |_, candidate| *candidate >= point.number);
-        let due = Vec::from_iter(due.filter_map(|(name, _)| Some((name, point.topics.get(name)?))));
-        let cuts = Vec::from_iter(
-            due.iter()
-                .filter_map(|(name, saved)| Some((*name, saved.cut.as_ref()?))),
-        );
-        let partitions = cuts.iter().flat_map(|(_, cut)| &cut.partitions);
-        let needs = partitions.map(|cut| (cut.history, cut.offsets.clone()));
-        let needs = needs.filter(|(_, offsets)| !offsets.is_empty()).collect();
-        let damage = find_damage(store, &point, &needs, points[0], first_kept)?;
+        let all = cuts_of(&point);
+        let cuts = Vec::from_iter(due.filter_map(|(name, _)| Some((name, *all.get(name)?))));
+        let needs = needs_of(cuts.iter().map(|(_, cut)| *cut));
+        let damage = find_damage(store, &point, &needs, &|_| true)?;
         for (name, cut) in cuts {
             let mut next = None;
             for first in cut
@@ -218,18 +251,10 @@ fn find_damage(
     store: &mut dyn Store,
     point: &Point,
     needs: &Needs,
-    first: u64,
-    first_kept: u64,
+    is_read: &dyn Fn(&Pack) -> bool,
 ) -> Result<BTreeMap<HistoryId, FirstDamage>> {
-    // Damage in a pack of an expiring point spares only points that are about to be deleted.
-    // It reads the older packs last, because their damage concerns nearly all points.
-    let after = format!("{:012}", first + 1);
-    let reading = scrub::Reading {
-        after: &after,
-        through_point: first_kept,
-        budget: &|_| INSPECTED_BYTES,
-    };
-    let inspection = scrub::inspect(store, point, needs, &reading)?;
+    let mut inspection = Inspection::list(store, point, needs)?;
+    inspection.read(store, point, needs, is_read)?;
     let lost = inspection
         .lost_links
         .last()
@@ -249,10 +274,6 @@ fn find_damage(
                 .map(|extent| (extent.history, extent.from, number)),
         );
     }
-    let known = point
-        .partitions()
-        .filter(|(_, _, saved)| saved.history.is_damaged);
-    found.extend(known.map(|(_, _, saved)| (saved.history.id, i64::MAX, point.number)));
     found.sort_unstable();
     found.dedup_by_key(|(history, ..)| *history);
     Ok(found

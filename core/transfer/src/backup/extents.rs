@@ -68,6 +68,7 @@ pub struct Walk {
     /// So many of the first links are being read.
     prefetched: usize,
     needs: Needs,
+    point: u64,
     backup_id: String,
 }
 
@@ -77,6 +78,7 @@ impl Walk {
             links: catalog::chain(store, point)?.into(),
             prefetched: 0,
             needs,
+            point: point.number,
             backup_id: point.backup_id.clone(),
         })
     }
@@ -91,7 +93,12 @@ impl Walk {
             return Ok(None);
         };
         self.prefetched -= 1;
-        let index = catalog::index(store, number, &self.backup_id)?;
+        let index = catalog::read_despite_outage(
+            store,
+            self.point,
+            |store| catalog::index(store, number, &self.backup_id),
+            catalog::is_unreadable,
+        )?;
         Ok(Some((
             number,
             index.map(|index| needed(index.packs, &self.needs)),
@@ -253,15 +260,7 @@ impl Extents {
         pack: &Pack,
         chunks: &mut Vec<(TopicPartition, Chunk)>,
     ) -> Result<()> {
-        let mut runs = packs::load(store, pack)?;
-        // An outage of the store is no damage, even if it ends just now.
-        if runs
-            .iter()
-            .any(|run| matches!(run, Err(Unusable::Unreadable(_))))
-        {
-            catalog::require_readable(store, self.point)?;
-            runs = packs::load(store, pack)?;
-        }
+        let runs = packs::load_despite_outage(store, self.point, pack)?;
         let key = Pack::key(&pack.name);
         for (extent, run) in pack.extents.iter().zip(runs) {
             let requested = self

@@ -92,7 +92,7 @@ impl Histories {
             self.point.topics.insert(name.clone(), saved);
         }
         for name in previous.keys() {
-            self.end(host, name, "deleted, hidden or excluded");
+            self.end(host, name, "deleted or excluded");
             self.replaced.push((name.clone(), None));
         }
         let topics = &self.point.topics;
@@ -321,7 +321,17 @@ impl Histories {
                     host.warn(&format!("the backup of {partition} has a hole: {stop}"));
                 }
             }
-            (_, Role::Successor) => saved.successor = None,
+            (_, Role::Successor) => {
+                saved.successor = None;
+                // A single point waits for a repair only while that has a successor.
+                if saved.history.is_damaged {
+                    let restarts = self.restarts.entry(partition.clone()).or_default();
+                    *restarts += 1;
+                    if *restarts <= RESTARTS_MAX {
+                        self.start_successors(host.now_ms(), i64::MAX);
+                    }
+                }
+            }
             (
                 Stop::Truncated { .. } | Stop::Compacted { .. } | Stop::Unverified { .. },
                 Role::Current,

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use trialog_wire::Parts;
 use trialog_wire::batch::crc32c;
 
+use super::catalog;
 use super::format::{
     Document, ENTIRE, Extent, HistoryId, Index, OBJECT_BYTES_MAX, Pack, split_line,
 };
@@ -68,6 +69,20 @@ pub fn load(store: &mut dyn Store, pack: &Pack) -> Result<Vec<Found<Run>>> {
         }
     }
     Ok(runs)
+}
+
+/// As [`load`], for a reader of `point` that must not take an outage for damage.
+pub fn load_despite_outage(
+    store: &mut dyn Store,
+    point: u64,
+    pack: &Pack,
+) -> Result<Vec<Found<Run>>> {
+    catalog::read_despite_outage(
+        store,
+        point,
+        |store| load(store, pack),
+        |runs| runs.iter().any(catalog::is_unreadable),
+    )
 }
 
 /// The intact extents of a rest.

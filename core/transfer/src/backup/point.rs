@@ -20,6 +20,8 @@ use crate::topic::Topic;
 
 /// For each history, the offsets that must stay readable.
 pub type Needs = BTreeMap<HistoryId, Range<i64>>;
+/// The log starts of each topic's partitions.
+pub type Starts = BTreeMap<String, Vec<i64>>;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Point {
@@ -38,6 +40,9 @@ pub struct Point {
     /// The newest group offsets that are safe with every topic, and when they were read.
     pub groups: Groups,
     pub groups_ms: Option<i64>,
+    /// The log starts that were read with them. It is safe to raise those offsets so far.
+    #[serde(default)]
+    pub groups_starts: Starts,
     pub access: Access,
     /// The newest of the topics whose records only earlier points have, oldest first.
     pub ended: Vec<Ended>,
@@ -86,7 +91,7 @@ pub struct SavedTopic {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SavedPartition {
-    /// The source's log start. Within a history, it never falls.
+    /// The source's log start, or less while a topic lags. Within a history, it never falls.
     pub start: i64,
     pub history: History,
     /// A new copy of the partition, which replaces `history` once it has caught up.
@@ -164,6 +169,9 @@ pub struct Link(pub u64, pub u8);
 pub struct ClockStep {
     pub point: u64,
     pub previous_ms: i64,
+    /// That time came from a clock that had jumped ahead.
+    #[serde(default)]
+    pub was_ahead: bool,
 }
 
 /// The pack that a scrub has read last, and when.
@@ -303,14 +311,32 @@ impl Point {
             {
                 for history in [history].into_iter().chain(successor) {
                     let cursor = &mut history.cursor;
-                    history.ledger =
-                        Ledger::of_version_1(std::mem::take(&mut cursor.open_transactions));
+                    let open = std::mem::take(&mut cursor.open_transactions);
+                    history.ledger = Ledger::of_version_1(open, cursor.end());
                     if history.bytes > 0 {
                         cursor.resume_exposure(history.started_ms, history.covers_ms);
                     }
                 }
             }
         }
+    }
+}
+
+impl Reading {
+    pub fn starts(&self) -> Starts {
+        let topics = self.offsets.iter().map(|(name, partitions)| {
+            let starts = partitions.iter().map(|offsets| offsets.start);
+            (name.clone(), starts.collect())
+        });
+        topics.collect()
+    }
+}
+
+impl Split {
+    /// The topics of its partitions.
+    pub(super) fn topics(&self) -> impl Iterator<Item = &str> {
+        let partitions = self.partitions.iter();
+        partitions.filter_map(|partition| Some(partition.rsplit_once('-')?.0))
     }
 }
 
@@ -339,4 +365,11 @@ impl SavedPartition {
     pub fn first_offset(&self) -> i64 {
         self.start.max(self.history.start)
     }
+}
+
+/// The log start of a partition, or 0 if it is unknown.
+pub fn start_of(starts: &Starts, partition: &TopicPartition) -> i64 {
+    let starts = starts.get(partition.topic.as_str());
+    let start = starts.and_then(|starts| starts.get(partition.index as usize));
+    start.copied().unwrap_or(0)
 }

@@ -5,15 +5,18 @@
 //! would abort the output, and the group would skip its input. So offsets are safe with a cut only
 //! if it has the markers of all transactions that began below the ends read after them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_base::mutate;
 
 use super::cuts::Cut;
-use super::point::{Point, Reading, SavedTopic};
+use super::point::{Point, Reading, SavedTopic, start_of};
 use crate::Mutant;
-use crate::groups::{Groups, MARKER_DELAY_MAX_MS};
-use crate::io::Mutants;
+use crate::groups::{Group, Groups, MARKER_DELAY_MAX_MS};
+use crate::io::{Error, Mutants, Offsets};
+
+/// The backup keeps deleted input for a topic that lags by less. A restore then names what is gone.
+const INPUT_HOLD_MAX_MS: u64 = 24 * 3_600_000;
 
 /// The group offsets that are not yet safe with every topic, oldest first.
 pub struct Readings {
@@ -50,11 +53,75 @@ impl Readings {
 
     /// The ids of all groups that the backup has.
     pub fn ids(&self, point: &Point) -> BTreeSet<String> {
-        let newest = self
-            .open
+        self.last_groups(point).keys().cloned().collect()
+    }
+
+    /// Adds the last known offsets in the topics that deny access, which the source omits.
+    pub fn add_hidden(
+        &self,
+        point: &Point,
+        problems: &BTreeMap<String, Error>,
+        groups: &mut Groups,
+    ) {
+        let is_denied = |topic: &str| problems.get(topic).is_some_and(|error| !error.is_retriable);
+        for (id, last) in self.last_groups(point) {
+            let listed = groups.get(id).map(Group::by_partition).unwrap_or_default();
+            let hidden = last.commits.iter().filter(|commit| {
+                is_denied(&commit.topic) && !listed.contains_key(&commit.topic_partition())
+            });
+            let hidden = Vec::from_iter(hidden.cloned());
+            if !hidden.is_empty() {
+                let group = groups.entry(id.clone()).or_insert_with(|| Group {
+                    kind: last.kind,
+                    commits: Vec::new(),
+                    properties: last.properties.clone(),
+                });
+                group.commits.extend(hidden);
+            }
+        }
+    }
+
+    /// The highest log starts that the topics `names` may get with `cut`, if another topic lags.
+    ///
+    /// A restore with that topic takes the point's older group offsets, so it needs their input
+    /// even if the source has deleted it. A group without such an offset begins at the log start.
+    pub fn held_starts(&self, point: &Point, names: &BTreeSet<String>, cut: &Cut) -> Offsets {
+        let mut starts = Offsets::new();
+        let newest = self.newest(cut.survey).map_or(0, |reading| reading.survey);
+        let mut others = point
+            .topics
+            .iter()
+            .filter(|(name, _)| !names.contains(*name));
+        let is_held = others.any(|(_, saved)| {
+            let lag_ms = saved
+                .cut
+                .as_ref()
+                .map(|own| own.covers_ms.abs_diff(cut.time_ms));
+            saved.groups_survey < newest && lag_ms.is_some_and(|ms| ms < INPUT_HOLD_MAX_MS)
+        });
+        if !is_held {
+            return starts;
+        }
+        for (id, group) in point.groups.iter().chain(self.last_groups(point)) {
+            let older = point
+                .groups
+                .get(id)
+                .map(Group::by_partition)
+                .unwrap_or_default();
+            for partition in group.by_partition().into_keys() {
+                let offset = older.get(&partition).map_or(0, |commit| commit.offset);
+                let offset = offset.max(start_of(&point.groups_starts, &partition));
+                let start = starts.entry(partition).or_insert(offset);
+                *start = offset.min(*start);
+            }
+        }
+        starts
+    }
+
+    fn last_groups<'a>(&'a self, point: &'a Point) -> &'a Groups {
+        self.open
             .last()
-            .map_or(&point.groups, |reading| &reading.groups);
-        newest.keys().cloned().collect()
+            .map_or(&point.groups, |reading| &reading.groups)
     }
 
     /// The newest one from before the offsets of this survey.
@@ -90,7 +157,9 @@ impl Readings {
             );
             let is_any_held = held.contains(&true);
             for ((name, saved), is_held) in topics.iter_mut().zip(held) {
-                let is_safe = !(is_held || (is_any_held && revoking.contains(*name)));
+                let lacks_output = is_any_held && revoking.contains(*name);
+                mutate!(mutants, Mutant::IgnoreRevokedCommit => let lacks_output = false);
+                let is_safe = !(is_held || lacks_output);
                 mutate!(mutants, Mutant::SaveUnsafeGroupOffsets => let is_safe = true);
                 if is_safe {
                     saved.groups_survey = saved.groups_survey.max(reading.survey);
@@ -107,6 +176,7 @@ impl Readings {
             .open
             .partition_point(|reading| Some(reading.survey) <= safe);
         if let Some(reading) = self.open.drain(..count).next_back() {
+            point.groups_starts = reading.starts();
             point.groups = reading.groups;
             point.groups_ms = Some(reading.time_ms);
         }
@@ -128,6 +198,7 @@ impl Readings {
         for reading in self.open.iter_mut().chain(&mut point.newer_groups) {
             reading.offsets.remove(topic);
         }
+        point.groups_starts.remove(topic);
     }
 }
 

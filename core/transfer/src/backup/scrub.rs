@@ -62,7 +62,16 @@ pub struct Inspection {
     pub gaps: BTreeMap<HistoryId, i64>,
     pub lost_links: Vec<u64>,
     unused_links: BTreeSet<u64>,
-    last_read: String,
+    /// The needed bytes of each pack that exists.
+    sizes: BTreeMap<String, u64>,
+}
+
+impl Findings {
+    /// Whether any partition must be copied again.
+    #[must_use]
+    pub fn has_damage(&self) -> bool {
+        !self.damaged.is_empty()
+    }
 }
 
 impl Scrub {
@@ -75,16 +84,17 @@ impl Scrub {
             .time_ms
             .map_or(0, |ms| now_ms.saturating_sub(ms));
         let share = elapsed_ms.clamp(0, self.interval_ms) as u128;
-        let budget = |total: u64| {
-            let bytes = u128::from(total) * share / self.interval_ms.max(1) as u128;
-            self.bytes_min.max(bytes as u64)
-        };
-        let reading = Reading {
-            after: &self.previous.pack,
-            through_point: 0,
-            budget: &budget,
-        };
-        let inspection = inspect(store, &point, &point.needs(), &reading)?;
+        let needs = point.needs();
+        let mut inspection = Inspection::list(store, &point, &needs)?;
+        let total = u128::from(inspection.sizes.values().sum::<u64>());
+        let bytes = total * share / self.interval_ms.max(1) as u128;
+        let mut chosen =
+            inspection.packs_after(&self.previous.pack, self.bytes_min.max(bytes as u64));
+        let last_read = chosen.last().cloned().unwrap_or_default();
+        chosen.sort_unstable();
+        inspection.read(store, &point, &needs, &|pack| {
+            chosen.binary_search(&pack.name).is_ok()
+        })?;
         let (mut damaged, mut unused_links) = (
             BTreeSet::from_iter(inspection.gaps.into_keys()),
             inspection.unused_links,
@@ -101,7 +111,7 @@ impl Scrub {
             damaged.extend(repair(io, &point, &pack)?);
         }
         let scrubbed = Scrubbed {
-            pack: inspection.last_read,
+            pack: last_read,
             time_ms: Some(now_ms),
         };
         Ok(Findings {
@@ -112,86 +122,83 @@ impl Scrub {
     }
 }
 
-/// The packs that an inspection reads: those that follow the name `after`, and then the first ones.
-pub struct Reading<'a> {
-    pub after: &'a str,
-    /// The packs that follow `after` are all read up to this point's, whatever the budget.
-    pub through_point: u64,
-    /// Returns the bytes of the others to read, given the total size.
-    pub budget: &'a dyn Fn(u64) -> u64,
-}
-
-/// Checks that all needed extents have an object, and reads some of those.
-pub fn inspect(
-    store: &mut dyn Store,
-    point: &Point,
-    needs: &Needs,
-    reading: &Reading<'_>,
-) -> Result<Inspection> {
-    let Reading { after, budget, .. } = *reading;
-    let stored = store.list(Pack::FOLDER)?;
-    let exists = |name: &String| stored.binary_search(name).is_ok();
-    let mut inspection = Inspection::default();
-    let (mut unread, mut sizes) = (needs.clone(), BTreeMap::new());
-    let mut walk = Walk::new(store, point, needs.clone())?;
-    while let Some((number, packs)) = walk.read(store)? {
-        let Ok(packs) = packs else {
-            inspection.lost_links.push(number);
-            continue;
-        };
-        inspection
-            .unused_links
-            .extend(packs.is_empty().then_some(number));
-        for mut pack in packs {
-            for extent in &pack.extents {
-                let offsets = unread.get_mut(&extent.history).expect("it is needed");
-                if extent.from > offsets.start {
-                    inspection
-                        .gaps
-                        .entry(extent.history)
-                        .or_insert(offsets.start);
+impl Inspection {
+    /// Checks that all needed extents have an object.
+    pub fn list(store: &mut dyn Store, point: &Point, needs: &Needs) -> Result<Inspection> {
+        let stored = store.list(Pack::FOLDER)?;
+        let exists = |name: &String| stored.binary_search(name).is_ok();
+        let mut inspection = Inspection::default();
+        let mut unread = needs.clone();
+        let mut walk = Walk::new(store, point, needs.clone())?;
+        while let Some((number, packs)) = walk.read(store)? {
+            let Ok(packs) = packs else {
+                inspection.lost_links.push(number);
+                continue;
+            };
+            inspection
+                .unused_links
+                .extend(packs.is_empty().then_some(number));
+            for mut pack in packs {
+                for extent in &pack.extents {
+                    let offsets = unread.get_mut(&extent.history).expect("it is needed");
+                    if extent.from > offsets.start {
+                        inspection
+                            .gaps
+                            .entry(extent.history)
+                            .or_insert(offsets.start);
+                    }
+                    offsets.start = extent.to;
                 }
-                offsets.start = extent.to;
-            }
-            pack.extents.retain(|extent| extent.len > 0);
-            if exists(&pack.name) || exists(&(pack.name.clone() + REST_SUFFIX)) {
-                sizes.insert(pack.name.clone(), pack.listed_bytes().max(OBJECT_BYTES_MIN));
-            } else if !pack.extents.is_empty() {
-                inspection.packs.push((pack, Unusable::Missing));
+                pack.extents.retain(|extent| extent.len > 0);
+                if exists(&pack.name) || exists(&(pack.name.clone() + REST_SUFFIX)) {
+                    let bytes = pack.listed_bytes().max(OBJECT_BYTES_MIN);
+                    inspection.sizes.insert(pack.name, bytes);
+                } else if !pack.extents.is_empty() {
+                    inspection.packs.push((pack, Unusable::Missing));
+                }
             }
         }
-    }
-    for (history, offsets) in unread.iter().filter(|(_, offsets)| !offsets.is_empty()) {
-        inspection.gaps.entry(*history).or_insert(offsets.start);
+        for (history, offsets) in unread.iter().filter(|(_, offsets)| !offsets.is_empty()) {
+            inspection.gaps.entry(*history).or_insert(offsets.start);
+        }
+        Ok(inspection)
     }
 
-    let (mut budget, mut chosen) = (budget(sizes.values().sum()), BTreeSet::new());
-    let (earlier, later): (Vec<_>, Vec<_>) =
-        sizes.iter().partition(|(name, _)| name.as_str() <= after);
-    for (name, bytes) in later.into_iter().chain(earlier) {
-        let is_required = name.as_str() > after
-            && Pack::point_of(name).is_some_and(|number| number <= reading.through_point);
-        if !is_required {
+    /// Also reads the chosen ones among the packs that exist.
+    pub fn read(
+        &mut self,
+        store: &mut dyn Store,
+        point: &Point,
+        needs: &Needs,
+        is_chosen: &dyn Fn(&Pack) -> bool,
+    ) -> Result<()> {
+        let mut walk = Walk::new(store, point, needs.clone())?;
+        while let Some((_, packs)) = walk.read(store)? {
+            for pack in packs.into_iter().flatten() {
+                if self.sizes.contains_key(&pack.name) && is_chosen(&pack) {
+                    self.packs.extend(damaged_part(store, point, pack)?);
+                }
+            }
+        }
+        catalog::require_readable(store, point.number)
+    }
+
+    /// The packs that follow the name `after`, and then the first ones, up to `budget` bytes.
+    fn packs_after(&self, after: &str, mut budget: u64) -> Vec<String> {
+        let (earlier, later): (Vec<_>, Vec<_>) = self
+            .sizes
+            .iter()
+            .partition(|(name, _)| name.as_str() <= after);
+        let mut chosen = Vec::new();
+        for (name, bytes) in later.into_iter().chain(earlier) {
             if budget == 0 {
                 break;
             }
             budget = budget.saturating_sub(*bytes);
+            chosen.push(name.clone());
         }
-        inspection.last_read.clone_from(name);
-        chosen.insert(name);
+        chosen
     }
-    let mut walk = Walk::new(store, point, needs.clone())?;
-    while let Some((_, packs)) = walk.read(store)? {
-        for pack in packs
-            .into_iter()
-            .flatten()
-            .filter(|pack| chosen.contains(&pack.name))
-        {
-            inspection.packs.extend(damaged_part(store, point, pack)?);
-        }
-    }
-    catalog::require_readable(store, point.number)?;
-    Ok(inspection)
 }
 
 fn damaged_part(
@@ -199,7 +206,7 @@ fn damaged_part(
     point: &Point,
     mut pack: Pack,
 ) -> Result<Option<(Pack, Unusable)>> {
-    let runs = packs::load(store, &pack)?;
+    let runs = packs::load_despite_outage(store, point.number, &pack)?;
     let Some(why) = runs.iter().find_map(|run| run.clone().err()) else {
         return Ok(None);
     };
@@ -245,7 +252,8 @@ fn repair(io: &mut dyn Repairer, point: &Point, pack: &Pack) -> Result<Vec<Histo
         return Ok(damaged);
     }
     let store = io.store();
-    match packs::read_rest(store, &pack.name)? {
+    let read = |store: &mut dyn Store| packs::read_rest(store, &pack.name);
+    match catalog::read_despite_outage(store, point.number, read, catalog::is_unreadable)? {
         Ok(intact) => repaired = intact.into_iter().chain(repaired).collect(),
         Err(Unusable::Missing | Unusable::Damaged(_)) => {}
         // It may return from an archive, with extents that the source has deleted.

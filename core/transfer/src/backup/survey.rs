@@ -16,8 +16,8 @@ const METADATA_BYTES_MAX: usize = 64 << 20;
 
 /// The cluster that a backup copies, reduced to its selected topics and groups.
 pub trait Source: Host {
-    /// The topics with their properties.
-    fn listing(&mut self) -> Result<Listing>;
+    /// The topics with their properties. A `known` one that an ACL hides is among the problems.
+    fn listing(&mut self, known: &BTreeSet<String>) -> Result<Listing>;
     /// The id and the number of partitions of each topic.
     fn shapes(&mut self) -> Result<BTreeMap<String, (String, i32)>>;
     /// The offsets of the listed groups, and of the `known` ones: a source may omit idle groups.
@@ -40,6 +40,8 @@ pub enum Bound {
 /// A survey that the writer wants. It may run on another thread.
 pub struct SurveyRequest {
     pub(super) number: u64,
+    /// The topics that the backup has.
+    pub(super) topics: BTreeSet<String>,
     /// The groups that the backup has. `None` if it needs only a cut.
     pub(super) groups: Option<BTreeSet<String>>,
 }
@@ -69,7 +71,7 @@ impl SurveyRequest {
     /// Fails only if the source does not list its topics.
     pub fn run(self, source: &mut dyn Source) -> Result<Survey> {
         let time_ms = source.now_ms();
-        let listing = source.listing()?;
+        let listing = source.listing(&self.topics)?;
         // The offsets come first: every output of the records below them is then below the ends.
         let mut groups = self.groups.map(|known| source.groups(&known));
         if let Some(Ok(groups)) = &mut groups {

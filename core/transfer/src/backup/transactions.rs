@@ -46,6 +46,9 @@ struct Span {
     producer: i64,
     epoch: i16,
     first: i64,
+    /// None of its records is at this offset or later.
+    #[serde(default)]
+    end: Option<i64>,
     marker: Option<i64>,
     /// Its marker has a higher epoch, so no other transaction has its own.
     is_unique: bool,
@@ -72,6 +75,7 @@ impl Span {
             producer,
             epoch,
             first,
+            end: None,
             marker: None,
             is_unique: false,
             is_suspect: false,
@@ -89,11 +93,13 @@ impl Span {
 }
 
 impl Ledger {
-    pub fn of_version_1(open: BTreeMap<i64, i64>) -> Ledger {
+    /// Of a copy that ends at `end`.
+    pub fn of_version_1(open: BTreeMap<i64, i64>, end: i64) -> Ledger {
         let spans = open.into_iter().map(|(producer, first)| {
             (
                 producer,
                 Span {
+                    end: Some(end),
                     is_suspect: true,
                     ..Span::new(producer, -1, first)
                 },
@@ -124,11 +130,19 @@ impl Ledger {
             && header.count > 0
             && producer >= 0
         {
-            self.open
+            let span = self
+                .open
                 .entry(producer)
-                .or_insert(Span::new(producer, epoch, offset))
-                .epoch = epoch;
+                .or_insert(Span::new(producer, epoch, offset));
+            span.epoch = epoch;
+            span.end = Some(header.next_offset().0);
         }
+    }
+
+    /// Forgets the open transactions without a record from `start` on. KIP-664: one may hang for ever.
+    pub fn forget_below(&mut self, start: i64) {
+        self.open
+            .retain(|_, span| span.end.is_none_or(|end| end > start));
     }
 
     /// The source has deleted all that the copy has, and perhaps markers after it.

@@ -15,7 +15,7 @@ use super::format::{Document, Index};
 use super::histories::{Histories, Role};
 use super::merge;
 use super::packer::{Packer, Sizes};
-use super::point::{ClockStep, Link, Point, Reading, SavedTopic, Shared};
+use super::point::{Link, Point, Reading, SavedTopic, Shared};
 use super::readings::{self, Readings};
 use super::scrub::{Findings, Scrub};
 use super::survey::{Survey, SurveyRequest};
@@ -142,6 +142,7 @@ impl Writer {
         point.surveys += 1;
         Some(SurveyRequest {
             number: point.surveys,
+            topics: point.topics.keys().cloned().collect(),
             groups: is_full.then(|| self.readings.ids(point)),
         })
     }
@@ -335,7 +336,9 @@ impl Writer {
             return;
         };
         let access = access.map(|access| self.histories.point.access = access);
-        let groups = groups.map(|groups| {
+        let groups = groups.map(|mut groups| {
+            self.readings
+                .add_hidden(&self.histories.point, &self.surveys.problems, &mut groups);
             let offsets = survey.marks.iter().map(|(name, marks)| {
                 (
                     name.clone(),
@@ -502,7 +505,7 @@ impl Writer {
                 .values()
                 .map(|saved| saved.groups_survey),
         );
-        let mut splits = Vec::new();
+        let (mut splits, mut moved) = (Vec::new(), BTreeSet::new());
         for (older, cut) in self.cuts[..=index].iter().enumerate().rev() {
             let topics = self.histories.point.topics.iter();
             let reached = topics.filter(|(name, saved)| {
@@ -517,8 +520,17 @@ impl Writer {
                 &names,
                 older == index,
             ));
+            moved.extend(names);
         }
         let (point, cut) = (&mut self.histories.point, &self.cuts[index]);
+        // A topic that keeps its cut also keeps what that cut splits.
+        let is_kept = |name: &str| point.topics.contains_key(name) && !moved.contains(name);
+        for split in point.last_cut.iter().flat_map(|shared| &shared.splits) {
+            if split.topics().any(is_kept) && !splits.contains(split) {
+                mutate!(host.mutants(), Mutant::ForgetSplitOfLaggingTopic => continue);
+                splits.push(split.clone());
+            }
+        }
         let mut is_complete = self.surveys.omission.is_none();
         let mut settled = cut.survey;
         for ((name, saved), earlier) in point.topics.iter_mut().zip(earlier) {
@@ -590,7 +602,7 @@ impl Writer {
         let packs = self.packer.flush(store)?;
         store.finish_puts()?;
         merge::extend_chain(store, &mut self.packer, point, packs)?;
-        set_time(point, store);
+        set_time(point, store)?;
         commit(store, point)?;
         let summary = Summary::of(point);
         point.index.packs = Vec::new();
@@ -606,21 +618,21 @@ fn is_newer(cut: &Cut, saved: &SavedTopic) -> bool {
 }
 
 /// A search by time needs the points in order, or must know where they are not.
-fn set_time(point: &mut Point, host: &mut dyn Host) {
-    let (now_ms, previous_ms) = (host.now_ms(), point.written_ms);
+fn set_time(point: &mut Point, store: &mut dyn Store) -> Result<()> {
+    let (now_ms, previous_ms) = (store.now_ms(), point.written_ms);
     let is_step = previous_ms.saturating_sub(now_ms) >= CLOCK_STEP_MIN_MS;
-    mutate!(host.mutants(), Mutant::KeepFutureTime => let is_step = false);
+    mutate!(store.mutants(), Mutant::KeepFutureTime => let is_step = false);
     if is_step {
+        let numbers = Point::numbers(store)?;
+        let step = catalog::clock_step(store, &numbers, point, now_ms)?;
         let steps = &mut point.clock_steps;
         steps.drain(..steps.len().saturating_sub(CLOCK_STEPS_MAX - 1));
-        steps.push(ClockStep {
-            point: point.number,
-            previous_ms,
-        });
+        steps.push(step);
         point.written_ms = now_ms;
     } else {
         point.written_ms = now_ms.max(previous_ms);
     }
+    Ok(())
 }
 
 /// Writes a point, unless another process has written it, and then its index.

@@ -4,15 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use serde::Serialize;
+use trialog_base::mutate;
 use trialog_base::rng::keyed;
 
-use crate::backup::point::{PartitionCut, Point, TopicCut};
+use crate::backup::point::{PartitionCut, Point, Starts, TopicCut, start_of};
 use crate::backup::{Access, Choice, Summary, catalog};
-use crate::groups::{Commit, Group, Groups};
+use crate::groups::{Commit, Group, Groups, SkippedInput};
 use crate::import::{Import, Imports, RESTORE_PREFIX};
 use crate::io::{Error, Result, Store, TopicPartition};
 use crate::topic::Listing;
-use crate::{Blueprint, Placement, Purpose, Selection};
+use crate::{Blueprint, Mutant, Placement, Purpose, Selection};
 
 /// A topic that ended this recently is probably the reason for the restore.
 const RECENT_MS: i64 = 24 * 3_600_000;
@@ -78,6 +79,8 @@ pub struct Plan {
     pub groups: Vec<String>,
     /// When those offsets were read, in ms since the epoch.
     pub groups_ms: Option<i64>,
+    /// The input that the point lacks, although it may also lack the output.
+    pub skipped_input: Vec<SkippedInput>,
     /// The ACLs and quotas to create, and the users that the operator must create.
     #[serde(flatten)]
     pub access: Access,
@@ -149,6 +152,7 @@ impl Plan {
             skipped: Vec::new(),
             groups: Vec::new(),
             groups_ms: None,
+            skipped_input: Vec::new(),
             access: if has_access {
                 point.access.clone()
             } else {
@@ -163,10 +167,6 @@ impl Plan {
                 .remove(&from)
                 .ok_or_else(|| missing(&plan.point, &from))?;
             plan.add_topic(store, imports, cluster, name, from, cut)?;
-        }
-        // Only a point of format 1 has a cut without a survey.
-        if (plan.point.last_cut.as_ref()).is_some_and(|cut| cut.survey == 0) {
-            store.warn("release 0.6.0 wrote this point. Its partitions end at different times, so any transaction near its end may be split");
         }
         plan.choose_groups(store)?;
         Ok(plan)
@@ -202,11 +202,7 @@ impl Plan {
     /// The offsets that a planned group gets in the planned topics.
     #[must_use]
     pub fn group(&self, id: &str) -> Group {
-        let by_origin = BTreeMap::from_iter(
-            self.topics
-                .iter()
-                .map(|(name, planned)| (&planned.from, (name, planned))),
-        );
+        let by_origin = by_origin(&self.topics);
         let saved = &self.offsets[id];
         let commits = saved.commits.iter().filter_map(|commit| {
             let (name, planned) = by_origin.get(&commit.topic)?;
@@ -312,17 +308,26 @@ impl Plan {
         let (point, options) = (&mut self.point, &self.options);
         self.offsets = std::mem::take(&mut point.groups);
         self.groups_ms = point.groups_ms;
+        let mut safe_starts = std::mem::take(&mut point.groups_starts);
+        let mut caveat = None;
         if let Some(newer) = point.newer_groups.take() {
             // An earlier run may have restored a skipped topic, with the output that it lacks.
-            let mut names = restored.iter().copied().chain(&self.skipped);
-            let lagging = names.find(|name| {
-                let saved = point.topics.get(*name);
-                saved.is_some_and(|saved| saved.groups_survey < newer.survey)
+            let skipped = &self.skipped[..];
+            mutate!(store.mutants(), Mutant::IgnoreLagOfSkippedTopic => let skipped = &skipped[..0]);
+            let lagging = point.topics.iter().filter(|(_, saved)| {
+                options.group_offsets == GroupOffsets::Safe && saved.groups_survey < newer.survey
             });
-            if let Some(name) = lagging.filter(|_| options.group_offsets == GroupOffsets::Safe) {
-                store.warn(&format!("the group offsets are from before the lag of topic {name}, and newer groups begin at the log start. --latest-offsets takes newer ones, with which a group can skip input whose output that topic lacks"));
+            let (own, others): (Vec<_>, Vec<_>) = lagging
+                .map(|(name, _)| name)
+                .partition(|name| restored.contains(name) || skipped.contains(name));
+            if let Some(name) = own.first() {
+                caveat = Some(format!(
+                    "the group offsets are from before the lag of topic {name}, and newer groups begin at the log start. --latest-offsets takes newer ones, with which a group can skip input whose output that topic lacks"
+                ));
                 add_starts(&mut self.offsets, newer.groups);
             } else {
+                caveat = others.first().map(|name| format!("the group offsets are newer than topic {name}, which lags and is not restored. If you restore it separately, a group can skip input whose output it lacks"));
+                safe_starts = newer.starts();
                 self.offsets = newer.groups;
                 self.groups_ms = Some(newer.time_ms);
             }
@@ -335,6 +340,9 @@ impl Plan {
                     .any(|commit| restored.contains(&commit.topic))
         });
         self.groups = self.offsets.keys().cloned().collect();
+        if let Some(caveat) = caveat.filter(|_| !self.groups.is_empty()) {
+            store.warn(&caveat);
+        }
         if options.group_offsets == GroupOffsets::Only && self.groups.is_empty() {
             return Err(Error::fatal(format_args!(
                 "point {} has no offsets of the selected groups in topics that exist here",
@@ -348,8 +356,43 @@ impl Plan {
             }
             store.warn(message);
         }
+        if options.group_offsets != GroupOffsets::Only {
+            self.find_skipped_input(&safe_starts);
+        }
         Ok(())
     }
+
+    /// Finds the offsets that [`Plan::group`] raises beyond the log starts that were read with them.
+    fn find_skipped_input(&mut self, safe_starts: &Starts) {
+        let by_origin = by_origin(&self.topics);
+        for (id, group) in &self.offsets {
+            let skipped = group.commits.iter().filter_map(|commit| {
+                let (name, planned) = by_origin.get(&commit.topic)?;
+                let index = usize::try_from(commit.partition).ok()?;
+                let first = commit
+                    .offset
+                    .max(start_of(safe_starts, &commit.topic_partition()));
+                let offsets = first..planned.offsets.get(index)?.start;
+                (!offsets.is_empty()).then(|| SkippedInput {
+                    group: id.clone(),
+                    topic: (*name).clone(),
+                    partition: commit.partition,
+                    offsets,
+                })
+            });
+            self.skipped_input.extend(skipped);
+        }
+    }
+}
+
+/// The planned topics with their new names, by their names in the backup.
+fn by_origin(
+    topics: &BTreeMap<String, PlannedTopic>,
+) -> BTreeMap<&String, (&String, &PlannedTopic)> {
+    let topics = topics.iter();
+    topics
+        .map(|(name, planned)| (&planned.from, (name, planned)))
+        .collect()
 }
 
 /// Adds the commits that only `newer` has, at offset 0. Without one, a group may start at the end.

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use serde_json::{Value, json};
 use trialog_core::wire::ErrorCode;
+use trialog_tests::broker::Broker;
 use trialog_tests::transactional::Transactional;
 use trialog_tests::wait::until_some;
 
@@ -137,7 +138,9 @@ fn only_an_offline_or_forbidden_topic_lags() {
         Some(0),
         "the lagging topics may lack its outputs"
     );
-    backup.restore(&target, "--topic healthy --as alone");
+    let mut alone = backup.spawn_restore(&target, "--topic healthy --as alone");
+    assert_eq!(alone.wait(), 0);
+    assert!(alone.stderr().contains("newer than topic forbidden"));
     assert_eq!(target.committed("g", "alone"), Some(3));
 
     node.append("healthy", 4..5);
@@ -150,4 +153,51 @@ fn only_an_offline_or_forbidden_topic_lags() {
     });
     proxy.set(Quirks::default());
     service.await_point();
+}
+
+#[test]
+fn a_hidden_topic_lags_and_its_group_keeps_the_input_that_the_source_deletes() {
+    let node = start_node_with(&[AUTHORIZER[0], ("allow.everyone.if.no.acl.found", "true")]);
+    let backup = Backup::temporary();
+    for topic in ["input", "output"] {
+        node.create_numbered(topic, 5);
+        node.commit("g", topic, 1);
+    }
+    backup.run_once(&node);
+    node.commit("g", "input", 4);
+    node.cli().text("topic delete-records input --before 4");
+    node.cli()
+        .text("acl add --principal other --topic output --operation read");
+    let point = result(backup.spawn_once(&node), 1);
+    assert!(
+        point["lagging"]["output"]["cause"]
+            .to_string()
+            .contains("ACLs"),
+        "{point}"
+    );
+
+    let target = start_node();
+    let offsets = |node: &Broker| ["input", "output"].map(|topic| node.committed("g", topic));
+    backup.restore(&target, "--topic output");
+    backup.restore(&target, "--no-access --skip-existing");
+    target.assert_numbered("input", 1..5);
+    assert_eq!(offsets(&target), [Some(1), Some(1)]);
+    let latest = start_node();
+    backup.restore(&latest, "--no-access --latest-offsets");
+    assert_eq!(offsets(&latest), [Some(4), Some(1)]);
+
+    // The source deletes this input before the backup can copy it.
+    node.append("input", 5..8);
+    node.cli().text("topic delete-records input --before 7");
+    result(backup.spawn_once(&node), 1);
+    target.cli().text("topic delete input output");
+    let mut restore = backup.spawn_restore(&target, "--no-access");
+    assert_eq!(restore.wait(), 0);
+    assert!(
+        restore
+            .stderr()
+            .contains("group g skips offsets 1 to 6 of input-0"),
+        "{}",
+        restore.stderr()
+    );
 }

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::process::Command;
 
 use trialog_tests::broker::{previous_release, root, run};
+use trialog_tests::cli::trialog;
 use trialog_tests::wait::TIMEOUT;
 
 use super::harness::{AUTHORIZER, Backup, Topics, sample, start_node, start_node_with};
@@ -37,7 +38,14 @@ fn a_backup_of_the_previous_release_continues() {
         TIMEOUT,
     );
     node.append("t", 2..4);
-    assert_eq!(backup.run_once(&node)["point"], 2);
+    let location = backup.path("").display().to_string();
+    let verdict = trialog(&["backup", "verify", &location]).stdout;
+    assert!(verdict.contains("may be split"), "{verdict}");
+    let point = backup.run_once(&node);
+    assert!(
+        point["point"] == 2 && point["unknown_splits"] == false,
+        "{point}"
+    );
     assert_eq!(backup.occurrences("<record "), 4);
     backup.expire();
     backup.restore(&node, "--topic t --as restored");
@@ -69,7 +77,7 @@ fn check_restore(version: u8) {
     }
 
     let target = start_node_with(&AUTHORIZER);
-    backup.json("backup verify");
+    assert_eq!(backup.json("backup verify")["unknown_splits"], version == 1);
     backup.restore(&target, "--yes");
     assert_eq!(sample::describe(&target), expected);
     assert_eq!(target.cli().json("acl list")[0]["principal"], "User:alice");

@@ -109,7 +109,7 @@ impl Host for Generator<'_> {
 }
 
 impl Source for Generator<'_> {
-    fn listing(&mut self) -> Result<Listing> {
+    fn listing(&mut self, _: &BTreeSet<String>) -> Result<Listing> {
         Ok(Listing {
             cluster_id: CLUSTER_ID.to_owned(),
             topics: [(TOPIC.to_owned(), self.topic.clone())].into(),
