@@ -5,6 +5,7 @@ trialog_base::mutants! {
     ForgetSplitOfLaggingTopic = 745,
     IgnoreRevokedCommit = 746,
     IgnoreLagOfSkippedTopic = 747,
+    MirrorOffsetsPastHiddenTopic = 748,
     MirrorOffsetsPastStoppedTopic = 749,
     ExpireNeededObject = 750,
     ExpireHeldPoint = 751,

@@ -7,7 +7,7 @@ use trialog_sim_harness::{Checked, require};
 use trialog_transfer_core::import::Import;
 use trialog_transfer_core::mirror::{Comparison, Coverage, Followed, Gate};
 
-use crate::source::{NAMES, PIPELINE, Source};
+use crate::source::{NAMES, PIPELINE, Source, State};
 use crate::world::World;
 
 #[derive(Default)]
@@ -51,8 +51,10 @@ impl World {
             }
             topic.on_ends(reviewed_ms, Some(ends));
         }
-        let gate = Coverage::new(&mirror.0, BTreeSet::new(), reviewed_ms).gate(
-            &NAMES.map(str::to_owned),
+        let mut listed = NAMES.map(str::to_owned).to_vec();
+        listed.retain(|name| self.source.topics[name].1 != State::Hidden);
+        let gate = Coverage::new(&mirror.0, Vec::new(), BTreeSet::new(), reviewed_ms).gate(
+            &listed,
             stable_ms,
             &mut self.mutants,
         );

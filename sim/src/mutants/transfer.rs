@@ -55,4 +55,6 @@ bank! {
     /// A mirror copies group offsets although a topic with their outputs is stopped.
     MirrorOffsetsPastStoppedTopic: on backup [GroupSkip],
 
+    /// A mirror copies group offsets although an ACL hides a topic with their outputs.
+    MirrorOffsetsPastHiddenTopic: on backup [GroupSkip],
 }

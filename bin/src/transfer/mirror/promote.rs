@@ -129,6 +129,10 @@ fn text(promotion: &Promotion) -> Text {
             text.detail(format_args!("{topic}: {}", reported_lag(*lag, *time_ms)));
         }
     }
+    text.list(
+        "The source has deleted this input, and the topics may lack its output:",
+        promotion.skipped_input.iter(),
+    );
     text.paragraph("Restart the clients with the address of this cluster: its leader epochs, topic ids and producer ids differ.");
     text.paragraph("ACLs, quotas, users and a schema registry are not copied.");
     text.detail("See `trialog acl`, `trialog quota` and `trialog user`. Move a registry with its schema ids.");

@@ -20,6 +20,8 @@ use crate::{now_ms, topics};
 const POLL_DELAY: Duration = Duration::from_millis(250);
 /// Offsets that are held for less, as during the first copy of a small topic, get no warning.
 const HOLD_GRACE: Duration = Duration::from_secs(60);
+/// Offsets wait for up to two reviews. After so many intervals, new groups get the log start.
+const WAIT_INTERVALS: u32 = 4;
 
 /// The result of the last review.
 #[derive(Clone, Default)]
@@ -56,16 +58,16 @@ impl GroupFollower {
             loop {
                 std::thread::sleep(self.options.interval);
                 let time_ms = now_ms();
-                match self.copy(time_ms) {
+                match self.copy(time_ms, copied_at) {
                     Ok(None) => {
                         copied_at = Instant::now();
                         shared.store(time_ms, Ordering::Relaxed);
                     }
-                    Ok(Some(topic)) if copied_at.elapsed() >= HOLD_GRACE => self.reporter.warn(&format!(
-                        "group offsets do not advance while topic {topic} is stopped or in its first copy, because it may lack their outputs. --exclude leaves out a topic"
+                    Ok(Some(topic)) => self.warn_of_hold(&topic, copied_at),
+                    Err(error) => self.reporter.warn(&format!(
+                        "group offsets are not copied: {}. Retrying",
+                        error.message
                     )),
-                    Ok(Some(_)) => {}
-                    Err(error) => self.reporter.warn(&format!("group offsets are not copied: {}. Retrying", error.message)),
                 }
             }
         });
@@ -73,7 +75,29 @@ impl GroupFollower {
     }
 
     /// Returns the topic that holds the offsets back, if any does.
-    fn copy(&mut self, time_ms: i64) -> Result<Option<String>> {
+    fn copy(&mut self, time_ms: i64, copied_at: Instant) -> Result<Option<String>> {
+        let Some((groups, listing)) = self.read()? else {
+            return Ok(None);
+        };
+        let held = self.await_outputs(&listing, time_ms, copied_at);
+        let stage = match held {
+            Ok(None) => Stage::Mirroring,
+            Ok(Some(_)) | Err(_) => Stage::Holding,
+        };
+        self.write(&listing, groups, stage)?;
+        held
+    }
+
+    fn warn_of_hold(&self, topic: &str, copied_at: Instant) {
+        if copied_at.elapsed() >= HOLD_GRACE {
+            self.reporter.warn(&format!(
+                "group offsets do not advance while topic {topic} is stopped, offline, behind or has an open transaction, because it may lack their outputs. --exclude leaves out a topic"
+            ));
+        }
+    }
+
+    /// The groups of the source, if it has any, and its topics.
+    fn read(&mut self) -> Result<Option<(Groups, Listing)>> {
         let is_selected = |name: &str| self.options.topics.has(name);
         let known = offsets::known_groups(&mut self.target)?;
         let groups = groups::read_all(
@@ -89,17 +113,7 @@ impl GroupFollower {
         }
         // The topics are read later, so that no offset belongs to a recreated one.
         let listing = topics::read_each(&mut self.source, &is_selected).map_err(at_source)?;
-        let held = self.await_outputs(&listing, time_ms).map_err(at_source)?;
-        self.write(
-            &listing,
-            groups,
-            if held.is_some() {
-                Stage::Holding
-            } else {
-                Stage::Mirroring
-            },
-        )?;
-        Ok(held)
+        Ok(Some((groups, listing)))
     }
 
     fn write(&mut self, listing: &Listing, groups: Groups, stage: Stage) -> Result<()> {
@@ -120,33 +134,69 @@ impl GroupFollower {
     }
 
     /// Waits until the source has ended its present transactions, and the copy covers that time.
-    fn await_outputs(&mut self, listing: &Listing, time_ms: i64) -> Result<Option<String>> {
+    fn await_outputs(
+        &mut self,
+        listing: &Listing,
+        time_ms: i64,
+        copied_at: Instant,
+    ) -> Result<Option<String>> {
         let coverage = self.coverage.get();
         let names = listing.topics.keys().chain(listing.problems.keys());
         let names = Vec::from_iter(names.filter(|name| coverage.is_mirrored(name)).cloned());
         let mut partitions = listing.partitions();
         partitions.retain(|partition| coverage.is_mirrored(&partition.topic));
-        let mut unstable = topics::ends(&mut self.source, &partitions)?;
-        let (mut stable_ms, mut mutants) = (time_ms, Mutants::NONE);
+        let mut unstable = topics::available(&mut self.source, &partitions, LATEST);
+        if let Some(offline) = partitions
+            .iter()
+            .find(|partition| !unstable.contains_key(*partition))
+        {
+            return Ok(Some(offline.topic.to_string()));
+        }
+        let (mut stable_ms, mut mutants, mut written_at) = (time_ms, Mutants::NONE, Instant::now());
         loop {
-            if !unstable.is_empty() && now_ms() - time_ms < MARKER_DELAY_MAX_MS {
-                let awaited = Vec::from_iter(unstable.keys().cloned());
+            let awaited = Vec::from_iter(unstable.keys().cloned());
+            let topic = if !awaited.is_empty() && now_ms() - time_ms < MARKER_DELAY_MAX_MS {
                 let stable = topics::list(
                     &mut self.source,
                     &awaited,
                     Position::End,
                     Isolation::ReadCommitted,
-                )?;
+                )
+                .map_err(at_source)?;
                 unstable.retain(|partition, end| stable[partition] < *end);
                 stable_ms = now_ms();
+                unstable
+                    .keys()
+                    .next()
+                    .map(|partition| partition.topic.to_string())
             } else {
                 match self.coverage.get().gate(&names, stable_ms, &mut mutants) {
                     Gate::Open => return Ok(None),
                     Gate::Held(topic) => return Ok(Some(topic)),
-                    Gate::Wait => {}
+                    Gate::Wait(topic) => Some(topic),
                 }
+            };
+            // The wait goes on, because a copy that is behind would never reach newer offsets.
+            let is_long =
+                written_at.elapsed() >= self.options.interval.saturating_mul(WAIT_INTERVALS);
+            if let Some(topic) = topic.filter(|_| is_long) {
+                self.warn_of_hold(&topic, copied_at);
+                if let Err(error) = self.add_new_groups() {
+                    self.reporter.warn(&format!(
+                        "new groups get no offsets: {}. Retrying",
+                        error.message
+                    ));
+                }
+                written_at = Instant::now();
             }
             std::thread::sleep(POLL_DELAY);
+        }
+    }
+
+    fn add_new_groups(&mut self) -> Result<()> {
+        match self.read()? {
+            Some((groups, listing)) => self.write(&listing, groups, Stage::Holding),
+            None => Ok(()),
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use trialog_client::{Client, Error, Offsets, Result, TopicPartition};
-use trialog_transfer_core::groups::{Commit, Group, Groups, Kind};
+use trialog_transfer_core::groups::{Commit, Group, Groups, Kind, SkippedInput};
 use trialog_transfer_core::mirror::{Stage, leave_unwritten};
 
 use super::at_source;
@@ -61,8 +61,12 @@ pub fn copy(
 
 /// Moves copied offsets that are older than the log start up to it. Outside the log,
 /// `auto.offset.reset=latest` would skip every record.
-pub fn raise_to_starts(target: &mut Client, partitions: &[TopicPartition]) -> Result<()> {
+pub fn raise_to_starts(
+    target: &mut Client,
+    partitions: &[TopicPartition],
+) -> Result<Vec<SkippedInput>> {
     let starts = topics::starts(target, partitions)?;
+    let mut skipped = Vec::new();
     for (id, mut group) in groups::read_all(
         target,
         &Selection::default(),
@@ -72,11 +76,21 @@ pub fn raise_to_starts(target: &mut Client, partitions: &[TopicPartition]) -> Re
     )? {
         group.commits.retain_mut(|commit| {
             let start = starts.get(&commit.topic_partition()).copied().unwrap_or(0);
-            std::mem::replace(&mut commit.offset, start) < start
+            let offsets = std::mem::replace(&mut commit.offset, start)..start;
+            if offsets.is_empty() {
+                return false;
+            }
+            skipped.push(SkippedInput {
+                group: id.clone(),
+                topic: commit.topic.clone(),
+                partition: commit.partition,
+                offsets,
+            });
+            true
         });
         groups::write(&group, target, &id)?;
     }
-    Ok(())
+    Ok(skipped)
 }
 
 struct Pass<'a> {

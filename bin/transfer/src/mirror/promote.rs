@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::Serialize;
 use trialog_client::offsets::{Isolation, Position};
 use trialog_client::{Client, Error, Offsets, Result};
+use trialog_transfer_core::groups::SkippedInput;
 use trialog_transfer_core::import::Imports;
 use trialog_transfer_core::mirror::{Followed, Stage};
 use trialog_transfer_core::topic::Listing;
@@ -43,6 +44,8 @@ pub struct Promotion {
     pub aborted: usize,
     /// After a forced promotion: each topic's last known lag in offsets, and its time in ms.
     pub last_known_lag: BTreeMap<String, (i64, i64)>,
+    /// After a forced promotion: the deleted input whose output the topics may lack.
+    pub skipped_input: Vec<SkippedInput>,
     /// The topics are promoted, but the source had writes afterwards, or could not be checked.
     pub problem: Option<String>,
 }
@@ -145,7 +148,7 @@ pub fn promote(
 pub fn force_promote(mut target: Client, names: &[String]) -> Result<Promotion> {
     let imports = mirrored(&mut target, names)?;
     let partitions = await_listing(&mut target, &imports)?.partitions();
-    offsets::raise_to_starts(&mut target, &partitions)?;
+    let skipped_input = offsets::raise_to_starts(&mut target, &partitions)?;
     let lags = imports
         .iter()
         .map(|(name, import)| (name.clone(), (import.lag, import.lag_ms)));
@@ -153,6 +156,7 @@ pub fn force_promote(mut target: Client, names: &[String]) -> Result<Promotion> 
         topics: by_topic(&topics::ends(&mut target, &partitions)?),
         aborted: completion::complete(&mut target, &imports, &partitions)?,
         last_known_lag: lags.collect(),
+        skipped_input,
         ..Promotion::default()
     })
 }

@@ -144,7 +144,7 @@ impl Reviewer {
                 .cloned(),
         );
         self.find_blocked(&source, &ordinary)?;
-        let mut failed = Imports::new();
+        let (mut failed, mut changed) = (Vec::new(), Imports::new());
         for (name, import) in imports {
             let is_ours = import.source.starts_with(&cluster_prefix(&source));
             let Some(existing) = target
@@ -167,8 +167,9 @@ impl Reviewer {
             if let Err(problem) = result {
                 self.topics.lock().remove(&name);
                 self.tracked.remove(&name);
+                failed.push(name.clone());
                 if is_ours && import.problem.as_ref() != Some(&problem) {
-                    failed.insert(
+                    changed.insert(
                         name.clone(),
                         Import {
                             problem: Some(problem.clone()),
@@ -182,7 +183,8 @@ impl Reviewer {
         let compared = self.topics.compare(&mut self.source, &mut self.target);
         self.measure(time_ms);
         let topics = self.topics.lock();
-        self.coverage.set(Coverage::new(&topics, ordinary, time_ms));
+        self.coverage
+            .set(Coverage::new(&topics, failed, ordinary, time_ms));
         let stopped = self.findings.stopped(&topics).into_iter();
         let mut warnings =
             Vec::from_iter(stopped.map(|(name, why)| format!("topic {name} is stopped: {why}")));
@@ -197,7 +199,7 @@ impl Reviewer {
             .for_each(|warning| self.reporter.warn(warning));
         self.save(SAVE_INTERVAL_MS)?;
         follow_starts(&mut self.target, &self.topics, &self.findings.starts)?;
-        imports::write(&mut self.target, &failed).and(compared)
+        imports::write(&mut self.target, &changed).and(compared)
     }
 
     /// Drops the topics that were promoted or deleted here.

@@ -16,8 +16,8 @@ use crate::io::{Mutants, TopicPartition};
 /// How far the mirror's topics are copied.
 #[derive(Clone, Default)]
 pub struct Coverage {
-    /// The time that each topic covers. It omits those that are stopped or in their first copy.
-    times: BTreeMap<String, i64>,
+    /// The time that each import covers. `None` while it is stopped or in its first copy.
+    times: BTreeMap<String, Option<i64>>,
     /// The topics that the target has, but does not import.
     ordinary: BTreeSet<String>,
     /// When the mirror last began to read the source's topics.
@@ -29,8 +29,8 @@ pub struct Coverage {
 pub enum Gate {
     /// The target has their outputs.
     Open,
-    /// It is about to have them.
-    Wait,
+    /// This topic is about to have them.
+    Wait(String),
     /// This topic may lack outputs for long. The offsets must be read again.
     Held(String),
 }
@@ -47,20 +47,24 @@ pub enum Stage {
 }
 
 impl Coverage {
-    /// The state after a review that began at `reviewed_ms`.
+    /// The state after a review that began at `reviewed_ms`. It could not follow the `failed` imports.
     #[must_use]
     pub fn new(
         topics: &BTreeMap<String, Followed>,
+        failed: Vec<String>,
         ordinary: BTreeSet<String>,
         reviewed_ms: i64,
     ) -> Coverage {
-        let running = topics
-            .iter()
-            .filter(|(_, topic)| topic.import.stop.is_none());
-        let times =
-            running.filter_map(|(name, topic)| Some((name.clone(), topic.import.covers_ms?)));
+        let times = topics.iter().map(|(name, Followed { import, .. })| {
+            (
+                name.clone(),
+                import.covers_ms.filter(|_| import.stop.is_none()),
+            )
+        });
         Coverage {
-            times: times.collect(),
+            times: times
+                .chain(failed.into_iter().map(|name| (name, None)))
+                .collect(),
             ordinary,
             reviewed_ms,
         }
@@ -72,16 +76,18 @@ impl Coverage {
         !self.ordinary.contains(topic)
     }
 
-    /// Decides about offsets whose outputs in `topics` all had their markers by `stable_ms`.
-    pub fn gate(&self, topics: &[String], stable_ms: i64, mutants: &mut Mutants) -> Gate {
+    /// Decides about offsets whose outputs all had their markers by `stable_ms`. The source has
+    /// `listed` these topics, but an ACL may hide others that the target imports.
+    pub fn gate(&self, listed: &[String], stable_ms: i64, mutants: &mut Mutants) -> Gate {
         let mut gate = Gate::Open;
-        for name in topics {
-            let covers_ms = self.times.get(name);
+        for name in listed.iter().chain(self.times.keys()) {
+            mutate!(mutants, Mutant::MirrorOffsetsPastHiddenTopic if !listed.contains(name) => continue);
+            let covers_ms = self.times.get(name).copied().flatten();
             mutate!(mutants, Mutant::MirrorOffsetsPastStoppedTopic if covers_ms.is_none() => continue);
             match covers_ms {
-                Some(covers_ms) if *covers_ms > stable_ms => {}
+                Some(covers_ms) if covers_ms > stable_ms => {}
                 None if self.reviewed_ms > stable_ms => return Gate::Held(name.clone()),
-                Some(_) | None => gate = Gate::Wait,
+                Some(_) | None => gate = Gate::Wait(name.clone()),
             }
         }
         gate

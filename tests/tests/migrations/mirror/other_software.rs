@@ -1,12 +1,16 @@
 //! Apache Kafka and the previous release serve a promoted topic. Kafka cannot be the target of a mirror.
 
+use std::process::Command;
+
 use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use trialog_core::wire::ErrorCode;
 use trialog_tests::broker::{Broker, Kind, Setup, previous_release};
+use trialog_tests::cli::Process;
+use trialog_tests::wait::Wait;
 
 use super::pair::Pair;
-use super::site::{await_markers, begin_transaction, consume, offsets, produce};
+use super::site::{await_markers, begin_transaction, committed, consume, offsets, produce};
 use crate::migrations::import::{WIDE, end_import, import, record, sparse_log, start_import};
 
 #[test]
@@ -34,6 +38,30 @@ fn the_previous_release_serves_a_promoted_topic_and_imports_another() {
     mirror.stop();
     produce(&target.cli(), "other", "c");
     assert_eq!(consume(&target.cli(), "other"), "0=a 1=b 2=c");
+    assert_no_import_property(&target);
+}
+
+#[test]
+#[ignore = "needs previous"]
+fn a_mirror_of_the_previous_release_continues() {
+    let (source, target, pair) = Pair::start();
+    write_gaps_and_transactions(&source);
+    let (from, to) = (source.bootstrap(), target.bootstrap());
+    let mut command = Command::new(previous_release());
+    command.args(["mirror", "run", "--topics", "t", "--from", &from, "-b", &to]);
+    let previous = Process::spawn(&mut command);
+    pair.await_copy("t");
+    drop(previous);
+
+    produce(&source.cli(), "t", "later");
+    source.cli().text("group reset app --topic t --to 1");
+    let _mirror = pair.run("--topics t");
+    pair.await_copy("t");
+    Wait::SLOW.until("the offset is copied", || {
+        committed(&target.cli(), "app").is_some()
+    });
+    pair.json("verify");
+    pair.promote("t");
     assert_no_import_property(&target);
 }
 

@@ -143,11 +143,14 @@ fn a_forced_promotion_skips_no_input_whose_output_it_aborts() {
     source.cli().text("topic delete-records input --before 2");
     pair.await_copy("input");
     await_reviews(3);
-    assert_eq!(
-        target
-            .cli()
-            .json("mirror promote input output --force --yes")["aborted"],
-        1
+    let promotion = target
+        .cli()
+        .json("mirror promote input output --force --yes");
+    assert_eq!(promotion["aborted"], 1);
+    let skipped = &promotion["skipped_input"][0];
+    assert!(
+        skipped["group"] == "app" && skipped["offsets"]["start"] == 1,
+        "{promotion}"
     );
     assert_eq!(
         committed(&target.cli(), "app"),

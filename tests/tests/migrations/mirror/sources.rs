@@ -13,6 +13,7 @@ use trialog_tests::wait::{Wait, until};
 use super::pair::Pair;
 use super::site::{committed, consume, outcome, produce, setup, start_node};
 use crate::tiered::backup::harness::proxy::{Proxy, Quirks};
+use crate::tiered::backup::harness::{AUTHORIZER, start_node_with};
 
 const COMPACTED: &str = "-X cleanup.policy=compact -X segment.ms=1";
 
@@ -77,6 +78,43 @@ fn a_topic_that_lacks_a_tombstone_stops_and_holds_back_group_offsets() {
         .cli()
         .text("mirror promote a-output input --force --yes");
     assert_eq!(committed(&target.cli(), "app"), Some(1));
+}
+
+#[test]
+fn a_hidden_offline_or_unreadable_topic_holds_back_offsets_and_new_groups_get_the_log_start() {
+    let source = start_node_with(&[AUTHORIZER[0], ("allow.everyone.if.no.acl.found", "true")]);
+    let (cli, target) = (source.cli(), start_node());
+    let proxy = Proxy::start(&source, Quirks::default());
+    let pair = Pair::new(&proxy.cli(), &target.cli());
+    cli.text("topic create a-output input");
+    produce(&cli, "input", "a b c");
+    cli.text("group reset app --topic input --to 1");
+    let mirror = pair.run("--topics .*");
+    let await_offset =
+        |group: &str| Wait::SLOW.until_some(group, || committed(&target.cli(), group));
+    Wait::SLOW.until("the offset is copied", || await_offset("app") == 1);
+    let assert_held = |group: &str| {
+        cli.text("group reset app --topic input --to 3");
+        cli.text(&format!("group reset {group} --topic input --to 3"));
+        assert_eq!([await_offset(group), await_offset("app")], [0, 1]);
+    };
+
+    // The mirror can describe this topic, but its copy stays behind.
+    let allowed = "--principal ANONYMOUS --topic a-output --operation write,describe-configs";
+    cli.text(&format!("acl add {allowed}"));
+    until("the topic is unreadable", || {
+        mirror.stderr().contains("cannot fetch a-output-0")
+    });
+    produce(&cli, "a-output", "x");
+    assert_held("while-behind");
+    proxy.set(Quirks {
+        offline: Some("a-output"),
+        ..Quirks::default()
+    });
+    assert_held("while-offline");
+    cli.text("acl add --principal ANONYMOUS --deny --topic a-output --operation describe");
+    await_stop(&pair, "an ACL hides it");
+    assert_held("while-hidden");
 }
 
 #[test]
