@@ -102,8 +102,9 @@ enum Command {
     Backup(transfer::backup::Args),
     /// Restore a cluster or some topics from a backup, with the same offsets.
     ///
-    /// It never overwrites a topic, and only reads the backup. The topics reject writes until they
-    /// are complete. After an interruption, the same command continues. The exit code is 1 if the
+    /// It never overwrites a topic. In the backup, it writes only a hold that keeps its point from
+    /// expiring, and a read-only store works without one. The topics reject writes until they are
+    /// complete. After an interruption, the same command continues. The exit code is 1 if the
     /// backup is damaged.
     #[command(
         after_help = "Example: trialog restore s3://backups/production --at -15m --topic orders --as orders-before"

@@ -103,6 +103,15 @@ fn a_restore_and_a_verification_retry_their_reads_and_write_only_a_hold() {
     }
     node.assert_numbered("t", 0..3);
     assert_eq!(writes(), writes_before);
+
+    mock.inject(|request| {
+        let is_write = matches!(request.operation, Operation::Put | Operation::Delete);
+        is_write.then(|| Response::error(request, 403, "AccessDenied"))
+    });
+    let mut read_only = backup.spawn_restore(&node, "--topic t --as unheld");
+    assert_eq!(read_only.wait(), 0);
+    assert!(read_only.stderr().contains("Without that hold"));
+    node.assert_numbered("unheld", 0..3);
 }
 
 fn seconds_since(time_ms: i64) -> f64 {
