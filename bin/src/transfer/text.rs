@@ -42,6 +42,16 @@ impl Text {
         self.omit(lines.count());
     }
 
+    /// Adds all `lines` under a heading, for a list that no later command can show.
+    pub fn full_list(&mut self, heading: &str, lines: &[impl Display]) {
+        if !lines.is_empty() {
+            self.paragraph(heading);
+        }
+        for line in lines {
+            self.detail(line);
+        }
+    }
+
     /// Adds a table of the first `rows`, or nothing if there are none.
     pub fn table<const N: usize>(
         &mut self,
@@ -79,6 +89,15 @@ pub fn offset_count(partitions: &[Range<i64>]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_full_list_has_every_line() {
+        let mut text = Text::default();
+        text.full_list("Empty:", &[""; 0]);
+        text.full_list("Groups:", &["a"; ROWS_MAX + 2]);
+        let rows = "\n  a".repeat(ROWS_MAX + 2);
+        assert_eq!(text.to_string(), format!("Groups:{rows}"));
+    }
 
     #[test]
     fn a_list_is_escaped_and_shortened() {

@@ -14,6 +14,8 @@ use crate::topic::{self, Properties};
 /// A transaction that is still open this long after a commit was not part of it. The value is the
 /// default of `transaction.max.timeout.ms`.
 pub const MARKER_DELAY_MAX_MS: i64 = 900_000;
+/// A copy keeps deleted input while group offsets are held for less. Later, it names what is gone.
+pub(crate) const INPUT_HOLD_MAX_MS: u64 = 24 * 3_600_000;
 /// Longer metadata is kept compressed.
 const PLAIN_BYTES_MAX: usize = 128;
 /// Far above the 32 KiB of a string in the protocol.

@@ -101,6 +101,7 @@ impl World {
                 (0..self.draws.between(1, 5)).try_for_each(|_| self.copy(None).map(drop))?
             }
             Action::Restore => self.restore_any()?,
+            Action::Mirror if self.draws.one_in(2) => self.mirror_hidden_output()?,
             Action::Mirror => self.run_mirror()?,
             Action::Expire => self.expire()?,
             Action::Clean => self.clean(),
@@ -228,6 +229,23 @@ impl World {
             .values()
             .filter_map(|summary| covers_ms(summary, NAMES[0]));
         times.any(|ms| self.true_ms(ms) >= created_ms)
+    }
+
+    /// Hides a topic from the mirror just after the pipeline has committed an output there.
+    fn mirror_hidden_output(&mut self) -> Checked {
+        let name = self.draws.pick(&NAMES[1..]);
+        let set_state = |world: &mut World, state| {
+            let (_, old) = world.source.topics.get_mut(name).expect("it has a name");
+            std::mem::replace(old, state)
+        };
+        self.commit_with_late_marker();
+        self.source.late = None;
+        self.settle();
+        let state = set_state(self, State::Hidden);
+        self.note(&format!("topic {name} is hidden from the mirror"));
+        (0..4).try_for_each(|_| self.run_mirror())?;
+        set_state(self, state);
+        Ok(())
     }
 
     fn run_once(&mut self) -> Checked<Summary> {
@@ -426,12 +444,27 @@ impl World {
         let (_, mut oldest) = backup::list(self, Choice::Number(numbers[0]), 1).map_err(failed)?;
         let oldest_ms = oldest.remove(0).map_err(failed)?.written_ms;
         let is_ambiguous = self.true_ms(oldest_ms) != oldest_ms && oldest_ms <= self.time_ms;
+        let is_excused = found < Some(point) && self.may_have_been_behind(time_ms)?;
         require!(
-            found == Some(point) || (found.is_none() && is_ambiguous),
+            found == Some(point) || (found.is_none() && is_ambiguous) || is_excused,
             TimestampLookup,
             "the time of point {point} finds {found:?}"
         );
         Ok(())
+    }
+
+    /// Whether the clock went back past `time_ms` into a gap that may be an ordinary pause. Only a
+    /// short gap before it shows that the clock had jumped ahead.
+    fn may_have_been_behind(&mut self, time_ms: i64) -> Checked<bool> {
+        let (_, points) = backup::list(self, Choice::Newest, usize::MAX).map_err(failed)?;
+        let times = Vec::from_iter(points.iter().flatten().map(|point| point.written_ms));
+        Ok((1..times.len()).any(|index| {
+            let (from_ms, to_ms) = (times[index - 1], times[index]);
+            let earlier = Vec::from_iter(times[..index].iter().filter(|ms| **ms <= to_ms));
+            (to_ms..from_ms).contains(&time_ms)
+                && from_ms <= self.time_ms
+                && !matches!(earlier[..], [.., first, last] if first.abs_diff(*last) < 60_000)
+        }))
     }
 
     fn expire(&mut self) -> Checked {

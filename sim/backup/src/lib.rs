@@ -14,7 +14,7 @@
 //! | `verify` accepts a point | It restores, and equals the source at its cut. |
 //! | A point is restored, even with gaps, in parts or in several runs | No aborted record is visible. A transaction is complete or absent, or the point names it. No group skips input whose output is missing, unless the backup could not keep that input and the plan names it. |
 //! | No object was damaged | `verify` accepts every point, and no scrub finds damage. |
-//! | The clock is right | The time of a point finds that point. |
+//! | The clock is right | The time of a point finds that point. It may find an earlier one only if a jump of the clock looks like a pause between points. |
 //! | Points expire | The point for that time stays, and so does an intact point of each topic. |
 //! | A mirror copies group offsets | It has their outputs. |
 //! | The faults end | The next point is complete and intact. Soon no topic lags. |

@@ -114,6 +114,7 @@ impl World {
             scope: Scope::Cluster,
             groups: Selection::default(),
             group_offsets: GroupOffsets::Safe,
+            is_offsets_only: false,
             placement: Placement::default(),
             skip_existing: false,
             with_access: true,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use trialog_client::Error;
 use trialog_transfer::Selection;
-use trialog_transfer::mirror::{self, PromoteOptions, Promotion};
+use trialog_transfer::mirror::{self, ForcedPromotion, PromoteOptions, Promotion};
 
 use super::status::reported_lag;
 use crate::exit::Failure;
@@ -24,6 +24,8 @@ const WITH_SOURCE: [&str; 5] = [
     "exclude_groups",
     "quiet_for",
 ];
+
+const SKIPPED: &str = "The source has deleted this input, and the topics may lack its output:";
 
 #[derive(clap::Args)]
 pub struct Args {
@@ -72,8 +74,10 @@ pub fn run(args: &Args, target: &Cluster, common: &Common) -> Result<(), Failure
 }
 
 fn force(args: &Args, target: &Cluster, session: &Session) -> Result<Promotion, Failure> {
-    let target = target.connect(session)?;
+    let target = &mut target.connect(session)?;
+    let mut shown = Vec::new();
     if !args.yes {
+        shown = ForcedPromotion::plan(target, &args.topics)?.skipped_input;
         let source = Err(Error::fatal("the source is lost"));
         let mut topics = mirror::status(source, target.duplicate(), &Selection::default())?.topics;
         topics.retain(|topic| args.topics.contains(&topic.topic));
@@ -86,10 +90,18 @@ fn force(args: &Args, target: &Cluster, session: &Session) -> Result<Promotion, 
         let mut text = Text::default();
         text.paragraph("A forced promotion gives up the records and group offsets that are not copied yet, and aborts open transactions.");
         text.table(["topic", "last known lag"], rows);
+        text.full_list(SKIPPED, &shown);
         session.announce(&text)?;
         confirm("accept this loss")?;
     }
-    Ok(mirror::force_promote(target, &args.topics)?)
+    // A mirror may have continued during the prompt. The list precedes the writes, which can fail.
+    let plan = ForcedPromotion::plan(target, &args.topics)?;
+    if plan.skipped_input != shown && !plan.skipped_input.is_empty() {
+        let mut text = Text::default();
+        text.full_list(SKIPPED, &plan.skipped_input);
+        session.announce(&text)?;
+    }
+    Ok(plan.run(target)?)
 }
 
 fn text(promotion: &Promotion) -> Text {
@@ -116,7 +128,7 @@ fn text(promotion: &Promotion) -> Text {
         .iter()
         .map(|(topic, ends)| [topic.clone(), ends.len().to_string(), some_of(ends)]);
     text.table(["topic", "partitions", "end offsets"], rows);
-    // These two lists are complete, because no command can show them again.
+    // These three lists are complete, because no command can show them again.
     if !promotion.kept_groups.is_empty() {
         text.paragraph(format_args!(
             "These groups have already consumed here, and kept their own offsets: {}.",
@@ -129,10 +141,7 @@ fn text(promotion: &Promotion) -> Text {
             text.detail(format_args!("{topic}: {}", reported_lag(*lag, *time_ms)));
         }
     }
-    text.list(
-        "The source has deleted this input, and the topics may lack its output:",
-        promotion.skipped_input.iter(),
-    );
+    text.full_list(SKIPPED, &promotion.skipped_input);
     text.paragraph("Restart the clients with the address of this cluster: its leader epochs, topic ids and producer ids differ.");
     text.paragraph("ACLs, quotas, users and a schema registry are not copied.");
     text.detail("See `trialog acl`, `trialog quota` and `trialog user`. Move a registry with its schema ids.");

@@ -55,7 +55,7 @@ pub struct Args {
     offsets_only: bool,
     /// Take the newest group offsets even if a topic lags. A group can then skip input whose output
     /// that topic lacks.
-    #[arg(long, conflicts_with = "offsets_only")]
+    #[arg(long)]
     latest_offsets: bool,
     /// Show the plan, and change nothing.
     #[arg(long, conflicts_with = "metrics")]
@@ -138,11 +138,12 @@ impl Args {
             choice: self.when.choice(),
             at: self.when.typed(),
             scope,
-            group_offsets: match (self.offsets_only, self.latest_offsets) {
-                (true, _) => GroupOffsets::Only,
-                (false, true) => GroupOffsets::Latest,
-                (false, false) => GroupOffsets::Safe,
+            group_offsets: if self.latest_offsets {
+                GroupOffsets::Latest
+            } else {
+                GroupOffsets::Safe
             },
+            is_offsets_only: self.offsets_only,
             accept_gaps: self.accept_gaps,
             allow_incomplete: self.allow_incomplete,
             groups: self.groups.selection(),

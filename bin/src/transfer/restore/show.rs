@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use indicatif::DecimalBytes;
 use trialog_transfer::backup::{Access, Quota, client_acl};
-use trialog_transfer::restore::{GroupOffsets, Outcome, Plan};
+use trialog_transfer::restore::{Outcome, Plan};
 
 use crate::output::{counted, quoted, some_of, table};
 use crate::tools::acl;
@@ -14,6 +14,7 @@ use crate::transfer::point;
 use crate::transfer::text::{Text, offset_count};
 
 const OMITTED: &str = "These properties are left out, because they do not suit this cluster:";
+const SKIPPED: &str = "The source has deleted this input, and the point may lack its output. An earlier --point may have both:";
 
 /// The parts of a plan that the text of its outcome repeats.
 #[derive(Default)]
@@ -34,7 +35,7 @@ impl Planned {
 pub fn plan(plan: &Plan) -> Text {
     let mut text = Text::default();
     point::describe(&mut text, &plan.summary);
-    if plan.options.group_offsets == GroupOffsets::Only {
+    if plan.options.is_offsets_only {
         text.paragraph(format_args!(
             "The plan is to replace the offsets of these groups: {}.",
             plan.groups.join(", ")
@@ -68,10 +69,7 @@ pub fn plan(plan: &Plan) -> Text {
         ]
     });
     text.table(["topic", "from", "partitions", "offsets", "action"], rows);
-    text.list(
-        "The source has deleted this input, and the point may lack its output. An earlier --point may have both:",
-        plan.skipped_input.iter(),
-    );
+    text.full_list(SKIPPED, &plan.skipped_input);
     text.list(OMITTED, omitted_properties(plan).iter());
     add_access(&mut text, &plan.access);
     add_users(&mut text, &plan.access.users);
@@ -132,6 +130,7 @@ pub fn outcome(outcome: &Outcome, planned: &Planned, flags: &str) -> Text {
         ("size", "retention.bytes"),
         flags,
     );
+    text.full_list(SKIPPED, &outcome.skipped_input);
     text.list("The topics have these gaps:", outcome.gaps.iter());
     add_users(&mut text, users);
     if !outcome.topics.is_empty() {

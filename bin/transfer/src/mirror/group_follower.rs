@@ -1,19 +1,19 @@
 //! Keeps the target's group offsets close to the source's, on a thread of its own.
 
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use trialog_client::offsets::{EARLIEST, Isolation, LATEST, Position};
-use trialog_client::{Client, Result};
+use trialog_client::{Client, Offsets, Result};
 use trialog_transfer_core::groups::{Groups, MARKER_DELAY_MAX_MS};
 use trialog_transfer_core::io::Mutants;
-use trialog_transfer_core::mirror::{Coverage, Gate, Stage};
+use trialog_transfer_core::mirror::{Coverage, Gate, LogStarts, Stage};
 use trialog_transfer_core::topic::Listing;
 
 use super::{RunOptions, at_source, offsets, source_topic};
 use crate::groups::{self, Pending};
-use crate::report::Reporter;
+use crate::report::{Reporter, uptime_ms};
 use crate::target::imports;
 use crate::{now_ms, topics};
 
@@ -40,12 +40,23 @@ impl SharedCoverage {
     }
 }
 
+/// The reviews read the log starts, and the copies of group offsets release them.
+#[derive(Clone, Default)]
+pub struct SharedStarts(Arc<Mutex<LogStarts>>);
+
+impl SharedStarts {
+    pub fn lock(&self) -> MutexGuard<'_, LogStarts> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 pub struct GroupFollower {
     pub source: Client,
     pub target: Client,
     pub options: RunOptions,
     pub reporter: Reporter,
     pub coverage: SharedCoverage,
+    pub starts: SharedStarts,
 }
 
 impl GroupFollower {
@@ -58,8 +69,10 @@ impl GroupFollower {
             loop {
                 std::thread::sleep(self.options.interval);
                 let time_ms = now_ms();
-                match self.copy(time_ms, copied_at) {
+                let starts = self.starts.lock().reviewed();
+                match self.copy(&starts, time_ms, copied_at) {
                     Ok(None) => {
+                        self.starts.lock().on_copied(starts, uptime_ms());
                         copied_at = Instant::now();
                         shared.store(time_ms, Ordering::Relaxed);
                     }
@@ -75,8 +88,13 @@ impl GroupFollower {
     }
 
     /// Returns the topic that holds the offsets back, if any does.
-    fn copy(&mut self, time_ms: i64, copied_at: Instant) -> Result<Option<String>> {
-        let Some((groups, listing)) = self.read()? else {
+    fn copy(
+        &mut self,
+        starts: &Offsets,
+        time_ms: i64,
+        copied_at: Instant,
+    ) -> Result<Option<String>> {
+        let Some((groups, listing)) = self.read(starts)? else {
             return Ok(None);
         };
         let held = self.await_outputs(&listing, time_ms, copied_at);
@@ -96,8 +114,8 @@ impl GroupFollower {
         }
     }
 
-    /// The groups of the source, if it has any, and its topics.
-    fn read(&mut self) -> Result<Option<(Groups, Listing)>> {
+    /// The groups of the source, if it has any, and its topics. `starts` were read earlier.
+    fn read(&mut self, starts: &Offsets) -> Result<Option<(Groups, Listing)>> {
         let is_selected = |name: &str| self.options.topics.has(name);
         let known = offsets::known_groups(&mut self.target)?;
         let groups = groups::read_all(
@@ -108,6 +126,7 @@ impl GroupFollower {
             Pending::Ignore,
         );
         let groups = groups.map_err(at_source)?;
+        self.starts.lock().on_groups_read(starts, &groups);
         if groups.is_empty() {
             return Ok(None);
         }
@@ -194,7 +213,8 @@ impl GroupFollower {
     }
 
     fn add_new_groups(&mut self) -> Result<()> {
-        match self.read()? {
+        let starts = self.starts.lock().reviewed();
+        match self.read(&starts)? {
             Some((groups, listing)) => self.write(&listing, groups, Stage::Holding),
             None => Ok(()),
         }

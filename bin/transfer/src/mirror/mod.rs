@@ -15,7 +15,7 @@ use trialog_transfer_core::Stop;
 use trialog_transfer_core::import::Import;
 use trialog_transfer_core::topic::{Listing, Topic};
 
-pub use promote::{PromoteOptions, Promotion, force_promote, promote};
+pub use promote::{ForcedPromotion, PromoteOptions, Promotion, promote};
 pub use run::{RunOptions, run};
 pub use status::{PartitionStatus, Status, TopicStatus, status};
 pub use verify::{PartitionVerdict, verify};

@@ -59,21 +59,22 @@ pub fn copy(
     Error::most_severe(errors).map(|()| pass.copied)
 }
 
-/// Moves copied offsets that are older than the log start up to it. Outside the log,
-/// `auto.offset.reset=latest` would skip every record.
-pub fn raise_to_starts(
+/// The commits that move copied offsets up to the log start, and the input that they skip. Outside
+/// the log, `auto.offset.reset=latest` would skip every record.
+pub fn raised_to_starts(
     target: &mut Client,
     partitions: &[TopicPartition],
-) -> Result<Vec<SkippedInput>> {
+) -> Result<(Groups, Vec<SkippedInput>)> {
     let starts = topics::starts(target, partitions)?;
     let mut skipped = Vec::new();
-    for (id, mut group) in groups::read_all(
+    let mut groups = groups::read_all(
         target,
         &Selection::default(),
         &BTreeSet::new(),
         &|_| true,
         Pending::Ignore,
-    )? {
+    )?;
+    for (id, group) in &mut groups {
         group.commits.retain_mut(|commit| {
             let start = starts.get(&commit.topic_partition()).copied().unwrap_or(0);
             let offsets = std::mem::replace(&mut commit.offset, start)..start;
@@ -88,9 +89,9 @@ pub fn raise_to_starts(
             });
             true
         });
-        groups::write(&group, target, &id)?;
     }
-    Ok(skipped)
+    groups.retain(|_, group| !group.commits.is_empty());
+    Ok((groups, skipped))
 }
 
 struct Pass<'a> {

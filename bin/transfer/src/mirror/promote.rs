@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 use trialog_client::offsets::{Isolation, Position};
-use trialog_client::{Client, Error, Offsets, Result};
-use trialog_transfer_core::groups::SkippedInput;
+use trialog_client::{Client, Error, Offsets, Result, TopicPartition};
+use trialog_transfer_core::groups::{Groups, SkippedInput};
 use trialog_transfer_core::import::Imports;
 use trialog_transfer_core::mirror::{Followed, Stage};
 use trialog_transfer_core::topic::Listing;
@@ -50,6 +50,16 @@ pub struct Promotion {
     pub problem: Option<String>,
 }
 
+/// A promotion of topics as they are, without their source.
+pub struct ForcedPromotion {
+    /// The deleted input whose output the topics may lack. Nothing can find it after the promotion.
+    pub skipped_input: Vec<SkippedInput>,
+    /// The commits that skip it.
+    raised: Groups,
+    imports: Imports,
+    partitions: Vec<TopicPartition>,
+}
+
 /// Copies the rest of the topics, whether or not a mirror runs, and promotes them together.
 pub fn promote(
     mut source: Client,
@@ -87,7 +97,6 @@ pub fn promote(
     doubts.iter().for_each(|doubt| reporter.warn(doubt));
     let known = offsets::known_groups(&mut target)?;
     let starts = topics::starts(&mut source, &partitions).map_err(at_source)?;
-    follow_starts(&mut target, &copier.topics, &starts)?;
     let groups = groups::read_all(
         &mut source,
         &options.groups,
@@ -106,6 +115,8 @@ pub fn promote(
         &ends,
         Stage::Promotion,
     )?;
+    // Until now, the older group offsets may have needed that input.
+    follow_starts(&mut target, &copier.topics, &starts)?;
     require_quiet(&mut source)?;
     let aborted = completion::complete(
         &mut target,
@@ -144,21 +155,35 @@ pub fn promote(
     })
 }
 
-/// Promotes the topics as they are, without their source.
-pub fn force_promote(mut target: Client, names: &[String]) -> Result<Promotion> {
-    let imports = mirrored(&mut target, names)?;
-    let partitions = await_listing(&mut target, &imports)?.partitions();
-    let skipped_input = offsets::raise_to_starts(&mut target, &partitions)?;
-    let lags = imports
-        .iter()
-        .map(|(name, import)| (name.clone(), (import.lag, import.lag_ms)));
-    Ok(Promotion {
-        topics: by_topic(&topics::ends(&mut target, &partitions)?),
-        aborted: completion::complete(&mut target, &imports, &partitions)?,
-        last_known_lag: lags.collect(),
-        skipped_input,
-        ..Promotion::default()
-    })
+impl ForcedPromotion {
+    /// Changes nothing.
+    pub fn plan(target: &mut Client, names: &[String]) -> Result<ForcedPromotion> {
+        let imports = mirrored(target, names)?;
+        let partitions = await_listing(target, &imports)?.partitions();
+        let (raised, skipped_input) = offsets::raised_to_starts(target, &partitions)?;
+        Ok(ForcedPromotion {
+            skipped_input,
+            raised,
+            imports,
+            partitions,
+        })
+    }
+
+    /// Carries out the plan.
+    pub fn run(self, target: &mut Client) -> Result<Promotion> {
+        for (id, group) in &self.raised {
+            groups::write(group, target, id)?;
+        }
+        let imports = self.imports.iter();
+        let lags = imports.map(|(name, import)| (name.clone(), (import.lag, import.lag_ms)));
+        Ok(Promotion {
+            topics: by_topic(&topics::ends(target, &self.partitions)?),
+            aborted: completion::complete(target, &self.imports, &self.partitions)?,
+            last_known_lag: lags.collect(),
+            skipped_input: self.skipped_input,
+            ..Promotion::default()
+        })
+    }
 }
 
 fn mirrored(target: &mut Client, names: &[String]) -> Result<Imports> {

@@ -10,12 +10,12 @@ use trialog_transfer_core::topic::{Listing, Topic, is_purged_by_streams};
 use trialog_transfer_core::{Blueprint, Purpose, Stop};
 
 use super::copier::Topics;
-use super::group_follower::SharedCoverage;
+use super::group_follower::{SharedCoverage, SharedStarts};
 use super::{
     BLOCKED, BLOCKED_PREFIX, RunOptions, at_source, cluster_prefix, doubt, epochs, explain_stop,
     require_distinct, source_name, source_topic,
 };
-use crate::report::{Reporter, total_lag};
+use crate::report::{Reporter, total_lag, uptime_ms};
 use crate::target::topics::{apply, await_listing, create};
 use crate::target::{imports, notes};
 use crate::{Progress, now_ms, topics};
@@ -28,6 +28,7 @@ const SAVE_INTERVAL_MIN_MS: i64 = 75_000;
 pub struct Reviewer {
     pub findings: Findings,
     pub coverage: SharedCoverage,
+    pub starts: SharedStarts,
     source: Client,
     target: Client,
     options: RunOptions,
@@ -101,6 +102,7 @@ impl Reviewer {
         Reviewer {
             findings: Findings::default(),
             coverage: SharedCoverage::default(),
+            starts: SharedStarts::default(),
             source: source.duplicate(),
             target: target.duplicate(),
             options: options.clone(),
@@ -143,8 +145,10 @@ impl Reviewer {
                 .filter(|name| !imports.contains_key(*name))
                 .cloned(),
         );
-        self.find_blocked(&source, &ordinary)?;
-        let (mut failed, mut changed) = (Vec::new(), Imports::new());
+        let blocked = self.find_blocked(&source, &ordinary)?;
+        ordinary.retain(|name| !blocked.contains(name));
+        let deleted = self.find_deleted(&source, &imports)?;
+        let (mut failed, mut changed) = (Vec::from_iter(blocked), Imports::new());
         for (name, import) in imports {
             let is_ours = import.source.starts_with(&cluster_prefix(&source));
             let Some(existing) = target
@@ -167,7 +171,10 @@ impl Reviewer {
             if let Err(problem) = result {
                 self.topics.lock().remove(&name);
                 self.tracked.remove(&name);
-                failed.push(name.clone());
+                // A deleted topic gets no more outputs, so it holds back no group offsets.
+                if !deleted.contains(&name) {
+                    failed.push(name.clone());
+                }
                 if is_ours && import.problem.as_ref() != Some(&problem) {
                     changed.insert(
                         name.clone(),
@@ -185,6 +192,10 @@ impl Reviewer {
         let topics = self.topics.lock();
         self.coverage
             .set(Coverage::new(&topics, failed, ordinary, time_ms));
+        let starts = self
+            .starts
+            .lock()
+            .on_reviewed(&self.findings.starts, &topics, uptime_ms());
         let stopped = self.findings.stopped(&topics).into_iter();
         let mut warnings =
             Vec::from_iter(stopped.map(|(name, why)| format!("topic {name} is stopped: {why}")));
@@ -198,7 +209,7 @@ impl Reviewer {
             .iter()
             .for_each(|warning| self.reporter.warn(warning));
         self.save(SAVE_INTERVAL_MS)?;
-        follow_starts(&mut self.target, &self.topics, &self.findings.starts)?;
+        follow_starts(&mut self.target, &self.topics, &starts)?;
         imports::write(&mut self.target, &changed).and(compared)
     }
 
@@ -220,15 +231,38 @@ impl Reviewer {
             .retain(|name, _| self.tracked.contains_key(name));
     }
 
-    /// Notes the ordinary topics that never had a record here, although their source has. No
-    /// promotion has made those, but perhaps a client that started too early.
-    fn find_blocked(&mut self, source: &Listing, ordinary: &BTreeSet<String>) -> Result<()> {
+    /// The imported topics that the source has deleted, and does not only hide.
+    fn find_deleted(&mut self, source: &Listing, imports: &Imports) -> Result<BTreeSet<String>> {
+        let prefix = cluster_prefix(source);
+        let vanished = imports.iter().filter(|(name, import)| {
+            import.source.starts_with(&prefix)
+                && !source.topics.contains_key(*name)
+                && !source.problems.contains_key(*name)
+        });
+        let mut vanished = BTreeSet::from_iter(vanished.map(|(name, _)| name.clone()));
+        let names = Vec::from_iter(vanished.iter().cloned().map(Into::into));
+        let mut hidden = Listing::default();
+        topics::add_hidden(&mut self.source, &names, &mut hidden).map_err(at_source)?;
+        vanished.retain(|name| !hidden.problems.contains_key(name));
+        Ok(vanished)
+    }
+
+    /// Notes and returns the ordinary topics that never had a record here, although their source
+    /// has. No promotion has made those, but perhaps a client that started too early.
+    fn find_blocked(
+        &mut self,
+        source: &Listing,
+        ordinary: &BTreeSet<String>,
+    ) -> Result<BTreeSet<String>> {
         let mut blocked = BTreeSet::from_iter(super::blocked(&mut self.target)?);
         let mut partitions = source.partitions();
         let unexplained =
             |name: &str| ordinary.contains(name) && !self.findings.promoted.contains(name);
         partitions.retain(|partition| unexplained(&partition.topic));
-        blocked.retain(|name| unexplained(name) && source.topics.contains_key(name));
+        blocked.retain(|name| {
+            unexplained(name)
+                && (source.topics.contains_key(name) || source.problems.contains_key(name))
+        });
         let [there, here] = [&mut self.source, &mut self.target].map(|client| {
             let ends = topics::available(client, &partitions, LATEST).into_iter();
             let mut sums = BTreeMap::<String, i64>::new();
@@ -255,10 +289,12 @@ impl Reviewer {
                 .map(|name| format!("{BLOCKED_PREFIX}{name}"))
                 .collect(),
         )?;
-        self.findings
-            .problems
-            .extend(blocked.into_iter().map(|name| (name, BLOCKED.to_owned())));
-        Ok(())
+        self.findings.problems.extend(
+            blocked
+                .iter()
+                .map(|name| (name.clone(), BLOCKED.to_owned())),
+        );
+        Ok(blocked)
     }
 
     /// Creates the topics that the target lacks, and adds them to `target` and `imports`.

@@ -44,6 +44,7 @@ pub fn run(
     reviewer.review()?;
     let groups_ms = GroupFollower {
         coverage: reviewer.coverage.clone(),
+        starts: reviewer.starts.clone(),
         source,
         target,
         options: options.clone(),

@@ -6,8 +6,9 @@ use std::ops::Range;
 use serde::Serialize;
 use trialog_client::{Client, Error, Offsets, Result, TopicPartition, deletion};
 use trialog_transfer_core::backup::{Damage, Hold};
+use trialog_transfer_core::groups::SkippedInput;
 use trialog_transfer_core::import::Imports;
-use trialog_transfer_core::restore::{self, GroupOffsets, Options, Plan, Restored};
+use trialog_transfer_core::restore::{self, Options, Plan, Restored};
 
 use super::records::Target;
 use super::retention;
@@ -31,6 +32,8 @@ pub struct Outcome {
     pub groups: Vec<String>,
     /// The groups that have members, and therefore got no offsets in a renamed topic.
     pub active_groups: Vec<String>,
+    /// The input that the point lacks, although it may also lack the output.
+    pub skipped_input: Vec<SkippedInput>,
     /// The abort markers for transactions that were open at the point.
     pub aborted: usize,
     /// The topics with unlimited `retention.ms`, each with its original, which would delete records.
@@ -51,7 +54,7 @@ pub fn plan(store: &mut Store, target: &mut Client, options: Options) -> Result<
         topics::read_each(target, &|_| true)?,
     );
     let mut plan = Plan::new(store, &imports, &cluster, options).map_err(client_error)?;
-    if plan.options.group_offsets == GroupOffsets::Only {
+    if plan.options.is_offsets_only {
         let listing = topics::read(target, &|name| plan.topics.contains_key(name))?;
         let partitions = listing.partitions();
         let (starts, ends) = (
@@ -76,9 +79,10 @@ pub fn plan(store: &mut Store, target: &mut Client, options: Options) -> Result<
 pub fn run(store: &mut Store, target: &mut Client, mut plan: Plan) -> Result<Outcome> {
     let mut outcome = Outcome {
         point: plan.summary.point,
+        skipped_input: std::mem::take(&mut plan.skipped_input),
         ..Outcome::default()
     };
-    if plan.options.group_offsets == GroupOffsets::Only {
+    if plan.options.is_offsets_only {
         return write_groups(target, &plan, &mut outcome).map(|()| outcome);
     }
     let owner = plan.owner(
@@ -111,6 +115,9 @@ pub fn run(store: &mut Store, target: &mut Client, mut plan: Plan) -> Result<Out
     for damage in &outcome.damage {
         plan.topics.remove(&damage.topic);
         imports.remove(&damage.topic);
+        outcome
+            .skipped_input
+            .retain(|skipped| skipped.topic != damage.topic);
     }
     outcome.topics = plan.topics.keys().cloned().collect();
     outcome.bytes = restored.bytes;
@@ -221,7 +228,7 @@ fn write_groups(target: &mut Client, plan: &Plan, outcome: &mut Outcome) -> Resu
     }
     // The members of a group go on reading the original of a renamed topic.
     if !outcome.active_groups.is_empty()
-        && (plan.options.group_offsets == GroupOffsets::Only
+        && (plan.options.is_offsets_only
             || plan
                 .topics
                 .iter()

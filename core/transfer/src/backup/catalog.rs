@@ -10,6 +10,8 @@ use super::point::{ClockStep, Ended, Point, Split};
 use crate::io::{Error, Found, Result, Store, Unusable};
 
 pub const NO_BACKUP: &str = "there is no backup at this location";
+/// A clock that goes back by less has made no step.
+pub const CLOCK_STEP_MIN_MS: i64 = 60_000;
 
 /// Which point to use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,6 +22,15 @@ pub enum Choice {
     Number(u64),
     /// The newest one with a cut, and without a record from after this time, in ms since the epoch.
     At(i64),
+}
+
+/// Which point a time finds, if that depends on which of two clocks was wrong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Doubt {
+    /// The one that the gaps between the points suggest.
+    Likelier,
+    /// The earlier one, because an expiry cannot be undone.
+    Earlier,
 }
 
 /// A description of a point. Times are in ms since the epoch.
@@ -129,7 +140,7 @@ pub fn list(
     let count = match until {
         Choice::Newest => all.len(),
         Choice::Number(last) => all.partition_point(|number| *number <= last),
-        Choice::At(time_ms) => count_until(store, &all, time_ms)?,
+        Choice::At(time_ms) => count_until(store, &all, time_ms, Doubt::Likelier)?,
     };
     let shown = all[count.saturating_sub(limit)..count].iter();
     let summaries = shown
@@ -181,9 +192,13 @@ pub fn choose(store: &mut dyn Store, choice: Choice) -> Result<Point> {
         }
         Choice::Number(number) => return point(store, number),
         Choice::Newest => newest(store, &numbers)?.ok_or_else(|| Error::fatal(NO_BACKUP))?,
-        Choice::At(time_ms) => last_until(store, &numbers, time_ms)?.ok_or_else(|| {
-            Error::fatal("the backup has no point from before that time. See `trialog backup list`")
-        })?,
+        Choice::At(time_ms) => {
+            last_until(store, &numbers, time_ms, Doubt::Likelier)?.ok_or_else(|| {
+                Error::fatal(
+                    "the backup has no point from before that time. See `trialog backup list`",
+                )
+            })?
+        }
     };
     match last.last_cut_point() {
         Some(number) if number == last.number => Ok(last),
@@ -196,8 +211,13 @@ pub fn choose(store: &mut dyn Store, choice: Choice) -> Result<Point> {
 }
 
 /// The last point that was written by `time_ms`.
-pub fn last_until(store: &mut dyn Store, numbers: &[u64], time_ms: i64) -> Result<Option<Point>> {
-    let (earlier, later) = numbers.split_at(count_until(store, numbers, time_ms)?);
+pub fn last_until(
+    store: &mut dyn Store,
+    numbers: &[u64],
+    time_ms: i64,
+    doubt: Doubt,
+) -> Result<Option<Point>> {
+    let (earlier, later) = numbers.split_at(count_until(store, numbers, time_ms, doubt)?);
     // If the next point is damaged, its time is unknown, and it may be the requested one.
     if let Some(next) = later.first() {
         point(store, *next)?;
@@ -210,25 +230,38 @@ pub fn last_until(store: &mut dyn Store, numbers: &[u64], time_ms: i64) -> Resul
 
 /// The step of the clock from the time of `point`'s predecessor back to `now_ms`.
 ///
-/// Suppose that a run at 10:00 is two hours ahead. The times are then 09:59, 12:00 and 10:01: the
-/// step goes back into a gap that is as long as itself. A clock that is behind finds no such gap.
+/// Suppose that a run at 10:00 is two hours ahead. The times are then 09:58, 09:59, 12:00 and 10:01:
+/// the step goes back into a gap, of which at least an ordinary gap remains. Daily runs on Sunday,
+/// Monday and Tuesday, and then one that is 36 hours behind, leave only half of one.
 pub fn clock_step(
     store: &mut dyn Store,
     numbers: &[u64],
     point: &Point,
     now_ms: i64,
 ) -> Result<ClockStep> {
-    let ordered = in_order(store, numbers, &point.clock_steps, i64::MAX)?;
+    let (ordered, _) = in_order(store, numbers, &point.clock_steps, i64::MAX)?;
     let count = search(store, &ordered, now_ms)?;
+    let step_ms = point.written_ms.saturating_sub(now_ms);
+    let ordinary_ms = gap_ms(store, &ordered, count.saturating_sub(1))?;
+    let gaps = gap_ms(store, &ordered, count)?.zip(ordinary_ms);
     Ok(ClockStep {
         point: point.number,
         previous_ms: point.written_ms,
-        was_ahead: gap_ms(store, &ordered, count)? >= point.written_ms.saturating_sub(now_ms),
+        // Gaps vary a little. No step into an ordinary gap leaves so much of it.
+        was_ahead: gaps.is_some_and(|(gap_ms, ordinary_ms)| {
+            let remaining_ms = gap_ms.saturating_sub(step_ms);
+            remaining_ms >= 0 && remaining_ms > ordinary_ms.saturating_sub(CLOCK_STEP_MIN_MS)
+        }),
     })
 }
 
 /// How many of the points end with the last one that was written by `time_ms`.
-fn count_until(store: &mut dyn Store, numbers: &[u64], time_ms: i64) -> Result<usize> {
+fn count_until(
+    store: &mut dyn Store,
+    numbers: &[u64],
+    time_ms: i64,
+    doubt: Doubt,
+) -> Result<usize> {
     let mut steps = Vec::new();
     for number in numbers.iter().rev().take(3) {
         if let Ok(point) = Point::read(store, *number)? {
@@ -236,13 +269,41 @@ fn count_until(store: &mut dyn Store, numbers: &[u64], time_ms: i64) -> Result<u
             break;
         }
     }
-    let ordered = in_order(store, numbers, &steps, time_ms)?;
-    let count = search(store, &ordered, time_ms)?;
-    let last = ordered[..count].last();
-    Ok(numbers.partition_point(|number| Some(number) <= last))
+    let (mut count, mut behind) = count_with(store, numbers, &steps, time_ms)?;
+    if steps.iter().any(|step| step.was_ahead) {
+        steps.iter_mut().for_each(|step| step.was_ahead = false);
+        if let (earlier, Some(point)) = count_with(store, numbers, &steps, time_ms)?
+            && earlier < count
+        {
+            match doubt {
+                Doubt::Earlier => (count, behind) = (earlier, Some(point)),
+                Doubt::Likelier => store.warn(&format!("the backup's clock went back before point {point}, probably because it had been ahead. If it was behind instead, the point for that time has later records. See `trialog backup list`")),
+            }
+        }
+    }
+    if let Some(point) = behind {
+        store.warn(&format!("the backup's clock went back before point {point}, so no later point counts as written by that time. See `trialog backup list`"));
+    }
+    Ok(count)
 }
 
-/// The points for a search for `time_ms`. Their times rise.
+/// The same for one explanation of the steps. It also returns the second result of [`in_order`].
+fn count_with(
+    store: &mut dyn Store,
+    numbers: &[u64],
+    steps: &[ClockStep],
+    time_ms: i64,
+) -> Result<(usize, Option<u64>)> {
+    let (ordered, behind) = in_order(store, numbers, steps, time_ms)?;
+    let count = search(store, &ordered, time_ms)?;
+    let last = ordered[..count].last();
+    Ok((
+        numbers.partition_point(|number| Some(number) <= last),
+        behind,
+    ))
+}
+
+/// The points for a search for `time_ms`, whose times rise, and the step that ends them early.
 ///
 /// The times before a step were wrong if they followed a jump, or are still in the future.
 /// Otherwise the later ones may be wrong, so they count as no earlier.
@@ -251,7 +312,7 @@ fn in_order(
     numbers: &[u64],
     steps: &[ClockStep],
     time_ms: i64,
-) -> Result<Vec<u64>> {
+) -> Result<(Vec<u64>, Option<u64>)> {
     let now_ms = store.now_ms();
     let (mut ordered, mut later) = (Vec::new(), numbers);
     for &ClockStep {
@@ -270,23 +331,22 @@ fn in_order(
             break;
         };
         if !was_ahead && previous_ms > time_ms && previous_ms <= now_ms {
-            store.warn(&format!("the backup's clock went back before point {point}, so no later point counts as written by that time. See `trialog backup list`"));
-            return Ok(ordered);
+            return Ok((ordered, Some(point)));
         }
         let count = search(store, &ordered, next_ms)?;
         ordered.truncate(count);
     }
     ordered.extend(later);
-    Ok(ordered)
+    Ok((ordered, None))
 }
 
-/// The time between the first `count` points and the others, or 0 if it is unknown.
-fn gap_ms(store: &mut dyn Store, numbers: &[u64], count: usize) -> Result<i64> {
+/// The time between the first `count` points and the others, if it is known.
+fn gap_ms(store: &mut dyn Store, numbers: &[u64], count: usize) -> Result<Option<i64>> {
     let Some(last) = count.checked_sub(1) else {
-        return Ok(0);
+        return Ok(None);
     };
     let times = written_ms(store, &numbers[last..])?.zip(written_ms(store, &numbers[count..])?);
-    Ok(times.map_or(0, |(from_ms, to_ms)| to_ms.saturating_sub(from_ms)))
+    Ok(times.map(|(from_ms, to_ms)| to_ms.saturating_sub(from_ms)))
 }
 
 /// A binary search, because a week has 20,000 points.

@@ -10,7 +10,7 @@ use serde::Serialize;
 use trialog_base::mutate;
 use trialog_wire::batch;
 
-use super::catalog::{self, NO_BACKUP};
+use super::catalog::{self, Doubt, NO_BACKUP};
 use super::extents::Walk;
 use super::format::{Document, HistoryId, Index, Pack};
 use super::hold;
@@ -98,7 +98,7 @@ pub fn expire(store: &mut dyn Store, time_ms: i64, removal: Removal) -> Result<E
 
 fn choose_oldest(store: &mut dyn Store, points: &[u64], time_ms: i64) -> Result<Point> {
     let newest = catalog::newest(store, points)?.ok_or_else(|| Error::fatal(NO_BACKUP))?;
-    let last = catalog::last_until(store, points, time_ms)?;
+    let last = catalog::last_until(store, points, time_ms, Doubt::Earlier)?;
     let mut oldest = last.and_then(|point| point.last_cut_point()).unwrap_or(0);
     if let Some(held) = held_point(store, Removal::DryRun)?.filter(|held| *held < oldest) {
         store.note(&format!("point {held} stays, because a restore holds it"));

@@ -303,7 +303,10 @@ impl Point {
             ..Shared::default()
         });
         let is_complete = self.is_complete();
-        for saved in self.topics.values_mut() {
+        for (name, saved) in &mut self.topics {
+            // It has no other log starts, so an idle group below these has lost no input.
+            let starts = saved.partitions.iter().map(SavedPartition::first_offset);
+            self.groups_starts.insert(name.clone(), starts.collect());
             saved.cut = saved.copied(time_ms).filter(|_| is_complete);
             for SavedPartition {
                 history, successor, ..

@@ -12,11 +12,8 @@ use trialog_base::mutate;
 use super::cuts::Cut;
 use super::point::{Point, Reading, SavedTopic, start_of};
 use crate::Mutant;
-use crate::groups::{Group, Groups, MARKER_DELAY_MAX_MS};
+use crate::groups::{Group, Groups, INPUT_HOLD_MAX_MS, MARKER_DELAY_MAX_MS};
 use crate::io::{Error, Mutants, Offsets};
-
-/// The backup keeps deleted input for a topic that lags by less. A restore then names what is gone.
-const INPUT_HOLD_MAX_MS: u64 = 24 * 3_600_000;
 
 /// The group offsets that are not yet safe with every topic, oldest first.
 pub struct Readings {

@@ -5,7 +5,7 @@
 use trialog_wire::batch::crc32c;
 
 use super::format::{Document, Extent, HistoryId, Index, Pack};
-use super::point::{History, Point};
+use super::point::{History, Point, SavedPartition, SavedTopic};
 use super::purges::{Ages, Retention};
 use super::transactions::Ledger;
 use crate::groups::{Commit, Group, Kind, Metadata};
@@ -142,6 +142,30 @@ fn history(retention: &Retention) -> History {
         first_survey: 0,
         confirmed: None,
     }
+}
+
+#[test]
+fn the_groups_of_a_point_of_version_1_have_its_log_starts() {
+    let topic = Topic {
+        partitions: 1,
+        ..topic("retention.ms", HOUR_MS)
+    };
+    let saved = SavedTopic {
+        partitions: vec![SavedPartition {
+            start: 40,
+            history: history(&Retention::of(&topic)),
+            successor: None,
+            hole: None,
+        }],
+        topic,
+        ..SavedTopic::default()
+    };
+    let point = Point {
+        topics: [("t".to_owned(), saved)].into(),
+        chain: None,
+        ..point()
+    };
+    assert_eq!(point.checked().unwrap().groups_starts["t"], [40]);
 }
 
 #[test]

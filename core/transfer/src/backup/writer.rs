@@ -35,7 +35,6 @@ const REPEAT_DELAY_MS: i64 = 100;
 /// A service looks for damaged objects at least this often.
 const SCRUB_PERIOD_MAX_MS: i64 = 3_600_000;
 /// If the clock goes back by less, a point takes the time of its predecessor.
-const CLOCK_STEP_MIN_MS: i64 = 60_000;
 const CLOCK_STEPS_MAX: usize = 64;
 
 /// The settings of a backup.
@@ -620,7 +619,7 @@ fn is_newer(cut: &Cut, saved: &SavedTopic) -> bool {
 /// A search by time needs the points in order, or must know where they are not.
 fn set_time(point: &mut Point, store: &mut dyn Store) -> Result<()> {
     let (now_ms, previous_ms) = (store.now_ms(), point.written_ms);
-    let is_step = previous_ms.saturating_sub(now_ms) >= CLOCK_STEP_MIN_MS;
+    let is_step = previous_ms.saturating_sub(now_ms) >= catalog::CLOCK_STEP_MIN_MS;
     mutate!(store.mutants(), Mutant::KeepFutureTime => let is_step = false);
     if is_step {
         let numbers = Point::numbers(store)?;

@@ -24,6 +24,8 @@ pub struct Followed {
     open: BTreeMap<i32, Open>,
     /// The committed end of each partition before its last failed import.
     last_ends: BTreeMap<i32, i64>,
+    /// The offset after the last gap that this process has accepted in each partition.
+    gap_ends: BTreeMap<i32, i64>,
     /// A time, and the ends that the source had just after it, until the copy has reached them.
     goal: Option<(i64, Vec<i64>)>,
 }
@@ -67,6 +69,7 @@ impl Followed {
             skipped_offsets: 0,
             open: BTreeMap::new(),
             last_ends: BTreeMap::new(),
+            gap_ends: BTreeMap::new(),
             goal: None,
         }
     }
@@ -81,6 +84,11 @@ impl Followed {
     #[must_use]
     pub fn last_known_end(&self, index: i32) -> Option<i64> {
         self.end(index).or(self.last_ends.get(&index).copied())
+    }
+
+    /// The copy has skipped deleted offsets up to this one.
+    pub(super) fn gap_end(&self, index: i32) -> i64 {
+        self.gap_ends.get(&index).copied().unwrap_or(0)
     }
 
     /// Whether the target has committed the source's offsets below `offset`.
@@ -237,6 +245,7 @@ impl Followed {
                 }
                 open.cursor.skip_to(to);
                 open.is_after_hole = true;
+                self.gap_ends.insert(index, to);
             }
             Stop::Unverified { .. } => open.needs_comparison = true,
             Stop::Truncated { .. } => import.stop = Some((index, stop)),

@@ -2,6 +2,8 @@
 
 mod followed;
 mod offsets;
+mod starts;
 
 pub use followed::{Comparison, Followed, Pending, compare_logs};
 pub use offsets::{Coverage, Gate, Stage, leave_unwritten};
+pub use starts::LogStarts;

@@ -47,7 +47,8 @@ pub enum Stage {
 }
 
 impl Coverage {
-    /// The state after a review that began at `reviewed_ms`. It could not follow the `failed` imports.
+    /// The state after a review that began at `reviewed_ms`. The `failed` topics are not
+    /// copied, although the source may have them.
     #[must_use]
     pub fn new(
         topics: &BTreeMap<String, Followed>,

@@ -34,8 +34,6 @@ pub enum GroupOffsets {
     Safe,
     /// The newest in the point, even if a lagging topic lacks their outputs.
     Latest,
-    /// The same, in topics that exist. It restores nothing else.
-    Only,
 }
 
 /// The settings of a restore.
@@ -51,6 +49,8 @@ pub struct Options {
     pub groups: Selection,
     /// Which offsets they get.
     pub group_offsets: GroupOffsets,
+    /// Set only those offsets, in topics that exist.
+    pub is_offsets_only: bool,
     /// The replicas and properties of the new topics.
     pub placement: Placement,
     /// Leave out the topics that exist, instead of failing.
@@ -144,8 +144,7 @@ impl Plan {
             )));
         }
         let is_cluster = matches!(options.scope, Scope::Cluster);
-        let has_access =
-            options.with_access && is_cluster && options.group_offsets != GroupOffsets::Only;
+        let has_access = options.with_access && is_cluster && !options.is_offsets_only;
         let mut plan = Plan {
             summary: Summary::of(&point),
             topics: BTreeMap::new(),
@@ -247,7 +246,7 @@ impl Plan {
         cut: TopicCut,
     ) -> Result<()> {
         let exists = cluster.topics.contains_key(&name) || cluster.problems.contains_key(&name);
-        let is_offsets_only = self.options.group_offsets == GroupOffsets::Only;
+        let is_offsets_only = self.options.is_offsets_only;
         match (exists, imports.get(&name)) {
             (false, _) if is_offsets_only => {
                 self.skipped.push(name);
@@ -343,7 +342,7 @@ impl Plan {
         if let Some(caveat) = caveat.filter(|_| !self.groups.is_empty()) {
             store.warn(&caveat);
         }
-        if options.group_offsets == GroupOffsets::Only && self.groups.is_empty() {
+        if options.is_offsets_only && self.groups.is_empty() {
             return Err(Error::fatal(format_args!(
                 "point {} has no offsets of the selected groups in topics that exist here",
                 point.number
@@ -356,7 +355,7 @@ impl Plan {
             }
             store.warn(message);
         }
-        if options.group_offsets != GroupOffsets::Only {
+        if !options.is_offsets_only {
             self.find_skipped_input(&safe_starts);
         }
         Ok(())

@@ -141,8 +141,21 @@ fn a_forced_promotion_skips_no_input_whose_output_it_aborts() {
     begin_transaction(&source, "output", "result");
     source.cli().text("group reset app --topic input --to 4");
     source.cli().text("topic delete-records input --before 2");
-    pair.await_copy("input");
     await_reviews(3);
+    assert_eq!(consume(&target.cli(), "input"), "0=a 1=b 2=c 3=d");
+
+    // The source deletes more input before the mirror can copy it.
+    drop(mirror);
+    produce(&source.cli(), "input", "e f");
+    source.cli().text("topic delete-records input --before 5");
+    let _mirror = pair.run("--topics .* --accept-gaps input");
+    pair.await_copy("input");
+    let mut unconfirmed = target.cli().spawn("mirror promote input output --force");
+    unconfirmed.fails(64, "--yes");
+    let shown = unconfirmed.stdout();
+    assert!(shown.contains("group app skips offsets 1 to 4"), "{shown}");
+    assert_eq!(committed(&target.cli(), "app"), Some(1));
+
     let promotion = target
         .cli()
         .json("mirror promote input output --force --yes");
@@ -154,7 +167,7 @@ fn a_forced_promotion_skips_no_input_whose_output_it_aborts() {
     );
     assert_eq!(
         committed(&target.cli(), "app"),
-        Some(2),
+        Some(5),
         "the older offset is raised to the log start"
     );
 }

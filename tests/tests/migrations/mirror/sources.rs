@@ -18,20 +18,27 @@ use crate::tiered::backup::harness::{AUTHORIZER, start_node_with};
 const COMPACTED: &str = "-X cleanup.policy=compact -X segment.ms=1";
 
 #[test]
-fn an_empty_topic_in_the_target_fails_status_and_verify() {
+fn an_empty_topic_in_the_target_fails_status_and_verify_and_holds_back_offsets() {
     let (source, target, pair) = Pair::start();
     source.cli().text("topic create t");
     target.cli().text("topic create t");
     produce(&source.cli(), "t", "a");
-    let _mirror = pair.run("--topics t");
+    let _mirror = pair.run("--topics t|u");
     await_stop(&pair, "an ordinary topic of that name existed here");
     let (code, verdict) = pair.outcome("verify");
     assert!(
         code == 1 && verdict.to_string().contains("ordinary topic"),
         "{verdict}"
     );
+    source.cli().text("topic create u");
+    produce(&source.cli(), "u", "a");
+    pair.await_copy("u");
+    source.cli().text("group reset app --topic u --to 1");
+    let offset = || Wait::SLOW.until_some("an offset", || committed(&target.cli(), "app"));
+    assert_eq!(offset(), 0);
     target.cli().text("topic delete t");
     pair.await_copy("t");
+    Wait::SLOW.until("the offset is copied", || offset() == 1);
     assert_eq!(pair.outcome("status").0, 0);
 }
 

@@ -10,7 +10,7 @@ use trialog_tests::metrics;
 use trialog_tests::wait::{TIMEOUT, Wait, until};
 
 use super::pair::Pair;
-use super::site::{consume, outcome, produce};
+use super::site::{committed, consume, outcome, produce};
 
 /// The rewritten log has the leader, the epoch and the batch boundaries of the copied one.
 #[test]
@@ -81,9 +81,13 @@ fn a_deleted_or_recreated_source_leaves_the_copy_as_it_is() {
     }
 
     // These are the two choices that the reason offers.
-    target.cli().text("mirror promote deleted --force --yes");
     target.cli().text("topic delete recreated");
     pair.await_copy("recreated");
+    source.cli().text("group reset app --topic healthy --to 1");
+    Wait::SLOW.until("the deleted topic holds back no offset", || {
+        committed(&target.cli(), "app") == Some(1)
+    });
+    target.cli().text("mirror promote deleted --force --yes");
     assert_eq!(pair.json("status")["topics"][1]["topic"], "recreated");
 }
 

@@ -185,6 +185,16 @@ fn a_hidden_topic_lags_and_its_group_keeps_the_input_that_the_source_deletes() {
     let latest = start_node();
     backup.restore(&latest, "--no-access --latest-offsets");
     assert_eq!(offsets(&latest), [Some(4), Some(1)]);
+    for (flags, offset) in [("--latest-offsets", 4), ("", 1)] {
+        let flags = format!("--offsets-only --groups g {flags}");
+        let mut restore = backup.spawn_restore(&target, &flags);
+        assert_eq!(restore.wait(), 0);
+        let has_warned = restore.stderr().contains("before the lag of topic output");
+        assert_eq!(
+            (offsets(&target)[0], has_warned),
+            (Some(offset), offset == 1)
+        );
+    }
 
     // The source deletes this input before the backup can copy it.
     node.append("input", 5..8);
@@ -200,4 +210,5 @@ fn a_hidden_topic_lags_and_its_group_keeps_the_input_that_the_source_deletes() {
         "{}",
         restore.stderr()
     );
+    assert_eq!(result(restore, 0)["skipped_input"][0]["offsets"]["end"], 7);
 }
