@@ -80,8 +80,14 @@ impl Source {
     }
 
     /// The options `--nodes`, `-X` and `--mutant`.
-    pub fn of_nodes(nodes: usize, overrides: Vec<Override>, mutant: Option<Mutant>) -> Source {
+    pub fn of_nodes(
+        nodes: usize,
+        duration: Span,
+        overrides: Vec<Override>,
+        mutant: Option<Mutant>,
+    ) -> Source {
         Source {
+            duration: Some(duration),
             nodes: Some(nodes),
             overrides,
             mutant,

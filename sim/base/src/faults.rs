@@ -284,6 +284,8 @@ catalogue! {
     InternalWriteFails "internal-write-fails": Targeted, on Any, nodes 1, seeds 25 every 12, lasts 500 to 6000, involves [DiskFull, Isolation];
     /// A change to one kind of file, such as a checkpoint or a snapshot, finds the disk full or fails.
     FileWriteFails "file-write-fails": Targeted, on Node, nodes 1, seeds 20 every 8, lasts 300 to 3000, involves [DiskFull, DiskError, ProcessCrash];
+    /// A node slows down in a long operation, such as a repair or a coordinator's load. An election, a power loss or an admin's change falls into it.
+    InterruptedOperation "interrupted-operation": Targeted, on Any, nodes 1, seeds 80 every 5, lasts 300 to 4000, involves [SlowDisk, SlowWork, ProcessCrash, PowerCut, CleanRestart, Isolation];
 }
 
 impl Fault {

@@ -12,6 +12,7 @@ pub mod consumer;
 pub mod generator;
 pub mod group;
 pub mod guest;
+pub mod importer;
 pub mod job;
 mod lookup;
 pub mod misbehaving;
@@ -34,6 +35,9 @@ use trialog_sim_base::net::{ClientId, ToClient};
 use trialog_sim_check::Checker;
 
 pub use session::Profile;
+
+/// A slowdown extends any pause as if it were this long, or a tight loop would stay tight.
+const PACED_PAUSE_MIN: u64 = 15 * MILLISECOND;
 
 /// One of the connections that a client may have open at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,7 +96,8 @@ impl Cx<'_> {
     /// A `pause` between two operations, extended by the run's slowdown. It grows by a second at most, so no deadline depends on that.
     #[must_use]
     pub fn paced(&self, pause: u64) -> u64 {
-        pause + (pause * (self.slowdown - 1)).min(SECOND)
+        let extension = pause.max(PACED_PAUSE_MIN) * (self.slowdown - 1);
+        pause + extension.min(SECOND)
     }
 }
 

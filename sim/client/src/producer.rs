@@ -234,7 +234,7 @@ impl Producer {
             match tag {
                 Tag::Produce(batches) => {
                     for (tp, serial) in batches {
-                        self.schedule_retry(cx.now, tp, serial);
+                        self.schedule_retry(cx, tp, serial);
                     }
                 }
                 Tag::Late(_) | Tag::Probe | Tag::Init | Tag::Metadata => {}
@@ -242,8 +242,8 @@ impl Producer {
         }
     }
 
-    fn schedule_retry(&mut self, now: u64, tp: TopicPartition, serial: u64) {
-        let not_before = now + self.settings.retry_backoff;
+    fn schedule_retry(&mut self, cx: &Cx<'_>, tp: TopicPartition, serial: u64) {
+        let not_before = cx.now + cx.paced(self.settings.retry_backoff);
         if let Some(batch) = self.batch(tp, serial) {
             batch.state = State::Waiting { not_before };
         }

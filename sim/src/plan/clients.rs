@@ -15,6 +15,7 @@ use trialog_sim_client::consumer::{self, Consumer};
 use trialog_sim_client::group::assignor::Strategy;
 use trialog_sim_client::group::fuzzer::{self, GroupFuzzer};
 use trialog_sim_client::group::{self, GroupConsumer, Protocol};
+use trialog_sim_client::importer::{self, Importer};
 use trialog_sim_client::job::{self, Jobs};
 use trialog_sim_client::misbehaving::MisbehavingClient;
 use trialog_sim_client::pipeline::fuzzer::Fuzzer;
@@ -56,6 +57,9 @@ pub struct Clients {
     /// Clients that use new ids all the time.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub churners: Vec<job::Settings>,
+    /// Mirrors or restores, each of a topic of its own.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub importers: Vec<importer::Settings>,
     /// Clients that set quotas for the others.
     pub quota_admins: Vec<quotas::Settings>,
     /// Clients that set replication throttles and cordon log directories.
@@ -151,10 +155,16 @@ impl Clients {
             (self.pipelines.iter().flat_map(|pipeline| &pipeline.members))
                 .map(|member| member.id)
                 .collect(),
+            self.importers.iter().map(|client| client.id).collect(),
             self.churners.iter().map(|client| client.id).collect(),
             self.producers.iter().map(|producer| producer.id).collect(),
             self.bystanders.iter().map(|client| client.id).collect(),
         ]
+    }
+
+    /// Pipelines, queues and importers do not: their state must survive.
+    pub(crate) fn tolerate_loss(&self) -> bool {
+        self.pipelines.is_empty() && self.queues.is_empty() && self.importers.is_empty()
     }
 
     pub(super) fn member_ids(&self) -> Vec<ClientId> {
@@ -189,6 +199,7 @@ impl Clients {
         self.malformed.retain(|client| !ids.contains(&client.id));
         self.bystanders.retain(|client| !ids.contains(&client.id));
         self.churners.retain(|client| !ids.contains(&client.id));
+        self.importers.retain(|client| !ids.contains(&client.id));
         self.groups
             .retain_mut(|group| any_left(&mut group.members, |member| !ids.contains(&member.id)));
     }
@@ -307,6 +318,9 @@ impl Clients {
             for settings in list {
                 clients.push((settings.id, Box::new(Jobs::new(settings.clone(), role))));
             }
+        }
+        for settings in &self.importers {
+            clients.push((settings.id, Box::new(Importer::new(settings.clone()))));
         }
         for settings in &self.quota_admins {
             checker.expect_quotas();

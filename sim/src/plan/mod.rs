@@ -5,7 +5,10 @@
 //!
 //! # What default seeds draw
 //!
-//! One seed in three has **small memory budgets** for responses, of 4 to 64 kB each, and a
+//! `draw/themes.rs` selects the features of a seed, and `draw/faults/episodes.rs` the times of its
+//! disruptive faults.
+//!
+//! A seed with **small memory budgets** for responses has 4 to 64 kB in each, and a
 //! `trialog.slow.client.timeout.ms` of at most 2.5 s. Up to 14 further consumers compete for them.
 //! Some read only 1 to 10 kB/s, leave responses unread, set a large `min_bytes`, or have no session
 //! and always list their partitions in the same order.
@@ -16,23 +19,22 @@
 //! third of the small worlds' seeds have lower limits still. Responses to clients and the timers of
 //! coordinators keep their deployed chunks.
 //!
-//! One cluster seed in six deletes old metadata segments within seconds of a snapshot, and most of
-//! these have a `long-absence`. In up to one in five, the transaction and share coordinators can
-//! append only while all replicas are in sync. A run with your own settings or a plan file has
-//! neither these nor small chunks, unless it states them.
+//! Some cluster seeds delete old metadata segments within seconds of a snapshot, and most of these
+//! have a `long-absence`. In up to one in five, the transaction and share coordinators can append
+//! only while all replicas are in sync. A plan file has neither these nor small chunks, unless it
+//! states them.
 //!
-//! Each seed has a budget of 1,200 to 4,000 events for a simulated second, and half of that in
-//! phases 2 and 3. Its clients slow down while it exceeds the budget. A run with your own settings
-//! has no budget.
+//! Each seed has a budget of 600 to 4,000 events for a simulated second, and half of that in
+//! phases 2 and 3. Its clients slow down while it exceeds the budget. A run of your own
+//! configuration file or workload has no budget.
 //!
-//! Two cluster seeds in five have a dynamic quorum. It starts standalone, with initial controllers,
-//! or static until an upgrade; the other controllers are observers, which join by themselves in one
-//! such seed of six. An **operator** sends the voter changes of the plan to controllers or brokers,
-//! several at once, and retries them. It replaces a voter that has lost its disk, and removes no
-//! other voter meanwhile.
+//! A **dynamic quorum** starts standalone, with initial controllers, or static until an upgrade; the
+//! other controllers are observers, which join by themselves in one such seed of six. An *operator*
+//! sends the voter changes of the plan to controllers or brokers, several at once, and retries them.
+//! It replaces a voter that has lost its disk, and removes no other voter meanwhile.
 //!
-//! Four seeds in five have a compacted topic with few keys, tombstones and a small key map.
-//! Cleaning passes run early and often.
+//! A **compacted topic** has few keys, tombstones and a small key map. Cleaning passes run early and
+//! often.
 //!
 //! # Situations that a run avoids
 //!
@@ -116,6 +118,9 @@ pub struct Plan {
     /// The disks are finite, and the live logs fill up to this much of them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_usage_percent: Option<u8>,
+    /// The nodes do not check their own invariants and wake-ups, which cost an eighth of a run.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub skips_self_checks: bool,
     /// Roles and hardware.
     pub cluster: Cluster,
     /// A run that does less is inconclusive.

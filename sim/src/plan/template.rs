@@ -6,6 +6,7 @@ use trialog_core::mutant::{self, Mutant};
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::faults::{Family, Fault};
 use trialog_sim_base::text::{self, Nanos};
+use trialog_sim_env::plan::TIERED_STORAGE;
 use trialog_sim_env::plan::document::Field;
 
 use super::draw::{self, Context};
@@ -14,7 +15,7 @@ use super::{
 };
 
 /// The top-level fields of a plan file.
-const FIELDS: [&str; 16] = [
+const FIELDS: [&str; 17] = [
     "description",
     "nodes",
     "duration",
@@ -25,6 +26,7 @@ const FIELDS: [&str; 16] = [
     "expect",
     "cluster",
     "disk_usage_percent",
+    "skips_self_checks",
     "seed",
     "mutant",
     "minimum",
@@ -99,7 +101,7 @@ impl Template {
                 .get("release")
                 .read()?
                 .unwrap_or_else(|| RELEASE.to_owned()),
-            description: root.get("description").read()?.unwrap_or_default(),
+            description: (root.get("description").read()?).unwrap_or_else(|| cx.themes.describe()),
             failure: root.get("failure").read()?,
             seed: cx.seed,
             mutant: self.mutant.or(mutant
@@ -116,6 +118,8 @@ impl Template {
             topics,
             properties,
             disk_usage_percent: root.get("disk_usage_percent").read()?,
+            skips_self_checks: (root.get("skips_self_checks").read()?)
+                .unwrap_or_else(|| draw::skips_self_checks(cx)),
             cluster,
             minimum: Minimum::default(),
         };
@@ -270,7 +274,18 @@ impl Template {
         let acks = acks
             .transpose()
             .map_err(|why| PlanError::new("acks", why))?;
+        // The user's faults and settings must meet all clients. Tiering only adds a feature.
+        let has_themes = !root.is_written()
+            && !has_config
+            && self.only.is_none()
+            && acks.is_none()
+            && fixed.keys().all(|name| name == TIERED_STORAGE);
         Ok(Context {
+            themes: if has_themes {
+                draw::Themes::draw(seed, nodes)
+            } else {
+                draw::Themes::default()
+            },
             needs_clock_jumps: root.is_written() || self.only == Some([Fault::ClockJump].into()),
             needs_tiering: self
                 .only

@@ -1,5 +1,6 @@
 //! Rejects plans that cannot run, or that break an assumption of the checkers. Each error names its field and the allowed values.
 
+mod importers;
 mod jobs;
 mod queues;
 
@@ -140,6 +141,9 @@ pub(super) fn clients(plan: &Plan, config: &Config) -> Checked {
         let field = field.get("malformed").at(index);
         field.within("id", client.id, 1..=CLIENT_IDS - 1)?;
         field.within("interval", client.interval, millis(1, 60_000))?;
+    }
+    for (index, importer) in clients.importers.iter().enumerate() {
+        importers::importer(&field.get("importers").at(index), importer, plan, config)?;
     }
     field.require(
         "probe_interval",
@@ -508,8 +512,8 @@ pub(super) fn fault(field: &Field<'_>, fault: &PlannedFault, plan: &Plan) -> Che
     }
     field.require(
         "force",
-        !fault.force || (plan.clients.pipelines.is_empty() && plan.clients.queues.is_empty()),
-        "expected false in a plan with pipelines or queues, whose state must survive",
+        !fault.force || plan.clients.tolerate_loss(),
+        "expected false in a plan with pipelines, queues or importers, whose state must survive",
     )?;
     for (name, target) in [("node", fault.node), ("peer", fault.peer)] {
         match target {

@@ -78,7 +78,10 @@ impl World {
                 net.join([one, other], link("node link", one * 100 + other));
             }
         }
-        let machines = plan.cluster.build(plan.seed, &plan.properties, plan.mutant);
+        let mut machines = plan.cluster.build(plan.seed, &plan.properties, plan.mutant);
+        for machine in &mut machines {
+            machine.is_checked = !plan.skips_self_checks;
+        }
         let host = Simulation::new(&machines);
         let mut env = Env::new(plan.seed, machines, net, host, actors::all());
         env.racks = (0..plan.nodes)
@@ -110,9 +113,7 @@ impl World {
             env,
             minimum: plan.minimum,
             duration: plan.duration.0,
-            needs_acks: plan.expect.is_some()
-                && plan.clients.pipelines.is_empty()
-                && plan.clients.queues.is_empty(),
+            needs_acks: plan.expect.is_some() && plan.clients.tolerate_loss(),
             needs_lost_disks: plan.expect.is_some() && plan.faults.iter().any(|fault| fault.force),
             stop_at: options.stop_at,
         }

@@ -12,7 +12,7 @@ use trialog_tests::broker::{binary, full_or_smoke, root};
 /// The kinds of fault that are injected in some seed.
 const FAULTS: usize = 21;
 /// The median seed must commit in at least this percentage of its fault phase, by the number of nodes.
-const COMMIT_PERCENT_MIN: [(&str, u64); 2] = [("1", 30), ("3", 10)];
+const COMMIT_PERCENT_MIN: [(&str, u64); 2] = [("1", 45), ("3", 45)];
 /// A smaller sweep may miss the rarest branches.
 const SEEDS_FOR_ALL_MARKS: usize = 420;
 

@@ -14,7 +14,7 @@ use crate::exit::Failure;
 use crate::sim::cause::Cause;
 use crate::sim::record::ViolationRecord;
 use crate::sim::source::{Loaded, Source, unwritable};
-use crate::sim::{again, pool, printable_lines, small_world};
+use crate::sim::{Span, again, pool, printable_lines, small_world};
 
 /// Stands for the invariant after a panic of the simulator itself.
 const SIMULATOR_PANIC: &str = "simulator-panic";
@@ -67,10 +67,12 @@ impl World {
     /// Its share of the time.
     pub fn weight(self) -> u128 {
         match self {
-            World::Cluster => 6,
+            World::Cluster => 5,
+            World::Single => 4,
             World::Replication => 3,
-            World::Single | World::Roles | World::Tiered | World::Storage => 2,
-            World::Scheduler
+            World::Roles | World::Storage => 2,
+            World::Tiered
+            | World::Scheduler
             | World::Quorum
             | World::Groups
             | World::Transactions
@@ -97,7 +99,12 @@ impl World {
             }
         };
         let overrides = setting.map(|text| text.parse().expect("a valid setting"));
-        let source = Source::of_nodes(nodes, Vec::from_iter(overrides), mutant);
+        let source = Source::of_nodes(
+            nodes,
+            fault_phase(nodes, seed),
+            Vec::from_iter(overrides),
+            mutant,
+        );
         let planner = source.planner()?;
         let Loaded { plan, replay, .. } = match pool::caught(|| planner.draw(seed)) {
             Ok(loaded) => loaded?,
@@ -178,6 +185,17 @@ impl FailedRun {
         write(&directory.join("report.txt"), &printable_lines(&text))?;
         Ok(violation)
     }
+}
+
+/// Most bugs show early in a run or at its end, so more short runs find more. One seed in four has
+/// the time for expiries and long absences.
+fn fault_phase(nodes: usize, seed: u64) -> Span {
+    let seconds = match (seed % 4, nodes) {
+        (3, _) => 60,
+        (_, 1) => 20,
+        _ => 30,
+    };
+    Span { ms: seconds * 1000 }
 }
 
 fn run_small(world: &'static SmallWorld, seed: u64, mutant: Option<Mutant>) -> Outcome {

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_core::wire::batch::BatchHeader;
+use trialog_core::metadata::import;
+use trialog_core::wire::batch;
 use trialog_core::wire::{ErrorCode, ProduceRequest, ProduceResponse};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::{Invariant, records};
@@ -17,7 +18,7 @@ use super::{InFlight, Log, Responses, TopicRef};
 /// A Produce request that gets a response.
 #[derive(Clone, Debug)]
 pub(super) struct Produce {
-    /// `acks=all`.
+    /// `acks=all`, or an import.
     pub(super) awaits_commit: bool,
     /// It may have to wait for the transaction coordinator.
     pub(super) is_transactional: bool,
@@ -41,7 +42,7 @@ impl Produce {
             partitions.filter_map(move |data| Some(((named.clone(), data.index), data.records?)))
         });
         Produce {
-            awaits_commit: request.acks == -1,
+            awaits_commit: [-1, import::ACKS].contains(&request.acks),
             is_transactional: request.transactional_id.is_some(),
             timeout: nanos(request.timeout_ms),
             batches: batches.collect(),
@@ -68,6 +69,13 @@ impl LeaderAcks {
     }
 }
 
+/// The records for one partition; `None` without a valid batch. Only an import has several.
+fn record_count(block: &Bytes) -> Option<i64> {
+    let batches = batch::batches(block).map_while(Result::ok);
+    let counts = batches.map(|batch| i64::from(batch.header.count));
+    counts.reduce(|sum, count| sum + count)
+}
+
 impl Responses {
     pub(super) fn check_produce(
         &mut self,
@@ -85,15 +93,12 @@ impl Responses {
             for result in &topic.partition_responses {
                 let log = self.log(request.arrived, &named, result.index, node_view);
                 let batch = produce.batches.get(&(named.clone(), result.index));
-                let header = batch.and_then(|batch| BatchHeader::decode(batch).ok());
-                let (Some(log), Some(batch), Some(header)) = (log, batch, header) else {
+                let count = batch.and_then(record_count);
+                let (Some(log), Some(batch), Some(count)) = (log, batch, count) else {
                     ready = None;
                     continue;
                 };
-                let (base, end) = (
-                    result.base_offset,
-                    result.base_offset + i64::from(header.count),
-                );
+                let (base, end) = (result.base_offset, result.base_offset + count);
                 let term = self.term(request, log, node_view).filter(|_| base >= 0);
                 let reached = term.and_then(|term| match produce.awaits_commit {
                     true => term.committed.passed(end - 1),

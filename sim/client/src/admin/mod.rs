@@ -16,7 +16,7 @@ use trialog_sim_check::Checker;
 
 use crate::session::{Session, SessionEvent};
 use crate::{Client, Cx, Profile};
-pub use topics::{EXTRA_TOPICS, NewTopic, Settings, TaskKind, Topics};
+pub use topics::{Aim, EXTRA_TOPICS, NewTopic, Settings, TaskKind, Topics};
 
 /// What an admin does.
 pub trait Workload: Clone + Debug + Send + 'static {

@@ -261,15 +261,15 @@ impl Producer {
                 // A broker accepts any sequence from an unknown producer, so a later batch may have overtaken the first.
                 self.give_up(cx, tp, false);
             } else {
-                self.schedule_retry(cx.now, tp, serial);
+                self.schedule_retry(cx, tp, serial);
             }
         } else if error.is_retriable() {
             if error != ErrorCode::REQUEST_TIMED_OUT {
                 // Never postpone a refresh: partitions that fail alternately would delay it forever.
-                let soon = cx.now + self.settings.retry_backoff;
+                let soon = cx.now + cx.paced(self.settings.retry_backoff);
                 self.next_metadata_at = Some(self.next_metadata_at.unwrap_or(soon).min(soon));
             }
-            self.schedule_retry(cx.now, tp, serial);
+            self.schedule_retry(cx, tp, serial);
         } else {
             if let Some(batch) = self.take(tp, serial) {
                 cx.checker.producers.rejected(&batch.ids());

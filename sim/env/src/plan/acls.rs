@@ -16,10 +16,10 @@ pub struct Acls {
 }
 
 impl Acls {
-    /// Draws the settings; `None` for a cluster without an authorizer.
-    pub fn draw(mut draws: Draws) -> Option<Acls> {
+    /// Draws the settings.
+    pub fn draw(mut draws: Draws) -> Acls {
         let allow_everyone = !draws.one_in(4);
-        draws.one_in(2).then_some(Acls { allow_everyone })
+        Acls { allow_everyone }
     }
 
     pub(crate) fn properties(self) -> Properties {

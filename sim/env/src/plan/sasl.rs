@@ -19,8 +19,8 @@ pub struct Sasl {
 }
 
 impl Sasl {
-    /// Draws the settings; `None` for a cluster without SASL.
-    pub fn draw(mut draws: Draws) -> Option<Sasl> {
+    /// Draws the settings.
+    pub fn draw(mut draws: Draws) -> Sasl {
         let scram = draws.one_in(3);
         // Each SCRAM login costs milliseconds of real time.
         let session_ms = draws.pick(if scram {
@@ -28,7 +28,7 @@ impl Sasl {
         } else {
             &[3_000, 10_000]
         });
-        draws.one_in(6).then_some(Sasl { scram, session_ms })
+        Sasl { scram, session_ms }
     }
 
     /// The mechanism of the listener.

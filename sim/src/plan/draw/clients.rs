@@ -14,14 +14,20 @@ use trialog_sim_env::plan::MetadataVersion;
 use trialog_sim_env::plan::document::Field;
 
 use super::properties::{DELIVERY_TIMEOUT_MS, DISORDER_MS_MAX, producers_expire};
+use super::themes::Theme;
 use super::topics::{DELETED, LOOSE, TRIMMED};
-use super::{Context, Ids, connection, groups, jobs, memory, pipelines, queues, streams};
+use super::{
+    Context, Ids, connection, groups, importers, jobs, memory, pipelines, queues, streams,
+};
 use crate::plan::clients::{Clients, Malformed, offsets_expire};
 use crate::plan::validate::{AGE_MAX, producer_age_max};
 use crate::plan::{Cluster, PlanError};
 
 /// This producer is idempotent and busy, so that every seed checks the strongest guarantee.
 const FIRST_PRODUCER: u64 = 1;
+/// A simulated producer has one connection, so a stalled leader stops all its writes. A real one
+/// continues with the other leaders, and so do these: each is idempotent and has one partition.
+const STEADY_PRODUCERS: [u64; 2] = [7, 8];
 const LOOSE_PRODUCER: u64 = 9;
 /// Errors of producers' clocks: half a day behind, ahead within the brokers' limit, and beyond it.
 const CLOCK_ERRORS_MS: [i64; 3] = [-12 * 3_600_000, 20 * 60_000, 48 * 3_600_000];
@@ -45,6 +51,7 @@ pub(in crate::plan) fn clients(
         "malformed",
         "bystanders",
         "churners",
+        "importers",
         "quota_admins",
         "replication_admins",
         "property_admins",
@@ -59,43 +66,59 @@ pub(in crate::plan) fn clients(
         };
         field.get(name).items(count)
     };
-    let producers = list("producers", &[2, 3, 4])?;
-    let consumers = list("consumers", &[1, 2, 3])?;
-    let groups = list("groups", &[2 + usize::from(offsets_expire(config))])?;
-    // Steady traffic can hide a missing wakeup, so some seeds have no fuzzers or probes. Both expect the drawn configuration.
-    let fuzzers = list(
-        "fuzzers",
-        if cx.is_custom() {
-            &[0]
-        } else {
-            &[0, 2, 3, 4, 5]
-        },
-    )?;
-    let probe_ms = if cx.is_custom() {
-        0
-    } else {
-        cx.draws("probes", 0).pick(&[0, 100, 400, 400])
+    // The counts to draw from for a client that is allowed: with one of its themes, and in a mixed seed.
+    let themed = |name, is_allowed: bool, themes: &[Theme], on: &[usize], mixed: &[usize]| {
+        let counts = cx.by_emphasis(themes, on, &[0], mixed);
+        list(name, if is_allowed { counts } else { &[0] })
     };
-    let malformed = list("malformed", if cx.is_custom() { &[0] } else { &[0, 0, 1] })?;
+    let is_mixed = cx.themes.is_mixed();
+    let producers = list("producers", if is_mixed { &[2, 3, 4] } else { &[2, 2, 3] })?;
+    let consumers = list("consumers", if is_mixed { &[1, 2, 3] } else { &[1, 2] })?;
+    let count = [2 + usize::from(offsets_expire(config))];
+    let groups = themed("groups", true, &[Theme::Groups], &count, &count)?;
+    // Steady traffic can hide a missing wakeup, so some seeds have no fuzzers or probes.
+    let probing = cx.workloads.probing;
+    let counts = [0, 2, 3, 4, 5];
+    let fuzzers = themed("fuzzers", probing, &[Theme::Groups], &counts, &counts)?;
+    let probes_ms: [&[u64]; 3] = [&[100], &[0, 0, 400], &[0, 100, 400, 400]];
+    let probes_ms = cx.by_emphasis(&[Theme::Admin], probes_ms[0], probes_ms[1], probes_ms[2]);
+    let probe_ms = u64::from(probing) * cx.draws("probes", 0).pick(probes_ms);
+    let themes = [Theme::Security, Theme::Admin];
+    let malformed = themed("malformed", probing, &themes, &[0, 1, 1], &[0, 0, 1])?;
     let bystanders = list("bystanders", &[0])?;
     let churners = list("churners", &[0])?;
+    let importers = importers::items(cx)?;
     // A throttled retry can arrive after its producer has expired. It is then a duplicate in Kafka too (`ProducerStateManager.isProducerExpired`).
     let has_quotas = !cx.is_custom() && !producers_expire(config.set());
-    let quota_admins = list(
-        "quota_admins",
-        if has_quotas { &[0, 0, 0, 1] } else { &[0] },
-    )?;
+    let (themes, rarely) = ([Theme::Memory, Theme::Admin], [0, 0, 0, 1]);
+    let quota_admins = themed("quota_admins", has_quotas, &themes, &[0, 1, 1], &rarely)?;
     let has_throttles = cx.has_throttles(cluster);
     let replication_admins = list("replication_admins", &[usize::from(has_throttles)])?;
     // Its topic may get relaxed flushing, or a minimum ISR of 1.
     let may_weaken = !cx.is_custom() && !cx.is_protected(cluster);
-    let property_admins = list(
+    let property_admins = themed(
         "property_admins",
-        if may_weaken { &[0, 0, 0, 1] } else { &[0] },
+        may_weaken,
+        &[Theme::Admin],
+        &[1],
+        &rarely,
     )?;
     // A copier would repeat its input after its offsets have expired.
     let has_pipeline = cx.workloads.pipelines && !offsets_expire(config);
     let counts: &[usize] = if cx.is_custom() { &[1] } else { &[0, 1, 1, 1] };
+    // Each of these features treats transactions specially.
+    let related = [
+        Theme::Queues,
+        Theme::Tiering,
+        Theme::Security,
+        Theme::Groups,
+    ];
+    let counts = cx.by_emphasis(&related, &[0, 0, 1][..], &[0], counts);
+    let counts = if cx.themes.includes(Theme::Transactions) {
+        &[1]
+    } else {
+        counts
+    };
     let pipelines = list("pipelines", if has_pipeline { counts } else { &[0] })?;
     let queues = queues::items(cx, cluster)?;
     let applications = streams::items(cx, cluster)?;
@@ -117,6 +140,7 @@ pub(in crate::plan) fn clients(
             &malformed,
             &bystanders,
             &churners,
+            &importers,
             &quota_admins,
             &replication_admins,
             &property_admins,
@@ -159,6 +183,18 @@ pub(in crate::plan) fn clients(
     let mut producers = each(&producers, |item| {
         draw_producer(cx, item, ids.of(item, FIRST_PRODUCER), &partitions, config)
     })?;
+    if !cx.root.is_written() {
+        let kept = Vec::from_iter(partitions.iter().filter(|tp| kept.contains(&tp.topic)));
+        for id in STEADY_PRODUCERS.into_iter().take(cx.nodes) {
+            let partition = cx.draws("steady partition", id).choose(&kept);
+            let partition = Vec::from_iter(partition.map(|tp| **tp));
+            let mut producer = draw_producer(cx, &Field::default(), id, &partition, config)?;
+            producer.interval = 100 * MILLISECOND;
+            producer.value_bytes_max = 60;
+            producer.connection.request_timeout = 2 * SECOND;
+            producers.push(producer);
+        }
+    }
     for topic in loose {
         producers.push(draw_producer(
             cx,
@@ -261,6 +297,9 @@ pub(in crate::plan) fn clients(
             .get("events_per_second")
             .read()?
             .unwrap_or_else(|| event_budget(cx)),
+        importers: each(&importers, |item| {
+            importers::importer(cx, item, &mut ids, config)
+        })?,
         bystanders,
         churners,
         admin,
@@ -271,10 +310,17 @@ pub(in crate::plan) fn clients(
     Ok(clients)
 }
 
-/// A run with the user's settings keeps its full load, so that its counts of lost records are comparable.
+/// A run of the user's configuration file or plan keeps its full load, so that its counts of lost
+/// records are comparable.
 fn event_budget(cx: &Context<'_>) -> u32 {
-    let budget = cx.draws("event budget", 0).pick(&[1200, 1200, 1600, 4000]);
-    if cx.is_custom() { 0 } else { budget }
+    let budgets = if cx.themes.is_mixed() {
+        [1200, 1200, 1600, 4000]
+    } else {
+        [600, 600, 1000, 2000]
+    };
+    let budget = cx.draws("event budget", 0).pick(&budgets);
+    let is_users = cx.has_config || (cx.is_custom() && cx.root.is_written());
+    if is_users { 0 } else { budget }
 }
 
 fn each<'a, T>(
@@ -289,6 +335,7 @@ fn draw_admin(cx: &Context<'_>, cluster: &Cluster, config: &Config) -> admin::Se
     let may_weaken = !cx.is_custom() && !cx.is_protected(cluster);
     let mut draws = cx.draws("client", 0);
     let is_active = !cx.has_clients() && !cx.root.get("topics").is_written();
+    let has_offsets = cx.by_emphasis(&[Theme::Groups], true, false, true);
     let tasks = [
         (TaskKind::CreateTopics, draws.one_in(2)),
         (TaskKind::DeleteTopics, config.delete_topic_enable()),
@@ -297,12 +344,22 @@ fn draw_admin(cx: &Context<'_>, cluster: &Cluster, config: &Config) -> admin::Se
         (TaskKind::InvalidRequests, true),
         (TaskKind::AlterConfigs, may_weaken),
         (TaskKind::Reassign, may_weaken),
-        (TaskKind::RollOffsets, draws.one_in(2) && !cx.is_custom()),
+        (
+            TaskKind::RollOffsets,
+            draws.one_in(2) && has_offsets && !cx.is_custom(),
+        ),
     ];
     // A throttle limits nothing without moves.
     let slowest = if cx.has_throttles(cluster) { 400 } else { 3000 };
+    let themes = [Theme::Admin, Theme::Moves, Theme::Segments];
+    let intervals_ms = cx.by_emphasis(
+        &themes,
+        [200, 200, 400],
+        [400, 800, 3000],
+        [200, 800, slowest],
+    );
     admin::Settings {
-        interval: draws.pick(&[200, 800, slowest]) * MILLISECOND,
+        interval: draws.pick(&intervals_ms) * MILLISECOND,
         tasks: set_of(
             tasks
                 .into_iter()
@@ -352,8 +409,8 @@ fn draw_producer(
     use Compression::{Gzip, Lz4, Snappy, Zstd};
     let mut draws = cx.draws("client", id);
     let expires = producers_expire(config.set());
-    let prefers_idempotence =
-        (draws.one_in(3) && id != LOOSE_PRODUCER) || id == FIRST_PRODUCER || cx.has_clients();
+    let is_reliable = id == FIRST_PRODUCER || STEADY_PRODUCERS.contains(&id) || cx.has_clients();
+    let prefers_idempotence = (draws.one_in(3) && id != LOOSE_PRODUCER) || is_reliable;
     let acks = draws.pick(&[-1, -1, 1, 1, 0]);
     let acks = if prefers_idempotence || cx.is_custom() {
         -1

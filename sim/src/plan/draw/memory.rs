@@ -5,16 +5,16 @@ use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_client::consumer::Settings;
 use trialog_sim_env::plan::document::Field;
 
+use super::themes::Theme;
 use super::{Context, Ids, connection};
 use crate::plan::validate::AGE_MAX;
 
 const FIRST_READER: u64 = 38;
 
-/// The size of each budget, in a third of the default seeds. The largest batches exceed the
-/// smaller sizes.
+/// The size of each budget, if the seed has small ones. The largest batches exceed the smaller sizes.
 pub(super) fn response_bytes(cx: &Context<'_>) -> Option<u64> {
     let mut draws = cx.draws("response memory", 0);
-    let is_small = draws.one_in(3) && !cx.is_custom() && !cx.root.is_written();
+    let is_small = cx.may_vary() && cx.has_feature(&[Theme::Memory], "small budgets", 3);
     is_small.then(|| draws.pick(&[4000, 4000, 16_000, 64_000]))
 }
 

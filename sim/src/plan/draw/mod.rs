@@ -3,12 +3,14 @@
 mod clients;
 mod faults;
 mod groups;
+mod importers;
 mod jobs;
 mod memory;
 mod pipelines;
 mod properties;
 mod queues;
 mod streams;
+mod themes;
 mod topics;
 mod workloads;
 
@@ -18,13 +20,17 @@ use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::hardware::{Hardware, SKEW_MS_MAX};
 use trialog_sim_base::machine::DynamicQuorum;
 use trialog_sim_client::Profile;
+use trialog_sim_env::plan::acls::Acls;
 use trialog_sim_env::plan::document::Field;
+use trialog_sim_env::plan::sasl::Sasl;
 use trialog_sim_env::plan::{Cluster, MetadataVersion};
 
 use super::{Plan, PlanError, Properties};
 pub(super) use clients::clients;
 pub(super) use faults::faults;
 pub(super) use properties::{is_set_in, producers_expire, properties};
+pub(super) use themes::Themes;
+use themes::{Emphasis, Theme};
 pub(super) use topics::topics;
 pub(super) use workloads::{Workloads, with_allowed_workloads};
 
@@ -51,6 +57,7 @@ pub(super) struct Context<'a> {
     /// Only `files-damaged` is selected.
     pub needs_protection: bool,
     pub workloads: Workloads,
+    pub themes: Themes,
 }
 
 impl Context<'_> {
@@ -67,9 +74,29 @@ impl Context<'_> {
             || self.has_clients()
     }
 
-    /// True in one of so many default seeds. A plan file gets a variation only if it states it.
+    /// Whether the seed may vary what no property describes, such as sizes and authentication. A
+    /// plan file gets a variation only if it states it.
+    fn may_vary(&self) -> bool {
+        self.workloads.probing && !self.root.is_written()
+    }
+
+    /// True in one of so many seeds that may vary.
     fn has_variation(&self, label: &str, one_in: u64) -> bool {
-        !self.is_custom() && !self.root.is_written() && self.draws(label, 0).one_in(one_in)
+        self.may_vary() && self.draws(label, 0).one_in(one_in)
+    }
+
+    /// Whether the seed has a feature of these themes. One in so many mixed seeds has it too.
+    fn has_feature(&self, themes: &[Theme], label: &str, one_in: u64) -> bool {
+        self.by_emphasis(themes, true, false, self.draws(label, 0).one_in(one_in))
+    }
+
+    /// Selects the value for a seed that has one of these themes, has others, or mixes all.
+    fn by_emphasis<T>(&self, themes: &[Theme], on: T, off: T, mixed: T) -> T {
+        match self.themes.emphasis(themes) {
+            Emphasis::On => on,
+            Emphasis::Off => off,
+            Emphasis::Mixed => mixed,
+        }
     }
 
     fn has_clients(&self) -> bool {
@@ -86,7 +113,7 @@ impl Context<'_> {
             && !self.root.is_written()
             && cluster.brokers >= 3
             && cluster.metadata_version == MetadataVersion::Latest
-            && (self.needs_protection || self.draws("protected", 0).one_in(3))
+            && (self.needs_protection || self.has_feature(&[Theme::Damage], "protected", 3))
     }
 
     /// Whether the seed throttles replication. Such a seed has lagging replicas, so it also gets the features whose bugs need them.
@@ -94,9 +121,17 @@ impl Context<'_> {
         !self.is_custom()
             && cluster.brokers > 1
             && !self.is_protected(cluster)
-            && self
-                .draws("replication_admins", 0)
-                .pick(&[false, false, true])
+            && self.has_feature(&[Theme::Moves], "replication_admins", 3)
+    }
+
+    /// Whether the controller replaces dead brokers and fills new ones.
+    fn has_healing(&self, cluster: &Cluster) -> bool {
+        !self.is_custom()
+            && !self.root.is_written()
+            && cluster.brokers > 1
+            && cluster.metadata_version == MetadataVersion::Latest
+            && !self.is_protected(cluster)
+            && self.has_feature(&[Theme::Healing], "healing", 8)
     }
 }
 
@@ -138,7 +173,9 @@ pub(super) fn cluster(cx: &Context<'_>) -> Result<Cluster, PlanError> {
             .value
             .is_some_and(serde_json::Value::is_object),
         false => {
-            nodes > 1 && (cx.needs_dynamic_quorum || !cx.is_custom() && quorum_draws.below(5) < 2)
+            let percent = cx.by_emphasis(&[Theme::Quorum], 85, 10, 40);
+            let is_drawn = cx.may_vary() && quorum_draws.below(100) < percent;
+            nodes > 1 && (cx.needs_dynamic_quorum || is_drawn)
         }
     };
     let controllers = match nodes {
@@ -160,13 +197,16 @@ pub(super) fn cluster(cx: &Context<'_>) -> Result<Cluster, PlanError> {
         draws.pick(&[0, 1, controllers])
     };
     let written_version = field.get("metadata_version").read()?;
-    let log_dirs = if draws.below(100) < 35 && written_version != Some(MetadataVersion::Kafka36) {
+    let has_two_dirs = draws.below(100) < cx.by_emphasis(&[Theme::Disks], 85, 15, 35);
+    let log_dirs = if has_two_dirs && written_version != Some(MetadataVersion::Kafka36) {
         2
     } else {
         1
     };
     let log_dirs = field.get("log_dirs").read()?.unwrap_or(log_dirs);
+    let new_features = [Theme::Queues, Theme::Streams, Theme::Damage, Theme::Healing];
     let metadata_version = match draws.below(8) {
+        _ if cx.themes.emphasis(&new_features) == Emphasis::On => MetadataVersion::Latest,
         _ if nodes == 1 || cx.is_custom() || cx.root.is_written() => MetadataVersion::Latest,
         0 if log_dirs == 1 && !is_dynamic => MetadataVersion::Kafka36,
         0 | 1 => MetadataVersion::Kafka39,
@@ -190,10 +230,11 @@ pub(super) fn cluster(cx: &Context<'_>) -> Result<Cluster, PlanError> {
         },
         log_dirs,
         metadata_version,
-        acls: trialog_sim_env::plan::acls::Acls::draw(cx.draws("acls", 0))
-            .filter(|_| !cx.is_custom() && !cx.root.is_written()),
-        sasl: trialog_sim_env::plan::sasl::Sasl::draw(cx.draws("sasl", 0))
-            .filter(|_| !cx.is_custom() && !cx.root.is_written()),
+        acls: (cx.may_vary() && cx.has_feature(&[Theme::Security], "has acls", 2))
+            .then(|| Acls::draw(cx.draws("acls", 0))),
+        sasl: cx
+            .has_variation("has sasl", cx.by_emphasis(&[Theme::Security], 2, 20, 6))
+            .then(|| Sasl::draw(cx.draws("sasl", 0))),
         machines: machines.collect::<Result<_, _>>()?,
         sizes: if cx.has_config {
             Sizes::default()
@@ -202,6 +243,11 @@ pub(super) fn cluster(cx: &Context<'_>) -> Result<Cluster, PlanError> {
         },
     };
     field.over(drawn, &["machines"])
+}
+
+/// Half of the seeds with themes save the cost of the nodes' checks of themselves.
+pub(super) fn skips_self_checks(cx: &Context<'_>) -> bool {
+    !cx.themes.is_mixed() && cx.draws("self-checks", 0).one_in(2)
 }
 
 /// Scales the drawn clock errors down to what the user's settings tolerate.

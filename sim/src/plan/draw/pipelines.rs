@@ -48,7 +48,7 @@ pub(super) fn pipeline(
     };
     let mut pipeline = item.over(drawn, &["members"])?;
     // A default workload has a fuzzer, which is the only member in a third of the pipelines.
-    let has_fuzzer = !cx.is_custom();
+    let has_fuzzer = cx.workloads.probing;
     let count = draws.pick(&[3, 4, 5]);
     let members = item
         .get("members")

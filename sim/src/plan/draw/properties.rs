@@ -6,6 +6,7 @@ use trialog_sim_client::group::fuzzer::METADATA_MAX_BYTES;
 use trialog_sim_env::plan::{TIERED_STORAGE, is_tiered};
 
 use super::Context;
+use super::themes::{Emphasis, Theme};
 use crate::plan::{Cluster, Properties};
 
 /// The shorter `delivery.timeout.ms` of drawn producers.
@@ -52,7 +53,8 @@ pub(in crate::plan) fn properties(cx: &Context<'_>, cluster: &Cluster) -> Proper
     }
     drawn.tiered_storage(cluster);
     if !cx.has_config {
-        if cx.nodes > 1 && cx.has_variation("short cycles", 6) {
+        let odds = cx.by_emphasis(&[Theme::Quorum], 2, 12, 6);
+        if cx.nodes > 1 && cx.has_variation("short cycles", odds) {
             drawn.short_cycles();
         }
         drawn.limits(cluster);
@@ -64,6 +66,9 @@ pub(in crate::plan) fn properties(cx: &Context<'_>, cluster: &Cluster) -> Proper
         if cx.nodes > 1 {
             drawn.replication(cluster);
         }
+        if cx.has_healing(cluster) {
+            drawn.healing();
+        }
     }
     drawn.properties
 }
@@ -74,10 +79,12 @@ struct Drawn<'a> {
 }
 
 impl Drawn<'_> {
-    /// The default seeds that end in 4 or 9 have tiered storage.
     fn tiered_storage(&mut self, cluster: &Cluster) {
         let cx = self.cx;
-        if cx.needs_tiering || (cx.seed % 5 == 4 && !cx.is_custom() && !cx.root.is_written()) {
+        let is_drawn = !cx.is_custom()
+            && !cx.root.is_written()
+            && cx.has_feature(&[Theme::Tiering], "tiering", 5);
+        if cx.needs_tiering || is_drawn {
             self.set(TIERED_STORAGE, &[true]);
         }
         if !is_tiered(&self.properties) {
@@ -223,7 +230,7 @@ impl Drawn<'_> {
                 "connections.max.idle.ms" => self.cx.fixes_any("replica.fetch.wait.max.ms"),
                 name => name.starts_with("replica.") && self.cx.fixes_any("replica."),
             };
-            if self.one_in(4, limit.name) && !conflicts {
+            if self.one_in(4, limit.name) && !conflicts && !self.is_left_to_theme(limit.name) {
                 self.set(limit.name, &limit.values);
             }
         }
@@ -242,6 +249,29 @@ impl Drawn<'_> {
             "log.retention.check.interval.ms",
             &[500, 2000, 2000, 10_000, 300_000],
         );
+    }
+
+    /// Whether a small value makes every log roll or the metadata be rewritten, and the seed is about
+    /// something else.
+    fn is_left_to_theme(&self, name: &str) -> bool {
+        let starts_with = |prefixes: &[&str]| prefixes.iter().any(|one| name.starts_with(one));
+        let is_off = |themes: &[Theme]| self.cx.themes.emphasis(themes) == Emphasis::Off;
+        if starts_with(&["metadata.log."]) {
+            is_off(&[Theme::Segments, Theme::Quorum, Theme::Admin])
+        } else {
+            starts_with(&["log.roll.", "log.index.size."]) && is_off(&[Theme::Segments])
+        }
+    }
+
+    /// A dead broker is replaced within its absence.
+    fn healing(&mut self) {
+        self.set(
+            "trialog.balance",
+            &["dead-brokers", "dead-brokers,new-brokers"],
+        );
+        self.set("trialog.balance.delay.ms", &[1000, 3000]);
+        self.set("trialog.balance.moves.per.broker", &[1, 4]);
+        self.set("trialog.balance.rate", &[100_000, 50_000_000]);
     }
 
     /// Passes run often, and many have small buffers. The smallest key map holds 7 keys.
@@ -267,16 +297,28 @@ impl Drawn<'_> {
     fn replication(&mut self, cluster: &Cluster) {
         if self.cx.is_protected(cluster) {
             self.set("min.insync.replicas", &[2]);
-        } else if self.cx.has_variation("strict internal topics", 5) {
+        } else if !self.cx.is_custom() && self.cx.has_variation("strict internal topics", 5) {
             // These coordinators then cannot append while any replica is out of sync.
             let replicas = cluster.brokers.min(3);
             self.set("transaction.state.log.min.isr", &[replicas]);
             self.set("share.coordinator.state.topic.min.isr", &[replicas]);
         }
         // Few faults outlast the default session. With a short one, leaders change more often.
-        if self.one_in(2, "short session") && !self.cx.fixes_any("broker.") {
+        let percent = (self.cx).by_emphasis(&[Theme::Failover, Theme::Healing], 90, 65, 50);
+        if self.cx.draws("short session", 1).below(100) < percent && !self.cx.fixes_any("broker.") {
             self.set("broker.session.timeout.ms", &[3000]);
             self.set("broker.heartbeat.interval.ms", &[750]);
+        }
+        // With the defaults, a voter suspects its leader before a broker's session ends, and an
+        // election or a request times out before a fetch does. These reverse each order.
+        for (name, longer) in [
+            ("controller.quorum.fetch.timeout.ms", 4000),
+            ("controller.quorum.election.timeout.ms", 2500),
+            ("controller.quorum.request.timeout.ms", 3000),
+        ] {
+            if !self.cx.is_custom() && self.cx.has_variation(name, 8) {
+                self.set(name, &[longer]);
+            }
         }
         if self.one_in(2, "short stall") {
             self.set("trialog.disk.stall.timeout.ms", &[1500]);
@@ -337,7 +379,9 @@ impl Drawn<'_> {
             return;
         }
         // In a cluster, offsets also expire when a node whose clock is ahead becomes their coordinator.
-        if self.one_in(if self.cx.nodes == 1 { 4 } else { 6 }, "offset expiry") {
+        // That rules out pipelines.
+        let may_expire = !self.cx.themes.includes(Theme::Transactions);
+        if may_expire && self.one_in(if self.cx.nodes == 1 { 4 } else { 6 }, "offset expiry") {
             self.set("offsets.retention.minutes", &[1]);
             self.set("offsets.retention.check.interval.ms", &[500]);
         }

@@ -7,6 +7,7 @@ use trialog_sim_client::queue::{Member, Queue, Role};
 use trialog_sim_env::plan::document::Field;
 use trialog_sim_env::plan::{Cluster, MetadataVersion};
 
+use super::themes::Theme;
 use super::{Context, Ids, connection};
 use crate::plan::PlanError;
 
@@ -19,10 +20,11 @@ const ROLES: [Role; 5] = [
     Role::Resetter,
 ];
 
-/// The queues that the plan lists. Otherwise a quarter of the seeds have one.
+/// The queues that the plan lists. Otherwise the seed may draw one.
 pub(super) fn items<'a>(cx: &Context<'a>, cluster: &Cluster) -> Result<Vec<Field<'a>>, PlanError> {
     let is_supported = cluster.metadata_version == MetadataVersion::Latest;
-    let count = usize::from(is_supported && cx.workloads.queues && cx.draws("queues", 0).one_in(4));
+    let is_drawn = cx.workloads.queues && cx.has_feature(&[Theme::Queues], "queues", 4);
+    let count = usize::from(is_supported && is_drawn);
     cx.root.get("clients").get("queues").items(count)
 }
 

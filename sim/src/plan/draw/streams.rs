@@ -8,14 +8,15 @@ use trialog_sim_client::streams::{Application, Settings};
 use trialog_sim_env::plan::MetadataVersion;
 use trialog_sim_env::plan::document::Field;
 
+use super::themes::Theme;
 use super::{Context, Ids, connection};
 use crate::plan::{Cluster, PlanError};
 
-/// The applications that the plan lists. Otherwise a quarter of the seeds have one.
+/// The applications that the plan lists. Otherwise the seed may draw one.
 pub(super) fn items<'a>(cx: &Context<'a>, cluster: &Cluster) -> Result<Vec<Field<'a>>, PlanError> {
     let is_drawn = cx.workloads.streams
         && cluster.metadata_version == MetadataVersion::Latest
-        && cx.draws("streams", 0).one_in(4);
+        && cx.has_feature(&[Theme::Streams], "streams", 4);
     cx.root
         .get("clients")
         .get("streams")

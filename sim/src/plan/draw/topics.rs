@@ -1,10 +1,11 @@
-//! Draws topics. Those that a seed draws by itself have fixed roles, so that every seed covers each.
+//! Draws topics. Those that a seed draws by itself have fixed roles.
 
 use trialog_core::config::{BrokerKey, Config, broker_key};
 use trialog_sim_base::ids::TopicNo;
 use trialog_sim_base::limits;
 use trialog_sim_client::admin::NewTopic;
 
+use super::themes::{Emphasis, Theme};
 use super::{Context, Ids, is_set_in};
 use crate::plan::{Cluster, PlanError, Properties};
 
@@ -12,7 +13,7 @@ use crate::plan::{Cluster, PlanError, Properties};
 const PLAIN: TopicNo = 0;
 /// The admin deletes records of the first, and producers of both.
 pub(super) const TRIMMED: [TopicNo; 2] = [1, 2];
-/// Is compacted in most seeds.
+/// Is compacted in some seeds.
 const COMPACTED: TopicNo = TRIMMED[1];
 /// The admin deletes and recreates it.
 pub(super) const DELETED: TopicNo = 3;
@@ -35,6 +36,9 @@ pub(in crate::plan) fn topics(
         let mut draws = cx.draws("topic", id);
         let replicas = if cx.is_custom() || is_protected {
             cx.brokers_min.max(3)
+        } else if cx.has_healing(cluster) {
+            // A replica needs a broker to move to.
+            draws.pick(&[2, 3]).min(cluster.brokers - 1)
         } else {
             draws.pick(&[1, 2, 3, 3, 5])
         };
@@ -70,8 +74,12 @@ fn configure(cx: &Context<'_>, topic: &mut NewTopic) {
                 .insert(name.to_owned(), draws.pick(values).to_owned());
         }
     };
+    // Tiny segments cause half of a run's events, so other themes have them in one topic only.
+    let rolls = id == TRIMMED[0] || cx.themes.emphasis(&[Theme::Segments]) != Emphasis::Off;
     for limit in limits::of_topic() {
-        set(50, limit.name, &limit.values);
+        if rolls || !limit.name.starts_with("segment.") {
+            set(50, limit.name, &limit.values);
+        }
     }
     if id != PLAIN {
         set(
@@ -87,9 +95,10 @@ fn configure(cx: &Context<'_>, topic: &mut NewTopic) {
     if topic.replication_factor > 1 {
         set(75, "min.insync.replicas", &["1", "2", "2"]);
     }
+    let percent = cx.by_emphasis(&[Theme::Compaction], 100, 15, 80);
     if id == COMPACTED
         && !is_set_in(&cx.fixed, "cleanup.policy")
-        && !cx.draws("compacted topic", 0).one_in(5)
+        && cx.draws("compacted topic", 0).below(100) < percent
     {
         set(100, "cleanup.policy", &["compact", "compact,delete"]);
         set(100, "segment.ms", &["300", "1000", "3000"]);

@@ -12,7 +12,31 @@ pub(in crate::plan) struct Workloads {
     pub pipelines: bool,
     pub queues: bool,
     pub streams: bool,
+    /// The clients that assume the drawn configuration: fuzzers, API probes, guests, importers and
+    /// slow readers. They come with small chunks, a dynamic quorum and SASL.
+    pub probing: bool,
 }
+
+/// The prefixes of the properties on which no probing client depends.
+const UNRELATED_TO_PROBES: [&str; 17] = [
+    "broker.heartbeat.",
+    "broker.session.",
+    "default.replication.factor",
+    "log.cleaner.",
+    "log.index.",
+    "log.local.",
+    "log.roll.",
+    "log.segment.",
+    "metadata.log.",
+    "min.insync.replicas",
+    "num.replica.fetchers",
+    "remote.",
+    "replica.",
+    "rlmm.",
+    "trialog.journal.",
+    "trialog.remote.",
+    "trialog.scrub.",
+];
 
 /// Calls `draw` with as many kinds of client as the user's settings allow.
 pub(in crate::plan) fn with_allowed_workloads(
@@ -24,6 +48,7 @@ pub(in crate::plan) fn with_allowed_workloads(
             pipelines: true,
             queues: true,
             streams: true,
+            probing: true,
         };
         return draw(&cx);
     }
@@ -35,11 +60,12 @@ pub(in crate::plan) fn with_allowed_workloads(
     if has_own_workload || has_other_acks || permits_loss(&plan, &config) {
         return Ok(plan);
     }
-    let additions: [fn(&mut Context<'_>); 3] = [
+    let additions: [fn(&mut Context<'_>); 4] = [
         // A broker that forgets a producer cannot detect its duplicates.
         |cx| cx.workloads.pipelines = !producers_expire(&cx.fixed),
         |cx| cx.workloads.queues = true,
         |cx| cx.workloads.streams = true,
+        |cx| cx.workloads.probing = allows_probes(cx),
     ];
     for add in additions {
         let before = cx.workloads;
@@ -50,6 +76,12 @@ pub(in crate::plan) fn with_allowed_workloads(
         }
     }
     Ok(plan)
+}
+
+fn allows_probes(cx: &Context<'_>) -> bool {
+    let is_unrelated =
+        |name: &String| (UNRELATED_TO_PROBES.iter()).any(|prefix| name.starts_with(prefix));
+    !cx.has_config && !cx.root.is_written() && cx.fixed.keys().all(is_unrelated)
 }
 
 /// The state of all these clients must survive.

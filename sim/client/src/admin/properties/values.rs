@@ -133,7 +133,7 @@ fn rows(owner: Owner) -> impl Iterator<Item = &'static Property> {
         let is_dynamic = owner != Owner::Broker
             || (matches!(row.update, Update::PerBroker | Update::ClusterWide)
                 && is_effective_dynamically(row.name));
-        // A run has self-healing only if its user enables it, and then keeps those settings.
+        // A run with self-healing keeps the settings that its user or its seed has chosen.
         let is_of_healing = row.name.starts_with("trialog.balance");
         is_dynamic && !CHANGED_ELSEWHERE.contains(&row.name) && !is_of_healing
     })

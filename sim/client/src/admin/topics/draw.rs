@@ -7,7 +7,7 @@ use trialog_sim_base::ids::{TopicNo, TopicPartition};
 use trialog_sim_base::limits;
 use trialog_sim_model::topics::TopicState;
 
-use super::{EXTRA_TOPICS, NewTopic, THROTTLED_REPLICAS, Task, TaskKind, Topics};
+use super::{Aim, EXTRA_TOPICS, NewTopic, THROTTLED_REPLICAS, Task, TaskKind, Topics};
 use crate::Cx;
 
 /// No topic of a run has this number.
@@ -15,6 +15,9 @@ const UNUSED_TOPIC: TopicNo = 999;
 
 impl Topics {
     pub(super) fn choose(&mut self, cx: &mut Cx<'_>) -> Task {
+        if let Some(task) = self.aim.take().and_then(|aim| self.aimed_task(cx, aim)) {
+            return task;
+        }
         if std::mem::take(&mut self.shrinks_offsets) {
             return Task::ShrinkOffsets;
         }
@@ -56,13 +59,7 @@ impl Topics {
                 Task::Grow(topic, count + 1)
             }
             3 | 4 => {
-                let doomed = self.settings.deleted_topics.iter();
-                let mut candidates: Vec<TopicNo> = doomed
-                    .filter_map(|doomed| cx.checker.topics.newest_of_name(*doomed))
-                    .collect();
-                candidates.extend(EXTRA_TOPICS + 1..=EXTRA_TOPICS + self.created);
-                candidates
-                    .retain(|topic| cx.checker.topics.state(*topic) == Some(TopicState::Exists));
+                let candidates = self.deletable(cx);
                 match candidates.is_empty() {
                     true => Task::List,
                     false => {
@@ -73,16 +70,7 @@ impl Topics {
             7 => self.recreation(cx).map_or(Task::List, Task::Create),
             5 | 6 if !self.trims.is_empty() => {
                 let nth = cx.below(self.trims.len() as u64, 6) as usize;
-                let tp = self.trims[nth];
-                let (from, to) = (
-                    cx.checker.partitions.kept_from(tp),
-                    cx.checker.partitions.committed_end(tp),
-                );
-                // Mostly delete only a little, so that records remain to be checked.
-                let span = u64::try_from((to - from) / 3).unwrap_or(0);
-                let offset = from + i64::try_from(cx.below(span + 1, 7)).unwrap_or(0);
-                let deletes_all = cx.below(8, 7) == 0;
-                Task::DeleteRecords(tp, if deletes_all { to } else { offset.min(to) })
+                delete_records(cx, self.trims[nth])
             }
             8 => self.configure(cx),
             9 => {
@@ -94,6 +82,44 @@ impl Topics {
             }
             _ => Task::List,
         }
+    }
+
+    /// One of the enabled tasks that affect `aim`, if there is any.
+    fn aimed_task(&self, cx: &mut Cx<'_>, aim: Aim) -> Option<Task> {
+        let mut deletable = self.deletable(cx);
+        let (mut movable, mut tasks) = (BTreeMap::new(), Vec::new());
+        match aim {
+            Aim::Partition(tp) => {
+                deletable.retain(|topic| *topic == tp.topic);
+                movable.extend(self.partitions.get_key_value(&tp.topic));
+                tasks.extend(self.trims.contains(&tp).then(|| delete_records(cx, tp)));
+            }
+            Aim::Coordinator => deletable.truncate(1),
+            Aim::Any => return None,
+        }
+        tasks.extend(deletable.into_iter().map(Task::Delete));
+        if cx.nodes > 1 {
+            tasks.extend(move_one(cx, &movable).map(|task| match (task, aim) {
+                (Task::Move("", topic, _, replicas), Aim::Partition(tp)) => {
+                    Task::Move("", topic, tp.index, replicas)
+                }
+                (task, _) => task,
+            }));
+        }
+        tasks.retain(|task| task.kind().is_some_and(|kind| self.settings.does(kind)));
+        let nth = cx.below(tasks.len().max(1) as u64, 28) as usize;
+        tasks.into_iter().nth(nth)
+    }
+
+    /// The existing topics that it may delete.
+    fn deletable(&self, cx: &Cx<'_>) -> Vec<TopicNo> {
+        let topics = &cx.checker.topics;
+        let planned = self.settings.deleted_topics.iter();
+        planned
+            .filter_map(|first| topics.newest_of_name(*first))
+            .chain(EXTRA_TOPICS + 1..=EXTRA_TOPICS + self.created)
+            .filter(|topic| topics.state(*topic) == Some(TopicState::Exists))
+            .collect()
     }
 
     fn configure(&self, cx: &mut Cx<'_>) -> Task {
@@ -136,6 +162,16 @@ impl Topics {
         let nth = cx.below(limit.values.len() as u64 * 2, 12) as usize;
         Task::Configure(topic, limit.name, limit.values.get(nth).copied())
     }
+}
+
+/// Mostly deletes only a little, so that records remain to be checked.
+fn delete_records(cx: &mut Cx<'_>, tp: TopicPartition) -> Task {
+    let from = cx.checker.partitions.kept_from(tp);
+    let to = cx.checker.partitions.committed_end(tp);
+    let span = u64::try_from((to - from) / 3).unwrap_or(0);
+    let offset = from + i64::try_from(cx.below(span + 1, 7)).unwrap_or(0);
+    let deletes_all = cx.below(8, 7) == 0;
+    Task::DeleteRecords(tp, if deletes_all { to } else { offset.min(to) })
 }
 
 /// Draws a reassignment to other nodes, or to the same nodes in another order. It may move the offsets topic, and so the coordinators.

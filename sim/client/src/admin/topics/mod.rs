@@ -65,6 +65,17 @@ impl Task {
     }
 }
 
+/// What the admin's next task should disturb.
+#[derive(Clone, Copy, Debug)]
+pub enum Aim {
+    /// A partition of the plan.
+    Partition(TopicPartition),
+    /// A coordinator, which must notice the deletion of a topic or a move of its own partition.
+    Coordinator,
+    /// Anything.
+    Any,
+}
+
 /// A task in flight, with the topics that the checker expected when it was sent.
 #[derive(Clone, Debug)]
 pub struct SentTask {
@@ -85,6 +96,7 @@ pub struct Topics {
     /// Another client sets throttle rates, so it lists throttled replicas and moves partitions more often.
     throttles: bool,
     tasks: VecDeque<Task>,
+    aim: Option<Aim>,
     /// The first task is a listing, which it repeats until that has all brokers.
     awaits_brokers: bool,
     /// How often the first task was sent. An earlier attempt may already have taken effect.
@@ -123,6 +135,7 @@ impl Topics {
                 .flat_map(NewTopic::all_partitions)
                 .collect(),
             shrinks_offsets: settings.does(TaskKind::RollOffsets),
+            aim: None,
             throttles,
             settings,
             topics,
@@ -167,6 +180,15 @@ impl Admin<Topics> {
     pub fn elect_uncleanly(&mut self, now: u64, topic: Str, index: i32) {
         self.workload.tasks.push_back(Task::Elect(topic, index));
         self.sender.next_at = self.sender.next_at.min(now);
+    }
+
+    /// Draws the next task for `aim`, and ends the pause before it. The admin keeps the pause of a
+    /// task that is not done, whose abandoned request may still be in transit.
+    pub fn hurry(&mut self, now: u64, aim: Aim) {
+        self.workload.aim = Some(aim);
+        if self.workload.tasks.is_empty() {
+            self.sender.next_at = self.sender.next_at.min(now);
+        }
     }
 }
 

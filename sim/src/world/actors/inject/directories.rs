@@ -72,6 +72,10 @@ pub fn lift_move_limits(env: &mut Env) {
 }
 
 fn limit_moves(env: &mut Env, machine: MachineId, rate: Option<u32>) {
+    // The user's own limit stays in force.
+    if env.machines[machine].properties().contains_key(RATE) {
+        return;
+    }
     let configs = vec![message!(
         incremental_alter_configs_request::AlterableConfig {
             name: RATE.into(),

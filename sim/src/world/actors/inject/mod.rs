@@ -108,6 +108,7 @@ fn apply(env: &mut Env, fault: Active) {
         WrongSuspicion => targeted::wrong_suspicion::arm,
         LongAbsence => targeted::long_absence::arm,
         InternalWriteFails => targeted::internal_write::arm,
+        InterruptedOperation => targeted::interruption::arm,
         FileWriteFails => targeted::file_write::arm,
         TwoElections => targeted::two_elections::arm,
         LaterBatch => targeted::later_batch::arm,

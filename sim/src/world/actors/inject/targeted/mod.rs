@@ -5,6 +5,7 @@ pub mod diverged_uploads;
 pub mod duplicate_log;
 pub mod file_write;
 pub mod internal_write;
+pub mod interruption;
 pub mod late_copy_finish;
 pub mod late_expansion;
 pub mod late_request;

@@ -1,6 +1,10 @@
 //! Draws the fault schedule. Each seed enables a subset of the kinds and draws their rates (swarm testing).
 //!
-//! Some faults bring companions, such as a slow disk before a power loss. Those are entries of their own, so they can be excluded or shrunk away.
+//! The disruptive kinds mostly come in [`episodes`]. In a *storm*, and if the user selects the kinds,
+//! each draws its times without regard to the others, as the mild kinds always do.
+
+mod companions;
+mod episodes;
 
 use std::collections::BTreeSet;
 
@@ -11,8 +15,10 @@ use trialog_sim_base::text::Nanos;
 use trialog_sim_env::plan::MetadataVersion;
 
 use super::properties::{producers_expire, trims_metadata};
+use super::themes::{Emphasis, Theme, Themes};
 use super::{Context, Ids};
-use crate::plan::{NodeTarget, Plan, PlanError, PlannedFault, Trigger, When, validate};
+use crate::plan::{NodeTarget, Plan, PlanError, PlannedFault, When, validate};
+use companions::Combination;
 
 type Kinds = BTreeSet<Fault>;
 
@@ -20,7 +26,7 @@ type Kinds = BTreeSet<Fault>;
 const WARM_UP: u64 = SECOND;
 /// A seed enables at least this many kinds.
 const KINDS_MIN: usize = 4;
-/// Every cluster seed draws one of these.
+/// A cluster seed with a failover phase draws one of these.
 const FAILOVERS: [Fault; 8] = [
     Fault::LastingCrash,
     Fault::LastingPowerCut,
@@ -52,8 +58,7 @@ pub(in crate::plan) fn faults(
         kind == Fault::DisksReplaced
             && cx.is_custom()
             && !cx.root.get("release").is_written()
-            && plan.clients.pipelines.is_empty()
-            && plan.clients.queues.is_empty()
+            && plan.clients.tolerate_loss()
     };
     let (mut faults, mut listed) = (Vec::new(), Kinds::new());
     for item in &items {
@@ -100,6 +105,7 @@ pub(in crate::plan) fn faults(
     let mut schedule = Schedule {
         plan,
         selected,
+        themes: &cx.themes,
         is_protected: cx.is_protected(&plan.cluster),
         faults: Vec::new(),
     };
@@ -147,6 +153,7 @@ struct Schedule<'a> {
     plan: &'a Plan,
     /// The kinds that the user has chosen.
     selected: Option<&'a Kinds>,
+    themes: &'a Themes,
     /// See [`Context::is_protected`].
     is_protected: bool,
     faults: Vec<PlannedFault>,
@@ -214,6 +221,7 @@ impl Schedule<'_> {
                 Fault::DisksReplaced if self.plan.cluster.dynamic_quorum.is_some() => 60,
                 // The node returns to a metadata log that starts after its own ends.
                 Fault::LongAbsence if trims_metadata(&self.plan.properties) => 75,
+                Fault::LongAbsence if self.themes.includes(Theme::Healing) => 100,
                 Fault::FilesDamaged if self.is_protected => 100,
                 // A corrupt replica on a second broker would rule that fault out.
                 Fault::Rot
@@ -226,7 +234,11 @@ impl Schedule<'_> {
                 {
                     0
                 }
-                _ => percent,
+                _ => match self.themes.emphasis_of_fault(kind) {
+                    Emphasis::On => (4 * percent).min(90),
+                    Emphasis::Off => percent / 2,
+                    Emphasis::Mixed => percent,
+                },
             };
             match self.draws("enabled", kind as u64).below(100) < percent {
                 true => enabled.extend([kind]),
@@ -240,8 +252,17 @@ impl Schedule<'_> {
     }
 
     fn first_phase(&mut self) {
+        let storm_odds = if self.plan.nodes == 1 { 3 } else { 8 };
+        let is_storm = self.selected.is_some() || self.draws("storm", 0).one_in(storm_odds);
+        let (episodic, independent): (Kinds, Kinds) = (self.enabled_kinds().into_iter())
+            .partition(|kind| !is_storm && episodes::is_disruptive(*kind));
+        self.episodes(&episodic);
+        self.independent_faults(&independent);
+    }
+
+    fn independent_faults(&mut self, kinds: &Kinds) {
         let end = self.plan.duration.0;
-        for kind in self.enabled_kinds() {
+        for &kind in kinds {
             let mut times = self.draws("times", kind as u64);
             let typical_ms = kind.spec().rate.map_or(0, |(_, seconds)| seconds * 1000);
             let mut gap_ms = times.between(typical_ms / 3, typical_ms * 2);
@@ -267,19 +288,17 @@ impl Schedule<'_> {
                     at = WARM_UP;
                 }
                 let (fault, draws) = self.draw(kind, nth, When::At(at));
-                let combined = Combination {
-                    main: fault,
-                    at,
-                    draws,
-                }
-                .faults();
-                for (part, fault) in (0..).zip(combined) {
-                    self.push(PlannedFault {
-                        id: fault.id + part,
-                        ..fault
-                    });
-                }
+                self.push_with_companions(fault, at, draws);
             }
+        }
+    }
+
+    fn push_with_companions(&mut self, main: PlannedFault, at: u64, draws: Draws) {
+        for (part, fault) in (0..).zip(Combination { main, at, draws }.faults()) {
+            self.push(PlannedFault {
+                id: fault.id + part,
+                ..fault
+            });
         }
     }
 
@@ -291,6 +310,11 @@ impl Schedule<'_> {
         if draws.one_in(2) || failovers.is_empty() {
             // The stop hands partitions back to a node that has just rebooted.
             failovers.extend([Fault::QuickReboot, Fault::LastingStop]);
+        }
+        // Each of these phases costs as much as several episodes.
+        let is_off = self.themes.emphasis(&[Theme::Failover, Theme::Disks]) == Emphasis::Off;
+        if is_off && !self.draws("has failover", 0).one_in(4) {
+            failovers.clear();
         }
         for kind in failovers {
             let (mut fault, mut draws) = self.draw(kind, 0, When::Failover);
@@ -306,7 +330,12 @@ impl Schedule<'_> {
             self.push(fault);
         }
         self.push(self.draw(Fault::ControllerLoss, 0, When::Recovered).0);
-        if draws.one_in(6) || is_selected {
+        let odds = if self.themes.includes(Theme::Groups) {
+            2
+        } else {
+            6
+        };
+        if draws.one_in(odds) || is_selected {
             self.push(self.draw(Fault::MemberDies, 0, When::Drained).0);
         }
         let at = draws.pick(&[When::Recovered, When::Drained, When::Drained]);
@@ -321,116 +350,6 @@ impl Schedule<'_> {
                 duration: Some(Nanos(500 * MILLISECOND)),
                 ..self.draw(kind, 0, at).0
             });
-        }
-    }
-}
-
-/// A drawn fault with its companions on the same node.
-struct Combination {
-    main: PlannedFault,
-    at: u64,
-    draws: Draws,
-}
-
-impl Combination {
-    fn faults(mut self) -> Vec<PlannedFault> {
-        match self.main.kind {
-            // Much is unsynced while the disk is slow.
-            Fault::PowerCut if self.draws.one_in(3) => {
-                let delay = self.draws.millis(50, 2000);
-                vec![
-                    self.lasting(Fault::SlowDisk, delay + MILLISECOND),
-                    self.after(Fault::PowerCut, delay),
-                ]
-            }
-            Fault::PowerCut | Fault::ProcessCrash => self.crash(),
-            Fault::DiskError => self.disk_error(),
-            Fault::DiskFull => self.disk_full(),
-            Fault::RemoveVoter if self.draws.one_in(3) => vec![PlannedFault {
-                node: Some(NodeTarget::Controller),
-                ..self.main
-            }],
-            _ => vec![self.main],
-        }
-    }
-
-    fn crash(&mut self) -> Vec<PlannedFault> {
-        let kind = self.main.kind;
-        match self.draws.below(15) {
-            0 => vec![self.on(kind, Trigger::MetadataTransaction)],
-            1 => vec![self.on(kind, Trigger::LogCreation)],
-            2..=6 => vec![self.on(kind, Trigger::FileChange)],
-            // A second crash during the recovery.
-            7 | 8 => vec![self.main, self.on(kind, Trigger::DiskActivity)],
-            // A crash during a shutdown, or a power loss right after it.
-            9 => {
-                let kind = self.draws.pick(&[kind, Fault::PowerCut]);
-                vec![
-                    self.on(kind, Trigger::DiskActivity),
-                    self.after(Fault::CleanRestart, 0),
-                ]
-            }
-            _ => vec![self.main],
-        }
-    }
-
-    /// The operation may fail during a startup or shutdown, on a full disk, or while jobs are slow.
-    fn disk_error(&mut self) -> Vec<PlannedFault> {
-        let mut faults = Vec::from_iter(
-            self.draws
-                .one_in(4)
-                .then(|| self.lasting(Fault::ProcessCrash, 100 * MILLISECOND)),
-        );
-        faults.push(self.main);
-        if self.draws.one_in(3) {
-            faults.push(self.on(Fault::CleanRestart, Trigger::DiskError));
-        }
-        if self.draws.one_in(4) {
-            faults.extend(self.disk_full());
-        }
-        if self.draws.one_in(2) {
-            faults.push(PlannedFault {
-                kind: Fault::SlowWork,
-                ..self.main
-            });
-        }
-        faults
-    }
-
-    /// Records that are acknowledged as soon as there is space again must survive a power loss.
-    fn disk_full(&mut self) -> Vec<PlannedFault> {
-        let mut faults = vec![PlannedFault {
-            kind: Fault::DiskFull,
-            ..self.main
-        }];
-        if self.draws.one_in(3) {
-            let delay = self.main.duration.unwrap_or_default().0 + self.draws.millis(0, 1000);
-            faults.push(self.after(Fault::PowerCut, delay));
-        }
-        faults
-    }
-
-    fn after(&mut self, kind: Fault, delay: u64) -> PlannedFault {
-        PlannedFault {
-            kind,
-            at: When::At(self.at + delay),
-            duration: kind.draw_duration(&mut self.draws),
-            ..self.main
-        }
-    }
-
-    fn on(&mut self, kind: Fault, trigger: Trigger) -> PlannedFault {
-        PlannedFault {
-            trigger: Some(trigger),
-            ..self.after(kind, 0)
-        }
-    }
-
-    fn lasting(&self, kind: Fault, duration: u64) -> PlannedFault {
-        PlannedFault {
-            kind,
-            duration: Some(Nanos(duration)),
-            ..self.main
         }
     }
 }
