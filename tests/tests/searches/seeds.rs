@@ -11,8 +11,9 @@ use trialog_tests::broker::{binary, full_or_smoke, root};
 
 /// The kinds of fault that are injected in some seed.
 const FAULTS: usize = 21;
-/// The median seed must commit in at least this percentage of its fault phase, by the number of nodes.
-const COMMIT_PERCENT_MIN: [(&str, u64); 2] = [("1", 45), ("3", 45)];
+/// The median seed must commit in at least this percentage of its fault phase, by the least number of
+/// seeds. The median of a few can be a storm's.
+const COMMIT_PERCENT_MIN: [(usize, u64); 2] = [(30, 50), (10, 35)];
 /// A smaller sweep may miss the rarest branches.
 const SEEDS_FOR_ALL_MARKS: usize = 420;
 
@@ -105,7 +106,7 @@ fn seeds_violate_no_invariant() {
         }
         let mut percents = Vec::from_iter(reports.iter().map(|one| one["commit_percent"].as_u64()));
         percents.sort_unstable();
-        if let Some((_, min)) = COMMIT_PERCENT_MIN.iter().find(|(of, _)| *of == nodes)
+        if let Some((_, min)) = COMMIT_PERCENT_MIN.iter().find(|(seeds, _)| count >= *seeds)
             && percents.get(percents.len() / 2).copied().flatten() < Some(*min)
         {
             failures.push(format!("--nodes {nodes}: too few commits: {percents:?}"));
