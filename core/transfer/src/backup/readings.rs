@@ -134,7 +134,8 @@ impl Readings {
     /// Notes the newest offsets that are safe with each of the topics that take `cut`.
     ///
     /// The `revoking` ones have a marker that a restore turns into an abort. So they lack an output
-    /// for as long as its other parts hold back any topic.
+    /// for as long as its other parts hold back any topic. That can take offsets back: `orders` has
+    /// the commit in a cut that `payments` misses, and loses it in the next one, which has both.
     pub fn review(
         &self,
         topics: &mut [(&String, &mut SavedTopic)],
@@ -147,21 +148,21 @@ impl Readings {
             .iter()
             .filter(|reading| reading.survey <= cut.survey)
         {
-            let held = Vec::from_iter(
-                topics
-                    .iter()
-                    .map(|(name, saved)| obstacle(reading, name, saved, cut).is_some()),
-            );
-            let is_any_held = held.contains(&true);
-            for ((name, saved), is_held) in topics.iter_mut().zip(held) {
-                let lacks_output = is_any_held && revoking.contains(*name);
-                mutate!(mutants, Mutant::IgnoreRevokedCommit => let lacks_output = false);
-                let is_safe = !(is_held || lacks_output);
+            for (name, saved) in topics.iter_mut() {
+                let is_safe = obstacle(reading, name, saved, cut).is_none();
                 mutate!(mutants, Mutant::SaveUnsafeGroupOffsets => let is_safe = true);
                 if is_safe {
                     saved.groups_survey = saved.groups_survey.max(reading.survey);
                 }
             }
+        }
+        let lowest = topics.iter().map(|(_, saved)| saved.groups_survey).min();
+        for (_, saved) in topics
+            .iter_mut()
+            .filter(|(name, _)| revoking.contains(*name))
+        {
+            mutate!(mutants, Mutant::IgnoreRevokedCommit => continue);
+            saved.groups_survey = lowest.unwrap_or(saved.groups_survey);
         }
     }
 

@@ -10,3 +10,14 @@ fn seeds_pass_and_planted_bugs_are_found() {
     let outcome = trialog(&["sim", "mutants", "--starts", "1", "--only", mutants]);
     assert_eq!(outcome.code, 0, "{}", outcome.stdout);
 }
+
+/// A topic has a commit in one cut, loses it in the next, and then lags.
+#[test]
+fn a_revoked_commit_takes_back_the_offsets_of_an_earlier_cut() {
+    let actions = "1,4..6,31..32,35,37..40,51,58";
+    let run = ["sim", "backup", "--seed", "3302705", "--actions", actions];
+    let outcome = trialog(&run);
+    assert_eq!(outcome.code, 0, "{}", outcome.stdout);
+    let outcome = trialog(&[&run[..], &["--mutant", "IgnoreRevokedCommit"]].concat());
+    assert_eq!(outcome.code, 1, "{}", outcome.stdout);
+}
