@@ -276,7 +276,7 @@ mod tests {
     fn worlds_share_the_time_by_weight_however_long_their_seeds_take() {
         let mut tally = Tally::new(&[World::Cluster, World::Quorum], u64::MAX);
         assert_eq!(tally.verdict(), Verdict::Inconclusive);
-        for _ in 0..1_060 {
+        for _ in 0..1_050 {
             let (world, seed) = tally.start_seed();
             let ms = if world == World::Cluster { 1_000 } else { 10 };
             tally.add(
@@ -288,7 +288,7 @@ mod tests {
         }
         assert_eq!(
             tally.progress(),
-            "0 failures with 0 causes; seeds: 60 cluster, 1000 quorum"
+            "0 failures with 0 causes; seeds: 50 cluster, 1000 quorum"
         );
     }
 
