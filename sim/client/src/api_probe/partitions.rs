@@ -283,6 +283,9 @@ fn invalid_produce(target: &mut Target<'_>) -> Option<Probe> {
             (1, "an internal topic", ErrorCode::INVALID_TOPIC_EXCEPTION)
         }
         0 => (2, "acks=2", ErrorCode::INVALID_REQUIRED_ACKS),
+        _ if target.node.image().is_importing(&replica.topic) => {
+            (1, "a topic under import", ErrorCode::POLICY_VIOLATION)
+        }
         _ => {
             // The last byte of the value, before the count of headers.
             *batch.iter_mut().nth_back(1)? ^= 1;
