@@ -93,7 +93,7 @@ impl Readings {
             let lag_ms = saved
                 .cut
                 .as_ref()
-                .map(|own| own.covers_ms.abs_diff(cut.time_ms));
+                .map(|last| last.covers_ms.abs_diff(cut.time_ms));
             saved.groups_survey < newest && lag_ms.is_some_and(|ms| ms < INPUT_HOLD_MAX_MS)
         });
         if !is_held {
