@@ -53,6 +53,10 @@ pub struct Settings {
     /// Typical nanoseconds between seeks to a random committed offset; 0 for none.
     #[serde(with = "trialog_sim_base::text::nanos")]
     pub seek_interval: u64,
+    /// Nanoseconds between requests for the metadata of all topics, which a subscription by pattern
+    /// causes; 0 for none.
+    #[serde(with = "trialog_sim_base::text::nanos")]
+    pub listing_interval: u64,
     /// Nanoseconds between a poll without records and the next.
     #[serde(with = "trialog_sim_base::text::nanos")]
     pub pause: u64,
@@ -107,6 +111,8 @@ enum Tag {
     /// OffsetForLeaderEpoch, with the leader epoch and the last offset that was read in it.
     EpochEnd(TopicPartition, (i32, i64)),
     Metadata,
+    /// Metadata for all topics. Only the checkers read the response.
+    Listing,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -136,6 +142,7 @@ pub struct Consumer {
     next_metadata_at: Option<u64>,
     next_lookup: u64,
     next_seek: u64,
+    next_listing: u64,
     rotation: usize,
     /// Whether the last request was an offset reset. If it failed, the other partitions are fetched before the next one.
     reset_last: bool,
@@ -157,6 +164,7 @@ impl Consumer {
             sessions: false,
             lookup_interval: 0,
             seek_interval: 0,
+            listing_interval: 0,
             pause: MILLISECOND,
             bytes_per_second: 0,
             stall_percent: 0,
@@ -188,6 +196,7 @@ impl Consumer {
             next_metadata_at: Some(0),
             next_lookup: never(settings.lookup_interval),
             next_seek: never(settings.seek_interval),
+            next_listing: never(settings.listing_interval),
             settings,
             rotation: 0,
             empty_polls: 0,
@@ -262,6 +271,10 @@ impl Consumer {
         self.reset_last = !resets.is_empty() && !others;
         if self.reset_last {
             self.request_offsets(cx, resets);
+        } else if self.next_listing <= cx.now {
+            self.next_listing = u64::MAX;
+            let body = lookup::metadata_of_all(&self.session);
+            self.busy = self.session.request(cx, &body, Tag::Listing);
         } else if self.next_lookup <= cx.now {
             let spread = cx.below(self.settings.lookup_interval, 1);
             self.next_lookup = cx.now + self.settings.lookup_interval / 2 + spread;
@@ -273,6 +286,11 @@ impl Consumer {
                 self.seek(cx);
             }
             self.request_fetch(cx);
+            // A fetch lies between two listings, however long each takes.
+            if self.settings.listing_interval > 0 && !self.stopped {
+                let next = cx.now + self.settings.listing_interval;
+                self.next_listing = self.next_listing.min(next);
+            }
         }
     }
 
@@ -580,6 +598,7 @@ impl Client for Consumer {
     fn wind_down(&mut self, _now: u64) {
         self.stopped = true;
         self.next_seek = u64::MAX;
+        self.next_listing = u64::MAX;
         // Progress has a deadline, so from now on the consumer's own settings must not slow it down.
         self.settings.max_bytes = self.settings.max_bytes.max(1 << 20);
         self.settings.partition_max_bytes = self.settings.partition_max_bytes.max(1 << 20);

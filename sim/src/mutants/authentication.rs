@@ -17,7 +17,7 @@ bank! {
     RenewAsAnotherUser: on 1 [Authentication],
 
     /// A controller checks SCRAM logins only against the metadata, which it cannot load before the voters have logged in.
-    LoginNeedsMetadata: on 3 [Progress],
+    LoginNeedsMetadata: on 3 [Progress, Authentication],
 
     /// A node does not renew its sessions on other nodes, which then close its connections in the middle of requests.
     NeverRenewLogin: on 3 [Authentication],

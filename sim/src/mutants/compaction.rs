@@ -2,7 +2,7 @@
 
 bank! {
     /// A pass maps records above the high watermark. One replaces a committed record, and is then truncated. (KAFKA-13194.)
-    CleanAboveHighWatermark: on 3 [Lost, GroupModel],
+    CleanAboveHighWatermark: on 3 [Lost, GroupModel, Compaction],
 
     /// A tombstone is removed while a replica that lacks it is away. When that replica returns, it keeps the deleted key.
     RemoveUnreplicatedTombstone: on 3 [Undeleted],
@@ -40,7 +40,7 @@ bank! {
     RemoveMarkerBeforeRecords: on 1 [Atomicity, ExactlyOnce, Progress, Replay, GroupModel],
 
     /// A follower appends across a gap without recording it. After a crash, recovery truncates synced records at the gap.
-    ReplicateGapUnrecorded: on 3 [Derived, Lost, Progress],
+    ReplicateGapUnrecorded: on 3 [Derived, Lost, Progress, Isr],
 
     /// A pass leaves gaps without recording them. After a crash, recovery may take one for damage.
     CleanBeforeGapsRecorded: on 1 [Derived, Lost, Progress],

@@ -23,11 +23,11 @@ bank! {
 
     /// Topics whose logs are created or configured together all get the properties of the first. One topic's retention deletes another's
     /// records.
-    KeepPropertiesOfNeighbour: on 1 [Configured, Duplicate],
+    KeepPropertiesOfNeighbour: on 1 [Configured, Duplicate, Unexplained],
 
     /// The group coordinator is not notified of partitions that are added to a topic. (KIP-848.) They are not assigned or consumed until a
     /// restart.
-    HideNewPartitions: on 1 [Progress],
+    HideNewPartitions: on 1 [Progress, GroupModel],
 
     /// A controller keeps its uncommitted state when it loses the leadership, and decides from that state when it leads again.
     KeepUncommittedDecisions: on 3 [Replay, NodeInvariant, Protocol],
@@ -86,7 +86,7 @@ bank! {
     AppendBelowMinIsr: on replication [Isr],
 
     /// A heartbeat renews a session for a minute too long, so a dead broker keeps its partitions.
-    ExtendBrokerSession: on 3 [BrokerSession, Progress],
+    ExtendBrokerSession: on 3 [BrokerSession, Progress, Election],
 
     /// A leader does not retry an AlterPartition that got no response. The ISR of that partition stays as it is.
     DropFailedAlterPartition: on replication [Isr, Progress],

@@ -15,7 +15,7 @@ bank! {
 
     /// A stale completion is applied to the new owner of its token's slot. A record lands in the wrong log or at an offset that was
     /// acknowledged to another producer, or uses up its sequence number. The slot's real operation may never complete.
-    AcceptStaleToken: on 1 [Altered, InconsistentOffset, Duplicate, Order, Progress],
+    AcceptStaleToken: on 1 [Altered, InconsistentOffset, Duplicate, Order, Progress, Unexplained],
 
     /// Producer state starts empty after a restart. A retry is appended twice, or the next batch is out of sequence.
     ForgetProducerState: on 1 [Derived, Duplicate, Order],
@@ -25,7 +25,7 @@ bank! {
 
     /// Recovery starts from a snapshot that covers more than the records known to be synced and to stay. A truncation then misses the
     /// batches before the snapshot's last one.
-    TrustRecoverySnapshotBeyondSynced: on 3 [Damaged, Derived, Lost],
+    TrustRecoverySnapshotBeyondSynced: on 3 [Damaged, Derived, Lost, Unsynced],
 
     /// Index entries leave memory before their batches are synced. After a rollback, the files keep those of the removed batches.
     FlushIndexOfUnsyncedBatches: on storage [Derived, TimestampLookup]
@@ -183,7 +183,7 @@ bank! {
 
     /// The journal marks a sync round as complete while it is in flight. After a power loss, recovery takes a torn tail for corruption,
     /// and a partition that has lost nothing goes offline.
-    ClaimRoundUnderWay: on 1 [Progress],
+    ClaimRoundUnderWay: on 1 [Progress, NodeInvariant],
 
     /// Startup does not remove the clean shutdown marker. After a crash the next start skips recovery, a torn tail looks like corruption, and a
     /// partition goes offline.
@@ -231,11 +231,11 @@ bank! {
     TrustRemovalOfSegment: on 1 [Boundary, Unsynced],
 
     /// Startup takes the log start offset from the first segment's name, not from the checkpoint. Deleted records return after a restart.
-    RestoreDeletedRecords: on 1 [Undeleted],
+    RestoreDeletedRecords: on 1 [Undeleted, NodeInvariant],
 
     /// Recovery does not apply the first batch after a producer snapshot, or the first of a log without one, to the producer state. Its retry
     /// is appended twice, or the next batch is out of sequence.
-    SkipBatchAtProducerSnapshot: on 1 [Derived],
+    SkipBatchAtProducerSnapshot: on 1 [Derived, Atomicity],
 
     /// A producer expires by the oldest of its recent batches, so an active producer that writes rarely is forgotten, and a retry is appended
     /// twice. Its next batch restores it, so only a retry or snapshot in between shows the bug.
@@ -271,7 +271,7 @@ bank! {
     VouchForLaterAppends: on storage [Damaged],
 
     /// A truncation does not roll back the producer state. The retry of a truncated batch is taken for a duplicate.
-    KeepProducersOfCut: on 3 [Derived],
+    KeepProducersOfCut: on 3 [Derived, Order],
 
     /// A start ignores the checksum of `log-start-offset-checkpoint`. A wrong digit deletes records, or takes the partition offline.
     TrustCheckpointDigits: on 1 [Lost, Progress],

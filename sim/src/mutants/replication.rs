@@ -58,7 +58,7 @@ bank! {
     ForgetLastEpoch: on replication [InconsistentOffset, Lost, Progress],
 
     /// A follower appends batches of a later leader epoch than that of its fetch. (KAFKA-18723.)
-    TakeLaterEpoch: on 3 [InconsistentOffset, Lost, Progress],
+    TakeLaterEpoch: on 3 [InconsistentOffset, Lost, Progress, Derived],
 
     /// A broker keeps leading a partition that was reassigned to other brokers.
     LeadWhatHasMoved: on replication [Late, Lost, InconsistentOffset, Damaged, Unsynced, Replay, Isr],

@@ -78,5 +78,5 @@ bank! {
     ClampDeletion: on 1 [Protocol],
 
     /// DeleteRecords rejects the offset that equals the high watermark.
-    RejectDeletionAtHighWatermark: on 1 [Protocol, Replay],
+    RejectDeletionAtHighWatermark: on 1 [Protocol, Replay, Late],
 }

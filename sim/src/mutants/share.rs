@@ -50,7 +50,7 @@ bank! {
     ArchiveWithoutDeadLetter: on 1 [DeadLetter],
 
     /// A new leader does not resume the dead letters of its predecessor.
-    ForgetDeadLettersAtLoad: on 1 [DeadLetter],
+    ForgetDeadLettersAtLoad: on 1 [DeadLetter, Progress],
 
     /// A new leader resumes pending dead letters only when their group fetches. (Apache Kafka 4.4.0.)
     AwaitFetchForDeadLetters: on 1 [Progress],

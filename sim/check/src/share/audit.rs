@@ -123,6 +123,15 @@ impl Checker {
         partitions.any(|((name, _), partition)| name == topic && partition.first_end.is_some())
     }
 
+    /// Whether a record of the group may have been rejected, or has used up its attempts.
+    #[must_use]
+    pub fn share_group_has_failures(&self, id: &Str) -> bool {
+        let group = self.shares.groups.get(id).into_iter();
+        let partitions = group.flat_map(|group| group.partitions.values());
+        let mut records = partitions.flat_map(|partition| partition.records.values());
+        records.any(|record| record.rejects > 0 || record.is_exhausted)
+    }
+
     /// A topic that the group knows is about to get this partition. The group must receive all its
     /// records, whatever `share.auto.offset.reset` is.
     pub fn share_partition_added(&mut self, id: &Str, partition: (Str, i32)) {

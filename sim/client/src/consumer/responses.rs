@@ -50,6 +50,7 @@ impl Consumer {
                     self.next_metadata_at = Some(cx.now + 200 * MILLISECOND);
                 }
             }
+            Tag::Listing => {}
             Tag::Offsets(requested) => self.on_offsets(cx, &requested, version, frame),
             Tag::EpochEnd(tp, read_epoch) => self.on_epoch_end(cx, tp, read_epoch, version, frame),
             Tag::Fetch(requested) => self.on_fetch(cx, &requested, version, frame),

@@ -19,8 +19,8 @@ use crate::lookup::{Partition, Reply};
 const GROUP_RESOURCE: i8 = 32;
 /// The last version of Produce and of Fetch that names topics.
 const NAMED_VERSION: i16 = 12;
-/// The dead-letter topic is created after about this many writes.
-const WRITES_WITHOUT_DEAD_LETTERS: u64 = 20;
+/// The dead-letter topic is created about this many writes after the first rejection of a record.
+const WRITES_WITHOUT_DEAD_LETTERS: u64 = 6;
 /// This many writes in a row go to the same partition.
 const WRITES_PER_LEADER: usize = 4;
 /// A new leader may not show the last letters at once, so a missing one is looked for this often.
@@ -126,9 +126,13 @@ impl Owner {
         let queue = &common.queue;
         let partitions = link.partitions(&queue.topic());
         let partition = partitions[self.position / WRITES_PER_LEADER % partitions.len()];
+        let is_needed = |cx: &mut Cx<'_>| {
+            cx.below(WRITES_WITHOUT_DEAD_LETTERS, 1) == 0
+                && cx.checker.share_group_has_failures(&queue.group())
+        };
         if queue.dead_letters
             && !self.has_dead_letter_topic
-            && (common.is_winding_down || cx.below(WRITES_WITHOUT_DEAD_LETTERS, 1) == 0)
+            && (common.is_winding_down || is_needed(cx))
         {
             self.stage = Stage::CreatingDeadLetterTopic;
         } else if common.is_winding_down {

@@ -1,6 +1,6 @@
 //! A member of a share group. It sends heartbeats on one connection, and visits its partitions' leaders on the other.
 //!
-//! It accepts, releases, rejects and renews. At times it stalls beyond its locks or its session and then carries on as a zombie, dies,
+//! It accepts, releases, rejects and renews, and may keep a part of a batch. At times it stalls beyond its locks or its session and then carries on as a zombie, dies,
 //! acknowledges an offset that it never had, or opens a new session before it closes its old connection. The checker observes the
 //! brokers, so the worker reports nothing.
 
@@ -304,7 +304,14 @@ impl Worker {
         let mut all = Acknowledgements::new();
         self.held.retain(|partition, ranges| {
             let batches = all.entry(*partition).or_default();
+            let mut kept = BTreeMap::new();
             for (&first, &last) in ranges.iter() {
+                // The next fetch then finds an available record before locked ones.
+                if !renews && first < last && is_rare(cx, common, 1, 19) {
+                    batches.push((first, first, vec![RELEASE]));
+                    kept.insert(first + 1, last);
+                    continue;
+                }
                 let types = match renews {
                     true => vec![RENEW],
                     false if is_rare(cx, common, 1, 15) => vec![RELEASE],
@@ -316,7 +323,10 @@ impl Worker {
             }
             let is_spoiled = is_rare(cx, common, 2, 16);
             batches.extend(is_spoiled.then(|| (NO_SUCH_OFFSET, NO_SUCH_OFFSET, vec![ACCEPT])));
-            renews || is_spoiled
+            if !renews && !is_spoiled {
+                *ranges = kept;
+            }
+            !ranges.is_empty()
         });
         all
     }

@@ -91,7 +91,7 @@ pub(in crate::plan) fn clients(
     // A throttled retry can arrive after its producer has expired. It is then a duplicate in Kafka too (`ProducerStateManager.isProducerExpired`).
     let has_quotas = !cx.is_custom() && !producers_expire(config.set());
     let (themes, rarely) = ([Theme::Memory, Theme::Admin], [0, 0, 0, 1]);
-    let quota_admins = themed("quota_admins", has_quotas, &themes, &[0, 1, 1], &rarely)?;
+    let quota_admins = themed("quota_admins", has_quotas, &themes, &[0, 1, 1, 1], &rarely)?;
     let has_throttles = cx.has_throttles(cluster);
     let replication_admins = list("replication_admins", &[usize::from(has_throttles)])?;
     // Its topic may get relaxed flushing, or a minimum ISR of 1.
@@ -494,6 +494,7 @@ fn draw_consumer(cx: &Context<'_>, id: u64, partitions: &[TopicPartition]) -> co
         sessions: !draws.one_in(4),
         lookup_interval: draws.pick(&[0, 300, 1000, 5000]) * MILLISECOND,
         seek_interval: draws.pick(&[0, 1000, 6000]) * MILLISECOND,
+        listing_interval: 0,
         pause: draws.pick(&[1, 20, 100]) * MILLISECOND,
         partitions: some_partitions(cx, &mut draws, partitions),
         bytes_per_second: 0,

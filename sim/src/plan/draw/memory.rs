@@ -41,6 +41,7 @@ fn reader(cx: &Context<'_>, id: u64, partitions: &[TopicPartition]) -> Settings 
         sessions: draws.one_in(2),
         lookup_interval: 0,
         seek_interval: draws.pick(&[0, 3000, 10_000]) * MILLISECOND,
+        listing_interval: cx.draws("listing", 0).pick(&[0, 300, 1000]) * MILLISECOND,
         pause: 100 * MILLISECOND,
         bytes_per_second: draws.pick(&[0, 1000, 3000, 10_000]),
         stall_percent: draws.pick(&[0, 0, 5, 40]),

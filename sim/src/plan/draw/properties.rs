@@ -6,7 +6,7 @@ use trialog_sim_client::group::fuzzer::METADATA_MAX_BYTES;
 use trialog_sim_env::plan::{TIERED_STORAGE, is_tiered};
 
 use super::Context;
-use super::themes::{Emphasis, Theme};
+use super::themes::Theme;
 use crate::plan::{Cluster, Properties};
 
 /// The shorter `delivery.timeout.ms` of drawn producers.
@@ -230,7 +230,7 @@ impl Drawn<'_> {
                 "connections.max.idle.ms" => self.cx.fixes_any("replica.fetch.wait.max.ms"),
                 name => name.starts_with("replica.") && self.cx.fixes_any("replica."),
             };
-            if self.one_in(4, limit.name) && !conflicts && !self.is_left_to_theme(limit.name) {
+            if self.is_limit_drawn(limit.name) && !conflicts {
                 self.set(limit.name, &limit.values);
             }
         }
@@ -251,16 +251,19 @@ impl Drawn<'_> {
         );
     }
 
-    /// Whether a small value makes every log roll or the metadata be rewritten, and the seed is about
-    /// something else.
-    fn is_left_to_theme(&self, name: &str) -> bool {
+    /// A small value that makes every log roll, or the metadata be rewritten, is costly. It is left
+    /// to the themes that are about it.
+    fn is_limit_drawn(&self, name: &str) -> bool {
         let starts_with = |prefixes: &[&str]| prefixes.iter().any(|one| name.starts_with(one));
-        let is_off = |themes: &[Theme]| self.cx.themes.emphasis(themes) == Emphasis::Off;
-        if starts_with(&["metadata.log."]) {
-            is_off(&[Theme::Segments, Theme::Quorum, Theme::Admin])
+        let themes: &[Theme] = if starts_with(&["metadata.log."]) {
+            &[Theme::Segments, Theme::Quorum, Theme::Admin]
+        } else if starts_with(&["log.roll.", "log.index.size."]) {
+            &[Theme::Segments]
         } else {
-            starts_with(&["log.roll.", "log.index.size."]) && is_off(&[Theme::Segments])
-        }
+            return self.one_in(4, name);
+        };
+        let (often, rarely) = (self.one_in(2, name), self.one_in(4, name));
+        self.cx.by_emphasis(themes, often, false, rarely)
     }
 
     /// A dead broker is replaced within its absence.
@@ -320,7 +323,7 @@ impl Drawn<'_> {
                 self.set(name, &[longer]);
             }
         }
-        if self.one_in(2, "short stall") {
+        if self.cx.themes.includes(Theme::Disks) || self.one_in(2, "short stall") {
             self.set("trialog.disk.stall.timeout.ms", &[1500]);
         }
         if self.one_in(5, "slow failover") {

@@ -52,7 +52,7 @@ pub(super) fn queue(
     let mut queue = item.over(drawn, &["members"])?;
     for (index, item) in item
         .get("members")
-        .items(draws.pick(&[5, 6]))?
+        .items(draws.pick(&[5, 6, 7]))?
         .iter()
         .enumerate()
     {
@@ -61,7 +61,7 @@ pub(super) fn queue(
         let drawn = Member {
             id: id as usize,
             role: ROLES.get(index).copied().unwrap_or(Role::Worker),
-            interval: Nanos(draws.pick(&[200, 400, 700]) * MILLISECOND),
+            interval: Nanos(draws.pick(&[100, 200, 500]) * MILLISECOND),
             rarity: draws.pick(&[5, 12]),
             connection: connection(&mut draws, 0),
         };

@@ -1,7 +1,7 @@
 //! The features on which a seed spends its events.
 //!
-//! A seed takes one or two themes, with the settings, clients and faults that they need, and leaves
-//! out the clients of the others. Consecutive seeds take turns with the first theme, so a short
+//! A seed takes up to three themes, with the settings, clients and faults that they need, and leaves
+//! out the clients of the others. Consecutive seeds take turns with the first two, so a short
 //! range covers all of them. One seed in eight, and a run with the user's plan, properties or
 //! faults, mix all features instead, each with its own odds.
 
@@ -42,47 +42,45 @@ pub(in crate::plan) enum Theme {
 
 use Theme::*;
 
-/// The first themes of consecutive seeds on one node. Groups have two protocols.
-const OF_NODE: [Theme; 13] = [
-    Imports,
-    Groups,
-    Transactions,
-    Segments,
-    Tiering,
-    Compaction,
-    Queues,
-    Security,
-    Memory,
-    Groups,
-    Disks,
-    Admin,
-    Streams,
+/// Two lists from each of which a seed takes the next theme. Their lengths have no common divisor,
+/// so every pair occurs.
+type Rotation = [&'static [Theme]; 2];
+
+/// A feature of the log, and one of the API. Groups have two protocols.
+const OF_NODE: Rotation = [
+    &[Imports, Segments, Tiering, Memory, Compaction, Disks],
+    &[
+        Transactions,
+        Groups,
+        Queues,
+        Security,
+        Admin,
+        Groups,
+        Streams,
+    ],
 ];
-/// The same in a cluster.
-const OF_CLUSTER: [Theme; 19] = [
-    Imports,
-    Failover,
-    Transactions,
-    Quorum,
-    Tiering,
-    Groups,
-    Moves,
-    Damage,
-    Compaction,
-    Healing,
-    Security,
-    Failover,
-    Memory,
-    Segments,
-    Queues,
-    Disks,
-    Admin,
-    Streams,
-    Transactions,
+/// A feature that needs several nodes, and any other.
+const OF_CLUSTER: Rotation = [
+    &[Failover, Moves, Quorum, Failover, Damage, Healing],
+    &[
+        Imports,
+        Transactions,
+        Segments,
+        Groups,
+        Tiering,
+        Security,
+        Compaction,
+        Queues,
+        Transactions,
+        Disks,
+        Memory,
+        Admin,
+        Streams,
+    ],
 ];
 
 impl Theme {
-    /// The second themes with which it shares the most code.
+    /// The themes with which it shares the most code.
     fn companions(self) -> &'static [Theme] {
         match self {
             Segments => &[Disks, Transactions, Admin],
@@ -161,19 +159,25 @@ pub(in crate::plan) struct Themes(Vec<Theme>);
 
 impl Themes {
     pub fn draw(seed: u64, nodes: usize) -> Themes {
-        let all: &[Theme] = if nodes == 1 { &OF_NODE } else { &OF_CLUSTER };
         let mut draws = Draws::new(seed, "themes", 0);
         if draws.one_in(8) {
             return Themes::default();
         }
-        let first = all[(seed % all.len() as u64) as usize];
-        let second = match draws.below(8) {
-            0 => first,
-            1..=4 => draws.pick(first.companions()),
-            _ => draws.pick(all),
-        };
-        let mut themes = vec![first, second];
-        themes.dedup();
+        let rotation = if nodes == 1 { OF_NODE } else { OF_CLUSTER };
+        // A soak runs each seed on clusters of several sizes, which then have different themes.
+        let turn = seed.wrapping_add(4 * nodes as u64);
+        let pair = rotation.map(|list| list[(turn % list.len() as u64) as usize]);
+        let one = draws.pick(&pair);
+        let mut themes = pair.to_vec();
+        match draws.below(8) {
+            // Another feature's traffic can hide a missing wakeup.
+            0 => themes = vec![one],
+            1..=3 => {
+                let companion = draws.pick(one.companions());
+                themes.extend(Some(companion).filter(|theme| !pair.contains(theme)));
+            }
+            _ => {}
+        }
         Themes(themes)
     }
 
@@ -197,7 +201,7 @@ impl Themes {
     }
 
     pub(super) fn emphasis_of_fault(&self, kind: Fault) -> Emphasis {
-        let mut owners = OF_CLUSTER.to_vec();
+        let mut owners = OF_CLUSTER.concat();
         owners.retain(|theme| theme.faults().contains(&kind));
         if owners.is_empty() {
             Emphasis::Mixed
@@ -222,10 +226,10 @@ mod tests {
 
     #[test]
     fn a_short_range_of_seeds_has_every_theme_and_a_mix() {
-        for (nodes, all) in [(1, &OF_NODE[..]), (3, &OF_CLUSTER[..])] {
-            let drawn = Vec::from_iter((1..=60).map(|seed| Themes::draw(seed, nodes)));
+        for (nodes, all) in [(1, OF_NODE.concat()), (3, OF_CLUSTER.concat())] {
+            let drawn = Vec::from_iter((1..=40).map(|seed| Themes::draw(seed, nodes)));
             assert!(drawn.iter().any(Themes::is_mixed));
-            for theme in all {
+            for theme in &all {
                 assert!(drawn.iter().any(|one| one.includes(*theme)), "{theme:?}");
             }
             let mut themes = drawn.iter().flat_map(|one| &one.0);

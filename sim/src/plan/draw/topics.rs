@@ -89,8 +89,9 @@ fn configure(cx: &Context<'_>, topic: &mut NewTopic) {
         );
         set(25, "message.timestamp.type", &["LogAppendTime"]);
         set(40, "max.message.bytes", &["300", "1000"]);
-        set(40, "retention.ms", &["2000", "15000"]);
-        set(40, "retention.bytes", &["2000", "20000"]);
+        let percent = cx.by_emphasis(&[Theme::Segments], 65, 40, 40);
+        set(percent, "retention.ms", &["2000", "15000"]);
+        set(percent, "retention.bytes", &["2000", "20000"]);
     }
     if topic.replication_factor > 1 {
         set(75, "min.insync.replicas", &["1", "2", "2"]);

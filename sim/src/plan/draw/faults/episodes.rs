@@ -94,12 +94,12 @@ impl Schedule<'_> {
         }
     }
 
-    /// Lists each kind in proportion to its rate, and those of the seed's themes twice as often.
+    /// Lists each kind in proportion to its rate, and those of the seed's themes three times as often.
     fn lots(&self, kinds: &Kinds) -> Vec<Fault> {
         let lots = kinds.iter().flat_map(|kind| {
             let gap_seconds = kind.spec().rate.map_or(60, |(_, seconds)| seconds);
             let is_themed = self.themes.emphasis_of_fault(*kind) == Emphasis::On;
-            vec![*kind; ((60 / gap_seconds) << u64::from(is_themed)) as usize]
+            vec![*kind; (60 / gap_seconds * if is_themed { 3 } else { 1 }) as usize]
         });
         lots.collect()
     }
@@ -109,7 +109,7 @@ impl Schedule<'_> {
         if draws.one_in(5) {
             draws.millis(0, 1000)
         } else if self.plan.nodes == 1 {
-            draws.millis(1000, 3000)
+            draws.millis(1500, 4000)
         } else {
             draws.millis(2500, 5500)
         }

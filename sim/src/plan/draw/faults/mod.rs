@@ -252,7 +252,7 @@ impl Schedule<'_> {
     }
 
     fn first_phase(&mut self) {
-        let storm_odds = if self.plan.nodes == 1 { 3 } else { 8 };
+        let storm_odds = if self.plan.nodes == 1 { 5 } else { 8 };
         let is_storm = self.selected.is_some() || self.draws("storm", 0).one_in(storm_odds);
         let (episodic, independent): (Kinds, Kinds) = (self.enabled_kinds().into_iter())
             .partition(|kind| !is_storm && episodes::is_disruptive(*kind));
@@ -305,8 +305,12 @@ impl Schedule<'_> {
     fn later_phases(&mut self) {
         let mut draws = self.draws("later phases", 0);
         let is_selected = self.selected.is_some();
-        let mut failovers =
-            Vec::from_iter(draws.choose(FAILOVERS.into_iter().filter(|kind| self.allows(*kind))));
+        let fits = |kind: &Fault| {
+            let involves = kind.spec().involves;
+            let is_of_disk = involves == [Fault::DiskFull] || involves == [Fault::SlowDisk];
+            self.allows(*kind) && (is_of_disk || !self.themes.includes(Theme::Disks))
+        };
+        let mut failovers = Vec::from_iter(draws.choose(FAILOVERS.into_iter().filter(fits)));
         if draws.one_in(2) || failovers.is_empty() {
             // The stop hands partitions back to a node that has just rebooted.
             failovers.extend([Fault::QuickReboot, Fault::LastingStop]);
