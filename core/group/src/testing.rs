@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use trialog_base::config::Config;
+use trialog_base::event::Event;
 use trialog_base::io::Effects;
 use trialog_base::mutant::Mutants;
 use trialog_base::rng::Rng;
@@ -43,6 +44,8 @@ pub(super) struct Bench {
     pub(super) mutants: Mutants,
     /// Every record that was written, in order.
     pub(super) log: Vec<Record>,
+    /// The text of each note for the log.
+    pub(super) notes: Vec<String>,
     /// The calls to share coordinators.
     pub(super) calls: Vec<crate::share::StateCall>,
     /// The transactional records and markers, each with the length of `log` when it was written.
@@ -66,6 +69,7 @@ impl Bench {
             },
             mutants: Mutants::NONE,
             log: Vec::new(),
+            notes: Vec::new(),
             calls: Vec::new(),
             transactional: Vec::new(),
             rng: Rng::new([1; 32]),
@@ -203,6 +207,11 @@ impl Bench {
         self.calls.append(&mut ctx.actions);
         let (records, replies) = (ctx.records, ctx.replies);
         self.log.extend(records);
+        for event in out.events {
+            if let Event::Note { message, .. } = event {
+                self.notes.push(message);
+            }
+        }
         if self.mutants == Mutants::NONE {
             assert_eq!(listed(&self.groups), listed(&self.replayed()), "replay");
         }

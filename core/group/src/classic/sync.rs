@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use trialog_base::collect::map_of;
-use trialog_base::event::RebalanceReason;
+use trialog_base::event::{Event, Level, RebalanceReason};
 use trialog_base::mutate;
 use trialog_machine::Waiter;
 use trialog_wire::sync_group_request::SyncGroupRequestAssignment;
@@ -157,6 +157,7 @@ impl GroupContext<'_, '_> {
         self.enter(State::Stable);
         if !self.write_record() {
             // The record is too large. The assignment would not survive a coordinator change, so no member may get it.
+            self.report_oversized_assignment();
             self.enter(State::CompletingRebalance);
             self.reset_assignments(ErrorCode::UNKNOWN_SERVER_ERROR);
             return self.prepare_rebalance(RebalanceReason::AssignmentMissing, None);
@@ -168,6 +169,19 @@ impl GroupContext<'_, '_> {
             self.respond_sync(waiter, &id);
             self.restart_session(&id);
         }
+    }
+
+    fn report_oversized_assignment(&mut self) {
+        let message = format!(
+            "The group {:?} cannot finish a rebalance, because the subscriptions and assignments of its {} members exceed the {} bytes of a record. Raise max.message.bytes of __consumer_offsets, or split the group.",
+            self.name,
+            self.group.members.len(),
+            self.record_bytes_max()
+        );
+        self.ctx.out.event(Event::Note {
+            level: Level::Warn,
+            message,
+        });
     }
 
     fn respond_sync(&mut self, waiter: Waiter, id: &str) {

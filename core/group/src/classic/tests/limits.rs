@@ -180,6 +180,8 @@ fn a_group_holds_no_more_than_it_could_write() {
         assert_eq!(response.error_code, ErrorCode::UNKNOWN_SERVER_ERROR);
     }
     assert_eq!(scenario.group().state(), "PreparingRebalance");
+    let note = scenario.bench.notes.last().expect("a warning");
+    assert!(note.contains("2000 bytes of a record. Raise max.message.bytes"));
 
     // A member that exceeds the memory limit is removed, and the others rebalance without it.
     let mut b = large("b", 16_000).with_id(&b);
