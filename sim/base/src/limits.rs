@@ -7,7 +7,7 @@ use trialog_core::config::table::{self, Kind, Property};
 
 /// The prefixes of properties that are not drawn here.
 const LEFT_OUT: [&str; 48] = [
-    // They matter only with self-healing, which the replication world draws.
+    // They are drawn with self-healing.
     "trialog.balance.",
     // They are drawn with tiered storage, and must be consistent with each other.
     "local.",
