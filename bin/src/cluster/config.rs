@@ -4,7 +4,7 @@ use trialog_client::Client;
 use trialog_client::configs::{self, Changes, Operation};
 use trialog_client::properties::Override;
 use trialog_core::config::dynamic::RATES;
-use trialog_core::config::{Config, unknown};
+use trialog_core::config::{Config, units, unknown};
 
 use crate::exit::{self, Failure};
 use crate::output::{plain, table};
@@ -50,7 +50,8 @@ pub fn run(args: &Args, options: &Options) -> Result<(), Failure> {
     let mut current = configs::of_broker(client, args.broker)?.ok_or_else(not_live)?;
     let mut changes = Changes::new();
     for config in &args.config {
-        let operation = Operation::Set(config.value().to_owned());
+        // A broker of an earlier release accepts only the number.
+        let operation = Operation::Set(units::without_unit(config.name(), config.value()));
         changes.insert(config.name().to_owned(), operation);
     }
     for name in &args.delete_config {

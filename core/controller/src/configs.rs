@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use trialog_base::config::table::Kind;
-use trialog_base::config::{Value, broker_key};
+use trialog_base::config::{Value, broker_key, units};
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
 use trialog_metadata::{Resource, features, import};
@@ -105,6 +105,9 @@ impl Alteration {
             let operation = Operation::from_id(*operation).ok_or_else(unknown)?;
             let value = value.as_deref();
             let value = match operation {
+                Operation::Set if self.resource.kind == Resource::BROKER => {
+                    value.map(|value| units::without_unit(name, value))
+                }
                 Operation::Set => value.map(str::to_owned),
                 Operation::Delete => None,
                 Operation::Append | Operation::Subtract => {

@@ -46,3 +46,16 @@ fn the_start_warns_of_memory_that_the_node_does_not_have() {
         broker.await_log(text);
     }
 }
+
+#[test]
+fn our_own_properties_take_units_and_are_stored_without_them() {
+    let (_home, broker) = Setup::serve_with(Kind::Trialog, &[("trialog.memory.bytes", "1GiB")]);
+    broker.await_log("Memory: 1024 MiB");
+    let stored = broker
+        .cli()
+        .text("cluster config -X trialog.balance.rate=40MB -X trialog.balance.delay.ms=5m");
+    assert!(
+        stored.contains(" 40000000") && stored.contains(" 300000"),
+        "{stored}"
+    );
+}

@@ -25,6 +25,7 @@ mod roles;
 mod security;
 pub mod table;
 pub mod tiering;
+pub mod units;
 pub mod unknown;
 pub mod zookeeper;
 
@@ -91,6 +92,9 @@ impl Config {
     /// Everything that is missing, not of its type, not allowed, contradictory, or not available in this release.
     pub fn parse(properties: &BTreeMap<String, String>) -> Result<Config, ConfigErrors> {
         let mut set = properties.clone();
+        for (name, value) in &mut set {
+            *value = units::without_unit(name, value);
+        }
         // Kafka: broker.id and node.id are two names of one number.
         for (from, to) in [("broker.id", "node.id"), ("node.id", "broker.id")] {
             if let (Some(value), None) = (set.get(from).cloned(), set.get(to)) {
