@@ -26,14 +26,16 @@ pub fn memory_bytes() -> Option<u64> {
 fn cgroup_memory_limit(mount: &Path, cgroups: &str) -> Option<u64> {
     let limits = cgroups.lines().filter_map(|line| {
         let (controller, path) = line.split_once(':')?.1.split_once(":/")?;
-        let file = match controller {
-            "" => "memory.max",
-            "memory" => "memory.limit_in_bytes",
+        let names: &[&str] = match controller {
+            // Above `memory.high`, the kernel throttles the process until it nearly stands still.
+            "" => &["memory.max", "memory.high"],
+            "memory" => &["memory.limit_in_bytes"],
             _ => return None,
         };
-        let files = Path::new(path)
-            .ancestors()
-            .map(|group| mount.join(controller).join(group).join(file));
+        let files = Path::new(path).ancestors().flat_map(|group| {
+            let directory = mount.join(controller).join(group);
+            names.iter().map(move |name| directory.join(name))
+        });
         files
             .filter_map(|file| {
                 std::fs::read_to_string(file)
@@ -129,6 +131,8 @@ mod tests {
         assert_eq!(cgroup_memory_limit(mount, "0::/pod\n"), None);
         std::fs::write(mount.join("memory.max"), "4096\n")?;
         assert_eq!(cgroup_memory_limit(mount, "1:cpu:/\n0::/pod\n"), Some(4096));
+        std::fs::write(mount.join("pod/memory.high"), "2048\n")?;
+        assert_eq!(cgroup_memory_limit(mount, "0::/pod\n"), Some(2048));
         assert!(memory_bytes() > Some(1 << 20));
         Ok(())
     }

@@ -10,6 +10,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use kafka_protocol::messages::DescribeQuorumRequest;
 use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use serde_json::{Value, json};
+use trialog_core::config::units;
 use trialog_tests::broker::{binary, free_port, root};
 use trialog_tests::cli::Process;
 use trialog_tests::client::{Client, text};
@@ -184,6 +185,10 @@ impl Release {
                 Some("metadata.labels['apps.kubernetes.io/pod-index']") => pod.to_string(),
                 Some("metadata.labels['topology.kubernetes.io/zone']") => {
                     format!("zone-{}", pod % 3)
+                }
+                _ if source["resourceFieldRef"]["resource"] == "requests.memory" => {
+                    let request = string(&container["resources"]["requests"]["memory"]);
+                    units::bytes(&format!("{request}B")).unwrap().to_string()
                 }
                 _ if source["secretKeyRef"]["name"] == "admin" => PASSWORD.to_owned(),
                 _ => expand(string(&variable["value"]), &variables),
@@ -599,4 +604,22 @@ fn a_pod_keeps_its_journal_on_a_second_volume() {
     release.await_probes(0);
     let folder = trialog_tests::layout::journal_folder(&release.volume(0).join("data"));
     assert!(folder.starts_with(release.localize(0, string(&mount["mountPath"]))));
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn a_node_plans_for_its_memory_request_unless_it_has_a_limit_or_a_setting() {
+    for values in [
+        "resources.limits.memory=2Gi",
+        "resources=null",
+        "config.trialog\\.memory\\.bytes=2GiB",
+    ] {
+        let objects = format!("{:?}", render(values));
+        assert!(!objects.contains("POD_MEMORY_REQUEST"), "{values}");
+    }
+    let mut release = Release::install("replicas=1,resources.requests.memory=768Mi");
+    release.start(0);
+    release.await_probes(0);
+    let log = release.running[&0].stderr();
+    assert!(log.contains("Memory: 768 MiB"), "{log}");
 }

@@ -99,6 +99,7 @@ podDisruptionBudget:
 
 # text or json
 logFormat: text
+# A node sizes its memory budgets from the limit, or else from the request.
 resources:
   requests:
     cpu: 500m

@@ -38,6 +38,11 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{ if (.Values.serviceAccount).name }}{{ .Values.serviceAccount.name }}{{ else if (.Values.serviceAccount).create }}{{ include "trialog.name" . }}{{ end }}
 {{- end }}
 
+{{/* Not empty if the node plans for the pod's memory request. Without a limit, it would plan for the whole machine. */}}
+{{- define "trialog.plansForRequest" -}}
+{{ if and ((.Values.resources).requests).memory (not ((.Values.resources).limits).memory) (not (hasKey (.Values.config | default dict) "trialog.memory.bytes")) }}true{{ end }}
+{{- end }}
+
 {{/* What both containers have in common. It ends with the list of variables, which each container extends. */}}
 {{- define "trialog.container" -}}
 image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
@@ -73,6 +78,12 @@ env:
     valueFrom:
       fieldRef:
         fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
+  {{- if include "trialog.plansForRequest" . }}
+  - name: POD_MEMORY_REQUEST
+    valueFrom:
+      resourceFieldRef:
+        resource: requests.memory
+  {{- end }}
   {{- if .Values.rack.enabled }}
   - name: KAFKA_BROKER_RACK
     valueFrom:
@@ -89,7 +100,7 @@ env:
   {{- range .Values.env }}
   {{- $property := regexReplaceAll "^KAFKA_(CFG_)?" .name "" | lower | replace "_" "." }}
   {{- $isManagedProperty := and (hasPrefix "KAFKA_" .name) (has $property (include "trialog.managedProperties" $ | splitList " ")) }}
-  {{- $variables := list "POD_NAME" "CLUSTER_ID" "SCRAM_PASSWORD" "TRIALOG_ADD_SCRAM" "TRIALOG_BOOTSTRAP_SERVER" "TRIALOG_COMMAND_CONFIG" "TRIALOG_LOG_FORMAT" "TRIALOG_METRICS" }}
+  {{- $variables := list "POD_NAME" "POD_MEMORY_REQUEST" "CLUSTER_ID" "SCRAM_PASSWORD" "TRIALOG_ADD_SCRAM" "TRIALOG_BOOTSTRAP_SERVER" "TRIALOG_COMMAND_CONFIG" "TRIALOG_LOG_FORMAT" "TRIALOG_METRICS" }}
   {{- if or $isManagedProperty (has .name $variables) }}
   {{- fail (printf "env: the chart manages %s; remove it" .name) }}
   {{- end }}
