@@ -28,6 +28,7 @@ trialog_base::mutants! {
     ForgetEmptyEpochs = 200,
     CommitWithoutJoining = 201,
     BelieveBeforeCut = 202,
+    KeepFormerHighWatermark = 721,
     ForgetLastEpoch = 203,
     TakeLaterEpoch = 204,
     LeadWhatHasMoved = 205,

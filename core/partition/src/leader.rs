@@ -170,6 +170,19 @@ impl Partition {
         begins
     }
 
+    /// Forgets the commits that a previous leader has reported beyond `end`, the end of the log.
+    ///
+    /// After an unclean election, other records get those offsets. For example, a follower ends at
+    /// 13 and has learned a high watermark of 18. It is elected and appends 13 to 18, which no other
+    /// replica has. As soon as it stopped leading, it would take those records for committed.
+    pub(super) fn forget_commits_beyond(&mut self, end: Offset) {
+        self.leader_high_watermark = self.leader_high_watermark.min(end);
+    }
+
+    pub(super) fn knows_commits_beyond(&self, end: Offset) -> bool {
+        self.leader_high_watermark > end
+    }
+
     /// Begins to lead the current epoch, with a log that ends at `end`.
     pub(super) fn begin_leading(&mut self, end: Offset, now: Instant) {
         self.epoch_start = end;

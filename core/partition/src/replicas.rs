@@ -340,6 +340,13 @@ impl Replicas {
             let is_new_epoch = partition.assignment().leader_epoch != assignment.leader_epoch;
             let end = store.view(log).map_or(Offset(0), |view| view.end);
             let previous = partition.high_watermark();
+            if is_new_epoch {
+                let known_end = end;
+                mutate!(cx.mutants, Mutant::KeepFormerHighWatermark
+                    if partition.knows_commits_beyond(end)
+                    => let known_end = Offset(i64::MAX));
+                partition.forget_commits_beyond(known_end);
+            }
             // The new ISR must be checked against the `min.insync.replicas` of the same metadata.
             let (_, min_isr) = properties.of(&topic.name, cx.mutants);
             mutate!(cx.mutants, Mutant::CommitByNewMinimum

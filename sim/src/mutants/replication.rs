@@ -54,6 +54,10 @@ bank! {
     /// A follower adopts the leader's high watermark before it has truncated its diverging records. (KAFKA-14704.)
     BelieveBeforeCut: on replication [Lost, InconsistentOffset, AboveHighWatermark, HighWatermarkRegressed],
 
+    /// A lagging replica keeps the high watermark of its previous leader. After an unclean election, it takes other records at those offsets
+    /// for committed.
+    KeepFormerHighWatermark: on replication [Lost, InconsistentOffset, AboveHighWatermark, HighWatermarkRegressed],
+
     /// A follower omits the last fetched epoch, so the leader cannot detect divergence. (KAFKA-15510.)
     ForgetLastEpoch: on replication [InconsistentOffset, Lost, Progress],
 
