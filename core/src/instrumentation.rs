@@ -100,6 +100,8 @@ trialog_base::mutants! {
     ControlOnFullDisk = 293,
     HeartbeatOnFullDisk = 294,
     HealOntoFullDisk = 712,
+    ForgetNeededSpace = 823,
+    HideFreedSpace = 824,
     GiveUpShutdownEarly = 295,
     StopWithoutHandover = 296,
     StopBeforeSuccessor = 297,

@@ -34,6 +34,8 @@ pub struct Settings {
     pub pause_until_ms: i64,
     /// A follower rate is set, and not by the controller.
     pub has_operator_rate: bool,
+    /// The follower rate in bytes a second, whether an operator or the controller has set it.
+    pub follower_rate: Option<u64>,
 }
 
 /// The dynamic defaults of all brokers. Does not retry.
@@ -101,9 +103,11 @@ pub fn read(response: &DescribeConfigsResponse) -> Result<Settings> {
             STATE => settings.state = State::parse(text),
             EXCLUDE => settings.excluded = items.filter_map(|id| id.parse().ok()).collect(),
             PAUSE_UNTIL => settings.pause_until_ms = text.trim().parse().unwrap_or(0),
-            name => {
-                settings.has_operator_rate |= name == FOLLOWER_RATE && !is_controller_throttle(text)
+            FOLLOWER_RATE => {
+                settings.has_operator_rate = !is_controller_throttle(text);
+                settings.follower_rate = text.trim().parse().ok();
             }
+            _ => {}
         }
     }
     Ok(settings)

@@ -19,18 +19,22 @@ pub fn describe(
     address: &str,
     partitions: Option<&[TopicPartition]>,
 ) -> Result<Vec<DescribeLogDirsResult>> {
+    let response = client.call(address, &request(partitions))?;
+    Error::check(response.error_code, None, "describe the log directories")?;
+    Ok(response.results)
+}
+
+/// The request of [`describe`].
+pub fn request(partitions: Option<&[TopicPartition]>) -> DescribeLogDirsRequest {
     let topic = |topic, partitions| DescribableLogDirTopic {
         topic,
         partitions,
         ..Default::default()
     };
-    let request = DescribeLogDirsRequest {
+    DescribeLogDirsRequest {
         topics: partitions.map(|partitions| by_topic(partitions, |name| name.index, topic)),
         ..Default::default()
-    };
-    let response = client.call(address, &request)?;
-    Error::check(response.error_code, None, "describe the log directories")?;
-    Ok(response.results)
+    }
 }
 
 /// The bytes of each replica in a broker's log directories.

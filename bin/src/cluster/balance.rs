@@ -65,6 +65,12 @@ pub fn run(args: &Args, options: &Options) -> Result<(), Failure> {
     }
 }
 
+/// Whether the controller runs self-healing. False without the right to find that out.
+pub fn is_on(client: &mut Client) -> bool {
+    let settings = client.retry(balance::of_cluster);
+    settings.is_ok_and(|settings| !settings.state.enabled.is_empty())
+}
+
 /// Excludes brokers before their drain if self-healing is on, because it would fill them again.
 pub fn exclude(client: &mut Client, drained: &BTreeSet<i32>) -> Result<(), Error> {
     let mut is_on = false;

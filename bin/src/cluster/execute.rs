@@ -28,13 +28,15 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_millis(800);
 /// The sizes of new replicas, by partition and broker.
 type Replicated = BTreeMap<(TopicPartition, i32), u64>;
 
-/// Runs `plan` with at most `parallel` moves at a time.
+/// Runs `plan` with at most `parallel` moves at a time. Replicas that differ from the plan fail
+/// it, unless `is_acceptable` holds for them.
 pub fn run(
     client: &mut Client,
     snapshot: &Snapshot,
     plan: &Plan,
     throttle: &mut Throttle,
     parallel: usize,
+    is_acceptable: &dyn Fn(&[i32]) -> bool,
 ) -> Result<(), Failure> {
     let (sender, interrupts) = mpsc::channel();
     signals::on_stop(move || sender.send(()).unwrap_or(()))?;
@@ -46,7 +48,7 @@ pub fn run(
             plain(&error.message)
         ))
     })?;
-    let mut assignments = verify(client, plan, &obstacles)?;
+    let mut assignments = verify(client, plan, &obstacles, is_acceptable)?;
     assignments.retain(|name, _| !obstacles.contains_key(name));
     elect_leaders(client, snapshot, &assignments)?;
     match obstacles.is_empty() {
@@ -184,7 +186,12 @@ fn replicated_bytes(moves: &[&Move], replicated: &Replicated) -> u64 {
 }
 
 /// A reassignment also ends when it is cancelled, so this compares the result with the plan.
-fn verify(client: &mut Client, plan: &Plan, obstacles: &Obstacles) -> Result<Assignments, Failure> {
+fn verify(
+    client: &mut Client,
+    plan: &Plan,
+    obstacles: &Obstacles,
+    is_acceptable: &dyn Fn(&[i32]) -> bool,
+) -> Result<Assignments, Failure> {
     // A later move of a partition overwrites its adopted one.
     let targets: BTreeMap<&TopicPartition, &Vec<i32>> = plan
         .moves
@@ -195,7 +202,9 @@ fn verify(client: &mut Client, plan: &Plan, obstacles: &Obstacles) -> Result<Ass
     let deviations = |assignments: &Assignments| {
         let deviates = |name: &&TopicPartition| {
             let actual = assignments.get(*name);
-            actual.is_some_and(|actual| actual.replica_nodes != *targets[*name])
+            actual.is_some_and(|actual| {
+                actual.replica_nodes != *targets[*name] && !is_acceptable(&actual.replica_nodes)
+            })
         };
         Vec::from_iter(targets.keys().copied().filter(deviates))
     };

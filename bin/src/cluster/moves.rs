@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use trialog_client::{Client, TopicPartition};
+use trialog_client::{Client, TopicPartition, reassignments};
 use trialog_core::wire::Str;
 use trialog_core::work::placement::planner::{self, Goal, State, TooFewBrokers};
 
 use super::plan::{Plan, named};
-use super::snapshot::Snapshot;
+use super::snapshot::{Snapshot, Stable};
 use super::throttle::Throttle;
 use super::{balance, execute, nodes};
 use crate::exit::{self, Failure};
@@ -19,6 +19,8 @@ use crate::tools::rate::bytes_per_second;
 
 /// The moves that are listed before a real run.
 const ROWS_MAX: usize = 20;
+/// The plans that one drain runs while self-healing is on.
+const DRAIN_PLANS_MAX: usize = 3;
 
 /// The arguments of `trialog cluster rebalance`.
 #[derive(clap::Args)]
@@ -120,43 +122,36 @@ fn run(goal: &Goal, selected: &[Str], flags: &Flags, options: &Options) -> Resul
         return Err(Failure::usage("--json needs --yes or --dry-run."));
     }
     let client = &mut options.connect()?;
-    let index = match goal {
-        Goal::Reassign { partition, .. } => Some(partition.index),
-        Goal::Rebalance { .. } | Goal::Drain { .. } => None,
+    client.partitions(selected, selected_index(goal).as_slice())?;
+    // Self-healing fills a drained broker until it is excluded, which needs the confirmation.
+    let races_healing = matches!(goal, Goal::Drain { .. }) && balance::is_on(client);
+    let stable = if races_healing {
+        Stable::None
+    } else {
+        Stable::All
     };
-    client.partitions(selected, index.as_slice())?;
-    let mut snapshot = Snapshot::read(client, goal)?;
+    let snapshot = Snapshot::read(client, goal, stable)?;
     reject_unknown_brokers(goal, &snapshot)?;
-    let partitions = &mut snapshot.partitions;
-    let mut topics = Vec::from_iter(partitions.iter().map(|each| each.name.topic.clone()));
-    topics.dedup();
-    partitions.retain(|each| selected.is_empty() || selected.contains(&each.name.topic));
-    partitions.retain(|each| index.is_none_or(|index| index == each.name.index));
-    reject_unusable_targets(goal, &snapshot)?;
-    let targets = planner::assign(&snapshot.brokers, &snapshot.partitions, goal)
-        .map_err(|error| too_few_brokers(goal, &error))?;
-    let mut throttle = Throttle::read(client, &topics, flags.throttle.0)?;
-    let plan = Plan::new(&snapshot, &targets, goal, &throttle);
+    let mut job = Job::new(client, snapshot, goal, selected, flags)?;
     if flags.dry_run {
-        return options.print(&plan.json(true), |_| plan.text(usize::MAX));
+        return options.print(&job.plan.json(true), |_| job.plan.text(usize::MAX));
     }
     if !options.json {
-        exit::print(plan.text(ROWS_MAX))?;
+        exit::print(job.plan.text(ROWS_MAX))?;
     }
-    if !flags.yes && !plan.is_empty() {
+    if !flags.yes && !job.plan.is_empty() {
         confirm("run the plan")?;
     }
     if let Goal::Drain { brokers, .. } = goal {
         balance::exclude(client, brokers)?;
     }
     let started = Instant::now();
-    execute::run(
-        client,
-        &snapshot,
-        &plan,
-        &mut throttle,
-        flags.parallel.into(),
-    )?;
+    if races_healing {
+        job = drain_excluded(client, goal, flags)?;
+    } else {
+        job.execute(client, flags, &|_| false)?;
+    }
+    let plan = job.plan;
     if let Some(message) = plan.blocked_message() {
         return Err(Failure::failed(plain(&message)));
     }
@@ -166,6 +161,91 @@ fn run(goal: &Goal, selected: &[Str], flags: &Flags, options: &Options) -> Resul
         text += &verify_drained(client, brokers)?;
     }
     options.print(&plan.json(false), |_| text)
+}
+
+/// A plan, with what its execution needs.
+struct Job {
+    snapshot: Snapshot,
+    throttle: Throttle,
+    plan: Plan,
+}
+
+impl Job {
+    fn new(
+        client: &mut Client,
+        mut snapshot: Snapshot,
+        goal: &Goal,
+        selected: &[Str],
+        flags: &Flags,
+    ) -> Result<Job, Failure> {
+        let partitions = &mut snapshot.partitions;
+        let mut topics = Vec::from_iter(partitions.iter().map(|each| each.name.topic.clone()));
+        topics.dedup();
+        partitions.retain(|each| selected.is_empty() || selected.contains(&each.name.topic));
+        partitions.retain(|each| selected_index(goal).is_none_or(|index| index == each.name.index));
+        reject_unusable_targets(goal, &snapshot)?;
+        let targets = planner::assign(&snapshot.brokers, &snapshot.partitions, goal)
+            .map_err(|error| too_few_brokers(goal, &error))?;
+        let throttle = Throttle::read(client, &topics, flags.throttle.0)?;
+        let plan = Plan::new(&snapshot, &targets, goal, &throttle);
+        Ok(Job {
+            snapshot,
+            throttle,
+            plan,
+        })
+    }
+
+    fn execute(
+        &mut self,
+        client: &mut Client,
+        flags: &Flags,
+        is_acceptable: &dyn Fn(&[i32]) -> bool,
+    ) -> Result<(), Failure> {
+        let Job {
+            snapshot,
+            throttle,
+            plan,
+        } = self;
+        execute::run(
+            client,
+            snapshot,
+            plan,
+            throttle,
+            flags.parallel.into(),
+            is_acceptable,
+        )
+    }
+}
+
+fn selected_index(goal: &Goal) -> Option<i32> {
+    match goal {
+        Goal::Reassign { partition, .. } => Some(partition.index),
+        Goal::Rebalance { .. } | Goal::Drain { .. } => None,
+    }
+}
+
+/// Plans and runs a drain whose brokers self-healing has just stopped filling. One of its moves can
+/// still complete before its cancellation, so another plan may follow. Returns the last one.
+fn drain_excluded(client: &mut Client, goal: &Goal, flags: &Flags) -> Result<Job, Failure> {
+    let is_drained = |replicas: &[i32]| goal.is_met_by(replicas);
+    let mut plans = 0;
+    loop {
+        let snapshot = Snapshot::read(client, goal, Stable::OnDrainedBrokers)?;
+        let mut job = Job::new(client, snapshot, goal, &[], flags)?;
+        exit::say(format_args!(
+            "planned again after the moves of self-healing. {}",
+            job.plan.summary()
+        ));
+        job.execute(client, flags, &is_drained)?;
+        plans += 1;
+        let assignments = client.retry(reassignments::assignments)?;
+        let is_done = assignments
+            .values()
+            .all(|each| is_drained(&each.replica_nodes));
+        if is_done || !job.plan.blocked.is_empty() || plans == DRAIN_PLANS_MAX {
+            return Ok(job);
+        }
+    }
 }
 
 /// The snapshot omits an unregistered broker that only a cancelled move names.

@@ -307,7 +307,8 @@ impl Plan {
         text
     }
 
-    fn summary(&self) -> String {
+    /// The totals of the plan, for people.
+    pub fn summary(&self) -> String {
         if self.is_empty() {
             return "Nothing to move.".to_owned();
         }

@@ -11,6 +11,16 @@ use trialog_core::work::placement::planner::{Broker, Goal, Partition, State};
 /// The time between two reads that must agree.
 const SETTLE_TIME: Duration = Duration::from_millis(100);
 
+/// The partitions whose replicas must not change while a snapshot is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Stable {
+    All,
+    /// Self-healing keeps moving the others.
+    OnDrainedBrokers,
+    /// The snapshot is only a preview.
+    None,
+}
+
 /// A cluster as it will be when its reassignments in progress have ended.
 pub struct Snapshot {
     pub brokers: BTreeMap<i32, Broker>,
@@ -24,16 +34,25 @@ pub struct Snapshot {
 
 impl Snapshot {
     /// Reads the cluster. Retries.
-    pub fn read(client: &mut Client, goal: &Goal) -> Result<Snapshot, Error> {
+    pub fn read(client: &mut Client, goal: &Goal, stable: Stable) -> Result<Snapshot, Error> {
         client.retry(|client| {
             // A broker's metadata lags behind the controller. Just after a reassignment, it still lists the old and the new replicas.
             let first = Snapshot::read_partitions(client, goal)?;
             std::thread::sleep(SETTLE_TIME);
             let mut snapshot = Snapshot::read_partitions(client, goal)?;
-            for earlier in &first.partitions {
-                let later = snapshot.partition(&earlier.name);
-                if later.is_some_and(|later| later.replicas != earlier.replicas) {
+            for later in &mut snapshot.partitions {
+                let earlier = first.partition(&later.name);
+                let Some(earlier) = earlier.filter(|earlier| earlier.replicas != later.replicas)
+                else {
+                    continue;
+                };
+                let is_drained =
+                    !goal.is_met_by(&earlier.replicas) || !goal.is_met_by(&later.replicas);
+                if stable == Stable::All || (stable == Stable::OnDrainedBrokers && is_drained) {
                     return Err(Error::retriable("another client is reassigning partitions"));
+                }
+                if earlier.replicas.len() < later.replicas.len() {
+                    later.replicas.clone_from(&earlier.replicas);
                 }
             }
             snapshot.read_brokers(client)?;

@@ -1,8 +1,10 @@
 //! Reports the moves of self-healing that run or wait, from the state that the controller publishes.
 //!
-//! Nothing here counts as a problem: a broker that is down, or a missing replica, is one already.
+//! Only a lack of space counts as a problem here: a broker that is down, or a missing replica, is
+//! one already.
 
 mod preview;
+mod rates;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -36,6 +38,9 @@ pub struct Balance {
     waiting: Vec<WaitingMoves>,
     would_move: Vec<preview::WouldMove>,
     notes: Vec<Problem>,
+    /// The live brokers that self-healing cannot fill.
+    #[serde(skip)]
+    short_of_space: BTreeSet<i32>,
     #[serde(skip)]
     now_ms: i64,
 }
@@ -48,6 +53,14 @@ struct RunningMove {
     to: Vec<i32>,
     reason: &'static str,
     age_ms: i64,
+    /// The bytes a second that the target may fetch for all its moves, if that is known.
+    rate: Option<u64>,
+}
+
+impl RunningMove {
+    fn target(&self) -> Option<i32> {
+        self.to.iter().copied().find(|id| !self.from.contains(id))
+    }
 }
 
 #[derive(Serialize)]
@@ -79,7 +92,21 @@ impl Balance {
             active_controller: responses.quorum.as_ref().ok().map(|log| log.leader_id),
             now_ms,
         };
-        observed.balance()
+        let mut balance = observed.balance()?;
+        let writes = rates::measure_writes(responses, &balance.running);
+        balance
+            .notes
+            .extend(rates::note_outpaced(&balance.running, &writes));
+        Some(balance)
+    }
+
+    /// The brokers whose lack of space holds up self-healing.
+    pub(super) fn problem(&self) -> Option<Problem> {
+        let brokers = name_brokers(&self.short_of_space)?;
+        Some(Problem {
+            what: format!("Self-healing has cancelled its moves to {brokers}, and waits for free space there."),
+            to_do: "Free space or enlarge the disk: the new replicas must fit above trialog.balance.min.free.percent. To keep replicas away instead, add the id to trialog.balance.exclude.".to_owned(),
+        })
     }
 }
 
@@ -126,6 +153,7 @@ impl Observed<'_> {
             waiting: state.waiting.iter().map(waiting).collect(),
             would_move: preview::would_move(self, settings),
             notes: notes.into_iter().flatten().collect(),
+            short_of_space: &state.short_of_space & &self.unfenced().collect(),
             now_ms: self.now_ms,
         })
     }
@@ -148,6 +176,7 @@ impl Observed<'_> {
             to: step.to.clone(),
             reason: step.reason.name(),
             age_ms,
+            rate: step.added().and_then(|id| self.settings(id)?.follower_rate),
         })
     }
 
@@ -165,7 +194,7 @@ impl Observed<'_> {
 
     fn note_operator_rate(&self, running: &[RunningMove]) -> Option<Problem> {
         let throttled = self.brokers_with(|id, settings| {
-            let is_target = |each: &RunningMove| each.to.contains(&id) && !each.from.contains(&id);
+            let is_target = |each: &RunningMove| each.target() == Some(id);
             settings.has_operator_rate && running.iter().any(is_target)
         })?;
         Some(Problem {

@@ -83,6 +83,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     importing::check(&mut cluster, &responses, &probes);
     cluster.balance =
         Balance::of(&responses, &probes, epoch_ms(SystemTime::now())).unwrap_or_default();
+    cluster.problems.extend(cluster.balance.problem());
     match args.json {
         true => exit::print(show::json(&cluster)?)?,
         false => exit::print(show::text(&cluster))?,

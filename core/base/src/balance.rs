@@ -30,7 +30,7 @@ pub fn is_controller_throttle(text: &str) -> bool {
 /// Why a partition moves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
-    /// It has a replica on a dead broker.
+    /// It has a replica on a dead broker, or in a dead log directory.
     DeadBroker,
     /// A broker lacks its share of the replicas.
     NewBroker,
@@ -111,7 +111,9 @@ impl Obstacle {
             Obstacle::Queued => "other moves run first",
             Obstacle::Paused => "self-healing is paused",
             Obstacle::Outage => "a third of the brokers or more are down",
-            Obstacle::NotDeadYet => "the broker has not been down for trialog.balance.delay.ms",
+            Obstacle::NotDeadYet => {
+                "the broker or its log directory has not been down for trialog.balance.delay.ms"
+            }
             Obstacle::BrokerDown => "a broker with replicas is down",
             Obstacle::Operator => "an operator's reassignment runs, or has just ended",
             Obstacle::NoLeader => "the partition has no leader",
@@ -202,6 +204,8 @@ pub struct State {
     pub dead: BTreeSet<i32>,
     /// The brokers that have recently given up a new replica, for lack of space or of a directory.
     pub full: BTreeSet<i32>,
+    /// Those of `full` that have not reported enough free space since.
+    pub short_of_space: BTreeSet<i32>,
     /// Moves for a new broker have begun, and continue until the counts are even.
     pub is_rebalancing: bool,
     /// A move stays listed for a moment after its end, and for as long as an older controller leads.
@@ -227,6 +231,7 @@ impl State {
             ("enabled", [reason]) => self.enabled.extend(Reason::parse(reason)),
             ("dead", [id]) => self.dead.extend(parse_ids(id)?),
             ("full", [id]) => self.full.extend(parse_ids(id)?),
+            ("short", [id]) => self.short_of_space.extend(parse_ids(id)?),
             ("rebalancing", ["true"]) => self.is_rebalancing = true,
             ("move", [reason, topic_id, index, from, to, since, ..]) => {
                 let step = Move {
@@ -257,7 +262,11 @@ impl fmt::Display for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let enabled = self.enabled.iter().map(|reason| reason.name());
         let mut words = Vec::from_iter(enabled.map(|name| format!("enabled={name}")));
-        for (key, ids) in [("dead", &self.dead), ("full", &self.full)] {
+        for (key, ids) in [
+            ("dead", &self.dead),
+            ("full", &self.full),
+            ("short", &self.short_of_space),
+        ] {
             if !ids.is_empty() {
                 words.push(format!("{key}={}", joined(ids)));
             }
@@ -295,7 +304,7 @@ fn joined<'a>(ids: impl IntoIterator<Item = &'a i32>) -> String {
 mod tests {
     use super::*;
 
-    const STORED: &str = "enabled=dead-brokers enabled=new-brokers dead=3,7 full=5 rebalancing=true \
+    const STORED: &str = "enabled=dead-brokers enabled=new-brokers dead=3,7 full=5,6 short=5 rebalancing=true \
         move=dead-brokers:AAAAAAAAAAAAAAAAAAAAAQ:0:1,2,3:4,1,2:1000 \
         wait=new-brokers:broker-down:17:AAAAAAAAAAAAAAAAAAAAAQ:5";
 

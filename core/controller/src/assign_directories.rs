@@ -1,6 +1,9 @@
 //! AssignReplicasToDirs: a broker reports the log directories of its replicas, or that a replica is lost. KIP-858.
 //!
 //! Owns the effect on the ISR: a replica that returns from a lost directory may be empty.
+//!
+//! A directory without topics changes no metadata, here as in Kafka. A broker sends one to report
+//! that it has space for the replicas of self-healing again.
 
 use trialog_base::collect::set_of;
 use trialog_metadata::Partition;
@@ -28,6 +31,9 @@ impl Controller {
         let (mut records, mut directories) = (Vec::new(), Vec::new());
         let requested = request.directories.iter();
         for directory in requested.filter(|_| error_code == ErrorCode::NONE) {
+            if directory.topics.is_empty() {
+                self.with_free_space.insert(sender.0);
+            }
             let topics = directory.topics.iter().map(|topic| {
                 let id = topic.topic_id;
                 let partitions = topic.partitions.iter().map(|partition| {

@@ -35,6 +35,16 @@ impl Controller {
         });
     }
 
+    /// The directory of a registered broker's replica, if it has failed. A replica that its broker
+    /// reports as lost has none: it returns after its repair, or when the disk has space.
+    pub(super) fn failed_directory(&self, broker: i32, partition: &Partition) -> Option<Uuid> {
+        let directory = partition.directory(NodeId(broker))?;
+        let has_failed = directory != Uuid::LOST
+            && !self.has_online_replica(broker, partition)
+            && self.image.brokers.contains_key(&broker);
+        has_failed.then_some(directory)
+    }
+
     /// The records of the next chunk of a directory failure, which may be empty. `None` if there is nothing to do, or while other jobs are
     /// queued.
     pub fn resume_directory_failure(&mut self) -> Option<Vec<VersionedRecord>> {

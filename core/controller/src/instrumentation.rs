@@ -35,4 +35,6 @@ trialog_base::mutants! {
     StartOutdatedMove = 707,
     LeaveBalanceThrottle = 708,
     ReplaceOperatorRate = 709,
+    KeepReplicasInFailedDirectory = 821,
+    RetryFullTarget = 822,
 }

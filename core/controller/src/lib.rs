@@ -141,6 +141,8 @@ pub struct Controller {
     balance_at: Option<Instant>,
     /// A directory failure that is not fully handled yet.
     lost: Option<LostDirectories>,
+    /// The brokers that have reported free space since the last review of self-healing.
+    with_free_space: BTreeSet<i32>,
     /// A creation that is being written in chunks.
     creation: Option<Creation>,
     /// The most records of a creation in one batch.
@@ -175,6 +177,7 @@ impl Controller {
             reservations: BTreeMap::new(),
             balance_at: None,
             lost: None,
+            with_free_space: BTreeSet::new(),
             creation: None,
             batch_records: DEFAULT_BATCH_RECORDS,
             chunks: ChunkLimits::NONE,

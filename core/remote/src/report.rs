@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use serde_json::{Value, json};
+use trialog_base::config::Config;
 use trialog_base::event::{Event, Level};
 use trialog_wire::ids::{LogId, Uuid};
 
@@ -30,6 +31,21 @@ impl StoreProblem {
         StoreProblem {
             what: format!("Node {node} cannot use the object store{url}, or the store is slow."),
             to_do: "The node's log has the cause: the store, the credentials, a damaged segment or __remote_log_metadata. Meanwhile tiered topics grow on the local disks, and reads of their remote records may fail.".to_owned(),
+        }
+    }
+
+    pub(crate) fn held_deletions(config: &Config) -> StoreProblem {
+        let (node, url) = (
+            config.node_id(),
+            config.trialog_remote_url().unwrap_or_default(),
+        );
+        StoreProblem {
+            what: format!(
+                "Node {node} holds all deletions in the object store {url}: the cluster runs on copied log directories, and its original may need the objects."
+            ),
+            to_do: format!(
+                "If brokers with their original directories are down, start one. In a rehearsal, change nothing. If no other cluster needs this store, run `trialog cluster rebind-store --broker {node}`. Meanwhile expired objects stay in the store."
+            ),
         }
     }
 
@@ -75,13 +91,13 @@ impl StoreReport {
         &mut self,
         ctx: &mut Context,
         binding: BindingReport,
-        check: Option<StoreProblem>,
+        of_binding: Vec<StoreProblem>,
         audits: &Audits,
     ) {
         let obstacle = binding.problem(ctx.logs.config.node_id(), "See `trialog status`.");
         let missing = audits.missing(ctx).take(PARTITIONS_MAX);
         let missing = missing.filter_map(|(log, found)| StoreProblem::of_missing(ctx, log, found));
-        let mut problems = Vec::from_iter(obstacle.into_iter().chain(check).chain(missing));
+        let mut problems = Vec::from_iter(obstacle.into_iter().chain(of_binding).chain(missing));
         for problem in problems.iter().filter(|new| !self.problems.contains(new)) {
             ctx.cx.out.event(Event::Note {
                 level: Level::Warn,

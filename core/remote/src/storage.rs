@@ -309,8 +309,9 @@ impl RemoteStorage {
         ctx.io.health.expire(ctx.cx.now.mono, retry_window);
         let stamps = &self.work.consumer.catalog.stamps;
         let binding = self.work.binding.report(ctx, stamps);
-        let check = self.work.binding.check_problem();
-        self.report.update(ctx, binding, check, &self.work.audits);
+        let problems = self.work.binding.problems(ctx);
+        self.report
+            .update(ctx, binding, problems, &self.work.audits);
         let store = self.work.consumer.catalog.stamps.store();
         self.report.store = store.filter(|_| ctx.may_write());
         ctx.io.health.gauges.is_failing = !self.report.problems.is_empty();

@@ -26,7 +26,7 @@ use crate::instrumentation::Mutant;
 const CHUNK: usize = 1_000;
 /// The pause between requests.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// The pause before a report that waits for an eligible leader replica is repeated.
+/// The pause before a report is repeated: of free space, or one that waits for an eligible leader replica.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
@@ -41,6 +41,8 @@ pub struct DirectoryReports {
     unconfirmed: BTreeMap<LogId, Uuid>,
     /// Logs that replace a corrupt one and have caught up.
     repaired: BTreeSet<LogId>,
+    /// The request in flight reports free space.
+    is_reporting_space: bool,
     next_at: Instant,
     disk_space: DiskSpace,
     pub healing_targets: HealingTargets,
@@ -54,9 +56,10 @@ impl DirectoryReports {
             in_flight: BTreeSet::new(),
             unconfirmed: BTreeMap::new(),
             repaired: BTreeSet::new(),
+            is_reporting_space: false,
             next_at: Instant(0),
             disk_space: DiskSpace::new(log_dirs),
-            healing_targets: HealingTargets::default(),
+            healing_targets: HealingTargets::new(log_dirs),
         }
     }
 
@@ -88,11 +91,14 @@ impl DirectoryReports {
 
     /// When the next request is due. An unregistered broker sends none, because it would be rejected.
     pub(super) fn next_deadline(&self, image: &Image, node: NodeId) -> Option<Instant> {
-        let can_send = self.in_flight.is_empty() && image.broker_epoch(node) >= 0;
+        let can_send =
+            self.in_flight.is_empty() && !self.is_reporting_space && image.broker_epoch(node) >= 0;
         match self.due.is_empty() {
             false => can_send.then_some(self.next_at),
             true => {
-                (can_send && !self.to_repeat.is_empty()).then(|| self.next_at + REPEAT_INTERVAL)
+                let repeats =
+                    !self.to_repeat.is_empty() || self.healing_targets.with_space().is_some();
+                (can_send && repeats).then(|| self.next_at + REPEAT_INTERVAL)
             }
         }
     }
@@ -121,7 +127,22 @@ impl DirectoryReports {
             self.in_flight.insert(log);
             assignments.push(assignment);
         }
-        request(logs.image, node, assignments)
+        request(logs.image, node, assignments).or_else(|| self.report_space(logs.image, node))
+    }
+
+    /// A directory without replicas means that self-healing may use this broker again.
+    fn report_space(&mut self, image: &Image, node: NodeId) -> Option<AssignReplicasToDirsRequest> {
+        let directory = DirectoryData {
+            id: self.healing_targets.with_space()?,
+            ..Default::default()
+        };
+        self.is_reporting_space = true;
+        Some(AssignReplicasToDirsRequest {
+            broker_id: node.0,
+            broker_epoch: image.broker_epoch(node),
+            directories: vec![directory],
+            ..Default::default()
+        })
     }
 
     /// The directory to report for a log, with its topic and partition; `None` if the metadata is right.
@@ -273,6 +294,7 @@ impl DirectoryReports {
         now: Instant,
         response: Option<AssignReplicasToDirsResponse>,
     ) {
+        self.is_reporting_space = false;
         let reported = std::mem::take(&mut self.in_flight);
         if response.is_none_or(|response| response.error_code != ErrorCode::NONE) {
             self.due.extend(reported);

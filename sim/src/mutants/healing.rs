@@ -16,6 +16,10 @@ bank! {
     /// The controller never cancels a move whose target has died.
     AwaitDeadTarget: on replication [Progress],
 
+    /// The controller never replaces the replicas in a failed log directory of a live broker.
+    KeepReplicasInFailedDirectory: on 3 []
+        missed "only a scenario awaits their replacement: see cluster_healing_directory.txt",
+
     /// The controller starts a planned move after an operator has reassigned the partition.
     StartOutdatedMove: on replication [SelfHealing],
 

@@ -5,6 +5,17 @@ bank! {
     HealOntoFullDisk: on 3 []
         missed "only a scenario checks the free space: see cluster_healing_disk.txt",
 
+    /// The controller starts its cancelled move again after each delay, although the target is full.
+    RetryFullTarget: on 3 []
+        missed "only a scenario checks the free space: see cluster_healing_full.txt",
+
+    /// A broker reports the space that a cancellation has freed, so the same copy fails again.
+    ForgetNeededSpace: on 3 []
+        missed "only a scenario checks the free space: see cluster_healing_full.txt",
+
+    /// A broker that was full never reports its free space, and so gets no replica.
+    HideFreedSpace: on replication [Progress],
+
     /// A broker without space fetches a new replica until the controller cancels the move.
     FetchDeclinedReplica: on 3 []
         missed "only a scenario checks the free space: see cluster_healing_disk.txt",

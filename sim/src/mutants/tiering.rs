@@ -55,6 +55,13 @@ bank! {
     /// Local retention deletes an uploaded segment before the epoch file has its leader epoch.
     DeleteBeforeEpochSync: on 3 [Tiered]
         missed "one write must hang from an election until a power loss; a unit test covers the rule",
+    /// A file copy of a cluster deletes the objects of its original, which is down.
+    DeleteInCopiedCluster: on 1 [Tiered],
+    /// A file copy of a cluster holds its deletions only until it restarts.
+    ForgetCopyAtRestart: on 1 [Tiered],
+    /// A restored broker that has rejoined its cluster holds its deletions until a rebind.
+    LeaveRestoredBrokerHeld: on 3 []
+        missed "no checker awaits deletions after a restore: see tiered_copied_cluster.txt",
     /// A lone broker writes the marker to the directory below a missing mount, because it finds a known copy there.
     RestoreMarkerAlone: on 1 [Tiered]
         missed "a mount must vanish twice, first during a write that fails; a unit test covers the rule",

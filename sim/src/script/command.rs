@@ -94,6 +94,7 @@ enum Command {
     Settle,
     BackUp(MachineId),
     LoseObjects(String),
+    DeletedObjects,
     DestroyDisks(MachineId, Fault),
     /// Deletes a file of the metadata log on these machines.
     RemoveFile(String, Vec<MachineId>),
@@ -216,6 +217,7 @@ impl Statement {
             Command::Reject(machine, direction) => runner.reject(machine, direction),
             Command::Isolate(machine, from) => runner.isolate(machine, from),
             Command::BackUp(machine) => runner.back_up(machine),
+            Command::DeletedObjects => runner.deleted_objects(),
             Command::LoseObjects(topic) => runner.lose_objects(&topic),
             Command::DestroyDisks(machine, fault) => runner.destroy_disks(machine, fault),
             Command::RemoveFile(name, machines) => runner.remove_file(&name, &named(machines)),
@@ -267,6 +269,7 @@ impl Command {
             | Command::Settle
             | Command::BackUp(_)
             | Command::LoseObjects(_)
+            | Command::DeletedObjects
             | Command::Damage(..)
             | Command::DestroyDisks(..)
             | Command::RemoveFile(..)
@@ -559,6 +562,7 @@ fn cluster_command(words: &[&str], nodes: usize) -> Option<Command> {
             tp: partition(tp)?,
         }),
         ["lose", "objects", topic] => Some(Command::LoseObjects((*topic).to_owned())),
+        ["deleted", "objects"] => Some(Command::DeletedObjects),
         ["restore", node] => destroy(node, Fault::DisksRestored),
         ["roll", "back", node] => destroy(node, Fault::DisksRolledBack),
         [

@@ -82,6 +82,7 @@ In a cluster only:
                                       snapshot
   wipe NODE                           replace its disk with a freshly formatted one
   lose objects TOPIC                  remove its segments from the object store
+  deleted objects                     count the nodes' requests so far that delete an object
   remove quorum-state|trialog-vote [NODE...]    delete that file on these nodes, or on all; they must be down
   survivors                           after the only controller has lost its disk: each broker's metadata log, and how
                                       often it exited

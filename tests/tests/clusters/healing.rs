@@ -5,6 +5,9 @@
 mod fixture;
 mod producer;
 
+use std::fs;
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
 use self::fixture::{Fixture, MIN_FREE, count_replicas};
@@ -28,6 +31,53 @@ fn a_dead_broker_is_replaced_without_a_command() {
     cluster.await_counts(&[8, 8, 8, 0]);
     cluster.await_event(&move_event("started"));
     cluster.await_event(&move_event("completed"));
+    cluster.finish();
+}
+
+#[test]
+fn the_replicas_in_a_failed_log_directory_are_replaced() {
+    let home = tempfile::tempdir().expect("a home");
+    let [kept, failed] = ["a", "b"].map(|name| home.path().join(name));
+    let mut cluster = Fixture::start(3, &[ALL_MOVES]);
+    let log_dirs = format!("{},{}", kept.display(), failed.display());
+    cluster.add_broker(&[("log.dirs", &log_dirs)]);
+    cluster.await_counts(&[6; 4]);
+    cluster.set(DEAD_BROKERS);
+    let is_kept = |index: &i32| kept.join(format!("t-{index}")).exists();
+    let remaining = (0..8).filter(is_kept).count();
+    assert!(remaining < 6);
+
+    // The next segment cannot be created.
+    fs::rename(&failed, home.path().join("gone")).expect("a directory");
+    cluster.cli.text("topic alter t -X segment.ms=100");
+    cluster.await_entry(
+        "waiting",
+        &json!({ "obstacle": "not-dead-yet", "partitions": 6 - remaining }),
+    );
+    cluster.cli.text("topic alter t --delete-config segment.ms");
+    cluster.set(SHORT_DELAY);
+    cluster.await_settled("only the other directory has replicas", |now| {
+        count_replicas(now, 4) == remaining
+    });
+    cluster.finish();
+}
+
+#[test]
+fn status_names_a_rate_that_is_too_low_and_a_drain_overtakes_the_moves() {
+    let one_move = ("trialog.balance.moves.per.broker", "1");
+    let mut cluster = Fixture::start(3, &[ALL_MOVES, TINY_RATE, one_move]);
+    cluster.add_broker(&[]);
+    cluster.await_status("the move cannot keep up", |status| {
+        let note = status["balance"]["notes"][0]["what"].as_str();
+        note.is_some_and(|note| {
+            note.contains("broker 4 cannot keep up") && note.contains("allows 1 B/s")
+        })
+    });
+
+    // The moves now complete while the command plans.
+    cluster.set(FULL_RATE);
+    cluster.cli.text("cluster drain 4 --yes");
+    cluster.await_counts(&[8, 8, 8, 0]);
     cluster.finish();
 }
 
@@ -127,11 +177,20 @@ fn a_full_or_drained_broker_gets_no_replica() {
     });
     cluster.await_counts(&[8, 8, 8, 0]);
 
+    let moves = cluster.count_events(&move_event("started"));
+    cluster.set(SHORT_DELAY);
+    // The controller would have tried again within this time.
+    std::thread::sleep(Duration::from_secs(3));
+    assert_eq!(cluster.count_events(&move_event("started")), moves);
+    let status = cluster.cli.status(&[]);
+    assert_eq!(status.code, 1);
+    assert!(status.stdout.contains("cancelled its moves to broker 4"));
+
     cluster
         .cli
         .text(&format!("cluster config --broker 4 -X {MIN_FREE}=0"));
-    cluster.set(SHORT_DELAY);
     cluster.await_counts(&[6; 4]);
+    cluster.cli.await_health();
 
     cluster.cli.text("cluster drain 4 --yes");
     cluster.await_status("the broker is excluded", |status| {

@@ -34,6 +34,7 @@ pub(super) fn would_move(observed: &Observed, settings: &Settings) -> Vec<WouldM
         conditions: Conditions {
             enabled: all,
             brokers: brokers(observed, settings, &partitions),
+            dead_directories: BTreeSet::new(),
             is_paused: false,
             is_operator_busy: false,
         },
@@ -66,6 +67,7 @@ fn partitions(observed: &Observed) -> Vec<Partition> {
             name: TopicPartition::new(name, each.partition_index),
             topic_id: topic.topic_id,
             replicas: each.replica_nodes.clone(),
+            failed: Vec::new(),
             in_sync: if each.leader_id < 0 {
                 0
             } else {

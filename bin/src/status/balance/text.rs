@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use trialog_core::balance::Obstacle;
 
+use super::rates::per_second;
 use super::{Balance, RunningMove, WaitingMoves, name_brokers};
-use crate::output::{counted, joined, plain, table};
+use crate::output::{counted, joined, or_dash, plain, table};
 
 impl Balance {
     /// The output of `trialog cluster balance`.
@@ -38,7 +39,7 @@ impl Balance {
             lines.extend(name_brokers(ids).map(|brokers| format!("{label}: {brokers}.")));
         }
         if !self.running.is_empty() {
-            let header = ["partition", "from", "to", "reason", "age"];
+            let header = ["partition", "from", "to", "reason", "age", "rate of target"];
             lines.push(table(header, self.running.iter().map(row)));
         }
         lines.extend(self.waiting.iter().map(waiting_text));
@@ -79,13 +80,14 @@ impl Balance {
     }
 }
 
-fn row(running: &RunningMove) -> [String; 5] {
+fn row(running: &RunningMove) -> [String; 6] {
     [
         format!("{}-{}", running.topic, running.partition),
         joined(&running.from),
         joined(&running.to),
         running.reason.to_owned(),
         duration(running.age_ms),
+        or_dash(running.rate.map(per_second)),
     ]
 }
 
@@ -117,7 +119,7 @@ fn remedy(obstacle: Obstacle) -> &'static str {
             "Check the network, and start the brokers. If they are lost for good, run `trialog cluster drain`."
         }
         Obstacle::NotDeadYet => {
-            "Start the broker, or wait. For longer planned work, run `trialog cluster balance pause`."
+            "Start the broker, or repair its log directory and restart it, or wait. For longer planned work, run `trialog cluster balance pause`."
         }
         Obstacle::BrokerDown => "Start that broker, drain it, or wait for its replacement.",
         Obstacle::Operator => {
@@ -126,7 +128,7 @@ fn remedy(obstacle: Obstacle) -> &'static str {
         Obstacle::NoLeader => "Start a broker with an in-sync replica.",
         Obstacle::OutOfSync => "Wait for it to catch up.",
         Obstacle::NoTarget => {
-            "Start the dead broker, or add one. A full, cordoned or excluded broker takes no replica."
+            "Start the dead broker, repair the failed log directory, or add a broker. A full, cordoned or excluded broker takes no replica."
         }
         Obstacle::Racks => {
             "Start or add a broker in the missing rack. To accept fewer racks, run `trialog cluster drain`."

@@ -1,5 +1,6 @@
-//! The three waits of self-healing, which all last `trialog.balance.delay.ms`: until a fenced broker
-//! is dead, until a full one is tried again, and until an operator's reassignments count as over.
+//! The waits of self-healing, which all last `trialog.balance.delay.ms`: until a fenced broker or a
+//! failed log directory is dead, until a full broker is tried again, and until an operator's
+//! reassignments count as over. A full broker must also report that it has space.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,15 +11,22 @@ use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::work::placement::healing::{Broker, Conditions, Health};
 use trialog_metadata::Image;
+use trialog_wire::ids::Uuid;
 
 use crate::Controller;
 use crate::instrumentation::Mutant;
+
+/// A full broker is tried again after this many delays even without its report. Release 0.6.0 sends
+/// none, and a broker does not notice that a partition which was too large has shrunk.
+const FULL_DELAYS_MAX: u32 = 100;
 
 /// What a scan of all partitions has found.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Census {
     /// The brokers that have replicas.
     pub holders: BTreeSet<i32>,
+    /// The failed log directories that have replicas.
+    pub failed_directories: BTreeSet<Uuid>,
     pub has_operator_move: bool,
 }
 
@@ -27,7 +35,10 @@ pub(super) struct Clocks {
     census: Census,
     /// For each broker that is fenced or unregistered.
     down_since: BTreeMap<i32, Instant>,
+    failed_since: BTreeMap<Uuid, Instant>,
     full_since: BTreeMap<i32, Instant>,
+    /// The full brokers that have not reported free space.
+    short_of_space: BTreeSet<i32>,
     operator_seen_at: Option<Instant>,
 }
 
@@ -37,10 +48,12 @@ impl Clocks {
         Clocks {
             census: Census {
                 holders: set_of(controller.image.brokers.keys().copied()),
-                has_operator_move: false,
+                ..Census::default()
             },
             down_since: BTreeMap::new(),
+            failed_since: BTreeMap::new(),
             full_since: map_of(state.full.iter().map(|id| (*id, now))),
+            short_of_space: state.short_of_space.clone(),
             operator_seen_at: waiting
                 .any(|group| group.obstacle == Obstacle::Operator)
                 .then_some(now),
@@ -53,10 +66,16 @@ impl Clocks {
 
     pub fn note_unfenced(&mut self, image: &Image) {
         self.down_since.retain(|id, _| !image.is_unfenced(*id));
+        self.failed_since.retain(|id, _| !is_registered(image, id));
     }
 
     pub fn note_full(&mut self, now: Instant, broker: i32) {
         self.full_since.insert(broker, now);
+        self.short_of_space.insert(broker);
+    }
+
+    pub fn note_space(&mut self, broker: i32) {
+        self.short_of_space.remove(&broker);
     }
 
     pub fn note_operator(&mut self, now: Instant) {
@@ -67,6 +86,10 @@ impl Clocks {
         set_of(self.full_since.keys().copied())
     }
 
+    pub fn short_of_space(&self) -> BTreeSet<i32> {
+        self.short_of_space.clone()
+    }
+
     /// Advances the clocks, and returns the present conditions.
     pub fn conditions(&mut self, cx: &mut Cx, controller: &Controller) -> Conditions {
         let (now, image, config) = (cx.now.mono, &controller.image, &controller.config);
@@ -74,16 +97,30 @@ impl Clocks {
         let ids = set_of(image.brokers.keys().chain(&self.census.holders).copied());
         let down = ids.iter().filter(|id| !image.is_unfenced(**id));
         self.down_since = map_of(down.map(|id| (*id, *self.down_since.get(id).unwrap_or(&now))));
-        self.full_since.retain(|_, since| is_recent(*since));
+        let failed = self
+            .census
+            .failed_directories
+            .iter()
+            .filter(|id| !is_registered(image, id));
+        self.failed_since =
+            map_of(failed.map(|id| (*id, *self.failed_since.get(id).unwrap_or(&now))));
+        self.expire_full(cx, controller);
         if self.census.has_operator_move {
             self.note_operator(now);
         }
 
         let is_paused = cx.now.wall.0 < config.trialog_balance_pause_until();
         mutate!(cx.mutants, Mutant::HealWhilePaused => let is_paused = false);
+        let dead = self
+            .failed_since
+            .iter()
+            .filter(|(_, since)| !is_recent(**since));
+        let dead_directories = set_of(dead.map(|(id, _)| *id));
+        mutate!(cx.mutants, Mutant::KeepReplicasInFailedDirectory => let dead_directories = BTreeSet::new());
         let conditions = Conditions {
             enabled: config.balance_reasons(),
             brokers: map_of(ids.iter().map(|id| (*id, self.broker(cx, controller, *id)))),
+            dead_directories,
             is_paused,
             is_operator_busy: self.operator_seen_at.is_some_and(is_recent),
         };
@@ -98,6 +135,20 @@ impl Clocks {
             self.down_since.retain(|_, since| !is_recent(*since));
         }
         conditions
+    }
+
+    fn expire_full(&mut self, cx: &mut Cx, controller: &Controller) {
+        let (now, delay) = (cx.now.mono, controller.config.balance_delay());
+        self.short_of_space.retain(|id| {
+            let since = self.full_since.get(id);
+            controller.accepts_replicas(*id)
+                && since
+                    .is_some_and(|since| now.since(*since) < delay.saturating_mul(FULL_DELAYS_MAX))
+        });
+        mutate!(cx.mutants, Mutant::RetryFullTarget if !self.short_of_space.is_empty()
+            => self.short_of_space.clear());
+        self.full_since
+            .retain(|id, since| now.since(*since) < delay || self.short_of_space.contains(id));
     }
 
     fn broker(&self, cx: &mut Cx, controller: &Controller, id: i32) -> Broker {
@@ -120,4 +171,9 @@ impl Clocks {
             has_replicas: self.census.holders.contains(&id),
         }
     }
+}
+
+fn is_registered(image: &Image, directory: &Uuid) -> bool {
+    let mut brokers = image.brokers.values();
+    brokers.any(|broker| broker.log_dirs.contains(directory))
 }

@@ -146,10 +146,19 @@ impl Planning {
             census.has_operator_move |= mover == Some(Mover::Operator);
             let mut replicas = partition.replicas.clone();
             replicas.retain(|id| !partition.removing_replicas.contains(id));
+            let failed = Vec::from_iter(
+                replicas
+                    .iter()
+                    .filter_map(|id| Some((*id, controller.failed_directory(*id, partition)?))),
+            );
+            census
+                .failed_directories
+                .extend(failed.iter().map(|(_, directory)| directory));
             partitions.push(healing::Partition {
                 name: TopicPartition::new(topic, index),
                 topic_id,
                 replicas,
+                failed,
                 in_sync: if partition.leader.0 < 0 {
                     0
                 } else {
@@ -190,8 +199,9 @@ impl Planning {
         }
     }
 
+    /// An invalid plan may have counted on a move that was cancelled since.
     pub fn is_balanced(&self) -> bool {
-        self.is_balanced
+        self.is_balanced && self.planned_for.is_some()
     }
 }
 

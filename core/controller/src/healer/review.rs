@@ -52,6 +52,9 @@ impl<'a> Review<'a> {
 
     /// Forgets the moves that are over, and cancels those that are useless or cannot end.
     pub fn end_moves(&mut self, cx: &mut Cx, clocks: &mut Clocks) {
+        for broker in std::mem::take(&mut self.controller.with_free_space) {
+            clocks.note_space(broker);
+        }
         let conditions = clocks.conditions(cx, self.controller);
         for running in std::mem::take(&mut self.running) {
             let step = &running.step;
@@ -152,10 +155,17 @@ impl<'a> Review<'a> {
             partition.isr.len() == replicas
                 && self.controller.rules(step.topic_id).min_isr <= replicas
         };
+        let is_lost = |id: i32| {
+            !self.controller.image.is_unfenced(id)
+                || self.controller.failed_directory(id, partition).is_some()
+        };
         partition.replicas == step.from
             && !is_reassigned(partition)
             && partition.leader != NodeId::NONE
-            && (step.reason == Reason::DeadBroker || is_healthy())
+            && match step.reason {
+                Reason::DeadBroker => step.removed().is_none_or(is_lost),
+                Reason::NewBroker => is_healthy(),
+            }
     }
 
     fn start(&mut self, cx: &mut Cx, step: &Move) {
@@ -165,7 +175,7 @@ impl<'a> Review<'a> {
             "{step:?} changes the replication factor"
         );
         let why = match step.reason {
-            Reason::DeadBroker => "self-healing replaces a dead broker",
+            Reason::DeadBroker => "self-healing replaces a dead broker or log directory",
             Reason::NewBroker => "self-healing gives a broker its share",
         };
         self.reassign(step, &step.to, why);
@@ -196,6 +206,7 @@ impl<'a> Review<'a> {
         if !state.enabled.is_empty() {
             state.dead = conditions.with_replicas(Health::Dead);
             state.full = clocks.full();
+            state.short_of_space = clocks.short_of_space();
             state.is_rebalancing =
                 self.is_rebalancing && !(planning.is_balanced() && state.running.is_empty());
             state.waiting = planning.waiting();

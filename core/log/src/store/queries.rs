@@ -262,6 +262,12 @@ impl LogStore {
         self.dirs[dir].incarnations.fingerprint()
     }
 
+    /// The [fingerprint](LogStore::fingerprint) of the directory that has the metadata log.
+    #[must_use]
+    pub fn metadata_fingerprint(&self) -> u64 {
+        self.fingerprint(self.io.config.metadata_dir)
+    }
+
     /// Whether the directory durably lists any broker incarnation.
     #[must_use]
     pub fn lists_incarnations(&self, dir: usize) -> bool {

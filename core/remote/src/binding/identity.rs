@@ -13,6 +13,7 @@ use trialog_base::rng::Purpose;
 use trialog_base::time::Instant;
 use trialog_wire::ids::Uuid;
 
+use super::lineage::Standing;
 use super::objects::{Marker, Names, write_stamp};
 use super::survey::{Findings, Sample, Survey};
 use super::{Obstacle, Stamp, Stamps, check_interval};
@@ -149,7 +150,13 @@ impl Identity {
         };
         let random = Uuid::random_from(ctx.cx.rng.bits(Purpose::StoreId, 0, 0));
         let store = self.bound.or(proposal.map(|proposal| proposal.store));
-        let first = Stamp::new(ctx, store.unwrap_or(random), 1);
+        // Release 0.4.0 has left segments without a stamp.
+        let standing = if findings.sample.found > 0 && ctx.logs.store.has_copied_directory() {
+            Standing::Held
+        } else {
+            Standing::Confirmed
+        };
+        let first = Stamp::new(ctx, store.unwrap_or(random), 1, standing);
         let obstacle = evidence.obstacle();
         mutate!(ctx.cx.mutants, Mutant::RestoreMarkerAlone
             if is_lone && obstacle == Some(Obstacle::LostMarker) && evidence.sample.found > 0

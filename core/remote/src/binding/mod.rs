@@ -4,13 +4,15 @@
 //! of its cluster: [`identity`] detects that. And a cluster that was restored from a backup can
 //! share the store of its original: [`ownership`] detects that. Both compare small [`objects`] in
 //! the store with the [`stamps`] in the metadata topic. Reads of records depend on neither.
+//! If the original is down, [`lineage`] still keeps a file copy of the cluster from deleting.
 //!
-//! The operator overrides both with a [`rebind`]. A copy of the store passes both checks: only a
+//! The operator overrides all three with a [`rebind`]. A copy of the store passes both checks: only a
 //! comparison of the brokers' [`report`]s reveals it, and only a [`check`] shows what it lacks.
 
 mod check;
 mod check_report;
 mod identity;
+mod lineage;
 mod objects;
 mod ownership;
 mod rebind;
@@ -20,14 +22,17 @@ mod survey;
 
 use std::time::Duration;
 
+use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_wire::ids::Uuid;
 
 use crate::consumer::Consumer;
 use crate::context::Context;
+use crate::instrumentation::Mutant;
 use crate::report::StoreProblem;
 use check::StoreCheck;
 use identity::Identity;
+use lineage::{Lineage, Standing};
 use objects::Names;
 use ownership::Ownership;
 use rebind::Rebind;
@@ -69,10 +74,13 @@ pub struct Binding {
     topic: Uuid,
     identity: Identity,
     ownership: Ownership,
+    lineage: Lineage,
     rebind: Rebind,
     check: StoreCheck,
     /// The current obstacle, and when to report it.
     obstacle: Option<(Obstacle, Instant)>,
+    /// When to report that this broker writes to the store, but holds its deletions.
+    report_hold_at: Option<Instant>,
 }
 
 impl Binding {
@@ -91,22 +99,29 @@ impl Binding {
             let is_binder = self.identity.has_bound(stamps) || self.rebind.has_bound(stamps);
             self.ownership.start_check(ctx, &names, store, is_binder);
         }
-        self.ownership.poll(ctx, consumer, &names);
+        let owns_store = self.ownership.may_delete(ctx);
+        self.lineage.poll(ctx, consumer, owns_store);
+        let standing = self.lineage.standing();
+        self.ownership.poll(ctx, consumer, &names, standing);
         let obstacle = self.identity.obstacle();
         // With outdated metadata, this broker may replay a deposed leader's log, which lacks stamps.
         let obstacle = obstacle.or(self
             .ownership
             .obstacle(consumer)
             .filter(|_| ctx.is_connected));
+        let report_at = ctx.now() + check_interval(ctx).min(REPORT_DELAY_MAX);
         if obstacle != self.obstacle.map(|(obstacle, _)| obstacle) {
-            let report_at = ctx.now() + check_interval(ctx).min(REPORT_DELAY_MAX);
             self.obstacle = obstacle.map(|obstacle| (obstacle, report_at));
         }
         let store = stamps.store()?;
         let may_write = self.identity.has_found(store) && self.ownership.may_write(stamps);
+        let is_held = standing == Standing::Held;
+        self.report_hold_at =
+            (may_write && is_held).then(|| self.report_hold_at.unwrap_or(report_at));
+        mutate!(ctx.cx.mutants, Mutant::DeleteInCopiedCluster => let is_held = false);
         may_write.then(|| Access {
             marker: names.marker(store),
-            may_delete: self.ownership.may_delete(ctx),
+            may_delete: self.ownership.may_delete(ctx) && !is_held,
         })
     }
 
@@ -115,9 +130,11 @@ impl Binding {
         self.ownership.request_stamp(stamps);
     }
 
-    /// The missing segments that a check has found.
-    pub fn check_problem(&self) -> Option<StoreProblem> {
-        self.check.problem()
+    /// Held deletions, and the missing segments that a check has found.
+    pub fn problems(&self, ctx: &Context) -> Vec<StoreProblem> {
+        let hold = self.report_hold_at.filter(|at| *at <= ctx.now());
+        let hold = hold.map(|_| StoreProblem::held_deletions(ctx.logs.config));
+        hold.into_iter().chain(self.check.problem()).collect()
     }
 
     pub fn report(&self, ctx: &Context, stamps: &Stamps) -> BindingReport {

@@ -10,11 +10,13 @@
 //! 4. The copy lacks stamp 8, and stops writing.
 //!
 //! If the original is down, the copy commits its own stamp 8 after the wait, and owns the store.
+//! Then only [`lineage`](super::lineage) keeps it from deleting.
 
 use trialog_base::object::{ObjectError, ObjectResult};
 use trialog_base::time::Instant;
 use trialog_wire::ids::Uuid;
 
+use super::lineage::Standing;
 use super::objects::{GET, Names, stamp_of, write_stamp};
 use super::{ObservedClaim, Obstacle, STAMP_SHARD, Stamp, Stamps};
 use crate::checks::{Checks, is_conclusive};
@@ -105,7 +107,13 @@ impl Ownership {
         }
     }
 
-    pub fn poll(&mut self, ctx: &mut Context, consumer: &Consumer, names: &Names) -> Option<()> {
+    pub fn poll(
+        &mut self,
+        ctx: &mut Context,
+        consumer: &Consumer,
+        names: &Names,
+        standing: Standing,
+    ) -> Option<()> {
         if let Claim::Writing(ticket) = self.claim
             && let Some(result) = ctx.take_object(ticket)
         {
@@ -123,7 +131,7 @@ impl Ownership {
             self.owner = Some((owner, earlier.map_or(ctx.now(), |(_, since)| since)));
         }
         if !self.is_foreign(stamps) && consumer.is_current(ctx, STAMP_SHARD) {
-            self.assert_claim(ctx, stamps, names, results.first_chunk()?)?;
+            self.assert_claim(ctx, stamps, names, standing, results.first_chunk()?)?;
         }
         Some(())
     }
@@ -147,10 +155,16 @@ impl Ownership {
         ctx: &mut Context,
         stamps: &Stamps,
         names: &Names,
+        standing: Standing,
         [owner, claim]: &[ObjectResult; 2],
     ) -> Option<()> {
         let latest = stamps.latest()?;
-        let next = Stamp::new(ctx, latest.store, latest.sequence.saturating_add(1));
+        let next = Stamp::new(
+            ctx,
+            latest.store,
+            latest.sequence.saturating_add(1),
+            standing,
+        );
         match self.claim {
             Claim::Unwritten => {
                 self.claim = Claim::Writing(write_stamp(ctx, names.claim(), next));

@@ -6,6 +6,7 @@ use trialog_base::time::Instant;
 use trialog_wire::ids::Uuid;
 
 use super::check::StoreCheck;
+use super::lineage::Standing;
 use super::objects::Names;
 use super::survey::{Findings, Sample, Survey};
 use super::{Stamp, Stamps, check_interval};
@@ -203,7 +204,7 @@ impl Rebind {
             RebindMode::RequireCopies | RebindMode::AllowEmpty => {
                 let owned = findings.owner.map_or(0, |owner| owner.sequence);
                 let sequence = owned.max(stamps.sequence()).saturating_add(REBIND_STEP);
-                let stamp = Stamp::new(ctx, request.id, sequence);
+                let stamp = Stamp::new(ctx, request.id, sequence, Standing::Confirmed);
                 Stage::Writing(names.marker(request.id).write(ctx), stamp)
             }
         })

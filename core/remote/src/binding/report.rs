@@ -87,7 +87,7 @@ impl BindingReport {
             ),
         };
         let to_do = format!(
-            "{remedy} {next_step} Meanwhile the node uploads nothing, and keeps its local segments."
+            "{remedy} {next_step} Meanwhile the node uploads and deletes nothing there, and keeps its local segments."
         );
         Some(StoreProblem { what, to_do })
     }

@@ -12,6 +12,7 @@ use trialog_wire::batch::crc32c;
 use trialog_wire::ids::{PartitionIndex, Uuid};
 use trialog_wire::remote_partition_delete_metadata_record::RemotePartitionDeleteMetadataRecord;
 
+use super::lineage::{Signature, Standing};
 use crate::context::Context;
 
 /// The partition of the metadata topic that has the stamps.
@@ -29,18 +30,34 @@ pub struct Stamp {
     pub store: Uuid,
     pub sequence: i32,
     pub broker: i32,
-    /// Differs between a cluster and its restored copy.
+    /// Differs between a cluster and its restored copy. It also holds the [`Signature`].
     nonce: u64,
 }
 
 impl Stamp {
-    pub(super) fn new(ctx: &Context, store: Uuid, sequence: i32) -> Stamp {
+    pub(super) fn new(ctx: &Context, store: Uuid, sequence: i32, standing: Standing) -> Stamp {
+        let random = ctx.cx.rng.below(u64::MAX, Purpose::StoreId, 1, 0);
         Stamp {
             store,
             sequence,
             broker: ctx.logs.config.node_id(),
-            nonce: ctx.cx.rng.below(u64::MAX, Purpose::StoreId, 1, 0),
+            nonce: Signature::new(ctx, standing).nonce(random),
         }
+    }
+
+    #[cfg(test)]
+    pub(super) fn for_test(broker: i32, sequence: i32, nonce: u64) -> Stamp {
+        Stamp {
+            store: Uuid::ZERO,
+            sequence,
+            broker,
+            nonce,
+        }
+    }
+
+    /// `None` if release 0.6.0 or an earlier one has written the stamp.
+    pub(super) fn signature(self) -> Option<Signature> {
+        Signature::of_nonce(self.nonce)
     }
 
     pub fn of(record: &RemotePartitionDeleteMetadataRecord) -> Option<Stamp> {
@@ -118,6 +135,11 @@ impl Stamps {
 
     pub(super) fn latest(&self) -> Option<Stamp> {
         self.recent.back().copied()
+    }
+
+    /// The last stamps of the current store.
+    pub(super) fn newest_first(&self) -> impl Iterator<Item = Stamp> {
+        self.recent.iter().rev().copied()
     }
 
     pub(super) fn sequence(&self) -> i32 {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use trialog_core::event::Event as NodeEvent;
 use trialog_core::io::Effect;
-use trialog_core::object::ObjectRequest;
+use trialog_core::object::{ObjectOp, ObjectRequest};
 use trialog_core::remote::Mark;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::MILLISECOND;
@@ -24,7 +24,7 @@ use crate::plan::Plan;
 use crate::world::host::{Env, Simulation, node_view};
 pub use damage::ObjectFault;
 use mounts::Mount;
-pub use operator::StoreOperator;
+pub use operator::{StoreOperator, configure};
 pub use toggles::Toggles;
 
 const AUDIT_INTERVAL: u64 = 200 * MILLISECOND;
@@ -42,6 +42,8 @@ pub struct Tiering {
     damage: damage::Damage,
     model: TieredModel,
     requests: Requests,
+    /// The number of requests so far that delete an object.
+    deletions: u64,
 }
 
 impl Actor<Simulation> for Tiering {
@@ -143,6 +145,10 @@ impl Tiering {
         }
     }
 
+    pub fn deletions(&self) -> u64 {
+        self.deletions
+    }
+
     pub fn model(&self) -> &TieredModel {
         &self.model
     }
@@ -177,6 +183,7 @@ impl Tiering {
     }
 
     fn submit(&mut self, env: &mut Env, caller: Caller, request: &ObjectRequest) {
+        self.deletions += u64::from(request.op == ObjectOp::Delete);
         let location = self.mount_mut(caller.machine).route(env, caller.machine);
         let delivery = self.requests.submit(env, caller, request, location);
         if location != Location::Shared || delivery.is_disturbed {

@@ -120,6 +120,10 @@ impl Runner {
         format!("{} objects lost", self.env.with(lose))
     }
 
+    pub(crate) fn deleted_objects(&self) -> String {
+        format!("{} deletions", self.env.actor::<Tiering>().deletions())
+    }
+
     pub(crate) fn destroy_disks(&mut self, machine: MachineId, fault: Fault) -> String {
         let result = self
             .env

@@ -256,6 +256,46 @@ fn check_rebind_to_empty_store(cli: &Cli, store: &Store) {
 }
 
 #[test]
+fn a_copy_of_a_stopped_cluster_deletes_nothing_until_a_rebind() {
+    const TIMEOUT_MS: u64 = 500;
+    let homes = [(); 2].map(|()| tempfile::tempdir().expect("a home"));
+    let store = Store::directory();
+    let hasten =
+        |setup: Setup| setup.with("trialog.remote.request.timeout.ms", &TIMEOUT_MS.to_string());
+    let setup = single_node(homes[0].path(), &store);
+    let mut original = setup.start();
+    let mut topic = Topic::create(original.bootstrap(), 1, 1 << 20);
+    await_remote(setup.data(), topic.fill_segment());
+    original.stop();
+    let objects = store.objects();
+    let backup = homes[1].path().join("data");
+    run(
+        Command::new("cp").arg("-r").args([setup.data(), &backup]),
+        TIMEOUT,
+    );
+
+    // Only the first start sees that the directory is a copy.
+    let restored = hasten(tiered(
+        Setup::new(Kind::Trialog, homes[1].path(), &backup),
+        &store,
+    ));
+    restored.start().stop();
+    let copy = restored.start();
+    let cli = Cli(copy.bootstrap());
+    let output = await_problem(&cli, "holds all deletions");
+    let rebind = "cluster rebind-store --broker 1";
+    assert!(output.contains(rebind), "{output}");
+    cli.text("topic delete t");
+    // A claim takes two request timeouts, and a deletion four.
+    std::thread::sleep(Duration::from_millis(8 * TIMEOUT_MS));
+    assert_eq!(store.objects(), objects);
+
+    cli.text(&format!("{rebind} --yes"));
+    until("the copy has deleted the objects", || store.objects() == 0);
+    cli.await_health();
+}
+
+#[test]
 fn a_restored_copy_leaves_the_objects_of_its_original_alone() {
     let homes = [(); 2].map(|()| tempfile::tempdir().expect("a home"));
     let store = Store::directory();

@@ -1,4 +1,5 @@
-//! Plans the moves of self-healing: a drain of the dead brokers, and a rebalance for new ones.
+//! Plans the moves of self-healing: a drain of the dead brokers and log directories, and a
+//! rebalance for new brokers.
 //!
 //! The plan follows from the present state alone, so no failure can be missed. Each partition that
 //! should move gets either its next [`Move`] or an [`Obstacle`].
@@ -36,6 +37,8 @@ pub struct Conditions {
     pub enabled: BTreeSet<Reason>,
     /// All that are registered or have replicas.
     pub brokers: BTreeMap<i32, Broker>,
+    /// The log directories with replicas that have been offline for `trialog.balance.delay.ms`.
+    pub dead_directories: BTreeSet<Uuid>,
     /// `trialog.balance.pause.until` is in the future.
     pub is_paused: bool,
     /// An operator's reassignment runs, or has ended recently.
@@ -77,6 +80,8 @@ pub struct Partition {
     pub topic_id: Uuid,
     /// Never empty.
     pub replicas: Vec<i32>,
+    /// The replicas in failed log directories, each as its broker and that directory.
+    pub failed: Vec<(i32, Uuid)>,
     /// The size of its ISR, or 0 without a leader.
     pub in_sync: usize,
     /// `min.insync.replicas`.
@@ -190,29 +195,38 @@ impl Cluster {
     fn replace_dead(&self, plan: &mut Plan) {
         let dead = self.conditions.with_replicas(Health::Dead);
         let down = self.conditions.with_replicas(Health::Down);
-        if dead.is_empty() && down.is_empty() {
+        let is_affected =
+            |each: &Partition| each.is_on(&dead) || each.is_on(&down) || !each.failed.is_empty();
+        if !self.partitions.iter().any(is_affected) {
             return;
         }
         let of_all = self.conditions.obstacle();
         let obstacle = |partition: &Partition| {
+            let is_due = partition.is_on(&dead) || self.in_dead_directory(partition).is_some();
             of_all.or(first_of([
-                (!partition.is_on(&dead), Obstacle::NotDeadYet),
+                (!is_due, Obstacle::NotDeadYet),
                 (partition.in_sync == 0, Obstacle::NoLeader),
                 (partition.mover == Some(Mover::Operator), Obstacle::Operator),
                 (partition.mover.is_some(), Obstacle::Queued),
             ]))
         };
-        // A shorter target only shows which replicas have no place. No move drops one.
-        let goal = Goal::Drain {
-            brokers: dead.clone(),
-            may_lower: true,
+        let mut targets = self.drain(dead.clone(), |each| obstacle(each).is_none());
+        // A live broker keeps its other replicas, so each needs a drain of its own.
+        let source = |each: &Partition| {
+            self.in_dead_directory(each)
+                .filter(|_| !each.is_on(&dead) && obstacle(each).is_none())
         };
-        let is_target = |broker: &Broker| broker.health == Health::Up;
-        let targets = self.targets(&goal, is_target, |partition| obstacle(partition).is_none());
+        for broker in set_of(self.partitions.iter().filter_map(source)) {
+            let drained = self.drain([broker].into(), |each| source(each) == Some(broker));
+            for (at, target) in drained.into_iter().enumerate() {
+                if source(&self.partitions[at]) == Some(broker) {
+                    targets[at] = target;
+                }
+            }
+        }
 
         let all = self.partitions.iter().zip(&targets);
-        let mut affected =
-            Vec::from_iter(all.filter(|(each, _)| each.is_on(&dead) || each.is_on(&down)));
+        let mut affected = Vec::from_iter(all.filter(|(each, _)| is_affected(each)));
         affected.sort_by_key(|(partition, _)| partition.in_sync);
         for (partition, target) in affected {
             let next = || self.conditions.next_replicas(&partition.replicas, target);
@@ -222,6 +236,29 @@ impl Cluster {
                 obstacle(partition).map_or_else(next, Err),
             );
         }
+    }
+
+    /// The first live broker whose replica is in a dead log directory. One that restarts may
+    /// return with the directory.
+    fn in_dead_directory(&self, partition: &Partition) -> Option<i32> {
+        let conditions = &self.conditions;
+        partition.failed.iter().find_map(|(id, directory)| {
+            let is_up = conditions.brokers.get(id)?.health == Health::Up;
+            (is_up && conditions.dead_directories.contains(directory)).then_some(*id)
+        })
+    }
+
+    /// A shorter target only shows which replicas have no place. No move drops one.
+    fn drain(
+        &self,
+        brokers: BTreeSet<i32>,
+        may_move: impl Fn(&Partition) -> bool,
+    ) -> Vec<Vec<i32>> {
+        let goal = Goal::Drain {
+            brokers,
+            may_lower: true,
+        };
+        self.targets(&goal, |broker| broker.health == Health::Up, may_move)
     }
 
     /// The targets ignore all passing states, such as a broker that restarts or a replica that lags.

@@ -24,6 +24,8 @@ use trialog_sim_env::{Actor, Stage, newest};
 use trialog_sim_trace::Injection;
 
 use super::lost_metadata::LostMetadata;
+use super::rehearsal::rehearse_restore;
+use crate::plan::Plan;
 use crate::world::actors::ending::phase_end;
 use crate::world::actors::tiering::{StoreOperator, Tiering};
 use crate::world::host::{Env, Simulation};
@@ -40,10 +42,19 @@ pub struct Disasters {
     backups: BTreeMap<MachineId, Disk>,
     /// The offset of the last voters record in the victim's backup.
     backed_up_voters: Option<Offset>,
+    /// The plan measures no incident of its own, so a rehearsed restore may end it.
+    may_rehearse: bool,
 }
 
 impl Actor<Simulation> for Disasters {
+    fn start(&mut self, _: &mut Env, plan: &Plan) {
+        self.may_rehearse = plan.expect.is_none() && !plan.skips_self_checks;
+    }
+
     fn finish(&mut self, env: &mut Env) {
+        if self.may_rehearse && self.planned.is_none() {
+            rehearse_restore(env);
+        }
         self.run_disaster(env);
     }
 }
@@ -188,7 +199,7 @@ impl Disasters {
 }
 
 /// The offset that must survive in each partition. `None` unless all nodes serve the same metadata and all replicas are intact and in sync.
-fn committed_if_healthy(env: &Env) -> Option<BTreeMap<Key, Offset>> {
+pub(super) fn committed_if_healthy(env: &Env) -> Option<BTreeMap<Key, Offset>> {
     let image = newest(&env.machines)?;
     let is_current = |machine: &Machine| {
         let node = machine.node().filter(|node| node.is_ready());
@@ -265,6 +276,17 @@ fn recover(
         );
         env.host.checker.violate(invariant, message);
     }
+}
+
+/// Like [`run_nodes`], with no records to watch.
+pub(super) fn run_nodes_until(env: &mut Env, done: impl Fn(&Env) -> bool) {
+    let mut watch = Watch {
+        victim: 0,
+        committed: &BTreeMap::new(),
+        metadata_offset: env.host.newest_metadata,
+        kept: BTreeMap::new(),
+    };
+    run_nodes(env, &mut watch, done);
 }
 
 /// Runs the nodes until `done`, or until that is overdue. Of the main run's checks, only those of a node itself still apply.

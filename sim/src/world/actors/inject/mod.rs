@@ -8,6 +8,7 @@ pub mod directories;
 mod disasters;
 mod lost_metadata;
 mod process;
+mod rehearsal;
 mod store;
 mod targeted;
 mod voters;

@@ -9,7 +9,7 @@
 //! | The marker is lost otherwise, or after a rebind | The operator rebinds the store after 6 s. |
 //!
 //! Not simulated: a lone broker's wrong first store, a mount that vanishes while the store marker
-//! is missing, a move to another store, and a second cluster on the same store.
+//! is missing, a move to another store, and two running clusters on the same store.
 
 use trialog_core::config::tiering::REBIND;
 use trialog_core::metadata::Resource;
@@ -33,7 +33,7 @@ const REBIND_AFTER: u64 = 6 * SECOND;
 pub(super) const RETRY: u64 = 2 * SECOND;
 
 /// Properties and their values; `None` is the default.
-pub(super) type Configs = Vec<(String, Option<String>)>;
+pub type Configs = Vec<(String, Option<String>)>;
 
 #[derive(Clone, Debug, Default)]
 pub struct StoreOperator {
@@ -119,7 +119,7 @@ pub(super) fn is_configured(env: &Env, resource: &Resource, configs: &Configs) -
 }
 
 /// Sends the change to some broker. It may be lost.
-pub(super) fn configure(env: &mut Env, resource: Resource, configs: &Configs) {
+pub fn configure(env: &mut Env, resource: Resource, configs: &Configs) {
     const SET: i8 = 0;
     const DELETE: i8 = 1;
     let brokers = (0..env.brokers).filter(|at| env.machines[*at].serves());

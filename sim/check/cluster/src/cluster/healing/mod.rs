@@ -8,6 +8,7 @@
 //! |---|---|
 //! | Starts a move, or reorders replicas | Its kind is enabled, and there is no pause or outage. The partition has a leader, keeps its replication factor and number of racks, and gets at most one new replica, on an active broker that is neither cordoned nor excluded. |
 //! | Replaces a dead broker | This controller has seen it fenced for `trialog.balance.delay.ms` without a break. |
+//! | Replaces a log directory | This controller has seen no registration with it for that delay. |
 //! | Fills a new broker | All replicas of the partition are in sync. |
 //! | Cancels a move | The move is its own, and the target is not electable. The target has reported the replica as lost; or, outside a pause, the source is back in sync or the target is dead, cordoned or excluded. |
 //! | Publishes its moves | It has started each, omits none that runs, and throttles each target, but no leader, in the same batch. Its throttles end with the last move, and an operator's never change. |

@@ -19,6 +19,8 @@ pub(in crate::cluster) struct Absences {
     activated_at: Instant,
     /// The time of the last batch before which each broker was unfenced.
     unfenced_at: BTreeMap<i32, Instant>,
+    /// The same for the last batch before which each log directory was registered.
+    online_at: BTreeMap<Uuid, Instant>,
     /// The replicas that a broker got after it went down. They are no sign of an outage.
     placed_while_down: BTreeSet<(i32, PartitionId)>,
 }
@@ -39,6 +41,7 @@ impl Absences {
         Absences {
             activated_at,
             unfenced_at: BTreeMap::new(),
+            online_at: BTreeMap::new(),
             placed_while_down: BTreeSet::new(),
         }
     }
@@ -48,6 +51,11 @@ impl Absences {
         let unfenced = metadata.brokers.values().filter(|broker| !broker.fenced);
         self.unfenced_at
             .extend(unfenced.map(|broker| (broker.broker_id, now)));
+        let online = metadata
+            .brokers
+            .values()
+            .flat_map(|broker| &broker.log_dirs);
+        self.online_at.extend(online.map(|id| (*id, now)));
         self.placed_while_down
             .retain(|(broker, _)| !metadata.is_active(*broker));
     }
@@ -73,7 +81,8 @@ impl Situation<'_> {
         } = step;
         let (added, removed) = (minus(to, from), minus(from, to));
         let racks = |replicas: &[i32]| count_racks(&self.metadata.brokers, replicas);
-        let replaces_dead = matches!(removed[..], [source] if self.is_dead(source));
+        let replaces_dead = matches!(removed[..], [source]
+            if self.is_dead(source) || self.is_in_dead_directory(source, before));
         let is_open = |id: &i32| self.metadata.is_active(*id) && !self.is_closed(*id);
         let rules = [
             (
@@ -99,7 +108,7 @@ impl Situation<'_> {
             match reason {
                 Reason::DeadBroker => (
                     replaces_dead,
-                    "it has not seen the source fenced for the delay",
+                    "it has not seen the source fenced, or its directory offline, for the delay",
                 ),
                 Reason::NewBroker => (before.isr.len() == from.len(), "a replica is out of sync"),
             },
@@ -162,6 +171,19 @@ impl Situation<'_> {
         self.now
             .since(unfenced_at.unwrap_or(self.absences.activated_at))
             >= self.delay
+    }
+
+    fn is_in_dead_directory(&self, id: i32, partition: &Partition) -> bool {
+        let directory = partition.directory(NodeId(id));
+        directory.is_some_and(|directory| {
+            let online_at = self.absences.online_at.get(&directory).copied();
+            directory != Uuid::LOST
+                && !self.metadata.is_online(id, partition)
+                && self
+                    .now
+                    .since(online_at.unwrap_or(self.absences.activated_at))
+                    >= self.delay
+        })
     }
 
     fn is_closed(&self, id: i32) -> bool {

@@ -1,0 +1,210 @@
+//! Holds the deletions of a cluster that runs entirely on copied log directories.
+//!
+//! Its original may still need the objects, and [`ownership`](super::ownership) misses an original
+//! that is down. So each stamp is signed with its broker's directory and [`Standing`]:
+//!
+//! 1. A broker starts in another directory than that of its last stamp. It commits a held stamp.
+//! 2. A broker that has kept its directory responds with a confirmed stamp. So the first broker has
+//!    rejoined the original, and is confirmed from then on.
+//! 3. In a copy of the cluster no broker can respond. A rebind commits the first confirmed stamp.
+//!
+//! A restart forgets nothing, because the evidence is the difference between the stamps and the
+//! disk. A block-level snapshot leaves no such difference.
+
+use trialog_base::mutate;
+use trialog_base::time::Instant;
+use trialog_wire::batch::crc32c;
+
+use super::{STAMP_SHARD, Stamp, Stamps, check_interval};
+use crate::consumer::Consumer;
+use crate::context::Context;
+use crate::instrumentation::Mutant;
+
+/// A signed nonce has [`SIGNED`], the standing, the directory and a random number. All but the
+/// standing have this many bits.
+const FIELD_BITS: u32 = 21;
+const FIELD_MASK: u64 = (1 << FIELD_BITS) - 1;
+/// Up to release 0.6.0, the entire nonce is random.
+const SIGNED: u64 = 0x15_1CED;
+
+/// Whether a broker may delete objects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standing {
+    Confirmed,
+    Held,
+}
+
+/// What a stamp says about its broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Signature {
+    standing: Standing,
+    /// A hash of the fingerprint of the metadata log's directory.
+    directory: u64,
+}
+
+impl Signature {
+    pub fn new(ctx: &Context, standing: Standing) -> Signature {
+        let fingerprint = ctx.logs.store.metadata_fingerprint();
+        Signature {
+            standing,
+            directory: u64::from(crc32c(&fingerprint.to_be_bytes())) & FIELD_MASK,
+        }
+    }
+
+    pub fn of_nonce(nonce: u64) -> Option<Signature> {
+        let head = nonce >> (2 * FIELD_BITS);
+        let standing = if head & 1 == 1 {
+            Standing::Held
+        } else {
+            Standing::Confirmed
+        };
+        (head >> 1 == SIGNED).then_some(Signature {
+            standing,
+            directory: (nonce >> FIELD_BITS) & FIELD_MASK,
+        })
+    }
+
+    pub fn nonce(self, random: u64) -> u64 {
+        let head = (SIGNED << 1) | u64::from(self.standing == Standing::Held);
+        (head << (2 * FIELD_BITS)) | (self.directory << FIELD_BITS) | (random & FIELD_MASK)
+    }
+}
+
+/// What the stamps say about this broker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Position {
+    /// It must commit a held stamp.
+    #[default]
+    Suspected,
+    /// No confirmed stamp follows its held one.
+    Held,
+    /// It has no signed stamp, and nothing suggests a copy. It stamps only after the wait of its
+    /// claim, so that a broker which is added to a copy sees the held stamps of the others first.
+    Unlisted,
+    Confirmed,
+}
+
+impl Position {
+    /// `is_copy` is the log store's evidence, which lasts only for the first start of a copy.
+    fn of(stamps: &Stamps, broker: i32, directory: u64, is_copy: bool) -> Position {
+        let mut is_confirmed = false;
+        for stamp in stamps.newest_first() {
+            is_confirmed |= !is_held(stamp);
+            match stamp.signature().filter(|_| stamp.broker == broker) {
+                None => {}
+                Some(own) if own.directory != directory => return Position::Suspected,
+                Some(_) if is_confirmed => return Position::Confirmed,
+                Some(_) => return Position::Held,
+            }
+        }
+        if is_copy || stamps.latest().is_some_and(is_held) {
+            Position::Suspected
+        } else {
+            Position::Unlisted
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Lineage {
+    position: Position,
+    /// The sequence of the last stamp that was written here, and when to write it again.
+    attempt: Option<(i32, Instant)>,
+}
+
+impl Lineage {
+    pub fn standing(&self) -> Standing {
+        match self.position {
+            Position::Suspected | Position::Held => Standing::Held,
+            Position::Unlisted | Position::Confirmed => Standing::Confirmed,
+        }
+    }
+
+    /// Needs no access to the store, which a restored broker often lacks at its first start.
+    /// `owns_store`: this broker's claim has succeeded.
+    pub fn poll(&mut self, ctx: &mut Context, consumer: &Consumer, owns_store: bool) -> Option<()> {
+        let stamps = &consumer.catalog.stamps;
+        let directory = Signature::new(ctx, Standing::Held).directory;
+        let is_copy = ctx.logs.store.has_copied_directory();
+        self.position = Position::of(stamps, ctx.logs.config.node_id(), directory, is_copy);
+        mutate!(ctx.cx.mutants, Mutant::ForgetCopyAtRestart
+            if !is_copy && self.standing() == Standing::Held
+            => self.position = Position::Unlisted);
+
+        let latest = stamps.latest()?;
+        let is_needed = match self.position {
+            Position::Suspected => true,
+            Position::Held => false,
+            Position::Unlisted => owns_store,
+            Position::Confirmed => is_held(latest),
+        };
+        mutate!(ctx.cx.mutants, Mutant::LeaveRestoredBrokerHeld
+            if is_needed && self.position == Position::Confirmed => return None);
+        (is_needed && consumer.is_current(ctx, STAMP_SHARD)).then_some(())?;
+        // The stamp counts only if no other one has its sequence, so it follows the very stamps
+        // that were just assessed.
+        let sequence = latest.sequence.saturating_add(1);
+        let repeated = self.attempt.filter(|(last, _)| *last == sequence);
+        if repeated.is_none_or(|(_, retry_at)| ctx.has_reached(retry_at)) {
+            let retry_at = ctx.now() + check_interval(ctx);
+            self.attempt = Some((sequence, retry_at));
+            ctx.wake_at(retry_at);
+            Stamp::new(ctx, latest.store, sequence, self.standing()).commit(ctx);
+        }
+        Some(())
+    }
+}
+
+/// A broker of an earlier release deletes in any case, so its stamps count as confirmed.
+fn is_held(stamp: Stamp) -> bool {
+    stamp
+        .signature()
+        .is_some_and(|signature| signature.standing == Standing::Held)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Standing::{Confirmed, Held};
+    use super::*;
+
+    /// The position of broker 1 in directory 7. A stamp without a directory is unsigned.
+    fn position(history: &[(i32, Option<u64>, Standing)], is_copy: bool) -> Position {
+        let mut stamps = Stamps::default();
+        for (&(broker, directory, standing), sequence) in history.iter().zip(1..) {
+            let nonce = directory.map_or(5, |directory| {
+                let signature = Signature {
+                    standing,
+                    directory,
+                };
+                signature.nonce(u64::MAX)
+            });
+            stamps.apply(Stamp::for_test(broker, sequence, nonce));
+        }
+        Position::of(&stamps, 1, 7, is_copy)
+    }
+
+    #[test]
+    fn a_broker_in_another_directory_is_held_until_a_confirmed_stamp_follows_its_own() {
+        let history = [
+            (1, Some(6), Confirmed),
+            (2, Some(8), Confirmed),
+            (1, Some(7), Held),
+            (3, Some(9), Held),
+            (2, Some(8), Confirmed),
+        ];
+        assert_eq!(position(&history[..2], false), Position::Suspected);
+        assert_eq!(position(&history[..4], false), Position::Held);
+        assert_eq!(position(&history, true), Position::Confirmed);
+    }
+
+    #[test]
+    fn a_broker_without_a_signed_stamp_follows_the_other_evidence() {
+        let upgraded = [(1, None, Confirmed)];
+        assert_eq!(position(&upgraded, false), Position::Unlisted);
+        assert_eq!(position(&upgraded, true), Position::Suspected);
+        let added_to_copy = [(2, Some(6), Confirmed), (2, Some(8), Held)];
+        assert_eq!(position(&added_to_copy, false), Position::Suspected);
+        let among_older_brokers = [(1, Some(7), Held), (2, None, Confirmed)];
+        assert_eq!(position(&among_older_brokers, true), Position::Confirmed);
+    }
+}
