@@ -225,10 +225,11 @@ fn selected_index(goal: &Goal) -> Option<i32> {
 }
 
 /// Plans and runs a drain whose brokers self-healing has just stopped filling. One of its moves can
-/// still complete before its cancellation, so another plan may follow. Returns the last one.
+/// still complete before its cancellation, so another plan may follow. Returns the last one, with
+/// the moves of all.
 fn drain_excluded(client: &mut Client, goal: &Goal, flags: &Flags) -> Result<Job, Failure> {
     let is_drained = |replicas: &[i32]| goal.is_met_by(replicas);
-    let mut plans = 0;
+    let (mut plans, mut moves) = (0, Vec::new());
     loop {
         let snapshot = Snapshot::read(client, goal, Stable::OnDrainedBrokers)?;
         let mut job = Job::new(client, snapshot, goal, &[], flags)?;
@@ -238,11 +239,13 @@ fn drain_excluded(client: &mut Client, goal: &Goal, flags: &Flags) -> Result<Job
         ));
         job.execute(client, flags, &is_drained)?;
         plans += 1;
+        moves.append(&mut job.plan.moves);
         let assignments = client.retry(reassignments::assignments)?;
         let is_done = assignments
             .values()
             .all(|each| is_drained(&each.replica_nodes));
         if is_done || !job.plan.blocked.is_empty() || plans == DRAIN_PLANS_MAX {
+            job.plan.moves = moves;
             return Ok(job);
         }
     }

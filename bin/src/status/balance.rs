@@ -105,7 +105,7 @@ impl Balance {
         let brokers = name_brokers(&self.short_of_space)?;
         Some(Problem {
             what: format!("Self-healing has cancelled its moves to {brokers}, and waits for free space there."),
-            to_do: "Free space or enlarge the disk: the new replicas must fit above trialog.balance.min.free.percent. To keep replicas away instead, add the id to trialog.balance.exclude.".to_owned(),
+            to_do: "Free space or enlarge the disk: the new replicas must fit above trialog.balance.min.free.percent. To keep replicas away instead, add the id to trialog.balance.exclude. Removing it again starts another attempt.".to_owned(),
         })
     }
 }

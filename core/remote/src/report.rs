@@ -41,7 +41,7 @@ impl StoreProblem {
         );
         StoreProblem {
             what: format!(
-                "Node {node} holds all deletions in the object store {url}: the cluster runs on copied log directories, and its original may need the objects."
+                "Node {node} holds all deletions in the object store {url}: the cluster seems to run on copied log directories, and its original may need the objects."
             ),
             to_do: format!(
                 "If brokers with their original directories are down, start one. In a rehearsal, change nothing. If no other cluster needs this store, run `trialog cluster rebind-store --broker {node}`. Meanwhile expired objects stay in the store."

@@ -48,7 +48,7 @@ fn the_replicas_in_a_failed_log_directory_are_replaced() {
     assert!(remaining < 6);
 
     // The next segment cannot be created.
-    fs::rename(&failed, home.path().join("gone")).expect("a directory");
+    fs::remove_dir_all(&failed).expect("a directory");
     cluster.cli.text("topic alter t -X segment.ms=100");
     cluster.await_entry(
         "waiting",

@@ -9,11 +9,16 @@ use serde::Serialize;
 use trialog_client::TopicPartition;
 use trialog_client::balance::Settings;
 use trialog_core::balance::{Obstacle, Reason};
+use trialog_core::ids::Uuid;
+use trialog_core::wire::ErrorCode;
 use trialog_core::work::placement::healing::{
     self, Broker, Cluster, Conditions, Health, Partition,
 };
 
 use super::Observed;
+
+/// Stands for every failed log directory. A client does not know their ids.
+const FAILED_DIRECTORY: Uuid = Uuid::LOST;
 
 /// The moves of a kind that is off.
 #[derive(Serialize)]
@@ -34,7 +39,7 @@ pub(super) fn would_move(observed: &Observed, settings: &Settings) -> Vec<WouldM
         conditions: Conditions {
             enabled: all,
             brokers: brokers(observed, settings, &partitions),
-            dead_directories: BTreeSet::new(),
+            dead_directories: [FAILED_DIRECTORY].into(),
             is_paused: false,
             is_operator_busy: false,
         },
@@ -56,6 +61,13 @@ pub(super) fn would_move(observed: &Observed, settings: &Settings) -> Vec<WouldM
 }
 
 fn partitions(observed: &Observed) -> Vec<Partition> {
+    let has_failed_directory = |id| {
+        let mut dirs = observed
+            .probe(id)
+            .into_iter()
+            .flat_map(|probe| &probe.log_dirs);
+        dirs.any(|dir| dir.error_code == ErrorCode::KAFKA_STORAGE_ERROR)
+    };
     let mut partitions = Vec::new();
     for topic in observed.topics {
         let Some(name) = &topic.name else { continue };
@@ -63,18 +75,25 @@ fn partitions(observed: &Observed) -> Vec<Partition> {
             .partitions
             .iter()
             .filter(|each| !each.replica_nodes.is_empty());
-        partitions.extend(assigned.map(|each| Partition {
-            name: TopicPartition::new(name, each.partition_index),
-            topic_id: topic.topic_id,
-            replicas: each.replica_nodes.clone(),
-            failed: Vec::new(),
-            in_sync: if each.leader_id < 0 {
-                0
-            } else {
-                each.isr_nodes.len()
-            },
-            min_in_sync: 1,
-            mover: None,
+        partitions.extend(assigned.map(|each| {
+            Partition {
+                name: TopicPartition::new(name, each.partition_index),
+                topic_id: topic.topic_id,
+                replicas: each.replica_nodes.clone(),
+                failed: each
+                    .offline_replicas
+                    .iter()
+                    .filter(|id| has_failed_directory(**id))
+                    .map(|id| (*id, FAILED_DIRECTORY))
+                    .collect(),
+                in_sync: if each.leader_id < 0 {
+                    0
+                } else {
+                    each.isr_nodes.len()
+                },
+                min_in_sync: 1,
+                mover: None,
+            }
         }));
     }
     partitions

@@ -57,7 +57,7 @@ pub(super) fn note_outpaced(running: &[RunningMove], writes: &Writes) -> Vec<Pro
             per_second(written),
             per_second(rate)
         ),
-        to_do: "Raise trialog.balance.rate above the writes with `trialog cluster config`, or lower trialog.balance.moves.per.broker.".to_owned(),
+        to_do: "Raise trialog.balance.rate above the writes with `trialog cluster config`, or an operator's follower.replication.throttled.rate if that applies. Or lower trialog.balance.moves.per.broker.".to_owned(),
     });
     notes.collect()
 }

@@ -39,6 +39,8 @@ pub(super) struct Clocks {
     full_since: BTreeMap<i32, Instant>,
     /// The full brokers that have not reported free space.
     short_of_space: BTreeSet<i32>,
+    /// The dead brokers and log directories that had replicas at the last review.
+    dead: (BTreeSet<i32>, BTreeSet<Uuid>),
     operator_seen_at: Option<Instant>,
 }
 
@@ -54,6 +56,7 @@ impl Clocks {
             failed_since: BTreeMap::new(),
             full_since: map_of(state.full.iter().map(|id| (*id, now))),
             short_of_space: state.short_of_space.clone(),
+            dead: Default::default(),
             operator_seen_at: waiting
                 .any(|group| group.obstacle == Obstacle::Operator)
                 .then_some(now),
@@ -71,6 +74,9 @@ impl Clocks {
 
     pub fn note_full(&mut self, now: Instant, broker: i32) {
         self.full_since.insert(broker, now);
+    }
+
+    pub fn note_shortage(&mut self, broker: i32) {
         self.short_of_space.insert(broker);
     }
 
@@ -130,6 +136,15 @@ impl Clocks {
             down.skip(1).for_each(|broker| broker.has_replicas = false);
             wrong
         });
+        // Other moves are due now, or none. They may fit where the cancelled ones did not.
+        let dead = (
+            conditions.with_replicas(Health::Dead),
+            conditions.dead_directories.clone(),
+        );
+        if dead != self.dead {
+            self.dead = dead;
+            self.short_of_space.clear();
+        }
         // Brokers return from an outage one by one. The last of them gets the full delay.
         if conditions.is_outage() {
             self.down_since.retain(|_, since| !is_recent(*since));

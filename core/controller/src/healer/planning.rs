@@ -146,14 +146,12 @@ impl Planning {
             census.has_operator_move |= mover == Some(Mover::Operator);
             let mut replicas = partition.replicas.clone();
             replicas.retain(|id| !partition.removing_replicas.contains(id));
-            let failed = Vec::from_iter(
-                replicas
-                    .iter()
-                    .filter_map(|id| Some((*id, controller.failed_directory(*id, partition)?))),
-            );
+            let failed_of = |id: &i32| Some((*id, controller.failed_directory(*id, partition)?));
+            let mut failed = Vec::from_iter(partition.replicas.iter().filter_map(failed_of));
             census
                 .failed_directories
                 .extend(failed.iter().map(|(_, directory)| directory));
+            failed.retain(|(id, _)| replicas.contains(id));
             partitions.push(healing::Partition {
                 name: TopicPartition::new(topic, index),
                 topic_id,
@@ -199,9 +197,8 @@ impl Planning {
         }
     }
 
-    /// An invalid plan may have counted on a move that was cancelled since.
     pub fn is_balanced(&self) -> bool {
-        self.is_balanced && self.planned_for.is_some()
+        self.is_balanced
     }
 }
 

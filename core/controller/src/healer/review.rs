@@ -61,6 +61,8 @@ impl<'a> Review<'a> {
             let Some(partition) = self.partition(step) else {
                 continue;
             };
+            let is_declined = |id: &i32| partition.directory(NodeId(*id)) == Some(Uuid::LOST);
+            let declined_by = step.added().filter(is_declined);
             let stage = if partition.is_in_move(step) {
                 let cause = self.cause_to_cancel(step, partition, &conditions);
                 mutate!(cx.mutants, Mutant::AwaitDeadTarget if cause == Some(MoveStage::TargetDead)
@@ -79,6 +81,9 @@ impl<'a> Review<'a> {
             };
             if let (MoveStage::TargetFull, Some(target)) = (stage, step.added()) {
                 clocks.note_full(cx.now.mono, target);
+                if declined_by.is_some() {
+                    clocks.note_shortage(target);
+                }
             }
             self.report(cx, step, stage);
         }

@@ -8,8 +8,9 @@
 //!    rejoined the original, and is confirmed from then on.
 //! 3. In a copy of the cluster no broker can respond. A rebind commits the first confirmed stamp.
 //!
-//! A restart forgets nothing, because the evidence is the difference between the stamps and the
-//! disk. A block-level snapshot leaves no such difference.
+//! The difference between a signed stamp and the disk survives a restart. The log store's own
+//! evidence does not, so a copy of a cluster with only unsigned stamps must commit a held one in its
+//! first run. A block-level snapshot leaves no evidence.
 
 use trialog_base::mutate;
 use trialog_base::time::Instant;
@@ -85,19 +86,21 @@ enum Position {
 }
 
 impl Position {
-    /// `is_copy` is the log store's evidence, which lasts only for the first start of a copy.
-    fn of(stamps: &Stamps, broker: i32, directory: u64, is_copy: bool) -> Position {
+    /// `copied_at` is the sequence at this broker's start, if the log store has found a copy then.
+    fn of(stamps: &Stamps, broker: i32, directory: u64, copied_at: Option<i32>) -> Position {
         let mut is_confirmed = false;
         for stamp in stamps.newest_first() {
             is_confirmed |= !is_held(stamp);
             match stamp.signature().filter(|_| stamp.broker == broker) {
                 None => {}
                 Some(own) if own.directory != directory => return Position::Suspected,
+                // rsync can keep the fingerprint, and the data directories can be the only copies.
+                Some(_) if Some(stamp.sequence) <= copied_at => return Position::Suspected,
                 Some(_) if is_confirmed => return Position::Confirmed,
                 Some(_) => return Position::Held,
             }
         }
-        if is_copy || stamps.latest().is_some_and(is_held) {
+        if copied_at.is_some() || stamps.latest().is_some_and(is_held) {
             Position::Suspected
         } else {
             Position::Unlisted
@@ -108,6 +111,8 @@ impl Position {
 #[derive(Clone, Debug, Default)]
 pub struct Lineage {
     position: Position,
+    /// The sequence of the latest stamp at the first poll.
+    started_at: Option<i32>,
     /// The sequence of the last stamp that was written here, and when to write it again.
     attempt: Option<(i32, Instant)>,
 }
@@ -126,7 +131,9 @@ impl Lineage {
         let stamps = &consumer.catalog.stamps;
         let directory = Signature::new(ctx, Standing::Held).directory;
         let is_copy = ctx.logs.store.has_copied_directory();
-        self.position = Position::of(stamps, ctx.logs.config.node_id(), directory, is_copy);
+        let started_at = *self.started_at.get_or_insert(stamps.sequence());
+        let copied_at = is_copy.then_some(started_at);
+        self.position = Position::of(stamps, ctx.logs.config.node_id(), directory, copied_at);
         mutate!(ctx.cx.mutants, Mutant::ForgetCopyAtRestart
             if !is_copy && self.standing() == Standing::Held
             => self.position = Position::Unlisted);
@@ -180,7 +187,7 @@ mod tests {
             });
             stamps.apply(Stamp::for_test(broker, sequence, nonce));
         }
-        Position::of(&stamps, 1, 7, is_copy)
+        Position::of(&stamps, 1, 7, is_copy.then_some(0))
     }
 
     #[test]
@@ -195,6 +202,18 @@ mod tests {
         assert_eq!(position(&history[..2], false), Position::Suspected);
         assert_eq!(position(&history[..4], false), Position::Held);
         assert_eq!(position(&history, true), Position::Confirmed);
+    }
+
+    #[test]
+    fn a_copy_with_the_same_fingerprint_is_held() {
+        let signature = Signature {
+            standing: Confirmed,
+            directory: 7,
+        };
+        let mut stamps = Stamps::default();
+        stamps.apply(Stamp::for_test(1, 1, signature.nonce(0)));
+        assert_eq!(Position::of(&stamps, 1, 7, None), Position::Confirmed);
+        assert_eq!(Position::of(&stamps, 1, 7, Some(1)), Position::Suspected);
     }
 
     #[test]
