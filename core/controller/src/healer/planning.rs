@@ -146,10 +146,17 @@ impl Planning {
             census.has_operator_move |= mover == Some(Mover::Operator);
             let mut replicas = partition.replicas.clone();
             replicas.retain(|id| !partition.removing_replicas.contains(id));
+            let failed_of = |id: &i32| Some((*id, controller.failed_directory(*id, partition)?));
+            let mut failed = Vec::from_iter(partition.replicas.iter().filter_map(failed_of));
+            census
+                .failed_directories
+                .extend(failed.iter().map(|(_, directory)| directory));
+            failed.retain(|(id, _)| replicas.contains(id));
             partitions.push(healing::Partition {
                 name: TopicPartition::new(topic, index),
                 topic_id,
                 replicas,
+                failed,
                 in_sync: if partition.leader.0 < 0 {
                     0
                 } else {
