@@ -2,9 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_core::partition::UNKNOWN_EPOCH_END;
 use trialog_core::wire::describe_topic_partitions_request::{Cursor, TopicRequest};
 use trialog_core::wire::elect_leaders_request::TopicPartitions;
-use trialog_core::wire::{ApiKey, DescribeTopicPartitionsRequest, ElectLeadersRequest, ErrorCode};
+use trialog_core::wire::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use trialog_core::wire::{
+    ApiKey, DescribeTopicPartitionsRequest, ElectLeadersRequest, ElectLeadersResponse, ErrorCode,
+    OffsetForLeaderEpochRequest,
+};
 
 use super::cluster::Client;
 use super::error::{Error, Result};
@@ -29,20 +36,64 @@ pub fn elect(
 ) -> Result<Vec<TopicPartition>> {
     let mut elected = Vec::new();
     for chunk in partitions.chunks(ELECTIONS_PER_REQUEST) {
-        let topic = |topic, partitions| TopicPartitions {
-            topic,
-            partitions,
-            ..Default::default()
-        };
-        let request = ElectLeadersRequest {
-            election_type: election as i8,
-            topic_partitions: Some(by_topic(chunk, |partition| partition.index, topic)),
-            timeout_ms: client.broker_timeout_ms(),
-            ..Default::default()
-        };
-        elected.extend(client.retry(|client| send(client, &request))?);
+        let request = request(client, election, chunk);
+        elected.extend(client.retry(|client| elected_in(&client.call_any(&request)?))?);
     }
     Ok(elected)
+}
+
+/// Those of `partitions` that the broker at `address` serves read-only, because it has restarted and
+/// waits for their other replicas. Does not retry.
+pub fn read_only(
+    client: &mut Client,
+    address: &str,
+    partitions: &[TopicPartition],
+) -> Result<Vec<TopicPartition>> {
+    // Only such a replica does not know where its last epoch ends.
+    let last_epoch = |partition: &TopicPartition| OffsetForLeaderPartition {
+        partition: partition.index,
+        current_leader_epoch: -1,
+        leader_epoch: i32::MAX,
+        ..Default::default()
+    };
+    let topic = |topic, partitions| OffsetForLeaderTopic {
+        topic,
+        partitions,
+        ..Default::default()
+    };
+    let request = OffsetForLeaderEpochRequest {
+        replica_id: -1,
+        topics: by_topic(partitions, last_epoch, topic),
+        ..Default::default()
+    };
+    let response = client.call(address, &request)?;
+    let waiting = response.topics.iter().flat_map(|topic| {
+        let results = topic.partitions.iter();
+        let unknown = results.filter(|result| result.end_offset == UNKNOWN_EPOCH_END.0);
+        unknown.map(|result| TopicPartition::new(&topic.topic, result.partition))
+    });
+    Ok(waiting.collect())
+}
+
+/// Lets the broker at `address` lead those of `partitions` that it serves read-only, without their
+/// other replicas. Retries.
+pub fn end_waits(client: &mut Client, address: &str, partitions: &[TopicPartition]) -> Result<()> {
+    for chunk in partitions.chunks(ELECTIONS_PER_REQUEST) {
+        // The broker forwards a request that names any other partition, and ends no wait. Each
+        // repetition therefore has fewer partitions.
+        let mut waiting = client.retry(|client| read_only(client, address, chunk))?;
+        while !waiting.is_empty() {
+            let request = request(client, Election::Unclean, &waiting);
+            elected_in(&client.retry(|client| client.call(address, &request))?)?;
+            let left = client.retry(|client| read_only(client, address, &waiting))?;
+            // The broker has accepted these, and first fetches what a live replica has.
+            if left.len() == waiting.len() {
+                break;
+            }
+            waiting = left;
+        }
+    }
+    Ok(())
 }
 
 /// The ISR of each partition in the topics of `partitions`, else its ELR, else its last known ELR. Empty before Kafka 3.8. Does not retry.
@@ -93,8 +144,25 @@ pub fn last_in_sync(
     Ok(in_sync)
 }
 
-fn send(client: &mut Client, request: &ElectLeadersRequest) -> Result<Vec<TopicPartition>> {
-    let response = client.call_any(request)?;
+fn request(
+    client: &Client,
+    election: Election,
+    partitions: &[TopicPartition],
+) -> ElectLeadersRequest {
+    let topic = |topic, partitions| TopicPartitions {
+        topic,
+        partitions,
+        ..Default::default()
+    };
+    ElectLeadersRequest {
+        election_type: election as i8,
+        topic_partitions: Some(by_topic(partitions, |partition| partition.index, topic)),
+        timeout_ms: client.broker_timeout_ms(),
+        ..Default::default()
+    }
+}
+
+fn elected_in(response: &ElectLeadersResponse) -> Result<Vec<TopicPartition>> {
     Error::check(response.error_code, None, "elect leaders")?;
     let mut elected = Vec::new();
     for topic in &response.replica_election_results {

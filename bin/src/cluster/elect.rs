@@ -28,7 +28,8 @@ pub struct Args {
     /// Only these partitions of the topics. Repeatable.
     #[arg(short, long, requires = "topic", value_delimiter = ',')]
     partition: Vec<i32>,
-    /// Give each partition without a leader a live replica that is out of sync. The records that it lacks are LOST.
+    /// Give each partition without a leader a live replica that is out of sync, and let each read-only
+    /// leader stop waiting for its other replicas. The records that the leader lacks are LOST.
     #[arg(long)]
     unclean: bool,
     /// Show the partitions that need an election, and change nothing.
@@ -61,6 +62,8 @@ struct Partition {
     previous_leader: Option<i32>,
     leader: Option<i32>,
     elected: bool,
+    /// Its restarted leader waits for the other replicas.
+    read_only: bool,
 }
 
 #[derive(Serialize)]
@@ -85,13 +88,20 @@ pub fn run(args: &Args, options: &Options) -> Result<(), Failure> {
     let client = &mut options.connect()?;
     let selected = BTreeSet::from_iter(client.partitions(&args.topic, &args.partition)?);
     let mut assignments = client.retry(reassignments::assignments)?;
-    assignments.retain(|name, state| {
-        (args.topic.is_empty() || selected.contains(name)) && is_needed(election, state)
+    assignments.retain(|name, _| args.topic.is_empty() || selected.contains(name));
+    let read_only = match election {
+        Election::Preferred => BTreeSet::new(),
+        Election::Unclean => find_read_only(client, &assignments)?,
+    };
+    assignments.retain(|name, state| is_needed(election, state) || read_only.contains(name));
+    let partitions = assignments.into_iter().map(|(name, state)| Partition {
+        read_only: read_only.contains(&name),
+        ..Partition::new(name, state)
     });
     let mut report = Report {
         unclean: args.unclean,
         dry_run: args.dry_run,
-        partitions: Vec::from_iter(assignments.into_iter().map(Partition::new)),
+        partitions: partitions.collect(),
     };
     match election {
         Election::Preferred => report
@@ -141,6 +151,31 @@ fn leader_of(state: &MetadataResponsePartition) -> Option<i32> {
     (state.leader_id >= 0).then_some(state.leader_id)
 }
 
+/// The partitions whose leader waits for the other replicas. Such a leader is alone in its ISR.
+fn find_read_only(
+    client: &mut Client,
+    assignments: &Assignments,
+) -> Result<BTreeSet<TopicPartition>, Error> {
+    let mut read_only = BTreeSet::new();
+    for (broker, address) in client.retry(Client::brokers)? {
+        let alone = assignments.iter().filter(|(_, state)| {
+            state.leader_id == broker && state.isr_nodes.len() == 1 && state.replica_nodes.len() > 1
+        });
+        let names = Vec::from_iter(alone.map(|(name, _)| name.clone()));
+        // A broker that has just died must not hold up the elections of other partitions.
+        if !names.is_empty() {
+            match elections::read_only(client, &address, &names) {
+                Ok(found) => read_only.extend(found),
+                Err(error) => exit::say(format_args!(
+                    "Warning: broker {broker} may have read-only partitions: {}",
+                    plain(&error.message)
+                )),
+            }
+        }
+    }
+    Ok(read_only)
+}
+
 /// Finds the live replicas and their sizes, and the brokers that have all records.
 fn add_unclean_candidates(client: &mut Client, partitions: &mut [Partition]) -> Result<(), Error> {
     let names = Vec::from_iter(partitions.iter().map(|partition| partition.name.clone()));
@@ -151,6 +186,7 @@ fn add_unclean_candidates(client: &mut Client, partitions: &mut [Partition]) -> 
         for partition in partitions
             .iter_mut()
             .filter(|partition| partition.replicas.contains(&broker))
+            .filter(|partition| !partition.read_only || partition.leader == Some(broker))
         {
             let bytes = sizes
                 .as_ref()
@@ -179,13 +215,21 @@ fn elect(
 ) -> Result<(), Error> {
     let electable = partitions
         .iter()
-        .filter(|partition| partition.is_electable());
+        .filter(|partition| partition.is_electable() && !partition.read_only);
     let names = Vec::from_iter(electable.map(|partition| partition.name.clone()));
-    let elected = BTreeSet::from_iter(elections::elect(client, election, &names)?);
+    let mut elected = BTreeSet::from_iter(elections::elect(client, election, &names)?);
     reassignments::await_assignments(client, &|assignments: &Assignments| {
         let mut states = elected.iter().filter_map(|name| assignments.get(name));
         !states.any(|state| is_needed(election, state))
     });
+    for (broker, address) in client.retry(Client::brokers)? {
+        let waiting = partitions
+            .iter()
+            .filter(|partition| partition.read_only && partition.leader == Some(broker));
+        let names = Vec::from_iter(waiting.map(|partition| partition.name.clone()));
+        elections::end_waits(client, &address, &names)?;
+        elected.extend(names);
+    }
     let assignments = client.retry(reassignments::assignments)?;
     for partition in partitions {
         partition.elected = elected.contains(&partition.name);
@@ -195,7 +239,7 @@ fn elect(
 }
 
 impl Partition {
-    fn new((name, state): (TopicPartition, MetadataResponsePartition)) -> Partition {
+    fn new(name: TopicPartition, state: MetadataResponsePartition) -> Partition {
         let leader = leader_of(&state);
         Partition {
             topic: name.topic.to_string(),
@@ -207,6 +251,7 @@ impl Partition {
             previous_leader: leader,
             leader,
             elected: false,
+            read_only: false,
         }
     }
 
@@ -270,11 +315,19 @@ impl Report {
                 joined(&Vec::from_iter(candidates)),
             ]
         });
-        table(
+        let mut plan = table(
             ["partition", "replicas", "last in sync", "live replicas"],
             rows,
-        ) + "\n\n"
-            + LOSS
+        );
+        let read_only = self.partitions.iter().filter(|row| row.read_only);
+        let read_only = Vec::from_iter(read_only.map(|row| &row.name));
+        if !read_only.is_empty() {
+            plan += &format!(
+                "\n\nThe leader of {} has restarted, and is read-only until another replica confirms its log. The election ends that wait.",
+                plain(&named(&read_only))
+            );
+        }
+        plan + "\n\n" + LOSS
     }
 
     fn result(&self) -> String {

@@ -31,9 +31,9 @@ fn problem(broker: i32, report: &ConcernReport) -> Problem {
         ),
         Concern::ReadOnly => (
             format!(
-                "Broker {broker} serves only reads of {names}: it has restarted, and no other replica has confirmed its log. Groups and resuming consumers wait too."
+                "Broker {broker} serves only reads of {names}: it has restarted, and no other replica has confirmed its log. Consumer groups may wait too."
             ),
-            "Start another broker with a replica. If those are lost for good, lower min.insync.replicas or reassign the partitions.",
+            "Start another broker with a replica. If those are lost for good, `trialog cluster elect --unclean` ends the wait, and gives up the records that only they have. Then reassign the partitions, or lower min.insync.replicas.",
         ),
         Concern::TailSetAside => (
             format!(

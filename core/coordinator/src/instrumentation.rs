@@ -4,6 +4,7 @@ trialog_base::mutants! {
     DenyCoordinatorWhileWriting = 686,
     AnswerBeforeCommit = 82,
     ServeWhileLoading = 83,
+    SkipGroupsWhileReadOnly = 799,
     KeepRefusedState = 84,
     AnswerOneAtATime = 97,
     ForgetDeletionWhileLoading = 98,

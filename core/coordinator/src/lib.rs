@@ -97,6 +97,9 @@ struct Shard<M: Machine> {
     log: LogId,
     /// The leader epoch in which this node leads the partition.
     epoch: LeaderEpoch,
+    /// The replica is elected but only serves reads, so every append fails. Its log may change
+    /// before it leads, and the state is then loaded again.
+    is_read_only: bool,
     /// The stage of the load; `None` once the machine serves requests.
     load: Option<Load>,
     machine: M,
@@ -649,19 +652,27 @@ impl<M: Machine> Coordinator<M> {
         for index in topic.iter().flat_map(|topic| topic.partitions.keys()) {
             let index = PartitionIndex(*index);
             let partition = topic.and_then(|topic| world.partitions.find(topic.id, index));
-            if let Some(partition) = partition.filter(|partition| partition.usable(None).is_ok()) {
-                led.insert(index, (partition.log, partition.assignment().leader_epoch));
+            let Some(partition) = partition else {
+                continue;
+            };
+            // The other machines act on their state when they have loaded it, as with markers.
+            let is_read_only =
+                self.component == Component::Group && world.may_serve_groups_read_only(partition);
+            mutate!(cx.mutants, Mutant::SkipGroupsWhileReadOnly => let is_read_only = false);
+            if is_read_only || partition.usable(None).is_ok() {
+                let epoch = partition.assignment().leader_epoch;
+                led.insert(index, (partition.log, epoch, is_read_only));
             }
         }
         let ended = self.shards.iter().filter(|(index, shard)| {
             let now = led.get(index);
-            now != Some(&(shard.log, shard.epoch))
+            now != Some(&(shard.log, shard.epoch, shard.is_read_only))
         });
         let ended: Vec<PartitionIndex> = ended.map(|(index, _)| *index).collect();
         for index in ended {
             self.unload(cx, world, index);
         }
-        for (index, (log, epoch)) in led {
+        for (index, (log, epoch, is_read_only)) in led {
             if self.shards.contains_key(&index) {
                 continue;
             }
@@ -669,6 +680,7 @@ impl<M: Machine> Coordinator<M> {
             let shard = Shard {
                 log,
                 epoch,
+                is_read_only,
                 load: Some(Load::First),
                 machine: M::default(),
                 committed: None,
@@ -685,6 +697,7 @@ impl<M: Machine> Coordinator<M> {
                 partition: index,
                 log,
                 epoch,
+                is_read_only,
             });
             self.shards.insert(index, shard);
             self.by_log.insert(log, index);

@@ -116,7 +116,7 @@ impl<M: Machine> Coordinator<M> {
             current_epoch: Some(shard.epoch),
             last_epoch: None,
             isolation: Isolation::HighWatermark,
-            any_replica: false,
+            any_replica: shard.is_read_only,
             block_bytes_max: u32::MAX,
         };
         let found = read(cx, world.store, world.partitions, shard.log, request);

@@ -82,6 +82,7 @@ pub(super) fn loaded_shard() -> Shard<TestMachine> {
     Shard {
         log: LogId(0),
         epoch: LeaderEpoch(0),
+        is_read_only: false,
         load: None,
         machine: TestMachine::default(),
         committed: None,

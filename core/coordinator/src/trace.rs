@@ -22,6 +22,8 @@ pub enum TraceEvent<M: Machine> {
         partition: PartitionIndex,
         log: LogId,
         epoch: LeaderEpoch,
+        /// The replica does not lead yet, and only serves reads.
+        is_read_only: bool,
     },
     /// The partition is loaded. Its log ends at `end`, with a batch of `last_epoch`.
     Loaded {

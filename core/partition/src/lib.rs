@@ -37,6 +37,7 @@ pub use isr_changes::IsrChanges;
 pub use leader::{Acks, Partition};
 pub use local_logs::LocalLogs;
 pub use replicas::Replicas;
+pub use verification::UNKNOWN_EPOCH_END;
 pub use watchers::{Waiter, Wakeups, Watch, Watchers};
 
 /// A forgotten log only changes one retriable error into another.

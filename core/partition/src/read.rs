@@ -92,7 +92,10 @@ pub fn read(
     // The log may lack the reader's records, which must not make that reader reset its position.
     if partition.is_read_only() {
         let agrees = |epoch| diverges(store, log, start, epoch, request.from) == Ok(None);
-        if view.lacks_head || request.from > view.end || !request.last_epoch.is_none_or(agrees) {
+        let is_later = request.from > partition.high_watermark();
+        mutate!(cx.mutants, Mutant::AcceptPositionBeyondKnownCommit
+            => let is_later = request.from > view.end);
+        if view.lacks_head || is_later || !request.last_epoch.is_none_or(agrees) {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
     }

@@ -351,6 +351,7 @@ impl Replicas {
             if begins_epoch {
                 store.begin_epoch(cx, log, partition.assignment().leader_epoch);
             }
+            partition.schedule_checkpoint(cx, store, properties.config);
             // A smaller ISR can advance the high watermark, which releases its waiters.
             if partition.high_watermark() > previous {
                 released.insert(log, Wakeups::default());

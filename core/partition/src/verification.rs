@@ -28,6 +28,11 @@
 //! replica serves consumers what it has, and keeps waiting. If the timeout does end, it first
 //! fetches what the present replicas have beyond its log.
 //!
+//! An *incomplete* replica proves nothing, so it is neither a witness nor counts as present: the
+//! target of a move, a replica under repair, and an empty one. Otherwise one damaged broker and one
+//! empty replica would overrule two intact brokers that boot more slowly. If the absent brokers are
+//! lost for good, an operator ends the wait with an unclean election (`read_only`).
+//!
 //! It then leads *provisionally*, until its ISR can commit. If a witness with a longer log arrives
 //! meanwhile, the leader rejects that fetch, admits no follower, and hands over to the witness. So its
 //! own uncommitted records are dropped only under a new epoch. `follower/truncation_guard` protects
@@ -35,6 +40,7 @@
 
 mod comparison;
 mod examinations;
+mod read_only;
 
 use std::collections::BTreeSet;
 
@@ -46,6 +52,7 @@ use super::leader::Assignment;
 
 pub(super) use comparison::Comparison;
 pub(super) use examinations::Examinations;
+pub use read_only::UNKNOWN_EPOCH_END;
 
 /// The end of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

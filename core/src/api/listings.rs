@@ -8,7 +8,7 @@ use trialog_base::config::memory::Budget;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_base::trigger::Trigger;
-use trialog_wire::{DescribeConfigsRequest, MetadataRequest};
+use trialog_wire::{DescribeConfigsRequest, MetadataRequest, MetadataResponse};
 
 use super::chunks::Chunks;
 use super::cluster::metadata::{self, View};
@@ -60,6 +60,8 @@ impl Listings {
             if may_describe_missing_topic(view, &request) == Some(false)
             => view.access = Access::UNRESTRICTED);
         let (response, missing) = metadata::handle(&request, ctx.version, view);
+        mutate!(cx.mutants, Mutant::ListNoBroker if response.controller_id < 0
+            => let response = MetadataResponse { brokers: Vec::new(), ..response.clone() });
         metadata::report_denial(cx, ctx, view, &response.topics);
         creation.request_for(cx, view.config, view.image, missing, Some(&ctx.client));
         conns.respond(cx, ctx, &response);

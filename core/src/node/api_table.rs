@@ -21,7 +21,7 @@ use crate::api::configs::{
 };
 use crate::api::context::Incoming;
 use crate::api::controller::commits::Decision;
-use crate::api::controller::heartbeat;
+use crate::api::controller::{heartbeat, read_only_election};
 use crate::api::groups::share as share_group;
 use crate::api::groups::{find_coordinator, split, streams as streams_groups};
 use crate::api::quorum;
@@ -125,7 +125,7 @@ api_table! {
         };
         ListOffsets(Broker, Local, records::LIST_OFFSETS): list_offsets::handle(cx, &mut handler_env!(node), &mut node.delayed, ctx, request);
         DeleteRecords(Broker, Local, records::DELETE_RECORDS): delete_records::handle(cx, &mut handler_env!(node), &mut node.delayed, ctx, request);
-        OffsetForLeaderEpoch(Broker, Local, records::OFFSET_FOR_LEADER_EPOCH): offset_for_leader_epoch::handle(request, &logs!(node)) => respond;
+        OffsetForLeaderEpoch(Broker, Local, records::OFFSET_FOR_LEADER_EPOCH): offset_for_leader_epoch::handle(cx, request, &logs!(node)) => respond;
         DescribeLogDirs(Broker, Local, Cluster(Describe)): describe_log_dirs::handle(&request, &node.store, &node.image, &node.config) => respond;
         AlterReplicaLogDirs(Broker, Local, Cluster(Alter)): alter_replica_log_dirs::handle(cx, &request, &mut logs!(node), &mut node.replicas) => respond;
 
@@ -192,7 +192,7 @@ api_table! {
         DescribeTopicPartitions(Broker, Local, InHandler("Describe on Topic")):
             describe_topic_partitions::handle(cx, &ctx, &request, view!(node, ctx)) => respond;
         DescribeCluster(Both, Local, admin::DESCRIBE_CLUSTER): match ctx.on_controller_listener {
-            true => describe_cluster::handle_by_controller(&request, ctx.version, view!(node, ctx), node.quorum.leader()),
+            true => describe_cluster::handle_by_controller(&request, ctx.version, view!(node, ctx), &node.quorum),
             false => describe_cluster::handle(&request, ctx.version, view!(node, ctx)),
         } => respond;
 
@@ -223,7 +223,10 @@ api_table! {
         CreatePartitions(Both, ForwardWrite, admin::CREATE_PARTITIONS):
             Decision::new_partitions(node.create_partitions(cx, &ctx, &request)) => commit;
         DeleteTopics(Both, ForwardWrite, admin::DELETE_TOPICS): Decision::admin(node.delete_topics(cx, &ctx, &request)) => commit;
-        ElectLeaders(Both, ForwardWrite, Cluster(Alter)): Decision::admin(node.controller.elect_leaders(&request)) => commit;
+        ElectLeaders(Both, ForwardWrite, Cluster(Alter), {
+            let is_allowed = access!(node, ctx).allows_on_cluster(Alter);
+            read_only_election::screen(cx, &mut logs!(node), ctx, &request, is_allowed)
+        }): Decision::admin(node.controller.elect_leaders(&request)) => commit;
         AlterPartitionReassignments(Both, ForwardWrite, Cluster(Alter)):
             Decision::admin(node.controller.alter_partition_reassignments(&request, cx.mutants)) => commit;
         ListPartitionReassignments(Both, ForwardRead, Cluster(Describe)): list_partition_reassignments(&node.image, &request) => respond;

@@ -40,6 +40,7 @@ impl Node {
         }
         self.store
             .note_high_watermark(log, partition.high_watermark());
+        partition.schedule_checkpoint(cx, &mut self.store, &self.config);
         if let Some(remote) = &mut self.remote {
             remote.on_commit(cx, partition.topic_id);
         }

@@ -286,6 +286,8 @@ catalogue! {
     FileWriteFails "file-write-fails": Targeted, on Node, nodes 1, seeds 20 every 8, lasts 300 to 3000, involves [DiskFull, DiskError, ProcessCrash];
     /// A node slows down in a long operation, such as a repair or a coordinator's load. An election, a power loss or an admin's change falls into it.
     InterruptedOperation "interrupted-operation": Targeted, on Any, nodes 1, seeds 80 every 5, lasts 300 to 4000, involves [SlowDisk, SlowWork, ProcessCrash, PowerCut, CleanRestart, Isolation];
+    /// All nodes, or all brokers, get SIGTERM together.
+    CleanRestarts "clean-restarts": Process, on Any, nodes 2, seeds 10 every 25, involves [CleanRestart];
 }
 
 impl Fault {

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use trialog_core::partition::UNKNOWN_EPOCH_END;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::ids::{Bounds, TopicPartition};
 use trialog_sim_base::records::{Polled, RecordId};
@@ -220,7 +221,10 @@ impl Reads {
             |offset: i64| offset <= partition.delete_limit || model.topics.has_retention(tp);
         let epochs = self.epochs(tp, model);
         let next = epochs.range(requested + 1..).next();
-        let too_far = next.is_some_and(|(_, (first, _))| end > *first) && !deleted(end);
+        // A read-only replica does not claim to know the end.
+        let too_far = next.is_some_and(|(_, (first, _))| end > *first)
+            && !deleted(end)
+            && end != UNKNOWN_EPOCH_END.0;
         let right = match returned == requested {
             true => end > last && !too_far,
             false => returned < requested && deleted(last + 1),

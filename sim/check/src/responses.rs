@@ -4,6 +4,7 @@
 //! deleted must be synced, the response must respect the requested sizes, and it must not be overdue. Owns the requests in flight, the fetch
 //! sessions (KIP-227), and the timeline of each log's committed offset.
 
+mod brokers;
 mod deadlines;
 mod fetch;
 mod followers;
@@ -460,7 +461,10 @@ impl Responses {
                         .complete(change, error, node_view.newest, model.now);
                 }
             }
-            RequestKind::Other => self.check_other_memory(&request, parts, model),
+            RequestKind::Other => {
+                brokers::check_listed(&request, parts, node_view, model);
+                self.check_other_memory(&request, parts, model);
+            }
             RequestKind::InitTransactions => {}
         }
         self.last_response_at.insert(conn, model.now);

@@ -53,6 +53,7 @@ pub const TABLE: &[(Action, usize, u64)] = &[
         3,
     ),
     (World::suspect_live_leader, 2, 2),
+    (World::restart_alone, 1, 4),
 ];
 
 impl World {

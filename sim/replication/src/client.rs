@@ -178,6 +178,19 @@ impl World {
         }))
     }
 
+    /// Sends an unclean election of the partition to `broker`.
+    pub fn elect_uncleanly(&mut self, broker: MachineId) -> Option<()> {
+        let named = message!(elect_leaders_request::TopicPartitions {
+            topic: self.topic.clone(),
+            partitions: vec![self.partition]
+        });
+        let request = message!(ElectLeadersRequest {
+            election_type: 1,
+            topic_partitions: Some(vec![named])
+        });
+        self.send(broker, ListenerId(0), &request)
+    }
+
     pub fn set_min_isr(&mut self, min_isr: u64) -> Option<()> {
         let topic = Resource::topic(self.topic.clone());
         self.configure(topic, "min.insync.replicas", Some(&min_isr.to_string()))

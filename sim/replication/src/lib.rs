@@ -19,7 +19,7 @@
 //! or four partitions, and 12 actions. Up to two brokers die for good, also a move's target. A
 //! broker returns during its replacement, the controller fails, a target's disk fills up, or a
 //! third of the brokers crash. An operator pauses self-healing, overrides its moves and throttles,
-//! and restarts all nodes in turn, which must move nothing. If two dead replicas keep a restarted
+//! and restarts all nodes in turn, which must move nothing. If dead replicas keep a restarted
 //! leader read-only, one of them returns.
 //!
 //! Within 60 s after the faults, each dead replica that can be replaced must be gone. The dead

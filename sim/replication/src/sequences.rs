@@ -1,6 +1,7 @@
 //! Actions of several steps, which lead to states that independent faults rarely reach.
 
 use trialog_core::wire::ApiKey;
+use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::damage::{Cell, Extent, How, Kind};
 use trialog_sim_base::faults::Fault;
@@ -154,8 +155,8 @@ impl World {
     }
 
     /// All nodes lose power, and one disk returns to an older state. The other brokers may return
-    /// much later, but a lagging one not long before the others. No fault follows until the damaged
-    /// one has caught up.
+    /// much later, but a lagging one not long before the others. The empty target of a move returns
+    /// at once. No fault follows until the damaged one has caught up.
     pub fn damage_broker(&mut self, _: MachineId) -> Option<()> {
         // A voter would lose metadata too, and a dead broker is a second loss.
         (self.setup.cluster.controllers == 1 && self.lasting.dead.is_empty()).then_some(())?;
@@ -177,8 +178,9 @@ impl World {
         let is_late = host.protection.outlasts_timeout() && self.draws.one_in(3);
         let state = self.state()?;
         let is_any_order = self.setup.partitions == 1 && state.isr.len() == state.replicas.len();
+        let target = is_late.then(|| self.start_stalled_move(victim)).flatten();
         for node in 0..self.env.machines.len() {
-            let downtime = if node == victim || node >= self.env.brokers {
+            let downtime = if node == victim || Some(node) == target || node >= self.env.brokers {
                 MILLISECOND
             } else {
                 let is_last = is_late && is_any_order && self.draws.one_in(2);
@@ -215,6 +217,59 @@ impl World {
         self.repeat("a damaged replica has not caught up", |world| {
             protection::audit(&world.env.machines, &mut world.env.host.model).then_some(())
         })
+    }
+
+    /// The followers crash, and then the leader restarts. It must serve what it had committed, and
+    /// lead after an unclean election.
+    pub fn restart_alone(&mut self, _: MachineId) -> Option<()> {
+        (self.setup.cluster.controllers == 1 && !self.setup.heals).then_some(())?;
+        self.restore_isr()?;
+        self.recover()?;
+        self.commit_batch()?;
+        let leader = self.leader()?;
+        for follower in self.followers() {
+            self.inject(Fault::ProcessCrash, follower, 20 * SECOND);
+        }
+        self.run_until(FAULT_MAX, |world| {
+            (world.replica(leader)).is_some_and(|replica| !replica.has_enough_replicas())
+        })?;
+        self.run_for(SECOND / 2);
+        let committed = self.replica(leader)?.high_watermark();
+        let kind = self.draws.pick(&[Fault::CleanRestart, Fault::ProcessCrash]);
+        self.inject(kind, leader, MILLISECOND);
+        let served = self.run_to(15 * SECOND, |world| {
+            let replica = world.replica(leader)?;
+            replica.is_read_only().then(|| replica.high_watermark())
+        })?;
+        let tp = topic_partition(self.partition);
+        let problem = if served < committed {
+            format!("serves the offsets below {served}, although it had committed {committed}")
+        } else {
+            self.elect_uncleanly(leader)?;
+            if self
+                .run_until(SECOND, |world| world.leads(leader))
+                .is_some()
+            {
+                return self.recover();
+            }
+            "still waits after an unclean election".to_owned()
+        };
+        let model = &mut self.env.host.model;
+        let message = format!("{}: its restarted leader {problem}", model.label(tp));
+        model.violate_of(tp, Invariant::Progress, message);
+        None
+    }
+
+    /// Starts to move the only partition to a spare broker that cannot fetch. Returns that broker.
+    fn start_stalled_move(&mut self, leader: MachineId) -> Option<MachineId> {
+        (self.setup.partitions == 1 && self.leader() == Some(leader)).then_some(())?;
+        let mut replicas = [vec![leader], self.followers()].concat();
+        let target = (0..self.env.brokers).find(|broker| !replicas.contains(broker))?;
+        self.block(leader, target, SECOND / 2);
+        *replicas.last_mut()? = target;
+        self.reassign(Some(replicas))?;
+        self.run_until(SECOND / 4, |world| world.replica(target).is_some());
+        Some(target)
     }
 
     /// Gets three replicas in sync, and usually ends all faults. Returns the leader and a follower.

@@ -72,6 +72,35 @@ bank! {
     /// Such a replica leads after the timeout, although it could commit nothing alone.
     LeadAloneAfterTimeout: on replication [Lost],
 
+    /// The empty target of a move counts as present, so such a replica leads without the intact ones.
+    CountIncompleteReplica: on replication [Lost],
+
+    /// A replica that has lost its log confirms that of a restarted leader, because it was electable.
+    TrustEmptiedWitness: on 3 [Lost]
+        missed "two brokers must be damaged; a scenario does it",
+
+    /// A read-only replica rejects OffsetForLeaderEpoch, so a consumer that resumes reads nothing.
+    RejectEpochEndWhileReadOnly: on 3 []
+        missed "no invariant requires reads while brokers are down; a scenario shows it",
+
+    /// A read-only replica reports the end of its short log as that of the epoch, so a consumer resets its position.
+    EndEpochAtShortLog: on 3 [LeaderEpoch]
+        missed "a consumer must validate its position while a damaged broker is alone; a scenario does it",
+
+    /// A read-only replica returns no error for a position above its stored high watermark.
+    AcceptPositionBeyondKnownCommit: on 3 []
+        missed "the consumer only waits; a scenario shows it",
+
+    /// A cleanly restarted, read-only replica of the offsets topic serves no group.
+    SkipGroupsWhileReadOnly: on 3 []
+        missed "no invariant requires a coordinator while brokers are down; a scenario shows it",
+
+    /// High watermarks are stored only once a minute, so a killed replica serves little without the others.
+    SkipHighWatermarkCheckpoint: on replication [Progress],
+
+    /// An unclean election does not end the wait of a read-only replica.
+    IgnoreElectionWhileReadOnly: on replication [Progress],
+
     /// A leader that has committed nothing since its timeout makes a late witness truncate.
     IgnoreLateWitness: on 3 [Lost]
         missed "a lagging replica must return in time, and yet fail to catch up; a scenario uses two replicas",

@@ -23,6 +23,12 @@ bank! {
     /// replace those lost in a power loss.
     ListLogEnd: on 1 [Unsynced],
 
+    /// A follower learns a high watermark only after a second long poll. If it is elected meanwhile, consumers see an earlier end.
+    ReportHighWatermarkOneFetchLate: on 3 [Late],
+
+    /// Metadata lists no broker while all are fenced. librdkafka may never connect again.
+    ListNoBroker: on 3 [Protocol],
+
     /// The bytes of each partition do not count towards the fetch's `max_bytes`, so the response exceeds that limit.
     ForgetSpentBytes: on 1 [Oversized],
 

@@ -45,6 +45,8 @@ enum Command {
     /// A fault on these machines. An empty list means all of them, and they restart at once.
     Fault(Fault, PowerLoss, Vec<MachineId>),
     Stop(Vec<MachineId>),
+    /// Like `Stop`, but all at once, and does not wait until they have ended.
+    Terminate(Vec<MachineId>),
     Start(Vec<MachineId>),
     /// Like `Start`, but does not wait until they serve.
     Boot(Vec<MachineId>),
@@ -167,6 +169,7 @@ impl Statement {
                 "down".to_owned()
             }
             Command::Stop(machines) => runner.stop(&named(machines)),
+            Command::Terminate(machines) => runner.terminate(&named(machines)),
             Command::Start(machines) => runner.start(&named(machines)),
             Command::Boot(machines) => runner.boot(&named(machines)),
             Command::Sleep(ms) => runner.sleep(ms),
@@ -252,6 +255,7 @@ impl Command {
             | Command::HangUp
             | Command::Fault(..)
             | Command::Stop(_)
+            | Command::Terminate(_)
             | Command::Start(_)
             | Command::Boot(_)
             | Command::Sleep(_)
@@ -354,6 +358,9 @@ fn parse(words: &[&str], nodes: usize) -> Option<Command> {
             Some(Command::Fault(Fault::PowerCut, PowerLoss::Lose, machines))
         }
         ["stop", machines @ ..] => Some(Command::Stop(machine_list(machines, nodes)?)),
+        ["terminate", machines @ ..] if nodes > 1 => {
+            Some(Command::Terminate(machine_list(machines, nodes)?))
+        }
         ["boot", machines @ ..] if nodes > 1 => Some(Command::Boot(machine_list(machines, nodes)?)),
         ["start", machines @ ..] => Some(Command::Start(machine_list(machines, nodes)?)),
         ["sleep", length] => Some(Command::Sleep(span(length)?)),

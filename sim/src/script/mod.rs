@@ -78,6 +78,7 @@ In a cluster only:
   crash NODE... | power cut NODE...   they stay down until `start`; without NODE, all fail and restart
   stop NODE... | start NODE... | pause NODE 5s
   boot NODE...                        start, and do not wait until they serve
+  terminate NODE...                   stop them all at once, and do not wait until they have ended
   restore NODE | roll back NODE       on a node that is down, bring the backup back as a file copy; as a block-level
                                       snapshot
   wipe NODE                           replace its disk with a freshly formatted one

@@ -1,6 +1,7 @@
 //! Three processes that are one cluster: a quorum of three combined nodes, with each partition on one of them. Clients and tools see the same
 //! through every node, and metadata that was acknowledged survives the death of any of them, and of all at once.
 
+mod handovers;
 mod log_dirs;
 mod repair;
 mod replicas;

@@ -2,6 +2,7 @@
 //!
 //! Every acknowledged record must then be read back, and the damaged replicas must return to their ISRs.
 
+mod absent_brokers;
 mod agreement;
 mod mistakes;
 

@@ -2,13 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::time::Duration;
 
 use trialog_base::io::{Cx, Name};
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
+use trialog_base::time::Instant;
 use trialog_wire::ids::{LogId, Offset};
 
-use crate::disk::{DirectoryPlan, Folder, Io, Task, files};
+use crate::disk::{DirectoryPlan, Folder, Io, Task, Timer, files};
 use crate::format::checkpoint::{CheckpointKind, Key, OffsetsWriter};
 use crate::instrumentation::Mutant;
 use crate::partition::{Checkpointed, Log, Logs};
@@ -28,6 +30,8 @@ pub struct Checkpoints {
     retired: Vec<Name>,
     /// Inherited files that the checkpoint in progress supersedes.
     retiring: Vec<Name>,
+    /// The deadline of [`Timer::HighWatermarks`], while that is set.
+    pub(super) high_watermarks_due: Option<Instant>,
 }
 
 /// One checkpoint file. Its versions count from 0, the one found at startup.
@@ -78,7 +82,20 @@ impl Checkpoints {
             vanished: BTreeMap::new(),
             retired: Vec::new(),
             retiring: Vec::new(),
+            high_watermarks_due: None,
         }
+    }
+
+    /// Has the high watermarks written after `delay` at the latest.
+    pub fn schedule_high_watermarks(&mut self, cx: &Cx<'_>, io: &mut Io, delay: Duration) {
+        let (due, timer) = (cx.now.mono + delay, Timer::HighWatermarks(self.root.dir));
+        if self.high_watermarks_due.is_some_and(|set| set <= due) {
+            return;
+        }
+        if let Some(later) = self.high_watermarks_due.replace(due) {
+            io.schedule.timers.remove(&(later, timer));
+        }
+        io.schedule.timers.insert((due, timer));
     }
 
     /// Adds entries of the file that was found at startup.

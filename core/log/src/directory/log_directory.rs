@@ -505,6 +505,13 @@ impl Directory {
         self.build_checkpoints(cx, io, logs);
     }
 
+    pub fn on_high_watermarks_due(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
+        self.checkpoints.high_watermarks_due = None;
+        if self.is_ready() {
+            self.write_checkpoint(cx, io, logs, CheckpointKind::HighWatermarks, None);
+        }
+    }
+
     pub fn write_all_checkpoints(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
         for kind in CheckpointKind::ALL {
             // Each cleaning pass writes its own checkpoint, so that file only needs to lose the entries of deleted logs,

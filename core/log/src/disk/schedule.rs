@@ -15,6 +15,8 @@ pub enum Timer {
     /// `producer.id.expiration.check.interval.ms` has passed.
     Producers,
     Checkpoint,
+    /// The high watermarks of this directory are due for their checkpoint.
+    HighWatermarks(usize),
     /// The check for idle logs continues with this one.
     IdleLogs(LogId),
     /// The scrubber continues.
@@ -95,7 +97,7 @@ impl Schedule {
             Timer::Flush(_) | Timer::Writeback(_) | Timer::Sweep(_) | Timer::JournalRound => {
                 Wake::SyncRound
             }
-            Timer::Checkpoint | Timer::IdleLogs(_) => Wake::Checkpoint,
+            Timer::Checkpoint | Timer::HighWatermarks(_) | Timer::IdleLogs(_) => Wake::Checkpoint,
             Timer::Retention
             | Timer::Producers
             | Timer::Cleaner

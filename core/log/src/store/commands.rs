@@ -1,5 +1,7 @@
 //! The part of the store's public interface that starts work. Results that need the disk arrive as [`LogEvent`]s.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use trialog_base::event::Level;
 use trialog_base::io::{Component, Cx, Name};
@@ -11,11 +13,12 @@ use trialog_wire::ids::{LeaderEpoch, LogId, Offset, Uuid};
 use super::state::LogStore;
 use crate::config::{CleanerConfig, LogConfig};
 use crate::disk::{FileUse, Folder, LogPlan, Purpose, Timer, files};
+use crate::format::checkpoint::CheckpointKind;
 use crate::format::frontier::LogKey;
 use crate::format::names::TAIL_FILE_PREFIX;
 use crate::format::truncation::Target;
 use crate::instrumentation::Mutant;
-use crate::partition::{Disposal, ReadInput};
+use crate::partition::{Disposal, Log, ReadInput};
 use crate::types::{
     Append, AppendError, Appended, DELETED, LogEvent, LookupOutcome, NewLog, Read, ReadError,
     ReadId, ReadOutcome, TimestampQuery,
@@ -332,6 +335,17 @@ impl LogStore {
     pub fn note_high_watermark(&mut self, id: LogId, offset: Offset) {
         if let Some(log) = self.logs.get_mut(id) {
             log.note_high_watermark(offset);
+        }
+    }
+
+    /// Starts to store a new high watermark after `delay` at the latest, ahead of the periodic checkpoints.
+    pub fn checkpoint_high_watermark(&mut self, cx: &mut Cx<'_>, id: LogId, delay: Duration) {
+        let is_new = |log: &&Log| {
+            log.offsets().high_watermark > log.checkpointed_at_most(CheckpointKind::HighWatermarks)
+        };
+        if let Some(log) = self.logs.get(id).filter(is_new) {
+            let checkpoints = &mut self.dirs[log.dir()].checkpoints;
+            checkpoints.schedule_high_watermarks(cx, &mut self.io, delay);
         }
     }
 

@@ -246,6 +246,7 @@ impl LogStore {
                 io.schedule
                     .after(cx, io.config.checkpoint_interval_ms, Timer::Checkpoint);
             }
+            Timer::HighWatermarks(dir) => dirs[dir].on_high_watermarks_due(cx, io, logs),
             Timer::Removal(id) => self.removals.start(cx, io, id),
             Timer::Unlink(id, base) => {
                 self.with_log(cx, id, |log, cx, io| {

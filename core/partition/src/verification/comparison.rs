@@ -28,6 +28,8 @@ pub struct Comparison {
     /// From when until when enough peers were last present to commit without the others.
     committable: Option<(Instant, Instant)>,
     is_read_only: bool,
+    /// An operator has given up the absent peers.
+    is_wait_ended: bool,
 }
 
 /// The fetching of a longer log. Its time limit starts again whenever the local log changes.
@@ -50,6 +52,8 @@ pub(super) struct Examination<'a> {
     pub is_full: bool,
     /// The timeout runs only once so many peers are present.
     pub followers_min: usize,
+    /// The peers that do not count as present.
+    pub incomplete: &'a BTreeSet<NodeId>,
     /// Since when the cluster has already been waiting for a node.
     pub absent_since: &'a dyn Fn(NodeId) -> Option<Instant>,
 }
@@ -83,6 +87,18 @@ impl Comparison {
 
     pub fn is_read_only(&self) -> bool {
         self.is_read_only
+    }
+
+    /// Ends the wait for the absent peers, as if it had timed out.
+    pub(super) fn end_wait(&mut self) {
+        self.is_wait_ended = true;
+    }
+
+    /// The peers that have reported a log without records, although the local one goes further.
+    pub(super) fn empty_peers(&self, end: Offset) -> impl Iterator<Item = NodeId> {
+        let reports = self.reports.iter();
+        let empty = reports.filter(move |(_, (log, _))| log.epoch.is_none() && log.offset < end);
+        empty.map(|(id, _)| *id)
     }
 
     /// The source has moved the missing records to the object store, and the log requests them.
@@ -216,8 +232,10 @@ impl Comparison {
 
     /// When the wait for the silent ones of the `pending` peers ends; `None` while the replica could commit nothing.
     fn deadline(&mut self, pending: &[NodeId], input: &Examination) -> Option<Instant> {
-        let live = self.peers.iter().filter(|id| self.is_live(**id, input));
-        if live.count() < input.followers_min {
+        if self.is_wait_ended {
+            return Some(input.now);
+        }
+        if !self.has_enough_peers(input) {
             return None;
         }
         // After an interruption, the absent peers get their full time again.
@@ -235,6 +253,18 @@ impl Comparison {
             None => (input.absent_since)(*id).unwrap_or(since),
         });
         Some(starts.max().map_or(input.now, |at| at + input.timeout))
+    }
+
+    /// Incomplete peers count only if no other is absent, because then there is none to wait for.
+    fn has_enough_peers(&self, input: &Examination) -> bool {
+        let is_live = |id: &&NodeId| self.is_live(**id, input);
+        let complete = || self.peers.difference(input.incomplete);
+        let present = if complete().all(|id| is_live(&id)) {
+            self.peers.iter().filter(is_live).count()
+        } else {
+            complete().filter(is_live).count()
+        };
+        present >= input.followers_min
     }
 
     fn await_followers(&mut self, until: Instant, input: &Examination) -> Outcome {
@@ -257,6 +287,7 @@ mod tests {
     struct Case {
         comparison: Comparison,
         followers_min: usize,
+        incomplete: BTreeSet<NodeId>,
         absent_since: Option<Instant>,
     }
 
@@ -282,6 +313,7 @@ mod tests {
             Case {
                 comparison,
                 followers_min,
+                incomplete: BTreeSet::new(),
                 absent_since: None,
             }
         }
@@ -305,6 +337,7 @@ mod tests {
                 local: Some(end(local)),
                 is_full: false,
                 followers_min: self.followers_min,
+                incomplete: &self.incomplete,
                 absent_since: &|_| self.absent_since,
             });
             (outcome, self.comparison.source().map(|id| id.0))
@@ -321,6 +354,40 @@ mod tests {
         assert_eq!(case.examine(600, 60, &[(3, 80)]), (until(610), None));
         assert_eq!(case.examine(610, 60, &[(3, 80)]), (until(620), Some(3)));
         assert_eq!(case.examine(611, 80, &[]), (Outcome::TimedOut, None));
+    }
+
+    #[test]
+    fn an_incomplete_peer_starts_no_timeout_but_an_operator_ends_the_wait() {
+        let mut case = Case::new(&[2], 1);
+        case.incomplete.insert(NodeId(3));
+        assert_eq!(case.examine(0, 60, &[(3, 70)]), (until(10), None));
+        assert_eq!(case.examine(10, 60, &[(3, 70)]).0, Outcome::ReadOnly);
+        assert_eq!(case.examine(99, 60, &[(3, 70)]).0, Outcome::Waiting(None));
+        case.comparison.end_wait();
+        assert_eq!(case.examine(99, 60, &[]), (until(109), Some(3)));
+        assert_eq!(case.examine(100, 70, &[]), (Outcome::TimedOut, None));
+    }
+
+    #[test]
+    fn incomplete_peers_suffice_if_no_other_is_absent() {
+        let mut case = Case::new(&[], 1);
+        case.incomplete.extend([NodeId(2), NodeId(3)]);
+        assert_eq!(case.examine(0, 60, &[(3, 10)]), (until(10), None));
+        assert_eq!(case.examine(10, 60, &[(3, 10)]).0, Outcome::TimedOut);
+    }
+
+    #[test]
+    fn only_a_log_without_records_is_empty() {
+        let mut case = Case::new(&[], 1);
+        case.examine(0, 60, &[(2, 10)]);
+        let empty = LogEnd {
+            epoch: None,
+            offset: Offset(0),
+        };
+        case.comparison.reports.insert(NodeId(3), (empty, at(0)));
+        let empty_peers = |end| Vec::from_iter(case.comparison.empty_peers(Offset(end)));
+        assert_eq!(empty_peers(60), [NodeId(3)]);
+        assert_eq!(empty_peers(0), [], "the partition has no record");
     }
 
     #[test]

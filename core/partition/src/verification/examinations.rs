@@ -12,7 +12,7 @@ use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_metadata::Resource;
-use trialog_wire::ids::{LogId, NodeId, Offset};
+use trialog_wire::ids::{LogId, NodeId, Offset, Uuid};
 
 use super::comparison::{Examination, Outcome};
 use super::{LogEnd, Verification};
@@ -58,13 +58,21 @@ impl LocalLogs<'_> {
         &mut self,
         cx: &mut Cx,
         log: LogId,
-        follower: NodeId,
+        (follower, broker_epoch): (NodeId, i64),
         position: FetchPosition,
     ) {
         let Some(partition) = self.partitions.of_mut(log) else {
             return;
         };
+        // The follower may have registered with an empty disk, and so have left the ELR, in
+        // metadata that this replica has not applied yet. It repeats its fetch.
+        let state = (self.image.topics).partition(partition.topic_id, partition.index.0);
+        let is_metadata_behind = broker_epoch > self.image.broker_epoch(follower)
+            || state.is_none_or(|state| {
+                state.partition_epoch != partition.assignment().partition_epoch
+            });
         let epoch = partition.assignment().leader_epoch;
+        let committed = partition.high_watermark();
         let Some(comparison) = partition.comparison_mut() else {
             return;
         };
@@ -74,8 +82,16 @@ impl LocalLogs<'_> {
         if position.current_leader_epoch != Some(epoch)
             || !comparison.peers.contains(&follower)
             || !is_plausible
+            || is_metadata_behind
         {
             return;
+        }
+        // A witness has all committed records, so this replica was emptied or is damaged.
+        let lacks_committed = position.offset < committed;
+        mutate!(cx.mutants, Mutant::TrustEmptiedWitness if comparison.witnesses.contains(&follower)
+            => let lacks_committed = false);
+        if lacks_committed {
+            comparison.witnesses.remove(&follower);
         }
         mutate!(cx.mutants, Mutant::TrustAnyWitness if !comparison.witnesses.contains(&follower)
             => comparison.witnesses.insert(follower));
@@ -140,13 +156,20 @@ impl LocalLogs<'_> {
     }
 
     /// Examines a chunk of the comparisons that are due. `absent_since` returns the time since which
-    /// the quorum has waited for a node. True if a replica has begun to lead, or has another source.
+    /// the quorum has waited for a node. True if a replica has begun to lead or to serve reads, or has
+    /// another source.
     pub fn verify_leaders(
         &mut self,
         cx: &mut Cx,
         absent_since: &dyn Fn(NodeId) -> Option<Instant>,
     ) -> bool {
-        let role = |partition: &Partition| (partition.leads(), partition.follows());
+        let role = |partition: &Partition| {
+            (
+                partition.leads(),
+                partition.is_read_only(),
+                partition.follows(),
+            )
+        };
         let mut has_changed = false;
         for _ in 0..cx.chunks.items(CHUNK) {
             let Some(log) = self.partitions.examinations.next(cx.now.mono) else {
@@ -184,6 +207,17 @@ impl LocalLogs<'_> {
             followers_min(partition)
         };
         mutate!(cx.mutants, Mutant::LeadAloneAfterTimeout => let followers_min = 0);
+        let state = image.topics.partition(partition.topic_id, index.0)?;
+        let comparison = partition.comparison_mut()?;
+        let is_lost = |id: &NodeId| state.directory(*id) == Some(Uuid::LOST);
+        comparison.witnesses.retain(|id| !is_lost(id));
+        let peers = comparison.peers.iter().copied();
+        let incomplete: BTreeSet<NodeId> = peers
+            .filter(|id| is_lost(id) || state.adding_replicas.contains(&id.0))
+            .chain(comparison.empty_peers(view.end))
+            .filter(|id| !comparison.witnesses.contains(id))
+            .collect();
+        mutate!(cx.mutants, Mutant::CountIncompleteReplica => let incomplete = BTreeSet::new());
         let timeout_ms = self.config.trialog_leader_verification_timeout_ms();
         let input = Examination {
             now: cx.now.mono,
@@ -192,9 +226,9 @@ impl LocalLogs<'_> {
             local: is_settled.then(|| LogEnd::of(self.store, log, view.gap.unwrap_or(view.end))),
             is_full: self.store.is_full(view.dir),
             followers_min,
+            incomplete: &incomplete,
             absent_since: &|id| absent_since(id).filter(|_| !image.is_unfenced(id.0)),
         };
-        let comparison = partition.comparison_mut()?;
         let mut outcome = comparison.examine(&input);
         mutate!(cx.mutants, Mutant::TrustLastKnownLeader if comparison.witnesses.is_empty()
             => let permits_loss = true);
@@ -219,7 +253,7 @@ impl LocalLogs<'_> {
             Outcome::ReadOnly => {
                 cx.out.mark(Mark::LeaderReadOnly);
                 let message = format!(
-                    "{topic}-{index} is read-only until another replica returns, because this one has not compared its log since its restart. Consumer groups may wait too. If the others are lost for good, lower min.insync.replicas or reassign the partition"
+                    "{topic}-{index} is read-only until another replica returns, because this one has not compared its log since its restart. Consumer groups may wait too. If the others are lost for good, run `trialog cluster elect --unclean`"
                 );
                 note(cx, Level::Warn, message);
                 return None;

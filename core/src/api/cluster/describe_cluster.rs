@@ -1,6 +1,7 @@
 //! DescribeCluster: the brokers of the cluster, or its controllers (KIP-919), and where to reach them (KIP-700).
 
 use trialog_metadata::features::CONTROLLER_REGISTRATION_FROM;
+use trialog_quorum::Quorum;
 use trialog_wire::describe_cluster_response::DescribeClusterBroker;
 use trialog_wire::ids::NodeId;
 use trialog_wire::{DescribeClusterRequest, DescribeClusterResponse, ErrorCode, Str};
@@ -21,32 +22,25 @@ pub fn handle(
     if request.endpoint_type != BROKER {
         return wrong_endpoint(BROKER, request.endpoint_type, version);
     }
-    let shown = view
-        .image
-        .brokers
-        .values()
-        .filter(|broker| !broker.fenced || request.include_fenced_brokers);
-    let brokers = shown.filter_map(|broker| {
-        let endpoint = view.endpoint(broker)?;
-        Some(DescribeClusterBroker {
-            broker_id: broker.broker_id,
-            host: endpoint.host.clone(),
-            port: i32::from(endpoint.port),
-            rack: broker.rack.clone(),
-            is_fenced: broker.fenced,
-            ..Default::default()
-        })
+    let listed = view.listed_brokers(request.include_fenced_brokers);
+    let brokers = listed.map(|(broker, endpoint)| DescribeClusterBroker {
+        broker_id: broker.broker_id,
+        host: endpoint.host.clone(),
+        port: i32::from(endpoint.port),
+        rack: broker.rack.clone(),
+        is_fenced: broker.fenced,
+        ..Default::default()
     });
     build_response(request, BROKER, view, brokers.collect(), view.any_broker())
 }
 
-/// Handles a request on a controller listener. `leader` is the active controller.
+/// Handles a request on a controller listener.
 #[must_use]
 pub fn handle_by_controller(
     request: &DescribeClusterRequest,
     version: i16,
     view: View,
-    leader: Option<NodeId>,
+    quorum: &Quorum,
 ) -> DescribeClusterResponse {
     if view.image.metadata_version() < CONTROLLER_REGISTRATION_FROM {
         return error_response(
@@ -67,8 +61,20 @@ pub fn handle_by_controller(
             ..Default::default()
         })
     });
-    let leader = leader.unwrap_or(NodeId::NONE).0;
-    build_response(request, CONTROLLER, view, controllers.collect(), leader)
+    let mut controllers = Vec::from_iter(controllers);
+    // The controllers of a new cluster register only after its first election.
+    if controllers.is_empty() {
+        let mut listeners = quorum.advertised_listeners().into_iter();
+        let listener = listeners.find(|listener| listener.name == view.listener);
+        controllers.extend(listener.map(|listener| DescribeClusterBroker {
+            broker_id: view.node.0,
+            host: listener.host.into(),
+            port: i32::from(listener.port),
+            ..Default::default()
+        }));
+    }
+    let leader = quorum.leader().unwrap_or(NodeId::NONE).0;
+    build_response(request, CONTROLLER, view, controllers, leader)
 }
 
 fn build_response(

@@ -311,10 +311,23 @@ impl View<'_> {
         any.map_or(-1, |broker| broker.broker_id)
     }
 
+    /// The unfenced brokers that clients of this listener can reach, or else the fenced ones.
+    ///
+    /// When all brokers stop together, the last ones still respond while all are fenced. librdkafka
+    /// drops the brokers that a response omits, and may never connect again if none is left. Java
+    /// drops them too, so this broker alone would not do: it may be the one that never returns.
+    pub(super) fn listed_brokers(
+        &self,
+        includes_fenced: bool,
+    ) -> impl Iterator<Item = (&RegisterBrokerRecord, &BrokerEndpoint)> {
+        let has_reachable = (self.image.brokers.keys()).any(|id| self.is_reachable(*id));
+        let all = self.image.brokers.values();
+        let listed = all.filter(move |broker| !broker.fenced || includes_fenced || !has_reachable);
+        listed.filter_map(|broker| Some((broker, self.endpoint(broker)?)))
+    }
+
     fn brokers(&self) -> Vec<MetadataResponseBroker> {
-        let alive = self.image.brokers.values().filter(|broker| !broker.fenced);
-        let reached = alive.filter_map(|broker| Some((broker, self.endpoint(broker)?)));
-        reached
+        self.listed_brokers(false)
             .map(|(broker, endpoint)| MetadataResponseBroker {
                 node_id: broker.broker_id,
                 host: endpoint.host.clone(),

@@ -7,6 +7,7 @@ pub mod envelope;
 pub mod forward;
 pub mod heartbeat;
 mod new_logs;
+pub mod read_only_election;
 mod rejection;
 
 use trialog_wire::Str;

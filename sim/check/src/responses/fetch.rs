@@ -310,6 +310,14 @@ impl Responses {
                 if params.epoch > 0 && totals.bytes == 0 && node_view.selects_by_rack() {
                     self.check_high_watermark_is_prompt(request, *log, node, node_view, model);
                 }
+                if totals.bytes == 0
+                    && !totals.failed
+                    && shortage.is_none()
+                    && let Some(reported) = partition.reported
+                {
+                    let known = (*log, reported.high_watermark);
+                    self.check_high_watermark_is_included(request, params, known, node_view, model);
+                }
                 self.follower_fetched(request, *log, fetched, node_view, model);
             }
         }
@@ -318,6 +326,27 @@ impl Responses {
             sessions.insert(response.session_id, all);
         }
         self.sessions.insert(node_view.machine, sessions);
+    }
+
+    /// A follower's long poll that times out reports each high watermark that has moved meanwhile.
+    /// Kafka's `DelayedFetch.onComplete` reads all partitions of the session again.
+    fn check_high_watermark_is_included(
+        &mut self,
+        request: &InFlight,
+        params: &FetchParams,
+        (log, reported): (Log, i64),
+        node_view: &NodeView<'_>,
+        model: &mut Model,
+    ) {
+        let long_poll = request.arrived + 1..request.arrived + params.max_wait() / 10 * 9;
+        let term = self.term(request, log, node_view);
+        let moved_at = term.and_then(|term| term.committed.passed(reported));
+        if moved_at.is_some_and(|at| long_poll.contains(&at)) && model.now >= long_poll.end {
+            let message = format!(
+                "the response to a follower omits that the high watermark has passed {reported}"
+            );
+            self.violate_at(log, reported, Invariant::Late, &message, node_view, model);
+        }
     }
 
     fn report_oversized(&mut self, what: &str, bytes: i64, max_bytes: i64, model: &mut Model) {

@@ -1,5 +1,6 @@
 //! Admin requests to the active controller. Only preferred elections and reassignments change anything.
 
+use trialog_core::ids::PartitionIndex;
 use trialog_core::metadata::{Image, Partition, Resource, Topic, features};
 use trialog_core::wire::{AlterPartitionReassignmentsRequest, ErrorCode};
 use trialog_sim_base::message;
@@ -320,6 +321,11 @@ fn elect_needlessly(target: &mut Target<'_>) -> Option<Probe> {
     let (topic, index, state) = target.partition(metadata, |_| true)?;
     if state.leader.0 >= 0 {
         let election_type = i8::from(state.leader.0 != state.replicas[0]);
+        // An unclean election would end the wait of a read-only leader.
+        let replica = (target.node.partitions()).find(topic.id, PartitionIndex(index));
+        if replica.is_some_and(|replica| replica.is_read_only()) {
+            return None;
+        }
         return Some(election(
             topic,
             index,

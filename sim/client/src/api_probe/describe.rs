@@ -4,7 +4,7 @@ use trialog_core::collect::set_of;
 use trialog_core::ids::{LogId, PartitionIndex};
 use trialog_core::log::LogView;
 use trialog_core::metadata::{Image, Partition, Resource, Topic};
-use trialog_core::wire::ErrorCode;
+use trialog_core::wire::{ErrorCode, RegisterBrokerRecord};
 use trialog_sim_base::machine::root_at;
 use trialog_sim_base::message;
 
@@ -39,6 +39,12 @@ fn offline_replicas(image: &Image, state: &Partition) -> Vec<i32> {
     offline.map(|(id, _)| *id).collect()
 }
 
+/// Fenced brokers are listed while there is no other.
+fn is_listed(target: &Target<'_>, broker: &RegisterBrokerRecord) -> bool {
+    let mut all = target.node.image().brokers.values();
+    !broker.fenced || all.all(|other| other.fenced)
+}
+
 fn metadata(target: &mut Target<'_>) -> Option<Probe> {
     let image = target.node.image();
     let topic = target.pick(image.topics.iter())?;
@@ -46,7 +52,7 @@ fn metadata(target: &mut Target<'_>) -> Option<Probe> {
         image
             .brokers
             .values()
-            .filter(|broker| !broker.fenced)
+            .filter(|broker| is_listed(target, broker))
             .map(|broker| (broker.broker_id, broker.rack.clone())),
     );
     let partitions: Vec<_> = topic
@@ -163,7 +169,7 @@ fn cluster(target: &mut Target<'_>) -> Option<Probe> {
         .image()
         .brokers
         .values()
-        .filter(|broker| include_fenced_brokers || !broker.fenced);
+        .filter(|broker| include_fenced_brokers || is_listed(target, broker));
     let expected =
         set_of(brokers.map(|broker| (broker.broker_id, broker.fenced, broker.rack.clone())));
     Some(Probe::returning(

@@ -206,6 +206,7 @@ pub fn apply_basic<H: FaultHost>(env: &mut Env<H>, fault: Active) {
         CrashBehindProxy => middlebox::crash_behind_proxy,
         ConnectionLimit => middlebox::accept_and_reset,
         CrashLoop => process::crash_loop,
+        CleanRestarts => process::restart_all,
         CrashCascade => process::crash_cascade,
         DistantRestart => network::restart_far_away,
         Isolation => |env, fault| isolate(env, fault.machine, fault.duration),

@@ -52,6 +52,14 @@ pub(super) fn restart(env: &mut Env<impl FaultHost>, fault: Active) {
     }
 }
 
+pub(super) fn restart_all(env: &mut Env<impl FaultHost>, mut fault: Active) {
+    for machine in 0..fault.draws.pick(&[env.brokers, env.machines.len()]) {
+        let restart = fault.step(Fault::CleanRestart, machine);
+        inject_after(env, fault.draws.millis(0, 20), restart);
+    }
+    env.count(fault.name());
+}
+
 pub(super) fn pause(env: &mut Env<impl FaultHost>, fault: Active) {
     let machine = &mut env.machines[fault.machine];
     if machine.runs() {

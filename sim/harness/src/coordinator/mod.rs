@@ -298,6 +298,7 @@ impl<M: Machine, C: Checker<M>> Coordinator<M, C> {
                 partition,
                 log: LogId(0),
                 epoch: self.epoch,
+                is_read_only: false,
             },
             TraceEvent::Loaded {
                 partition,

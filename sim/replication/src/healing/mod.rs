@@ -6,7 +6,7 @@ mod goals;
 use std::collections::BTreeSet;
 
 use trialog_core::config::broker_key;
-use trialog_core::ids::NodeId;
+use trialog_core::ids::{NodeId, Uuid};
 use trialog_core::io::Input;
 use trialog_core::metadata::{Image, Resource};
 use trialog_sim_base::clock::SECOND;
@@ -38,15 +38,25 @@ impl World {
     }
 
     /// A dead broker without which the partition's restarted leader stays read-only. That leader
-    /// waits until enough replicas for a commit are present, or all but one.
+    /// waits until enough replicas for a commit are present, or all but one. An incomplete replica
+    /// does not count.
     pub fn awaited_dead_broker(&self) -> Option<MachineId> {
         let state = self.state()?;
         let leader = self.replica(machine_of(state.leader.0)?)?;
         leader.is_read_only().then_some(())?;
-        let mut dead = self.followers();
-        dead.retain(|broker| self.lasting.dead.contains(broker));
+        let is_dead = |broker: &MachineId| self.lasting.dead.contains(broker);
+        let mut absent = self.followers();
+        absent.retain(|broker| {
+            is_dead(broker)
+                || state.adding_replicas.contains(&node_id(*broker))
+                || state.directory(NodeId(node_id(*broker))) == Some(Uuid::LOST)
+                || self
+                    .log(*broker)
+                    .is_some_and(|log| log.log_start == log.end)
+        });
         let min_isr = self.min_isr(newest(&self.env.machines)?);
-        (dead.len() > 1 && state.replicas.len() - dead.len() < min_isr).then(|| dead[0])
+        (absent.len() > 1 && state.replicas.len() - absent.len() < min_isr).then_some(())?;
+        absent.into_iter().find(is_dead)
     }
 
     /// Call while no process is paused.

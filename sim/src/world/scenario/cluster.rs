@@ -216,6 +216,18 @@ impl Runner {
         }
     }
 
+    /// The running ones of these nodes get SIGTERM together.
+    pub(crate) fn terminate(&mut self, machines: &[MachineId]) -> String {
+        self.env.restarts = false;
+        for machine in machines.iter().copied() {
+            let host = &self.env.machines[machine];
+            if host.runs() && !host.stopping {
+                self.env.request_shutdown(machine);
+            }
+        }
+        "stopping".to_owned()
+    }
+
     /// Restores all links.
     pub(crate) fn heal(&mut self) -> String {
         for machine in &mut self.env.machines {

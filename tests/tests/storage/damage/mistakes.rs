@@ -213,7 +213,7 @@ fn damage(data: &Path, cell: Cell, folder: &str, index: usize) -> String {
 }
 
 impl Site {
-    fn with_records(cluster: Cluster) -> Site {
+    pub(super) fn with_records(cluster: Cluster) -> Site {
         let mut site = Site::new(cluster, Vec::new());
         site.rounds = 1;
         site.create("t", 1, &[SMALL_SEGMENTS]);
@@ -225,7 +225,7 @@ impl Site {
         Cli(self.cluster.bootstraps()[1].clone())
     }
 
-    fn start(&mut self, nodes: &[usize]) {
+    pub(super) fn start(&mut self, nodes: &[usize]) {
         assert_eq!(self.cluster.try_start(nodes), []);
     }
 
@@ -241,7 +241,7 @@ impl Site {
         }
     }
 
-    fn require_all_records(&self) {
+    pub(super) fn require_all_records(&self) {
         self.await_full_isrs();
         assert_eq!(self.read("t", 0), Vec::from_iter((0..RECORDS).map(value)));
     }
@@ -260,7 +260,7 @@ impl Site {
         }
     }
 
-    fn await_status(&self, node: usize, text: &str) {
+    pub(super) fn await_status(&self, node: usize, text: &str) {
         let cli = Cli(self.cluster.bootstraps().remove(node));
         cli.await_status(&[], text, |status| status.stdout.contains(text));
     }

@@ -122,7 +122,7 @@ impl PendingFetch {
                 continue;
             };
             if result.error == ErrorCode::NOT_LEADER_OR_FOLLOWER {
-                logs.on_rejected_fetch(cx, log, follower, result.position);
+                logs.on_rejected_fetch(cx, log, (follower, broker_epoch), result.position);
             }
             let partition = logs.partitions.of_mut(log);
             let Some(partition) = partition.filter(|partition| agrees && partition.leads()) else {

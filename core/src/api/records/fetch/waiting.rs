@@ -18,6 +18,15 @@ use crate::api::connection::Connections;
 use crate::api::delayed::DelayedOperations;
 use crate::instrumentation::{Mark, Mutant};
 
+/// The result of adding a partition to a waiting fetch.
+enum Addition {
+    /// The index of its slot.
+    At(usize),
+    /// The partition stays due for the next fetch.
+    FetchIsFull,
+    NotInSession,
+}
+
 impl Fetches {
     pub(super) fn await_data(
         &mut self,
@@ -180,6 +189,19 @@ impl Fetches {
         mutate!(cx.mutants, Mutant::DelayFollowerHighWatermark => let is_due = false);
         if !is_due {
             self.mark_sessions(logs, log, Watch::Writes);
+            mutate!(cx.mutants, Mutant::ReportHighWatermarkOneFetchLate
+                if self.marked.iter().any(|(id, _)| self.session_waits.contains_key(id))
+                => return);
+            // Kafka's `DelayedFetch` reads all partitions of a session again when it completes. If
+            // this one were left to the next fetch, it would take a second long poll. A follower
+            // that is elected meanwhile reports its old high watermark to consumers.
+            let mut marked = std::mem::take(&mut self.marked);
+            for (session, key) in marked.drain(..) {
+                if let Some(fetch) = self.waiting_fetch(delayed, session) {
+                    self.add_slot(cx, fetch, session, log, key);
+                }
+            }
+            self.marked = marked;
             return;
         }
         let partition = logs.partitions.of(log);
@@ -238,15 +260,40 @@ impl Fetches {
         log: LogId,
         key: FetchKey,
     ) {
-        let Some(&id) = self.session_waits.get(&session) else {
+        let Some(fetch) = self.waiting_fetch(delayed, session) else {
             return;
         };
-        let fetch = delayed.get_mut::<PendingFetch>(id);
-        let Some(fetch) = fetch.filter(|fetch| fetch.long_poll.is_some()) else {
-            return;
-        };
+        match self.add_slot(cx, fetch, session, log, key) {
+            Addition::At(index) => self.recount_slot(cx, logs, fetch, log, index),
+            Addition::FetchIsFull => {
+                let id = fetch.ctx.id;
+                self.end_wait_of(cx, conns, logs, delayed, id);
+            }
+            Addition::NotInSession => {}
+        }
+    }
+
+    /// The fetch of `session` that is in its long poll.
+    fn waiting_fetch<'a>(
+        &self,
+        delayed: &'a mut DelayedOperations,
+        session: i32,
+    ) -> Option<&'a mut PendingFetch> {
+        let fetch = delayed.get_mut::<PendingFetch>(*self.session_waits.get(&session)?);
+        fetch.filter(|fetch| fetch.long_poll.is_some())
+    }
+
+    /// Has the response to the waiting `fetch` cover the changed partition `key`.
+    fn add_slot(
+        &mut self,
+        cx: &mut Cx,
+        fetch: &mut PendingFetch,
+        session: i32,
+        log: LogId,
+        key: FetchKey,
+    ) -> Addition {
         let Some((position, index)) = self.sessions.take(session, &key) else {
-            return;
+            return Addition::NotInSession;
         };
         let slot = fetch.slots.get_mut(usize::from(*index));
         if let Some(slot) = slot.filter(|slot| slot.result.key == key) {
@@ -254,14 +301,14 @@ impl Fetches {
         } else if fetch.slots.len() >= PARTITIONS_PER_FETCH {
             // One step builds the response, so the fetch must not grow further.
             self.sessions.restore_due(fetch.session, [&key].into_iter());
-            return self.end_wait_of(cx, conns, logs, delayed, id);
+            return Addition::FetchIsFull;
         } else {
-            mutate!(cx.mutants, Mutant::SleepThroughQuietPartition => return);
+            mutate!(cx.mutants, Mutant::SleepThroughQuietPartition
+                => return Addition::NotInSession);
             *index = fetch.slots.len() as u16;
             fetch.slots.push(Slot::new(key, position, Ok(log)));
         }
-        let index = usize::from(*index);
-        self.recount_slot(cx, logs, fetch, log, index);
+        Addition::At(usize::from(*index))
     }
 
     /// Unsubscribes sessions from a chunk of the partitions that they have dropped. True if there were any.

@@ -279,6 +279,7 @@ impl NodeModel {
                 partition,
                 log,
                 epoch,
+                is_read_only,
             } => {
                 if self.resigned.contains(&(log, epoch)) {
                     return Err(wrong(
@@ -286,7 +287,8 @@ impl NodeModel {
                         "was unloaded although its leader epoch did not change",
                     ));
                 }
-                self.shards.insert(partition, Shard::new(log, epoch));
+                let shard = Shard::new(log, epoch, is_read_only);
+                self.shards.insert(partition, shard);
             }
             TraceEvent::Loaded {
                 partition,
@@ -347,6 +349,8 @@ impl NodeModel {
                 self.resigned.extend(
                     self.shards
                         .remove(&partition)
+                        // A read-only replica is loaded again when it begins to lead.
+                        .filter(|shard| !shard.is_read_only)
                         .map(|shard| (shard.log, shard.epoch)),
                 );
                 self.abort(partition, Offset(-1));
@@ -595,7 +599,14 @@ impl NodeModel {
         }
         for (partition, shard) in &self.shards {
             let replica = node.partitions().of(shard.log);
-            if replica.is_none_or(|replica| replica.usable(Some(shard.epoch)).is_err()) {
+            let serves = replica.is_some_and(|replica| {
+                if shard.is_read_only {
+                    replica.is_read_only() && replica.readable(Some(shard.epoch)).is_ok()
+                } else {
+                    replica.usable(Some(shard.epoch)).is_ok()
+                }
+            });
+            if !serves {
                 return Err(Failure::wrong(
                     None,
                     format!(

@@ -31,6 +31,8 @@ pub(super) enum Phase {
 pub(super) struct Shard {
     pub log: LogId,
     pub epoch: LeaderEpoch,
+    /// Its replica waits for the others, and does not lead yet.
+    pub is_read_only: bool,
     pub phase: Phase,
     /// The log end offset, which the high watermark must reach before a response is sent.
     pub end: Offset,
@@ -46,10 +48,11 @@ pub(super) struct Shard {
 }
 
 impl Shard {
-    pub(super) fn new(log: LogId, epoch: LeaderEpoch) -> Shard {
+    pub(super) fn new(log: LogId, epoch: LeaderEpoch, is_read_only: bool) -> Shard {
         Shard {
             log,
             epoch,
+            is_read_only,
             phase: Phase::Loading,
             end: Offset(0),
             deleted_topics: BTreeSet::new(),

@@ -11,7 +11,7 @@ use super::PartitionParams;
 pub(super) struct Reported {
     /// The epoch of the session's next request. Before a later one, a response may have been lost.
     next_epoch: i32,
-    high_watermark: i64,
+    pub(super) high_watermark: i64,
     log_start: i64,
 }
 

@@ -64,7 +64,7 @@ fn apply(env: &mut Env, fault: Active) {
         ProcessCrash | PowerCut | PowerCuts | CleanRestart | Pause | SlowWork | Clog | Reset
         | LinkReset | LinkClog | SlowLink | SlowConnect | DistantRestart | Isolation | SlowDisk
         | DiskError | DiskFull | FirewallRejects | ProxyRestarts | CrashBehindProxy
-        | ConnectionLimit | CrashLoop | CrashCascade => apply_basic,
+        | ConnectionLimit | CrashLoop | CrashCascade | CleanRestarts => apply_basic,
         ClockJump => process::set_clock,
         MemberDies => process::kill_member,
         ClientVanishes => process::restart_client,
