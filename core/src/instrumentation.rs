@@ -11,6 +11,7 @@ trialog_base::mutants! {
     AcceptRejectedFetchOnReread = 698,
     KeepRelaxedReplicasElectable = 665,
     WithdrawReplicaWithoutLog = 699,
+    LeadWithUnreadableBatch = 811,
     StopFailsWithoutRoom = 12,
     WaitForSpaceToProduce = 457,
     WaitForSpaceToListOffsets = 552,

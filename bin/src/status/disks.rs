@@ -1,4 +1,5 @@
 //! Names the disks that limit their broker. That is only a note, since producers just slow down.
+//! A full journal volume is a problem, since the broker may not start again.
 
 use trialog_core::api::disk_report::DiskReport;
 use trialog_core::log::DiskWaits;
@@ -13,10 +14,23 @@ const SATURATED_PERCENT_MIN: u64 = 50;
 pub fn check(cluster: &mut Cluster, probes: &Probes) {
     for (broker, probe) in probes {
         let disks = probe.iter().flat_map(|probe| &probe.disks);
+        if let Some(full) = disks.clone().find(|disk| disk.is_journal_full) {
+            cluster.problems.push(full_journal(*broker, full));
+        }
         let saturated = disks.filter(|disk| disk.saturated_percent >= SATURATED_PERCENT_MIN);
         cluster
             .notes
             .extend(saturated.map(|disk| note(*broker, disk)));
+    }
+}
+
+fn full_journal(broker: i32, disk: &DiskReport) -> Problem {
+    Problem {
+        what: format!(
+            "The journal volume of broker {broker}, with {}, is full. Commits can be slower, and its next start may wait for space.",
+            plain(&disk.journal_path)
+        ),
+        to_do: "Enlarge the volume of trialog.journal.dir, or remove other files from it. Keep the journal's files.".to_owned(),
     }
 }
 

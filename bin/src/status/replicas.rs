@@ -11,7 +11,7 @@ pub fn check(cluster: &mut Cluster, probes: &Probes) {
     for (broker, probe) in probes {
         for report in probe.iter().flat_map(|probe| &probe.concerns) {
             let list = match report.concern {
-                Concern::Damaged | Concern::ReadOnly => &mut cluster.problems,
+                Concern::Damaged | Concern::Suspect | Concern::ReadOnly => &mut cluster.problems,
                 Concern::TailSetAside => &mut cluster.notes,
             };
             list.push(problem(*broker, report));
@@ -27,7 +27,11 @@ fn problem(broker: i32, report: &ConcernReport) -> Problem {
     let (what, to_do) = match report.concern {
         Concern::Damaged => (
             format!("Broker {broker} has corrupt or missing records in {names}."),
-            "It repairs a replica once enough others are in sync; its log names the file. For a last replica, stop the broker and run `trialog recover --partitions`.",
+            "It repairs a replica once enough others are in sync; its log names the file. A last replica serves its other records, but consumers, followers and coordinators stop at the damage. For that, stop the broker and run `trialog recover --partitions`, or give up all older records too with `trialog topic delete-records`.",
+        ),
+        Concern::Suspect => (
+            format!("Broker {broker} had corrupt records in {names} before its restart."),
+            "It is verifying those segments again. Repeat this command in a minute.",
         ),
         Concern::ReadOnly => (
             format!(

@@ -4,6 +4,10 @@ trialog_base::mutants! {
     ForgetRemoteStart = 480,
     ReadAcrossHole = 660,
     NeverScrub = 661,
+    TakeLogOfflineAtCorruptBatch = 805,
+    ReportDeletedCorruption = 806,
+    ForgetCorruptionAtRestart = 807,
+    TrustHeaderOfCorruptBatch = 808,
     RestoreWithoutProducers = 481,
     KeepUploadedSegments = 482,
     AckBeforeSync = 0,
@@ -82,6 +86,7 @@ trialog_base::mutants! {
     RenewDeleteHorizon = 220,
     IgnoreMinCompactionLag = 221,
     CleanBeyondFullMap = 222,
+    RewriteUnchangedSegment = 809,
     TrustCleanerCheckpoint = 631,
     DropLastBatchOfProducer = 223,
     DropFirstBatchOfEpoch = 224,
@@ -177,6 +182,7 @@ trialog_base::mutants! {
     ForgetJournalFolderSync = 673,
     MoveJournalAfterCrash = 674,
     CountStallsAcrossVolumes = 675,
+    BlameLogDirectoryForJournal = 810,
     ChargeEntireRemoteBlock = 697,
 }
 
@@ -207,6 +213,8 @@ trialog_base::marks! {
     KeyMapFull = 9,
     /// A cleaning pass merged segments.
     SegmentsMerged = 10,
+    /// A cleaning pass only read a segment, because it loses nothing.
+    UnchangedSegmentKept = 530,
     /// A cleaning pass found a batch whose tombstones or marker it may remove.
     DeleteHorizonPassed = 11,
     /// Recovery found the interrupted swap of a compacted segment.

@@ -49,7 +49,7 @@
 //! | `partition` | One log: append, read, recovery, truncation, retention, compaction |
 //! | `disk` | File operations in flight, multi-step plans, timers |
 //! | `cache` | The memory budgets that all logs share |
-//! | `verdict` | Whether a finding is a torn write or corruption, as pure functions |
+//! | `verdict` | The walk over a log's batches, and whether a finding is a torn write or corruption. No I/O. |
 //! | `format` | File names and contents, as pure functions |
 //! | `types`, `config` | The values in the public interface |
 #![forbid(unsafe_code)]
@@ -71,10 +71,11 @@ pub mod verdict;
 pub use config::{CleanerConfig, LogConfig, Sizes, StoreConfig};
 pub use directory::Missing;
 pub use disk::DiskWaits;
+pub use format::epochs::Epochs;
 pub use format::frontier::without_batch_checksums as frontier_without_batch_checksums;
 pub use instrumentation::{Mark, Mutant};
 pub use partition::{
-    ClosedSegment, Epochs, Extent, LogView, RestorePoint, SegmentSummary, decode_producer_snapshot,
+    ClosedSegment, Extent, LogView, RestorePoint, SegmentSummary, decode_producer_snapshot,
 };
 pub use store::{IdleFuture, LogStore, MoveView, RemoteBlock, RemoteCache, RemoteRequest};
 pub use types::{

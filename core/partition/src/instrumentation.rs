@@ -11,6 +11,7 @@ trialog_base::mutants! {
     ServeLastStableOffset = 118,
     ConfigureFirstPartitionAlone = 135,
     KeepPropertiesOfNeighbour = 136,
+    RelaxFlushOfEachMessage = 804,
     ShrinkIsrEarly = 151,
     KeepLaggingFollower = 152,
     AppendBelowMinIsr = 153,

@@ -573,6 +573,9 @@ impl<'a> Properties<'a> {
             ..trialog_log::LogConfig::from(&resolved)
         };
         properties.restrict_for_tiering(topic);
+        mutate!(mutants, Mutant::RelaxFlushOfEachMessage
+            if resolved.flush_messages == 1 && resolved.flush_ms < i64::MAX
+            => properties.flush_ms = Some(resolved.flush_ms));
         let min_isr = resolved.min_insync_replicas;
         self.last = Some((topic.clone(), properties.clone(), min_isr));
         (properties, min_isr)

@@ -224,6 +224,11 @@ impl DirectoryReports {
         if view.is_corrupt && repair::can_be_spared(known, node, min_isr(logs, topic)) {
             return lost;
         }
+        let must_hand_over = view.has_failed_read && has_substitute(logs.image, known, node);
+        mutate!(cx.mutants, Mutant::LeadWithUnreadableBatch => let must_hand_over = false);
+        if must_hand_over {
+            return lost;
+        }
         let goes_offline = is_unwritable(cx, store, view.dir)
             && self
                 .disk_space
@@ -316,6 +321,15 @@ pub(super) fn request(
 fn is_online(logs: &LocalLogs, directory: Uuid) -> bool {
     let dir = logs.store.directory_of(directory);
     dir.is_some_and(|dir| logs.store.directory_online(dir))
+}
+
+/// Whether another replica with all committed records is up, and could serve what that of `node`
+/// cannot read. Otherwise the replica stays, because it still serves its other records.
+fn has_substitute(image: &Image, known: &Partition, node: NodeId) -> bool {
+    let mut electable = known.isr.iter().chain(&known.elr);
+    electable.any(|id| {
+        *id != node.0 && image.is_unfenced(*id) && known.directory(NodeId(*id)) != Some(Uuid::LOST)
+    })
 }
 
 /// A hole that only a read has found may be in all replicas, which must not all leave the ISR.

@@ -134,6 +134,7 @@ impl Node {
                 let replica = self.partitions.of(log);
                 let replica = replica.filter(|replica| replica.leads() || is_current);
                 let replicated = replica.map_or(Offset(0), Partition::fully_replicated);
+                self.store.limit_key_maps(self.key_map_bytes());
                 self.store.clean(cx, log, replicated);
             }
             LogEvent::Deleted(log) => {

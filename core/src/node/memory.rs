@@ -90,6 +90,11 @@ impl Node {
         ]
     }
 
+    /// The memory for the key maps of compaction. Only budgets that fill slowly lend theirs.
+    pub(super) fn key_map_bytes(&self) -> u64 {
+        self.config.key_map_bytes(|| self.state_bytes())
+    }
+
     /// Resumes the requests whose memory has become free. True if there may be more.
     pub(super) fn resume_memory_waits(&mut self, cx: &mut Cx) -> bool {
         for _ in 0..TURNS_PER_ROUND {

@@ -75,10 +75,18 @@ fn wrong_number(
         ("segment.index.bytes", log.segment_index_bytes.into()),
         ("segment.jitter.ms", log.segment_jitter_ms),
     ];
-    numbers.into_iter().find_map(|(name, actual)| {
+    let resolve = |name: &str| {
         let row = &table::TOPIC[table::position(&table::TOPIC, name).expect("a topic property")];
         let set = overrides.get(name).and_then(|text| row.parse(text).ok());
-        let expected = set.unwrap_or_else(|| config::log::inherited(broker, row));
+        set.unwrap_or_else(|| config::log::inherited(broker, row))
+    };
+    numbers.into_iter().find_map(|(name, actual)| {
+        // A log that syncs each record has no use for an interval.
+        let expected = if name == "flush.ms" && resolve("flush.messages") == Value::Int(1) {
+            Value::Int(i64::MAX)
+        } else {
+            resolve(name)
+        };
         (expected != Value::Int(actual))
             .then(|| format!("{name}={actual}, but its metadata gives {expected}"))
     })

@@ -74,7 +74,9 @@ impl Check for SingleNode {
             if replica.topic.starts_with("__") {
                 check_end(&log.name, view.end.0, &mut log.committed, model);
             }
-            log.has_relaxed_flush |= view.config.has_relaxed_flush();
+            // The node's own setting says when an exemption begins, but cannot grant one.
+            log.has_relaxed_flush |= view.config.has_relaxed_flush()
+                && (model.topics.rules_in(node.image(), replica.topic_id)).loose_flush;
             log.committed = log.committed.max(change.after.high_watermark.0);
             log.durable = view.durable.0;
             log.end = view.end.0;

@@ -4,6 +4,10 @@ bank! {
     /// A pass maps records above the high watermark. One replaces a committed record, and is then truncated. (KAFKA-13194.)
     CleanAboveHighWatermark: on 3 [Lost, GroupModel],
 
+    /// A pass writes a copy of each segment before it knows whether the segment loses anything.
+    RewriteUnchangedSegment: on storage [Progress]
+        missed "it only wastes the disk's bandwidth; a unit test does it",
+
     /// A tombstone is removed while a replica that lacks it is away. When that replica returns, it keeps the deleted key.
     RemoveUnreplicatedTombstone: on 3 [Undeleted],
 

@@ -21,6 +21,9 @@ bank! {
     /// A topic's new properties reach only its first partition. The others retain records for too long or delete them too early.
     ConfigureFirstPartitionAlone: on 1 [Configured],
 
+    /// `flush.ms` relaxes the flushing of a topic although `flush.messages` is 1. A power loss removes acknowledged records.
+    RelaxFlushOfEachMessage: on 1 [Unsynced, Lost, Configured],
+
     /// Topics whose logs are created or configured together all get the properties of the first. One topic's retention deletes another's
     /// records.
     KeepPropertiesOfNeighbour: on 1 [Configured, Duplicate],

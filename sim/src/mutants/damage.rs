@@ -22,6 +22,25 @@ bank! {
     NeverScrub: on 3 [Progress]
         missed "damage that no client reads breaks no invariant; a scenario covers it",
 
+    /// A read that reaches a corrupt batch takes the whole log offline, even the last replica.
+    TakeLogOfflineAtCorruptBatch: on storage [Progress],
+
+    /// A leader that cannot read a batch stays, although an intact replica could take over.
+    LeadWithUnreadableBatch: on 3 [Progress, Late]
+        missed "needs a corrupt leader whose ISR is at its minimum: see cluster_corrupt_last_replica.txt",
+
+    /// A log counts as corrupt after the corrupt batch is deleted.
+    ReportDeletedCorruption: on storage [Damaged]
+        missed "no invariant covers what `trialog status` reports; a unit test does it",
+
+    /// A restart forgets a corrupt batch until it is read again.
+    ForgetCorruptionAtRestart: on storage [Damaged]
+        missed "no invariant covers what `trialog status` reports; a unit test does it",
+
+    /// A read passes a corrupt batch whose header wrongly places it before the requested offset.
+    TrustHeaderOfCorruptBatch: on storage [Lost]
+        missed "a flip must lower the offsets of a compacted log's batch that is then read twice; a unit test does it",
+
     /// Retention deletes a segment before the removal of its length marker is durable, so a power loss makes the log look corrupt.
     DeleteSegmentBeforeItsMarker: on storage [Damaged],
 

@@ -61,6 +61,10 @@ bank! {
     /// A clean stop removes the journal, but leaves its markers. The logs stay offline after the next start.
     KeepMarkerAtStop: on storage [Damaged],
 
+    /// A start that finds the volume of `trialog.journal.dir` full reports the log directory as full.
+    BlameLogDirectoryForJournal: on storage [Progress]
+        missed "no invariant covers the text of a message; a unit test does it",
+
     /// Recovery retires a journal before the removal of its markers is durable. After a power loss, intact logs stay offline.
     RetireJournalBeforeMarker: on storage [Damaged],
 

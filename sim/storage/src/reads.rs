@@ -192,6 +192,14 @@ impl World {
             Damaged,
             "a read of {partition} at offset {from} fails: {error:?}"
         );
+        let view = partition.id.and_then(|id| self.process.store.view(id));
+        if let (ReadError::Damaged(cause), Some(view)) = (error, view) {
+            require!(
+                partition.is_metadata() || view.offline != Some(cause.as_str()),
+                Progress,
+                "one read of {partition} has taken all its records offline: {cause}"
+            );
+        }
         Ok(())
     }
 

@@ -253,7 +253,7 @@ fn kafkas_flushing_loses_records_in_a_power_failure_unless_the_file_syncs() {
     home.write("default.properties", SAFE);
     home.write(
         "synced.properties",
-        &format!("{SAFE}\nlog.flush.interval.messages=1"),
+        &format!("{SAFE}\nlog.flush.interval.messages=1\nlog.flush.interval.ms=60000"),
     );
     let cells = home.json(0, "risk default.properties synced.properties --kafka-flushing --incident power-fails --seeds 1..1");
     assert_eq!(cells[0]["figures"]["losses"][0]["cause"], "loose-flush");

@@ -5,10 +5,10 @@ use std::path::Path;
 use std::process::Command;
 
 use trialog_tests::broker::{Kind, Setup, binary, finish, run};
-use trialog_tests::cli::replay;
+use trialog_tests::cli::{Process, replay};
 use trialog_tests::layout::journal_folder;
 use trialog_tests::tmpfs::Tmpfs;
-use trialog_tests::wait::TIMEOUT;
+use trialog_tests::wait::{TIMEOUT, until};
 
 use super::journal_damage::{RECORDS, assert_offline, start_with_records, write};
 
@@ -96,4 +96,35 @@ fn a_full_volume_rejects_no_write() {
         setup.start().client().read_all("t", 0).unwrap().len(),
         3 * RECORDS
     );
+}
+
+#[test]
+#[ignore = "needs tmpfs"]
+fn status_and_a_start_name_a_full_volume() {
+    let home = tempfile::tempdir().unwrap();
+    let volume = Tmpfs::mount(home.path().join("volume"), 8);
+    let setup = setup(home.path(), volume.path());
+    let mut node = start_with_records(&setup);
+    let filler = volume.path().join("filler");
+    let fill = || fs::write(&filler, vec![1; 8 << 20]).unwrap_err();
+    let folder = journal_folder(setup.data()).display().to_string();
+    fill();
+    node.cli().await_status(&[], "the full volume", |status| {
+        status.code == 1 && status.stdout.contains(&format!("{folder}, is full"))
+    });
+    node.stop_cleanly();
+
+    fill();
+    let mut start = Command::new(binary());
+    start
+        .arg("start")
+        .arg(home.path().join("server.properties"));
+    let waiting = Process::spawn(&mut start);
+    until("the start names the volume", || {
+        waiting.stderr().contains(&format!("{folder} is full"))
+    });
+    fs::remove_file(&filler).unwrap();
+    node.cli().await_health();
+    let log = waiting.stderr();
+    assert!(!log.contains("writes are rejected"), "{log}");
 }

@@ -1,9 +1,12 @@
 //! Power loss, damaged files, and full or stalled disks. Most of these tests mount a file system.
 
+mod cleaner;
 mod conformance;
+mod corrupt_batch;
 mod crashfs;
 mod damage;
 mod disk_full;
+mod flush_settings;
 mod journal_damage;
 mod journal_volume;
 mod power;

@@ -34,7 +34,7 @@ impl Findings {
 
     /// A crash interrupted a truncation.
     pub fn is_truncating(&self) -> bool {
-        self.evidence.records.truncation.is_some() && !self.evidence.records.is_clean()
+        self.evidence.records.truncation().is_some() && !self.evidence.records.is_clean()
     }
 
     /// The kind of invalid data in `segment` where `offset` should be, and the reason. With
@@ -64,7 +64,7 @@ impl Findings {
                 Kind::TornTail,
                 format!("The node crashed, and the last confirmed sync ended at offset {synced}"),
             ),
-            Verdict::Undecided if records.shutdown == Shutdown::Unknown => (
+            Verdict::Undecided if records.shutdown() == Shutdown::Unknown => (
                 Kind::Damage,
                 "No log directory shows how far the log was synced".to_owned(),
             ),
@@ -96,12 +96,12 @@ impl Findings {
     /// Whether the next start trusts the indexes and producer snapshots up to `end`. `None` stands for the active segment.
     pub fn trusts_indexes(&self, end: Option<Offset>) -> bool {
         let records = &self.evidence.records;
-        match records.shutdown {
+        match records.shutdown() {
             _ if self.is_swapping => false,
             Shutdown::Clean => true,
             Shutdown::Unknown => end.is_some(),
             Shutdown::Crash | Shutdown::KafkaCrash => {
-                end.is_some_and(|end| end <= records.recovery_point)
+                end.is_some_and(|end| end <= records.recovery_point())
             }
         }
     }

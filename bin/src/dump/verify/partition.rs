@@ -97,12 +97,11 @@ pub fn verify(log: &Listing, dir: Option<&LogDir>, dirs: &[LogDir], report: &mut
         let is_ordered = entries.is_sorted_by(|one, next| one.0 < next.0 && one.1 <= next.1);
         is_ordered.then(|| Epochs::from_entries(entries))
     });
-    let start = bases.first().copied().unwrap_or_default();
     let mut scan = Scan {
         log,
         findings: &findings,
         journaled,
-        sequence: Sequence::new(&findings, start, epochs.unwrap_or_default()),
+        sequence: Sequence::new(&findings, epochs.unwrap_or_default()),
         open_transactions: BTreeSet::new(),
     };
     for (index, base) in bases.iter().enumerate() {
@@ -110,7 +109,7 @@ pub fn verify(log: &Listing, dir: Option<&LogDir>, dirs: &[LogDir], report: &mut
     }
     scan.check_end(bases.last().copied(), report);
     if let Some((other, end)) = dir.and_then(|dir| node::journaled_elsewhere(&log.path, dir, dirs))
-        && scan.sequence.end < end
+        && scan.sequence.walker.end() < end
     {
         let message = format!(
             "it was moved after a crash, and its newest records are in the journal of {}",
@@ -168,7 +167,7 @@ impl Scan<'_> {
                     }
                 }
                 Ok(Some(Item::Damage(damage))) => {
-                    let (offset, length) = (self.sequence.end, damage.length);
+                    let (offset, length) = (self.sequence.walker.end(), damage.length);
                     let is_incomplete_end = damage.is_incomplete_end && next_base.is_none();
                     let (kind, reason) = self.findings.invalid(base, offset, is_incomplete_end);
                     let message = format!(
@@ -186,7 +185,7 @@ impl Scan<'_> {
             }
         }
         // A segment that was truncated at a batch boundary is reported as missing offsets.
-        let end = self.sequence.end;
+        let end = self.sequence.walker.end();
         let is_short = match next_base {
             Some(next) => {
                 end < next && matches!(self.findings.gap(next), Some((Kind::Corruption, _)))
@@ -207,7 +206,7 @@ impl Scan<'_> {
         report: &mut Report<'_>,
     ) -> bool {
         let header = &batch.header;
-        if let Some((kind, message)) = self.sequence.offsets(position, batch) {
+        if let Some((kind, message)) = self.sequence.offsets(position, header) {
             report.fault(kind, path, position, &message);
             return false;
         }
@@ -249,13 +248,13 @@ impl Scan<'_> {
 
     /// The damaged bytes may have held any records and markers.
     fn skip_damage(&mut self) {
-        self.sequence.follows_damage = true;
+        self.sequence.walker.skip_damage();
         self.open_transactions.clear();
     }
 
     fn check_end(&self, last: Option<Offset>, report: &mut Report<'_>) {
-        let (end, findings) = (self.sequence.end, self.findings);
-        if self.sequence.follows_damage || findings.is_truncating() {
+        let (end, findings) = (self.sequence.walker.end(), self.findings);
+        if self.sequence.walker.follows_damage() || findings.is_truncating() {
             return;
         }
         let (records, log_start) = (&findings.evidence.records, findings.evidence.gaps.log_start);

@@ -27,7 +27,7 @@ use trialog_core::log::format::frontier::LogKey;
 use trialog_core::log::format::index::relative;
 use trialog_core::log::format::names::{CLEANED, LOG, SWAP, parse_log_name};
 use trialog_core::log::format::truncation::{Target, TruncationFile};
-use trialog_core::log::verdict::{Evidence, JournalEvidence};
+use trialog_core::log::verdict::{JournalEvidence, Walker};
 use trialog_core::remote::{RemoteHistory, RemoteListing};
 use trialog_core::wire::batch::{self, BatchHeader, BatchView, NO_SEQUENCE, PREFIX_LEN};
 
@@ -92,9 +92,8 @@ pub enum Chunk {
 struct Planner<'a> {
     plan: Salvage,
     journal: Option<&'a BTreeMap<Offset, BatchView>>,
-    /// The entries of `leader-epoch-checkpoint`.
-    listed_epochs: Epochs,
-    evidence: &'a Evidence,
+    /// It walks the batches of the recovered log.
+    walker: Walker,
     log_start: Offset,
     /// A batch with a base offset up to this one may follow a gap that compaction has left.
     gap_limit: Offset,
@@ -102,9 +101,6 @@ struct Planner<'a> {
     cleaned: Offset,
     /// A pending truncation removes the batches that end above this offset.
     truncated_at: Offset,
-    /// Bytes were skipped since the last batch that stays.
-    follows_damage: bool,
-    last_epoch: LeaderEpoch,
     last_timestamp: i64,
 }
 
@@ -160,8 +156,7 @@ impl Salvage {
         let mut planner = Planner {
             plan: Salvage::default(),
             journal: is_current.then_some(&journaled.batches),
-            listed_epochs: input.listed_epochs(),
-            evidence: &records,
+            walker: Walker::new(&records, gaps, input.listed_epochs()),
             log_start,
             gap_limit: if input.is_compacted {
                 MAX
@@ -170,8 +165,6 @@ impl Salvage {
             },
             cleaned: gaps.compacted_end(),
             truncated_at: pending.map_or(MAX, Target::offset),
-            follows_damage: false,
-            last_epoch: LeaderEpoch::NONE,
             last_timestamp: 0,
         };
         let sources = segment_files(log);
@@ -179,7 +172,7 @@ impl Salvage {
             BTreeSet::from_iter(mismatches.iter().map(|(mismatch, _)| mismatch.marker.base));
         let bases = BTreeSet::from_iter(sources.keys().chain(&damaged).copied());
         let start = start.or(bases.first().copied()).unwrap_or(log_start);
-        planner.start_at(start, history);
+        planner.start_at(start, history, input.listed_epochs());
         for base in &bases {
             let next_base = bases.range(base.next()..).next().copied();
             if next_base.is_some_and(|next| next <= start) {
@@ -190,7 +183,9 @@ impl Salvage {
                 None => planner.advance_to(*base)?,
             }
             // The offsets up to the next segment are lost, even in a compacted log.
-            planner.follows_damage |= damaged.contains(base);
+            if damaged.contains(base) {
+                planner.walker.skip_damage();
+            }
         }
 
         let recovery_point = checkpoint(CheckpointKind::RecoveryPoints);
@@ -199,15 +194,16 @@ impl Salvage {
             durable = durable.max(log.last_producer_snapshot().unwrap_or_default());
         }
         // A crash leaves a torn tail by itself, but a clean stop does not.
-        let has_lost_tail = sources.is_empty() || (dir.is_clean && planner.follows_damage);
+        let has_lost_tail = sources.is_empty() || (dir.is_clean && planner.walker.follows_damage());
         let high_watermark = checkpoint(CheckpointKind::HighWatermarks).unwrap_or_default();
-        if has_lost_tail || input.has_lost_journal || planner.plan.end < durable {
+        if has_lost_tail || input.has_lost_journal || planner.walker.end() < durable {
             durable = durable.max(high_watermark);
         }
-        planner.follows_damage = true;
+        planner.walker.skip_damage();
         planner.advance_to(durable.min(planner.truncated_at).max(log_start))?;
 
         let mut plan = planner.plan;
+        plan.end = planner.walker.end();
         let is_tail_filled = plan.lost.last().is_some_and(|lost| lost.end == plan.end);
         let is_end_recorded = dir.is_clean && recovery_point.is_some();
         plan.is_end_unknown =
@@ -276,7 +272,7 @@ fn segment_files(log: &Listing) -> BTreeMap<Offset, PathBuf> {
 }
 
 impl Planner<'_> {
-    fn start_at(&mut self, start: Offset, history: &RemoteHistory) {
+    fn start_at(&mut self, start: Offset, history: &RemoteHistory, listed: Epochs) {
         // A tiered log needs the epochs of its remote records.
         let is_remote = history
             .segments
@@ -285,10 +281,10 @@ impl Planner<'_> {
         self.plan.epochs = if is_remote {
             history.epochs.clone()
         } else {
-            self.listed_epochs.clone()
+            listed
         };
         self.plan.epochs.truncate_end(start);
-        self.plan.end = start;
+        self.walker.enter_segment(start);
         self.begin_segment(start);
     }
 
@@ -297,11 +293,11 @@ impl Planner<'_> {
             return Ok(());
         }
         // The object store, or the result of an interrupted compaction, may cover its first batches.
-        let covered_end = Some(self.plan.end).filter(|end| base < *end);
+        let covered_end = Some(self.walker.end()).filter(|end| base < *end);
         if covered_end.is_none() {
             self.advance_to(base)?;
             self.begin_segment(base);
-            self.follows_damage = false;
+            self.walker.enter_segment(base);
         }
         let mut segment = Segment::open(path)?;
         let mut item = segment.next_item()?;
@@ -322,7 +318,7 @@ impl Planner<'_> {
                 Item::Batch(position, batch) if count_records(&batch).is_ok() => {
                     self.add_batch(path, position, &batch, successor)?;
                 }
-                Item::Batch(..) | Item::Damage(_) => self.follows_damage = true,
+                Item::Batch(..) | Item::Damage(_) => self.walker.skip_damage(),
             }
         }
         let new = self.active();
@@ -341,24 +337,26 @@ impl Planner<'_> {
         batch: &BatchView,
         successor: Successor,
     ) -> io::Result<()> {
-        let Some(base) = self.offset_of(batch, successor) else {
-            self.follows_damage = true;
+        let mut header = batch.header;
+        let base = (self.walker).correct_offset(&header, successor.offset, self.gap_limit);
+        let Some(base) = base else {
+            self.walker.skip_damage();
             return Ok(());
         };
-        let mut header = batch.header;
         header.base_offset = base;
         if header.next_offset() > self.truncated_at {
             return Ok(());
         }
         // A compressed v0 or v1 message has the offset of its last record.
-        if !batch.is_message() || self.follows_damage {
+        if !batch.is_message() || self.walker.follows_damage() {
             self.advance_to(base)?;
         }
         if !batch.is_message() {
-            header.leader_epoch = self.epoch_of(&header, successor);
+            header.leader_epoch = self.walker.correct_epoch(&header, successor.epoch);
         }
         let mut range = position..position + batch.bytes.len() as u64;
         self.note_batch(&header);
+        self.walker.accept_epoch(&header);
         if header != batch.header {
             self.plan.corrected += 1;
             let prefix = batch::prefix(base, header.length, header.leader_epoch);
@@ -376,55 +374,21 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// The true base offset of an intact batch; `None` if it is unknown.
-    fn offset_of(&self, batch: &BatchView, successor: Successor) -> Option<Offset> {
-        let (header, end) = (&batch.header, self.plan.end);
-        let (base, span) = (header.base_offset, i64::from(header.last_offset_delta) + 1);
-        let continues_at_end = match successor.offset {
-            Some(next) => next.0 == end.0.saturating_add(span),
-            None => base < end || base > self.gap_limit,
-        };
-        if span < 1 {
-            None
-        } else if base == end || (continues_at_end && !self.follows_damage && !batch.is_message()) {
-            Some(end)
-        } else {
-            let fits = successor
-                .offset
-                .is_none_or(|next| header.next_offset() <= next);
-            (base > end && fits && relative(end, base).is_some()).then_some(base)
-        }
-    }
-
-    /// The true leader epoch of a batch, or the nearest one that keeps the epochs in order.
-    fn epoch_of(&self, header: &BatchHeader, successor: Successor) -> LeaderEpoch {
-        let (epoch, last, listed) = (header.leader_epoch, self.last_epoch, &self.listed_epochs);
-        let next = successor.epoch.filter(|next| *next >= last);
-        let is_unlisted = self.evidence.rejects_epoch(header, listed.entries());
-        let is_plausible = match next {
-            Some(next) => epoch <= next,
-            None => listed.allows(header.base_offset, epoch) && !is_unlisted,
-        };
-        if epoch == last || (epoch > last && is_plausible) {
-            return epoch;
-        }
-        let listed = listed.at(header.base_offset).max(last);
-        next.map_or(listed, |next| listed.min(next))
-    }
-
     /// Continues the log up to `target` with the journal's batches, and fills what they lack.
     fn advance_to(&mut self, target: Offset) -> io::Result<()> {
-        if target <= self.gap_limit && !self.follows_damage {
-            self.plan.end = self.plan.end.max(target);
+        if target <= self.gap_limit && !self.walker.follows_damage() {
+            self.walker.skip_compacted(target);
         }
         let journal = self.journal.into_iter();
-        let range = self.plan.end.max(self.cleaned).min(target)..target;
+        let range = self.walker.end().max(self.cleaned).min(target)..target;
         for (base, batch) in journal.flat_map(|batches| batches.range(range.clone())) {
             let header = &batch.header;
-            let is_in_order = *base >= self.plan.end && header.leader_epoch >= self.last_epoch;
+            let is_in_order =
+                *base >= self.walker.end() && header.leader_epoch >= self.walker.last_epoch();
             if is_in_order && header.next_offset() <= target {
                 self.fill(*base)?;
                 self.note_batch(header);
+                self.walker.accept_epoch(header);
                 self.active().chunks.push(Chunk::Bytes(batch.bytes.clone()));
                 self.plan.journal_records += u64::from(header.count.unsigned_abs());
             }
@@ -434,7 +398,7 @@ impl Planner<'_> {
 
     /// Appends empty batches for the lost offsets up to `target`.
     fn fill(&mut self, target: Offset) -> io::Result<()> {
-        let start = self.plan.end;
+        let start = self.walker.end();
         if target.0.saturating_sub(start.0) > HOLE_MAX {
             return Err(io::Error::other(format!(
                 "it ends at offset {start}, but a checkpoint or a file name has the implausible offset {target}. Correct that first"
@@ -446,8 +410,8 @@ impl Planner<'_> {
             Some(last) if last.end == lost.start => last.end = lost.end,
             _ => self.plan.lost.push(lost),
         }
-        while self.plan.end < target {
-            let (base, previous) = (self.plan.end, self.plan.epochs.latest());
+        while self.walker.end() < target {
+            let (base, previous) = (self.walker.end(), self.plan.epochs.latest());
             let mut header = BatchHeader {
                 base_offset: base,
                 length: 0,
@@ -479,13 +443,13 @@ impl Planner<'_> {
         {
             self.begin_segment(header.base_offset);
         }
+        let position = self.active().len;
         self.active().len += size;
-        self.follows_damage = false;
-        self.last_epoch = self.last_epoch.max(header.leader_epoch);
+        self.walker.accept_offsets(position, header);
+        self.walker.raise_epoch(header.leader_epoch);
         self.last_timestamp = header.max_timestamp;
         let plan = &mut self.plan;
         plan.epochs.assign(header.leader_epoch, header.base_offset);
-        plan.end = header.next_offset();
         plan.has_transactions |= header.is_transactional();
         if !header.is_control() {
             plan.records += u64::from(header.count.unsigned_abs());

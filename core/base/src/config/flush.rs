@@ -5,14 +5,14 @@
 pub fn warning(name: &str, value: &str) -> Option<String> {
     let number = value.trim().parse::<i64>().ok();
     let number = number.filter(|number| *number != i64::MAX)?;
-    let is_relaxed = match name {
-        "flush.ms" | "log.flush.interval.ms" | "log.flush.scheduler.interval.ms" => true,
-        "flush.messages" | "log.flush.interval.messages" => number > 1,
-        _ => false,
+    let condition = match name {
+        "flush.ms" | "log.flush.interval.ms" | "log.flush.scheduler.interval.ms" => {
+            " unless flush.messages is 1"
+        }
+        "flush.messages" | "log.flush.interval.messages" if number > 1 => "",
+        _ => return None,
     };
-    is_relaxed.then(|| {
-        format!(
-            "{name}={number} weakens durability: records are acknowledged before they are synced, so a power loss can take them. Remove the property to sync before every commit"
-        )
-    })
+    Some(format!(
+        "{name}={number} weakens durability{condition}: records are acknowledged before they are synced, so a power loss can take them. Remove the property to sync before every commit"
+    ))
 }

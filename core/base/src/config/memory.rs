@@ -132,6 +132,25 @@ impl Config {
         explicit.unwrap_or_else(|| budget.default_bytes(self.memory_bytes()))
     }
 
+    /// The memory for the key maps of cleaning passes that start now. Unless their budget has its
+    /// own property, they add half of what the budgets in `used` leave idle, up to Kafka's default.
+    #[must_use]
+    pub fn key_map_bytes<const N: usize>(&self, used: impl FnOnce() -> [(Budget, u64); N]) -> u64 {
+        let own = self.budget(Budget::Compaction);
+        let bytes_max = Budget::Compaction.default_bytes(UNLIMITED);
+        let explicit = self.explicit(broker_key::LOG_CLEANER_DEDUPE_BUFFER_SIZE);
+        if explicit.is_some() || own >= bytes_max {
+            return own;
+        }
+        let lenders = used().into_iter();
+        let lenders = lenders.filter(|(budget, _)| *budget != Budget::Compaction);
+        let (planned, used) = lenders.fold((0_u64, 0), |(planned, used), (budget, bytes)| {
+            let share = budget.default_bytes(self.memory_bytes());
+            (planned + share, used + bytes)
+        });
+        (own + planned.saturating_sub(used) / 2).min(bytes_max)
+    }
+
     /// How long a client may take to send one request or to read one response while others wait
     /// for its memory.
     #[must_use]
@@ -151,6 +170,20 @@ mod tests {
             let total: u64 = budgets.map(|each| each.default_bytes(memory_bytes)).sum();
             assert!(total <= memory_bytes / 8 * 7, "{total} of {memory_bytes}");
         }
+    }
+
+    #[test]
+    fn key_maps_borrow_idle_memory_unless_their_size_is_set() {
+        let memory = ("trialog.memory.bytes", "536870912");
+        let bytes = |properties: &[(&str, &str)], used| {
+            let config = Config::single(1, &["/data"], properties).unwrap();
+            config.key_map_bytes(|| [(Budget::ClientIds, used), (Budget::Compaction, 0)])
+        };
+        assert_eq!(bytes(&[memory], 8 * MIB), 28 * MIB);
+        assert_eq!(bytes(&[memory], 100 * MIB), 8 * MIB);
+        let explicit = ("log.cleaner.dedupe.buffer.size", "1048576");
+        assert_eq!(bytes(&[memory, explicit], 0), MIB);
+        assert_eq!(bytes(&[], 0), 128 * MIB);
     }
 
     #[test]

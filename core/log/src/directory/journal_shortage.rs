@@ -36,12 +36,10 @@ impl JournalShortage {
         }
     }
 
-    /// The plan of a start changes both volumes, and the reserve repeats its steps.
-    pub fn on_start_delayed(&mut self, cx: &mut Cx<'_>, io: &Io, dir: usize) {
+    pub(super) fn on_start_delayed(&mut self, cx: &mut Cx<'_>, io: &Io, dir: usize) {
         if self.begins(cx.now.mono) {
             let message = format!(
-                "The start waits until both {} and {} have free space",
-                io.path(dir),
+                "The volume of {} is full, so the start cannot create its journal, and waits. Free some space on the volume of trialog.journal.dir, but keep the journal's files",
                 io.volumes[dir].journal_path()
             );
             io.report(cx, Level::Error, message);

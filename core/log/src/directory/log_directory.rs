@@ -6,6 +6,7 @@ use bytes::Bytes;
 use trialog_base::event::{Event, Level};
 use trialog_base::io::{Boot, Cx, DiskDone, DiskError, Name};
 use trialog_base::mutant::Mutants;
+use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_base::{invariant, mutate};
 use trialog_wire::ids::{LogId, Offset, Uuid};
@@ -269,10 +270,13 @@ impl Directory {
         mutate!(cx.mutants, Mutant::RemoveCleanMarkerBeforeJournal if startup.was_clean
             => stages.push(vec![self.root.unlink(name(CLEAN_SHUTDOWN))]));
         let last = startup.last_journal_number();
-        if let Some(search) = &startup.search {
-            stages.extend(search.prepare_folder(cx));
+        let search = startup.search.as_ref();
+        let mut journal = search.map_or_else(Vec::new, |search| search.prepare_folder(cx));
+        journal.extend(self.journal.files.create_first(cx, io, last));
+        for step in journal.iter_mut().flatten() {
+            step.is_in_journal_folder = true;
         }
-        stages.extend(self.journal.files.create_first(cx, io, last));
+        stages.extend(journal);
         if let Some(search) = &startup.search {
             stages.extend(search.write_link(cx, io));
         }
@@ -580,6 +584,15 @@ impl Directory {
         !self.reserve.has_shortage() && !self.journal_shortage.is_active(cx.now.mono)
     }
 
+    /// Whether the volume of `trialog.journal.dir` has rejected a write just now, or lacks the space
+    /// for another file, which the next start needs.
+    pub fn is_journal_volume_full(&self, io: &Io, now: Instant) -> bool {
+        let dir = self.root.dir;
+        let usage = io.journal_usage.filter(|usage| usage.total_bytes > 0);
+        let is_low = usage.is_some_and(|it| it.usable_bytes < io.space(dir).journal_file_bytes);
+        io.volumes[dir].has_separate_journal() && (is_low || self.journal_shortage.is_active(now))
+    }
+
     /// A step has found no space for a file in `trialog.journal.dir`. Returns true if it will be retried.
     pub fn defer_journal_step(
         &mut self,
@@ -590,7 +603,11 @@ impl Directory {
     ) -> bool {
         let defers = !io.stopping && !self.has_failed(io);
         if defers {
-            self.journal_shortage.on_full(cx, io, self.root.dir);
+            if self.is_ready() {
+                self.journal_shortage.on_full(cx, io, self.root.dir);
+            } else {
+                (self.journal_shortage).on_start_delayed(cx, io, self.root.dir);
+            }
             self.journal_shortage.defer(id, step);
             self.watch.set_timer(cx, io);
         }
@@ -603,6 +620,9 @@ impl Directory {
             return;
         }
         self.journal_shortage.retry_deferred(cx, io);
+        if !self.is_ready() {
+            return;
+        }
         let has_disk_space = self.has_disk_space(cx);
         // A cycle needs the most files at its end, which may be many seconds away.
         if !has_disk_space || !self.writeback.is_filling() {

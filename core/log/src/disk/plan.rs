@@ -9,7 +9,7 @@ use trialog_wire::ids::FileId;
 
 use super::operations::Operations;
 use super::step::Stage;
-use super::waiter::{DiskResult, PlanId, Purpose, Waiter};
+use super::waiter::{DirectoryPlan, DiskResult, PlanId, Purpose, Waiter};
 
 #[derive(Clone, Debug)]
 pub struct Plan {
@@ -58,6 +58,15 @@ impl Plan {
 
     pub fn is_optional(&self, step: usize) -> bool {
         self.current[step].optional
+    }
+
+    /// Whether the step changes the volume of the journal.
+    pub fn changes_journal(&self, step: usize) -> bool {
+        let prepares_file = matches!(
+            self.purpose,
+            Purpose::Directory(DirectoryPlan::JournalFileReady(_))
+        );
+        prepares_file || self.current[step].is_in_journal_folder
     }
 
     pub fn complete_step(&mut self, step: usize, result: &DiskResult) {

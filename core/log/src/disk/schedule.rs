@@ -19,6 +19,8 @@ pub enum Timer {
     IdleLogs(LogId),
     /// The scrubber continues.
     Scrub,
+    /// A log records its corrupt batches, or verifies those that were recorded.
+    Corruption(LogId),
     /// `log.cleaner.backoff.ms` has passed.
     Cleaner,
     /// A throttled cleaning pass may continue.
@@ -100,6 +102,7 @@ impl Schedule {
             | Timer::Producers
             | Timer::Cleaner
             | Timer::Scrub
+            | Timer::Corruption(_)
             | Timer::Throttle(_)
             | Timer::Removal(_)
             | Timer::Unlink(..)

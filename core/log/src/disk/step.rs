@@ -18,6 +18,8 @@ pub struct Step {
     pub(super) scoped: bool,
     /// A shortage of space or of file descriptors skips the step.
     pub(super) optional: bool,
+    /// In the plan of a start, which may change two volumes: the step changes that of the journal.
+    pub is_in_journal_folder: bool,
 }
 
 /// Steps that are issued together.
@@ -30,6 +32,7 @@ impl Step {
             lenient: false,
             scoped: false,
             optional: false,
+            is_in_journal_folder: false,
         }
     }
 

@@ -119,6 +119,7 @@ impl fmt::Display for Purpose {
             Log(_, LeftoversRemoved | SwapRecovered | Replayed | LengthsMarked) => {
                 "recovering a log"
             }
+            Log(_, CorruptionRecorded) => "recording a corrupt batch",
             Log(_, JournaledSaved) => "writing a segment",
             Log(_, MarkerCreated | MarkerRemoved) => "changing a journal marker",
             Directory(DirectoryPlan::FormatLocked) => "writing meta.properties",
@@ -186,6 +187,8 @@ pub enum LogPlan {
     Swapped,
     /// `trialog-gaps` durably has this limit.
     GapsRecorded(Offset),
+    /// `trialog-compacted` durably has the offsets of the corrupt batches.
+    CorruptionRecorded,
     /// The files of the oldest segment are renamed to `.deleted`.
     SegmentRemoved,
     SegmentUnlinked,

@@ -3,6 +3,7 @@
 pub mod checkpoint;
 pub mod checksum_marker;
 pub mod compacted;
+pub mod epochs;
 pub mod frontier;
 pub mod gaps;
 pub mod incarnations;

@@ -13,9 +13,10 @@ use trialog_wire::batch::BatchHeader;
 use trialog_wire::ids::{FileId, LogId, Offset, PartitionIndex, Uuid};
 
 use super::checkpointed::Checkpointed;
+use super::corruption::Corruption;
 use super::epoch_cache::EpochCache;
 use super::gaps::Gaps;
-use super::holes::{Hole, Holes};
+use super::holes::{Cause, Holes};
 use super::offsets::Offsets;
 use super::producers::Producers;
 use super::segment::Segment;
@@ -25,6 +26,7 @@ use crate::config::LogConfig;
 use crate::disk::{Folder, Io, LogPlan, Purpose, Stage, Step, files};
 use crate::format::checkpoint::{CheckpointKind, LEADER_EPOCHS};
 use crate::format::checksum_marker::ChecksumMarker;
+use crate::format::compacted::PassResults;
 use crate::format::frontier::LogKey;
 use crate::format::gaps;
 use crate::format::index::{EntryCounts, SegmentIndex};
@@ -85,10 +87,8 @@ pub struct Contents {
     pub segments: Vec<Segment>,
     /// One for each of the last segments whose file does not durably exist yet, oldest first.
     pub pending_rolls: VecDeque<PendingRoll>,
-    /// The first offsets that are missing between two segments, if nothing on disk explains that.
-    /// Only the topic's configuration can, by showing that it is compacted.
-    pub unexplained_gap: Option<Range<Offset>>,
     pub holes: Holes,
+    pub corruption: Corruption,
     /// See [`GapEvidence::has_topic_marker`].
     pub has_topic_marker: bool,
     /// The last file with records that this replica has set aside.
@@ -145,8 +145,8 @@ impl Contents {
             offsets: Offsets::default(),
             segments: Vec::new(),
             pending_rolls: VecDeque::new(),
-            unexplained_gap: None,
             holes: Holes::default(),
+            corruption: Corruption::default(),
             tail_file: None,
             tail: Tail::default(),
             epochs: EpochCache::default(),
@@ -229,27 +229,47 @@ impl Contents {
             .is_some()
     }
 
-    pub fn add_hole(
-        &mut self,
-        cx: &mut Cx<'_>,
-        io: &Io,
-        offsets: Range<Offset>,
-        marker: Option<LengthMarker>,
-    ) {
+    pub fn add_hole(&mut self, cx: &mut Cx<'_>, io: &Io, offsets: Range<Offset>, cause: Cause) {
         if !self.holes.overlap(&offsets) {
             cx.out.mark(Mark::HoleFound);
             let lack = self.describe_hole(io, &offsets);
             let message = format!("{lack}. The replica is repaired if only another one has them");
             io.report(cx, Level::Warn, message);
-        } else if marker.is_none() {
+        } else if cause == Cause::Unknown {
             return;
         }
-        self.holes.insert(Hole { offsets, marker });
+        self.holes.insert(offsets, cause);
     }
 
     pub fn describe_hole(&self, io: &Io, offsets: &Range<Offset>) -> String {
         let (path, first, last) = (self.identity.path(io), offsets.start, offsets.end.0 - 1);
         format!("{path} lacks the offsets {first} to {last}, which the broker has not deleted")
+    }
+
+    /// The offsets that segment `base` has or, if it is active, may get.
+    pub fn span_of(&self, base: Offset) -> Range<Offset> {
+        base..self.next_base(base).unwrap_or(Offset(i64::MAX))
+    }
+
+    /// Whether segment `base` is known to have a corrupt batch, even a deleted one.
+    pub fn is_damaged(&self, base: Offset) -> bool {
+        self.corruption.is_found_in(self.span_of(base))
+    }
+
+    /// Segment `base` cannot be read from about `offset` on. Returns the offset within the segment,
+    /// if the finding is news for the operator.
+    pub fn add_corruption(&mut self, base: Offset, offset: Offset) -> Option<Offset> {
+        let offset = offset.min(self.end_of(base).previous()).max(base);
+        let (segment, start) = (self.span_of(base), self.offsets.start);
+        (self.corruption.insert(segment, offset, start)).then_some(offset)
+    }
+
+    /// The contents of `trialog-compacted`.
+    pub fn pass_results(&self) -> PassResults {
+        PassResults {
+            compacted_end: self.compacted_end,
+            corrupt: self.corruption.to_record(self.offsets.start),
+        }
     }
 
     /// The offset of the last producer snapshot, or 0.
@@ -450,7 +470,7 @@ impl Contents {
             end
         });
         // The next recovery must find the gap again.
-        let gap = self.unexplained_gap.as_ref().map(|gap| gap.start);
+        let gap = self.holes.of_crash().map(|gap| gap.start);
         let limits = [Some(unsealed), self.epochs.unsynced_from(), gap];
         limits.into_iter().flatten().fold(synced, Offset::min)
     }

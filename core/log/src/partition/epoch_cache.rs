@@ -5,8 +5,8 @@ use std::ops::Deref;
 use bytes::Bytes;
 use trialog_wire::ids::{LeaderEpoch, Offset};
 
-use super::epochs::Epochs;
 use super::offsets::DurableStart;
+use crate::format::epochs::Epochs;
 
 #[derive(Clone, Debug, Default)]
 pub struct EpochCache {

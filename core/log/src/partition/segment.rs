@@ -97,6 +97,15 @@ impl Segment {
         }
     }
 
+    /// Has the scrubber read it from its first byte.
+    pub fn select_for_scrub(&mut self) {
+        self.scrub = Some(Scrub {
+            position: 0,
+            next_offset: self.base,
+            size: self.size,
+        });
+    }
+
     /// The bytes that a read may expect in the file.
     pub fn written_size(&self) -> u32 {
         self.size - self.unwritten

@@ -6,9 +6,9 @@ use trialog_base::time::WallMs;
 use trialog_base::work::ScannedBatch;
 use trialog_wire::ids::Offset;
 
-use super::epochs::Epochs;
 use super::producers::Producers;
 use super::segment::Segment;
+use crate::format::epochs::Epochs;
 use crate::format::transaction_index::AbortedTransactions;
 use crate::types::has_producer;
 

@@ -66,8 +66,12 @@ pub struct LogView<'a> {
     pub online: bool,
     /// Whether the last cleaning pass failed.
     pub is_uncleanable: bool,
-    /// Whether the log has lost synced data. It stays online if only background work has noticed.
+    /// Whether the log has lost synced data. It stays online unless a recovery has noticed.
     pub is_corrupt: bool,
+    /// A read has failed at a corrupt batch that the log still has.
+    pub has_failed_read: bool,
+    /// A segment was corrupt before the restart, and is being verified again.
+    pub is_suspect: bool,
     /// The log lacks offsets that nothing has deleted, and fails the reads below them. The replica
     /// needs a repair, or [`LogStore::accept_holes`](crate::LogStore::accept_holes).
     pub has_hole: bool,

@@ -74,6 +74,12 @@ impl LogStore {
         timers.extend(outdated.into_iter().map(|(_, timer)| (now, timer)));
     }
 
+    /// Sets the memory that the key maps of all passes share, for the passes that start from now on.
+    pub fn limit_key_maps(&mut self, bytes: u64) {
+        let cleaner = &mut self.io.config.cleaner;
+        cleaner.map_bytes = bytes / cleaner.threads.max(1) as u64;
+    }
+
     /// Responds to [`LogEvent::Cleanable`]. Every replica of the partition has the records below `replicated`, so the pass may remove
     /// expired tombstones and markers among them.
     pub fn clean(&mut self, cx: &mut Cx<'_>, id: LogId, replicated: Offset) {

@@ -49,14 +49,14 @@ impl LogStore {
         let Some(plan) = io.plan(id).filter(|plan| !plan.is_optional(step)) else {
             return false;
         };
-        let (dir, purpose) = (plan.dir, plan.purpose);
-        if shortage == DiskError::Full && io.volumes[dir].has_separate_journal() {
-            if let Purpose::Directory(DirectoryPlan::JournalFileReady(_)) = purpose {
-                return dirs[dir].defer_journal_step(cx, io, id, step);
-            }
-            if purpose == Purpose::Directory(DirectoryPlan::DirectoryReady) {
-                dirs[dir].journal_shortage.on_start_delayed(cx, io, dir);
-            }
+        let dir = plan.dir;
+        let is_journal_full = shortage == DiskError::Full
+            && io.volumes[dir].has_separate_journal()
+            && plan.changes_journal(step);
+        mutate!(cx.mutants, Mutant::BlameLogDirectoryForJournal if !dirs[dir].is_ready()
+            => let is_journal_full = false);
+        if is_journal_full {
+            return dirs[dir].defer_journal_step(cx, io, id, step);
         }
         dirs[dir]
             .reserve
@@ -173,6 +173,7 @@ impl LogStore {
             LogPlan::Replaced(read) => io.notify(LogEvent::FileReplaced(read, Ok(()))),
             LogPlan::Closed
             | LogPlan::LengthsMarked
+            | LogPlan::CorruptionRecorded
             | LogPlan::MarkerCreated
             | LogPlan::MarkerRemoved
             | LogPlan::Cleaned
@@ -230,6 +231,7 @@ impl LogStore {
             }
             (LogPlan::IndexFlushed(_), DiskError::Full) => log.on_index_flush_ended(cx, io, false),
             (LogPlan::Cleaned | LogPlan::Swapped, DiskError::Full) => {}
+            (LogPlan::CorruptionRecorded, DiskError::Full) => {}
             (LogPlan::MarkerCreated | LogPlan::MarkerRemoved, DiskError::Full) => {}
             (LogPlan::GapsRecorded(_), DiskError::Full) => log.on_gaps_recorded(cx, io, None),
             (LogPlan::RolledBack, DiskError::Full) => log.close_uncleanly(),

@@ -274,6 +274,13 @@ impl LogStore {
         self.directory_online(dir) && self.dirs[dir].reserve.is_full()
     }
 
+    /// The folders in `trialog.journal.dir`, if that volume is full.
+    pub fn full_journal_folders(&self, now: Instant) -> impl Iterator<Item = &str> {
+        let dirs = self.dirs.iter().zip(&self.io.volumes);
+        dirs.filter(move |(dir, _)| dir.is_journal_volume_full(&self.io, now))
+            .map(|(_, volume)| volume.journal_path())
+    }
+
     /// The space of a directory that is in service, once the driver has reported it.
     #[must_use]
     pub fn usage(&self, dir: usize) -> Option<DiskUsage> {

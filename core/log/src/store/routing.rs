@@ -236,6 +236,7 @@ impl LogStore {
             Timer::Producers => super::producer_check::resume(cx, io, logs, LogId(0)),
             Timer::IdleLogs(from) => super::idle_check::resume(cx, io, logs, from),
             Timer::Scrub => self.scrubber.on_timer(cx, io, logs),
+            Timer::Corruption(id) => _ = self.with_log(cx, id, Log::on_corruption_timer),
             Timer::Cleaner => self.cleaner.on_timer(cx, io),
             Timer::Throttle(id) => self.advance_cleaning(cx, id, CleaningInput::Timer),
             Timer::Checkpoint => {

@@ -7,8 +7,9 @@ use trialog_wire::ids::{LogId, Offset};
 
 use super::remote_cache::{RemoteCache, RemoteRequest};
 use super::state::LogStore;
+use crate::format::epochs::Epochs;
 use crate::format::transaction_index::AbortedTransactions;
-use crate::partition::{ClosedSegment, Epochs, Log, RestorePoint};
+use crate::partition::{ClosedSegment, Log, RestorePoint};
 use crate::types::{FoundTimestamp, LogEvent, LookupOutcome, ReadError, ReadId, TimestampQuery};
 
 impl LogStore {

@@ -882,3 +882,24 @@ fn a_truncation_below_the_last_pass_removes_its_record() {
     log.world.settle();
     assert!(!is_recorded(&log));
 }
+
+#[test]
+fn a_segment_that_loses_nothing_is_only_read() {
+    fn scenario(mutants: Mutants) {
+        let mut log = Fixture::new(0, mutants);
+        for key in 0..60 {
+            log.put(None, &[(format!("key {key}"), false)]);
+        }
+        log.commit();
+        log.world.write_back();
+        assert!(log.segments().len() > 2);
+        // This is enough for the small files of a pass, but not for a segment.
+        log.world.disk.free_bytes = Some(1000);
+        log.clean();
+        assert_eq!(log.failure(), None);
+        assert!(log.world.marked(Mark::UnchangedSegmentKept));
+        assert_eq!(log.check().len(), 60);
+    }
+    scenario(Mutants::NONE);
+    assert!(fails_with(Mutant::RewriteUnchangedSegment, scenario));
+}

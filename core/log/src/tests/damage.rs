@@ -1,4 +1,4 @@
-//! Corruption that the store finds while it serves: indexes are rebuilt, and logs go offline.
+//! Corruption that the store finds while it serves: indexes are rebuilt, and reads fail.
 
 use trialog_base::mutant::Mutants;
 use trialog_base::work::TimestampTarget;
@@ -125,7 +125,7 @@ fn an_index_that_leads_astray_is_rebuilt() {
 }
 
 #[test]
-fn corruption_in_an_old_segment_is_not_served_and_takes_the_log_offline() {
+fn corruption_in_an_old_segment_is_not_served() {
     let mut world = world_with(3, RECORDS);
     world.stop();
     world
@@ -148,15 +148,8 @@ fn corruption_in_an_old_segment_is_not_served_and_takes_the_log_offline() {
         assert!(message.contains(part), "{message}");
     }
     assert!(world.marked(Mark::RotDetected));
-    assert!(
-        world.reported.iter().any(
-            |event| matches!(event, LogEvent::Offline(of, why) if *of == id && why == message)
-        )
-    );
-    assert!(matches!(world.read(id, 99), Err(ReadError::Offline(_))));
-    // Nothing says that such a directory was stopped cleanly, and the next start serves what can be served.
+    assert!(world.read(id, 99).is_ok());
     world.stop();
-    assert!(!world.disk.tree().contains_key(".kafka_cleanshutdown"));
     world.start();
     let id = world.find("t");
     assert!(world.read(id, 99).is_ok());
@@ -164,7 +157,7 @@ fn corruption_in_an_old_segment_is_not_served_and_takes_the_log_offline() {
 }
 
 #[test]
-fn a_segment_that_lost_its_end_or_its_file_takes_the_log_offline() {
+fn a_segment_that_lost_its_end_or_its_file_fails_its_reads() {
     for gone in [false, true] {
         let mut world = world_with(3, RECORDS);
         world.stop();
@@ -183,12 +176,12 @@ fn a_segment_that_lost_its_end_or_its_file_takes_the_log_offline() {
             matches!(&error, ReadError::Damaged(m) if m.contains(file)),
             "{error:?}"
         );
-        assert!(world.store.view(id).expect("there").offline.is_some());
+        assert!(world.store.view(id).expect("there").has_failed_read);
     }
 }
 
 #[test]
-fn a_read_that_fails_takes_its_log_offline_and_no_other() {
+fn a_read_that_fails_is_reported_for_its_log_and_no_other() {
     let mut world = world_with(3, RECORDS);
     let other = world.create("o", small_log());
     world.put(other, &super::batch(&values(0, 2), 5, None));
@@ -203,7 +196,8 @@ fn a_read_that_fails_takes_its_log_offline_and_no_other() {
         matches!(&error, ReadError::Damaged(m) if m.contains("reported an error")),
         "{error:?}"
     );
-    assert!(world.store.view(id).expect("there").offline.is_some());
+    assert!(world.store.view(id).expect("there").has_failed_read);
+    assert!(!world.store.view(other).expect("there").is_corrupt);
     assert!(world.store.directory_online(0));
     assert!(world.read(other, 0).is_ok());
 }

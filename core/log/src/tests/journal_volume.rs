@@ -226,3 +226,22 @@ fn the_journal_takes_half_of_a_small_volume() {
     world.store.note_usage(1, usage);
     assert_eq!(world.store.io.space(0).journal_bytes, 32 << 20);
 }
+
+#[test]
+fn a_start_names_the_full_volume_and_waits() {
+    let check = |mutants| {
+        let mut world = running(FIRST, mutants);
+        world.stop();
+        world.events.clear();
+        world.disk.free_bytes = Some(0);
+        start(&mut world, FIRST);
+        let events = format!("{:?}", world.events);
+        assert!(events.contains("The volume of /volume1/"), "{events}");
+        assert!(!world.store.is_full(0), "{events}");
+        world.disk.free_bytes = None;
+        world.sleep(1000);
+        assert_eq!(world.values(world.find("t")), values(0, 10));
+    };
+    check(Mutants::NONE);
+    assert!(fails_with(Mutant::BlameLogDirectoryForJournal, check));
+}

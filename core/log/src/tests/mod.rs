@@ -4,6 +4,7 @@ mod base_offsets;
 mod checkpoints;
 mod cold;
 mod compaction;
+mod corrupt_batches;
 mod damage;
 mod decoders;
 mod deletion;

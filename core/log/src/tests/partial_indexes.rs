@@ -291,7 +291,7 @@ fn corrupt_omitted_entries(mutants: Mutants) {
 }
 
 #[test]
-fn a_corrupt_batch_behind_an_omitted_entry_takes_the_log_offline() {
+fn a_corrupt_batch_behind_an_omitted_entry_fails_its_read() {
     let (mut world, id) = filled(40, Mutants::NONE);
     world.disk.corrupt("t-0/00000000000000000000.log", |file| {
         let tenth = file.len() / 4;

@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_wire::batch::BatchHeader;
 use trialog_wire::ids::{LeaderEpoch, Offset};
 
@@ -9,9 +11,10 @@ use super::gaps::GapEvidence;
 use super::kinds::{Proof, Verdict};
 use crate::format::journal_summary::JournaledLog;
 use crate::format::truncation::{Target, TruncationFile};
+use crate::instrumentation::Mutant;
 
 /// How the last process that used a log has ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Shutdown {
     Clean,
     /// Trialog crashed. Its journal shows how far the log was synced, and it has left no
@@ -21,23 +24,21 @@ pub enum Shutdown {
     /// compacted or truncated the log above that.
     KafkaCrash,
     /// The partition is outside its log directory.
+    #[default]
     Unknown,
 }
 
 /// Call [`Evidence::add_truncation_file`], [`Evidence::add_last_snapshot`] and
 /// [`Evidence::add_journal`] in that order, before any finding is classified.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Evidence {
-    pub shutdown: Shutdown,
-    /// Records below are intact on disk, with their indexes.
-    pub recovery_point: Offset,
-    /// Records below are known to have been synced.
-    pub synced: Offset,
-    /// Records below are known to have been synced or in the journal.
-    pub durable: Offset,
+    shutdown: Shutdown,
+    recovery_point: Offset,
+    synced: Offset,
+    durable: Offset,
     /// The synced offset in the truncation file.
-    pub synced_at_truncation: Offset,
-    pub truncation: Option<Truncation>,
+    synced_at_truncation: Offset,
+    truncation: Option<Truncation>,
 }
 
 /// A truncation that recovery carries out.
@@ -87,9 +88,7 @@ impl Evidence {
             shutdown,
             recovery_point,
             synced: recovery_point,
-            durable: Offset(0),
-            synced_at_truncation: Offset(0),
-            truncation: None,
+            ..Evidence::default()
         }
     }
 
@@ -154,6 +153,29 @@ impl Evidence {
         }
     }
 
+    /// Recovery has copied the journal's batches below `end`. A later recovery may copy them again,
+    /// so no others may take their place.
+    pub fn add_replayed(&mut self, mutants: &mut Mutants, end: Offset) {
+        self.durable = self.durable.max(end);
+        mutate!(mutants, Mutant::TrustReplayedPageCache => self.synced = end);
+    }
+
+    /// Recovery removes the batches from `end` on. A truncation inside a batch removes all of it.
+    pub fn add_removed_tail(&mut self, end: Offset) {
+        self.synced = self.synced.min(end);
+    }
+
+    /// The scan has ended at `end`. If Apache Kafka has truncated the log further than the
+    /// truncation file says, that file must be rewritten.
+    pub fn add_log_end(&mut self, end: Offset) {
+        if self.synced_at_truncation > end {
+            self.truncation.get_or_insert(Truncation {
+                target: Target::To(end),
+                is_recorded: true,
+            });
+        }
+    }
+
     fn limit_to_truncation(&mut self) {
         let Some(target) = self.target() else { return };
         self.recovery_point = self.recovery_point.min(target.offset());
@@ -161,6 +183,34 @@ impl Evidence {
             Target::To(offset) => self.synced.min(offset),
             Target::All(offset) => offset,
         };
+    }
+
+    pub fn shutdown(&self) -> Shutdown {
+        self.shutdown
+    }
+
+    /// Records below are intact on disk, with their indexes.
+    pub fn recovery_point(&self) -> Offset {
+        self.recovery_point
+    }
+
+    /// Records below are known to have been synced.
+    pub fn synced(&self) -> Offset {
+        self.synced
+    }
+
+    /// Records below are known to have been synced or in the journal.
+    pub fn durable(&self) -> Offset {
+        self.durable
+    }
+
+    /// The journal's batches below are not replayed: compaction may have replaced their segments.
+    pub fn replay_start(&self) -> Offset {
+        self.synced.max(self.synced_at_truncation)
+    }
+
+    pub fn truncation(&self) -> Option<Truncation> {
+        self.truncation
     }
 
     pub fn is_clean(&self) -> bool {
@@ -220,7 +270,12 @@ impl Evidence {
     /// Above the synced offset, a gap shows that writes reached the disk out of order. And a batch
     /// must end at that offset, so one that a gap has moved across it has a corrupt base offset,
     /// which no CRC covers. Only `trialog-gaps` permits either.
-    pub fn rejects_gap(&self, expected: Offset, found: &BatchHeader, gaps: &GapEvidence) -> bool {
+    pub(super) fn rejects_gap(
+        &self,
+        expected: Offset,
+        found: &BatchHeader,
+        gaps: &GapEvidence,
+    ) -> bool {
         let spans_synced = matches!(self.shutdown, Shutdown::Clean | Shutdown::Crash)
             && expected < self.synced
             && found.next_offset() > self.synced;
@@ -229,7 +284,7 @@ impl Evidence {
     }
 
     /// Whether the data after `gap` is invalid, because the gap is above the synced offset.
-    pub fn is_unsynced_gap(&self, gap: &Range<Offset>) -> bool {
+    pub(super) fn is_unsynced_gap(&self, gap: &Range<Offset>) -> bool {
         !gap.is_empty() && gap.start >= self.synced && self.shutdown == Shutdown::Crash
     }
 
@@ -247,7 +302,11 @@ impl Evidence {
     /// Whether the epoch of a batch, which no CRC covers, contradicts the `listed` entries of
     /// `leader-epoch-checkpoint`. That file is exact before the recovery point passes the batch.
     /// Apache Kafka removes an entry only in the background.
-    pub fn rejects_epoch(&self, header: &BatchHeader, listed: &[(LeaderEpoch, Offset)]) -> bool {
+    pub(super) fn rejects_epoch(
+        &self,
+        header: &BatchHeader,
+        listed: &[(LeaderEpoch, Offset)],
+    ) -> bool {
         let epoch = header.leader_epoch;
         let is_checkpointed = self.is_clean() || header.next_offset() <= self.recovery_point;
         listed.last().is_some_and(|&(latest, start)| {

@@ -1,7 +1,8 @@
 //! Decides whether a finding in a log is a torn write, corruption, or the work of compaction.
 //!
 //! A start, a read, `trialog dump --verify` and `trialog recover` all use these rules. They only
-//! supply the contents of the files, and act on the [`Verdict`]. This module never touches a disk.
+//! supply the contents of the files, pass the batches to a [`Walker`], and act on the [`Verdict`].
+//! This module never touches a disk.
 //!
 //! For example, a node crashes, and its journal shows that a log was synced up to offset 80:
 //!
@@ -13,10 +14,10 @@
 
 mod evidence;
 mod gaps;
-mod jump;
 mod kinds;
+mod walker;
 
 pub use evidence::{Evidence, JournalEvidence, Shutdown, Truncation};
 pub use gaps::GapEvidence;
-pub use jump::Jump;
 pub use kinds::{Proof, Verdict};
+pub use walker::{EpochDefect, Jump, Placement, Walker};

@@ -1,7 +1,7 @@
 //! The report with which `trialog status` finds the disks that limit their broker.
 //!
 //! The value has one line for each log directory: a percentage, its path and that of its journal,
-//! separated by tabs.
+//! separated by tabs. A full journal volume adds a line with `full-journal`, a tab and the path.
 
 use trialog_base::time::Instant;
 use trialog_log::LogStore;
@@ -10,6 +10,7 @@ use trialog_wire::{DescribeConfigsRequest, DescribeConfigsResponse};
 use super::report;
 
 const KEY: &str = "trialog.disk.report";
+const FULL_JOURNAL: &str = "full-journal\t";
 
 /// One log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,6 +21,8 @@ pub struct DiskReport {
     pub journal_path: String,
     /// See [`trialog_log::DiskWaits::saturated_percent`].
     pub saturated_percent: u64,
+    /// The journal has its own volume, which is full.
+    pub is_journal_full: bool,
 }
 
 /// The request for the report of `broker`.
@@ -31,6 +34,8 @@ pub fn request(broker: i32) -> DescribeConfigsRequest {
 /// Empty if the broker has no such report, or the client no right to read it.
 #[must_use]
 pub fn read(response: &DescribeConfigsResponse) -> Vec<DiskReport> {
+    let full = report::lines(response).filter_map(|line| line.strip_prefix(FULL_JOURNAL));
+    let full = Vec::from_iter(full);
     let decode = |line: &str| {
         let (percent, paths) = line.split_once('\t')?;
         let (path, journal_path) = paths.split_once('\t')?;
@@ -38,6 +43,7 @@ pub fn read(response: &DescribeConfigsResponse) -> Vec<DiskReport> {
             path: path.to_owned(),
             journal_path: journal_path.to_owned(),
             saturated_percent: percent.parse().ok()?,
+            is_journal_full: full.contains(&journal_path),
         })
     };
     report::lines(response).filter_map(decode).collect()
@@ -54,6 +60,9 @@ pub(crate) fn handle(
         let lines = store.disk_waits().map(|([path, journal], waits)| {
             format!("{}\t{path}\t{journal}\n", waits.saturated_percent(now))
         });
-        lines.collect()
+        let full = store.full_journal_folders(now);
+        lines
+            .chain(full.map(|path| format!("{FULL_JOURNAL}{path}\n")))
+            .collect()
     })
 }

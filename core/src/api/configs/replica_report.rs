@@ -17,6 +17,8 @@ const EXAMPLES_MAX: usize = 5;
 pub enum Concern {
     /// It has a corrupt batch or a hole, and is not being repaired yet.
     Damaged,
+    /// It had a corrupt batch before the restart, and that segment is being verified again.
+    Suspect,
     /// It is elected, and takes no writes before it has compared its log.
     ReadOnly,
     /// It has set aside records that its leader lacked.
@@ -35,8 +37,9 @@ pub struct ConcernReport {
 }
 
 impl Concern {
-    const NAMES: [(Concern, &str); 3] = [
+    const NAMES: [(Concern, &str); 4] = [
         (Concern::Damaged, "damaged"),
+        (Concern::Suspect, "suspect"),
         (Concern::ReadOnly, "read-only"),
         (Concern::TailSetAside, "tail-set-aside"),
     ];
@@ -44,6 +47,7 @@ impl Concern {
     fn applies(self, partition: &Partition, log: &LogView) -> bool {
         match self {
             Concern::Damaged => log.online && (log.is_corrupt || log.has_hole),
+            Concern::Suspect => log.online && log.is_suspect && !log.is_corrupt,
             Concern::ReadOnly => partition.is_read_only(),
             Concern::TailSetAside => log.has_tail_file,
         }

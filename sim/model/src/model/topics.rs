@@ -40,7 +40,8 @@ pub struct TopicRules {
     pub min_compaction_lag_ms: i64,
     /// Its partitions have several replicas, so their leaders may change at any time.
     pub replicated: bool,
-    /// `flush.ms` or `flush.messages` is set: a power loss may lose committed records.
+    /// `flush.ms` or `flush.messages` is set, and the latter is not 1: a power loss may lose committed
+    /// records. Kafka's `UnifiedLog.append` syncs at `flush.messages`, whatever `flush.ms` is.
     pub loose_flush: bool,
     /// `unclean.leader.election.enable`.
     pub unclean: bool,
@@ -90,8 +91,8 @@ impl TopicRules {
                 .and_then(|bytes| bytes.parse().ok()),
             replicated: false,
             tiered: value("remote.storage.enable") == Some("true"),
-            loose_flush: number("flush.ms").is_some()
-                || number("flush.messages").is_some_and(|count| count > 1),
+            loose_flush: number("flush.messages")
+                .map_or(number("flush.ms").is_some(), |count| count > 1),
             unclean: value("unclean.leader.election.enable")
                 .is_some_and(|flag| flag.eq_ignore_ascii_case("true")),
         }
@@ -206,7 +207,9 @@ impl Topics {
     /// An admin sets a property of a topic that no client reads. Compaction, relaxed flushing and
     /// unclean elections have effects that outlast their properties.
     pub fn may_set(&mut self, topic: &str, property: &str, value: &str) {
-        let rules = TopicRules::from_lookup(|name| (name == property).then_some(value));
+        let mut rules = TopicRules::from_lookup(|name| (name == property).then_some(value));
+        // Before or after this change, the topic may inherit a `flush.ms` that nothing overrules.
+        rules.loose_flush |= property == "flush.messages" && self.defaults.contains_key("flush.ms");
         self.weakened
             .entry(topic.to_owned())
             .or_default()

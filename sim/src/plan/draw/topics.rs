@@ -114,6 +114,14 @@ fn configure(cx: &Context<'_>, topic: &mut NewTopic) {
             true => set(100, "flush.ms", &["100", "2000"]),
             false => set(100, "flush.messages", &["5", "1000"]),
         }
+        // The stricter setting wins.
+        if topic.configs.contains_key("flush.ms")
+            && !is_set_in(&cx.fixed, "flush.messages")
+            && cx.draws("flush of each message", 0).one_in(3)
+        {
+            let configs = &mut topic.configs;
+            configs.insert("flush.messages".to_owned(), "1".to_owned());
+        }
     }
 }
 

@@ -4,6 +4,7 @@
 //! and merges small ones. Jobs read and rewrite the records; the pass decides everything that needs only batch headers.
 
 mod dirty;
+mod group;
 mod input;
 mod mapper;
 mod output;

@@ -13,7 +13,6 @@ use trialog_wire::ids::{FileId, Offset};
 use crate::config::BATCH_MAX;
 use crate::disk::{Io, LogPlan, Stage, Step};
 use crate::format::checksum_marker::ChecksumMarker;
-use crate::format::index::{TIME_ENTRY, relative};
 use crate::format::names::{
     CLEANED, LOG, OFFSET_INDEX, SWAP, TIME_INDEX, TRANSACTION_INDEX, staged_name,
 };
@@ -64,30 +63,17 @@ pub(super) fn temporary_name(base: Offset, suffix: &str) -> Name {
 }
 
 impl Output {
-    /// Groups the segment `base` with the following ones that start below `end` and fit into one segment, and creates the new file.
+    /// Creates the file that replaces the segments with these offsets.
     pub(super) fn create(
         cx: &mut Cx<'_>,
         io: &mut Io,
         data: &Contents,
-        base: Offset,
-        end: Offset,
+        offsets: Range<Offset>,
     ) -> Output {
-        let config = &data.config;
-        let indexable = u64::from(config.segment_index_bytes) / TIME_ENTRY as u64
-            * (u64::from(config.index_interval_bytes) + 1);
-        let bytes_max = indexable.min(config.segment_bytes.into());
-        let first = data.segment_at(base).unwrap_or(0);
-        let (mut last, mut bytes) = (&data.segments[first], 0);
-        for segment in data.segments[first..].iter().take_while(|s| s.base < end) {
-            bytes += u64::from(segment.size);
-            let last_offset = data.end_of(segment.base).previous();
-            if segment.base > base && (bytes > bytes_max || relative(base, last_offset).is_none()) {
-                break;
-            }
-            last = segment;
-        }
+        let base = offsets.start;
+        let last = &data.segments[data.segment_at(offsets.end.previous()).unwrap_or(0)];
         let mut output = Output {
-            offsets: base..data.end_of(last.base),
+            offsets,
             segment: Segment {
                 has_no_records: true,
                 modified: last.modified,

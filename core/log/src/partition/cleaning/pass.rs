@@ -1,6 +1,10 @@
 //! Sequences one pass. Within a segment it reads the next block, runs the job of the current one, and writes the previous one at the same
 //! time. A pass that fails or is cancelled ends when its disk operations have completed.
 //!
+//! Unless a group is worth merging, a *trial* first cleans its first segment without writing. At the
+//! first change the pass starts that segment again, now with an output. So a segment that loses
+//! nothing is only read.
+//!
 //! A pass is its log's one maintenance task. Retention waits for it, while a truncation, a deletion
 //! and a shutdown cancel it.
 
@@ -17,6 +21,7 @@ use trialog_base::work::{Job, JobResult};
 use trialog_wire::ids::Offset;
 
 use super::dirty::DirtySection;
+use super::group::Group;
 use super::input::Input;
 use super::mapper::Mapper;
 use super::output::Output;
@@ -25,7 +30,7 @@ use super::swap;
 use crate::disk::{DiskResult, Io, LogOp, LogPlan, Signal, files};
 use crate::format::checkpoint::CheckpointKind;
 use crate::format::compacted;
-use crate::instrumentation::Mutant;
+use crate::instrumentation::{Mark, Mutant};
 use crate::partition::contents::Contents;
 use crate::partition::durable::DurableLog;
 use crate::partition::segment_reader::Block;
@@ -42,6 +47,7 @@ pub struct Pass {
     input: Option<Input>,
     /// The job that maps or cleans a block. Each needs the result of the previous one.
     job: Option<Token>,
+    trial: Option<Trial>,
     output: Option<Output>,
     waiting: Waiting,
     /// Set when the pass is ending.
@@ -52,6 +58,15 @@ pub struct Pass {
     started: Instant,
     /// The sizes of the replaced segments, and of the new ones.
     bytes: (u64, u64),
+}
+
+#[derive(Clone, Debug)]
+struct Trial {
+    /// The offsets of the group.
+    offsets: Range<Offset>,
+    /// The state of the rules at its start.
+    rules: Rules,
+    is_changed: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,6 +148,7 @@ impl Pass {
             source,
             input: Some(Input::open(cx, io, data, source)),
             job: None,
+            trial: None,
             output: None,
             waiting: Waiting::Blocks,
             outcome: None,
@@ -170,7 +186,13 @@ impl Pass {
         }
         match self.outcome {
             Some(_) => self.on_input_while_ending(input),
-            None => self.outcome = Some(self.on_input(cx, io, data, input).err()?),
+            None => {
+                let outcome = self.on_input(cx, io, data, input).err()?;
+                if let (Outcome::Corrupt(_), Some(input)) = (&outcome, &self.input) {
+                    data.add_corruption(self.source, input.reader.end);
+                }
+                self.outcome = Some(outcome);
+            }
         }
         self.end(cx, io, data)
     }
@@ -312,6 +334,10 @@ impl Pass {
             JobResult::Cleaned(cleaned) => {
                 self.job = None;
                 let cleaned = cleaned.map_err(invalid)?;
+                if let Some(trial) = &mut self.trial {
+                    trial.is_changed |= cleaned.is_changed;
+                    return Ok(());
+                }
                 let rate = io.config.cleaner.bytes_per_second;
                 io.throttle.charge(cx.now.mono, cleaned.data.len(), rate);
                 (self.output().append(cx, data, cleaned)).map_err(Outcome::Failed)?;
@@ -340,13 +366,14 @@ impl Pass {
             return Err(Outcome::Corrupt(defect));
         }
         let is_at_end = self.input().is_exhausted();
-        let (Some(rules), Some(output)) = (&mut self.rules, &self.output) else {
+        let Some(rules) = &mut self.rules else {
             let job = self.mapper.on_block(cx, data, self.source, block);
             return Ok(job.map(|job| Job::MapKeys(Box::new(job))));
         };
+        let group_end = (self.output.as_ref()).map_or(offsets.end, |output| output.offsets.end);
         let ends_segment = is_at_end && {
             let later = data.segments.iter();
-            let mut later = later.filter(|s| (offsets.end..output.offsets.end).contains(&s.base));
+            let mut later = later.filter(|s| (offsets.end..group_end).contains(&s.base));
             later.all(|segment| segment.size == 0)
         };
         Ok((!block.batches.is_empty()).then(|| {
@@ -387,8 +414,10 @@ impl Pass {
         Ok(())
     }
 
-    fn is_mapped(&self) -> bool {
-        self.rules.is_none() && self.mapper.is_complete()
+    /// Whether the mapping or a trial needs no more blocks.
+    fn has_read_enough(&self) -> bool {
+        let is_mapped = self.rules.is_none() && self.mapper.is_complete();
+        is_mapped || self.trial.as_ref().is_some_and(|trial| trial.is_changed)
     }
 
     /// Starts the write, the job and the read that can start now.
@@ -397,14 +426,14 @@ impl Pass {
             output.flush(cx, io, data);
         }
         if self.job.is_none()
-            && !self.is_mapped()
+            && !self.has_read_enough()
             && self.output.as_ref().is_none_or(Output::can_append)
             && let Some(block) = self.input.as_mut().and_then(Input::take_block)
             && let Some(job) = self.job_for(cx, data, block)?
         {
             self.job = Some(io.ops.start_job(cx, data.id(), LogOp::Cleaning, job));
         }
-        if !self.is_mapped()
+        if !self.has_read_enough()
             && let Some(input) = &mut self.input
         {
             input.read_ahead(cx, io, data);
@@ -415,16 +444,19 @@ impl Pass {
     /// Continues with the current segment. At its end, opens the next one, or else ends the mapping or the group.
     fn resume(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) -> Step {
         self.fill_pipeline(cx, io, data)?;
-        let is_mapped = self.is_mapped();
+        let is_done = self.has_read_enough();
         if let Some(input) = &self.input {
-            if self.job.is_some() || input.is_busy() || !(is_mapped || input.is_exhausted()) {
+            if self.job.is_some() || input.is_busy() || !(is_done || input.is_exhausted()) {
                 return Ok(());
             }
             self.close_input(cx, io, data);
             self.source = data.end_of(self.source);
         }
+        if let Some(trial) = self.trial.take() {
+            return self.end_trial(cx, io, data, trial);
+        }
         match &mut self.output {
-            None if is_mapped || self.source >= self.mapper.end => self.end_mapping(cx, io, data),
+            None if is_done || self.source >= self.mapper.end => self.end_mapping(cx, io, data),
             Some(output) if self.source >= output.offsets.end => {
                 if output.is_busy() {
                     return Ok(());
@@ -446,6 +478,26 @@ impl Pass {
                 Ok(())
             }
         }
+    }
+
+    fn end_trial(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        trial: Trial,
+    ) -> Step {
+        if trial.is_changed {
+            self.rules = Some(trial.rules);
+            self.source = trial.offsets.start;
+            self.output = Some(Output::create(cx, io, data, trial.offsets));
+            return Ok(());
+        }
+        cx.out.mark(Mark::UnchangedSegmentKept);
+        let kept = data.segment(trial.offsets.start);
+        let size = kept.map_or(0, |segment| u64::from(segment.size));
+        self.bytes = (self.bytes.0 + size, self.bytes.1 + size);
+        self.start_group(cx, io, data)
     }
 
     fn end_mapping(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) -> Step {
@@ -499,7 +551,7 @@ impl Pass {
                 io,
                 data.folder(),
                 compacted::FILE,
-                compacted::encode(end),
+                data.pass_results().encode(),
             );
             data.run(cx, io, stages, LogPlan::Cleaned);
             self.waiting = Waiting::Record;
@@ -515,10 +567,25 @@ impl Pass {
             let cleaned = data.checkpointed.or_zero(CheckpointKind::CleanerOffsets);
             data.permit_gaps(cx, io, end.max(cleaned));
             self.waiting = Waiting::Gaps;
-        } else {
-            self.output = Some(Output::create(cx, io, data, self.source, end));
-            self.waiting = Waiting::Blocks;
+            return Ok(());
         }
+        let Group {
+            offsets,
+            is_worth_merging,
+        } = Group::starting_at(data, self.source, end);
+        let needs_trial = !is_worth_merging;
+        mutate!(cx.mutants, Mutant::RewriteUnchangedSegment => let needs_trial = false);
+        if let Some(rules) = self.rules.as_ref().filter(|_| needs_trial) {
+            self.trial = Some(Trial {
+                offsets,
+                rules: rules.clone(),
+                is_changed: false,
+            });
+            self.input = Some(Input::open(cx, io, data, self.source));
+        } else {
+            self.output = Some(Output::create(cx, io, data, offsets));
+        }
+        self.waiting = Waiting::Blocks;
         Ok(())
     }
 }

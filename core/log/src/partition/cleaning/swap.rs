@@ -113,6 +113,7 @@ fn replace_in_memory(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, output: 
     while data.tail.covers(offsets.end.previous()) {
         data.evict_oldest(io);
     }
+    data.corruption.remove(offsets.clone());
     let segment = output.into_segment();
     let index_of = |offset| data.segments.partition_point(|old| old.base < offset);
     let (group, dir) = (

@@ -29,6 +29,7 @@ impl Log {
             && self.cleanup != Cleanup::Unconfigured
             && self.truncations.is_empty()
             && !self.data.has_hole()
+            && !self.is_recording_corruption(io)
             && self.cleaning_retry.is_none_or(|at| at <= cx.now.mono)
             && !io.has_failed(self.dir())
             && !io.stopping;
@@ -103,7 +104,7 @@ impl Log {
         });
         let path = self.data.identity.path(io);
         if matches!(outcome, Outcome::Corrupt(_)) {
-            self.on_latent_corruption(io);
+            self.on_corrupt_batch(cx, io);
         }
         match outcome {
             Outcome::Cleaned(end) => {

@@ -1,19 +1,22 @@
-//! Damage that a log survives online: its holes, and the corrupt batches that only background work
-//! has read. The store's caller decides whether another replica can replace this one.
+//! Damage that a log survives online: its holes, and its corrupt batches. The store's caller decides
+//! whether another replica can replace this one.
 
 use std::ops::Range;
 
 use trialog_base::event::Level;
 use trialog_base::io::{Cx, Name};
+use trialog_base::mutate;
 use trialog_wire::ids::Offset;
 
 use super::state::{Cleanup, Log};
-use crate::disk::{FileUse, Io, LogPlan, Purpose};
+use crate::disk::{FileUse, Io, LogPlan, Purpose, Timer, files};
+use crate::format::compacted;
 use crate::format::journal_check::REMEDY;
-use crate::instrumentation::Mark;
+use crate::instrumentation::{Mark, Mutant};
 use crate::partition::read::Goal;
-use crate::partition::segment::Scrub;
 use crate::types::{BLOCK_BYTES_MIN, LogEvent};
+
+const CORRUPTION_RETRY_MS: u64 = 200;
 
 /// The result of [`Log::scrub`].
 pub enum Scrubbing {
@@ -38,7 +41,7 @@ impl Log {
         let (data, mut inner_end) = (&mut self.data, None);
         for hole in data.holes.accept(end) {
             cx.out.mark(Mark::HoleAccepted);
-            if let Some(marker) = hole.marker {
+            if let Some(marker) = hole.marker() {
                 io.ops.detach(cx, data.folder().unlink(marker.name()).op);
             }
             let (level, result) = if hole.offsets.end > data.log_start() {
@@ -71,10 +74,60 @@ impl Log {
         }
     }
 
-    /// Background work has found a corrupt batch. The log keeps serving its other records.
-    pub(super) fn on_latent_corruption(&mut self, io: &mut Io) {
-        self.is_corrupt = true;
+    /// A read or background work has met a corrupt batch. The log keeps serving its other records.
+    ///
+    /// The caller is notified each time, because another replica may have become able to lead.
+    pub(super) fn on_corrupt_batch(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        mutate!(cx.mutants, Mutant::ReportDeletedCorruption => self.is_corrupt = true);
         io.notify(LogEvent::StorageChanged(self.data.id()));
+        self.attend_to_corruption(cx, io);
+    }
+
+    pub fn on_corruption_timer(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        self.data.corruption.is_timer_set = false;
+        self.attend_to_corruption(cx, io);
+    }
+
+    /// Records the findings for the next start, and verifies those of the previous one. What cannot
+    /// start now is tried again later.
+    pub(super) fn attend_to_corruption(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        let suspected = (self.data.corruption).first_suspected(self.data.offsets.start);
+        if !(suspected.is_some() || self.data.corruption.is_record_outdated)
+            || !self.is_workable(io)
+        {
+            return;
+        }
+        if !std::mem::replace(&mut self.data.corruption.is_timer_set, true) {
+            let timer = Timer::Corruption(self.data.id());
+            io.schedule.after(cx, CORRUPTION_RETRY_MS, timer);
+        }
+        self.record_corruption(cx, io);
+        if let Some(index) = suspected.and_then(|offset| self.data.segment_at(offset)) {
+            let segment = &mut self.data.segments[index];
+            if segment.scrub.is_none() {
+                segment.select_for_scrub();
+            }
+            self.scrub(cx, io);
+        }
+    }
+
+    fn record_corruption(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        // A cleaning pass writes the same file.
+        let is_free = !self.is_cleaning()
+            && !self.is_recording_corruption(io)
+            && !self.is_held()
+            && self.truncations.is_empty();
+        if is_free && std::mem::take(&mut self.data.corruption.is_record_outdated) {
+            mutate!(cx.mutants, Mutant::ForgetCorruptionAtRestart => return);
+            let (folder, content) = (self.data.folder(), self.data.pass_results().encode());
+            let stages = files::replace(cx, io, folder, compacted::FILE, content);
+            self.data.run(cx, io, stages, LogPlan::CorruptionRecorded);
+        }
+    }
+
+    pub(super) fn is_recording_corruption(&self, io: &Io) -> bool {
+        io.plans_of(self.data.id())
+            .any(|plan| matches!(plan.purpose, Purpose::Log(_, LogPlan::CorruptionRecorded)))
     }
 
     /// Selects the segments to scrub, by their base offsets.
@@ -84,11 +137,7 @@ impl Log {
         }
         for segment in &mut self.data.segments {
             if segment.size > 0 && is_due(segment.base) {
-                segment.scrub = Some(Scrub {
-                    position: 0,
-                    next_offset: segment.base,
-                    size: segment.size,
-                });
+                segment.select_for_scrub();
             }
         }
     }
@@ -96,7 +145,7 @@ impl Log {
     /// Verifies the next block of the selected segments.
     pub fn scrub(&mut self, cx: &mut Cx<'_>, io: &mut Io) -> Scrubbing {
         // Without its configuration, the log cannot know whether it is compacted.
-        if !self.is_workable(io) || self.cleanup == Cleanup::Unconfigured || self.is_corrupt {
+        if !self.is_workable(io) || self.cleanup == Cleanup::Unconfigured {
             return Scrubbing::Done;
         }
         let mut segments = self.data.created_segments().iter();

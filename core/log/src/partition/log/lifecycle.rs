@@ -301,11 +301,12 @@ impl Log {
     /// Takes a log offline that is about to lead with a gap, unless compaction may have made that.
     /// Another replica then leads and repairs this one. The last replica stays offline.
     pub(super) fn reject_unexplained_gap(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
-        let is_serving = self.is_serving();
-        self.data
-            .unexplained_gap
-            .take_if(|_| is_serving && self.data.config.compact);
-        if let Some(gap) = self.data.unexplained_gap.as_ref().filter(|_| is_serving) {
+        if !self.is_serving() {
+            return;
+        }
+        if self.data.config.compact {
+            self.data.holes.explain_crash();
+        } else if let Some(gap) = self.data.holes.of_crash() {
             let message = describe_gap(io, &self.data, gap);
             cx.out.mark(Mark::RotDetected);
             self.on_corruption(cx, io, message);
@@ -365,11 +366,11 @@ impl Log {
             return Closing::Busy;
         }
         // After a clean shutdown, nothing would look for the gap again.
-        if self.data.unexplained_gap.is_some() && !self.data.config.compact {
+        if self.data.holes.of_crash().is_some() && !self.data.config.compact {
             self.state = State::Closed;
             return Closing::Impossible;
         }
-        self.data.unexplained_gap = None;
+        self.data.holes.explain_crash();
         self.state = State::Closed;
         self.begin_change(Change::Close);
         rolling::close(cx, io, &mut self.data);

@@ -98,6 +98,7 @@ impl Log {
             self.finish_truncation(cx, io);
         }
         self.snapshot_after_recovery(cx, io);
+        self.attend_to_corruption(cx, io);
         self.schedule_start_checkpoint(io);
     }
 
@@ -427,7 +428,8 @@ impl Log {
             high_watermark = offsets.high_watermark,
             synced = offsets.synced
         );
-        offsets.start = offsets.start.max(to);
+        let deleted = offsets.start..offsets.start.max(to);
+        offsets.start = deleted.end;
         if let Some(tier) = &mut self.data.tier {
             tier.start = tier.start.max(to);
         }
@@ -438,6 +440,9 @@ impl Log {
                 CheckpointKind::StartOffsets,
                 id,
             )),
+        }
+        if self.data.corruption.is_found_in(deleted) {
+            self.probe_start(cx, io);
         }
         Ok(())
     }

@@ -2,8 +2,7 @@
 
 use std::ops::Range;
 
-use trialog_base::event::Level;
-use trialog_base::io::Cx;
+use trialog_base::io::{Component, Cx};
 use trialog_base::mutate;
 use trialog_wire::ids::{FileId, Offset};
 
@@ -133,6 +132,31 @@ impl Log {
         }
     }
 
+    /// Reads the first batch for no reader, if its segment is corrupt below the log start. The damage
+    /// may reach beyond that, and then still counts.
+    pub(super) fn probe_start(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        let (from, end) = (self.data.offsets.start, self.data.offsets.end);
+        if let Some(index) = self.data.segment_at(from)
+            && let segment = self.data.segments[index].base
+            && self.data.corruption.is_found_in(segment..from)
+            && from < end
+            && !io.stopping
+            && !self.parks_reads()
+        {
+            let read = Read {
+                from,
+                max_bytes: 1,
+                below: end,
+                at_least_one: true,
+                skips_empty: false,
+                component: Component::Log,
+                block_bytes_max: u32::MAX,
+            };
+            let id = self.reads.add_ahead(io, &self.data, read, segment);
+            self.advance_read(cx, io, id, ReadInput::Start);
+        }
+    }
+
     pub fn lookup_timestamp(
         &mut self,
         cx: &mut Cx<'_>,
@@ -223,10 +247,13 @@ impl Log {
                 }
             }
             Progress::Corrupt(message) => self.on_corruption(cx, io, message),
-            Progress::ScrubFailed(message) => {
-                io.report(cx, Level::Error, message);
-                self.on_latent_corruption(io);
+            Progress::CorruptBatch(waiting) => {
+                self.on_corrupt_batch(cx, io);
+                self.probe_start(cx, io);
                 self.on_read_ended(cx, io);
+                for id in waiting {
+                    io.signal(Signal::IndexRebuilt(id));
+                }
             }
             Progress::AccessDenied => self.on_access_denied(cx, io),
         }
@@ -236,6 +263,7 @@ impl Log {
         self.release_durable_segments(cx, io);
         self.start_due_change(cx, io);
         self.apply_retention(cx, io);
+        self.attend_to_corruption(cx, io);
     }
 
     /// Starts the parked reads, unless they must still wait.

@@ -8,11 +8,11 @@ use trialog_base::time::Instant;
 use trialog_wire::ids::{LeaderEpoch, Offset, ProducerId};
 
 use crate::config::LogConfig;
+use crate::format::epochs::Epochs;
 use crate::format::journal::LogEnd;
 use crate::format::truncation::Target;
 use crate::partition::cleaning::Pass;
 use crate::partition::contents::{Contents, Identity};
-use crate::partition::epochs::Epochs;
 use crate::partition::offsets::{DurableOffsets, Offsets};
 use crate::partition::read::Reads;
 use crate::partition::recovery::Recovery;
@@ -47,7 +47,7 @@ pub struct Log {
     pub(super) cleaning_retry: Option<Instant>,
     /// The oldest segment that was sealed since files were last released.
     pub(super) newly_sealed: Option<Offset>,
-    /// The log's files have lost or changed synced data.
+    /// The log is offline because its files have lost or changed synced data.
     pub(super) is_corrupt: bool,
     /// The log is being copied to another log directory.
     pub(super) is_moving: bool,
@@ -258,6 +258,7 @@ impl Log {
             offsets,
             config,
             segments,
+            corruption,
             ..
         } = &self.data;
         LogView {
@@ -282,12 +283,14 @@ impl Log {
             segments: segments.len(),
             producers: self.data.producers.len(),
             is_uncleanable: config.compact && self.cleaning_retry.is_some(),
-            is_corrupt: self.is_corrupt,
+            is_corrupt: self.is_corrupt || corruption.is_found_from(offsets.start),
+            has_failed_read: corruption.has_failed_read(offsets.start),
+            is_suspect: corruption.first_suspected(offsets.start).is_some(),
             has_hole: self.data.has_hole(),
             has_removed_segment: self.data.holes.markers().next().is_some(),
             lacks_head: self.data.holes.head(self.data.log_start()).is_some(),
             has_tail_file: self.data.tail_file.is_some(),
-            gap: self.data.unexplained_gap.as_ref().map(|gap| gap.start),
+            gap: self.data.holes.of_crash().map(|gap| gap.start),
             online: matches!(self.state, State::Online),
             offline: if let State::Offline { message, .. } = &self.state {
                 Some(message)

@@ -65,6 +65,8 @@ pub(super) struct Cursor {
     entry_offset: Option<Offset>,
     /// The offset after the last batch that was verified since then, possibly in an earlier block.
     verified_end: Option<Offset>,
+    /// The end offset that the last batch of the block claims, if its CRC is wrong.
+    pub(super) corrupt_end: Option<Offset>,
     /// No request waits for the records yet: the read only fills the cache.
     pub(super) is_ahead: bool,
     pub(super) job: Option<Token>,
@@ -90,6 +92,7 @@ impl Cursor {
             indexed_offset: None,
             entry_offset: None,
             verified_end: None,
+            corrupt_end: None,
             is_ahead: false,
             job: None,
             parked,
@@ -492,6 +495,8 @@ impl Cursor {
         scanned: &Scanned,
     ) -> Status {
         let block = std::mem::take(&mut self.block);
+        let corrupt = scanned.batches.last().filter(|batch| !batch.crc_holds);
+        self.corrupt_end = corrupt.map(|batch| batch.header.next_offset());
         if let Err((position, defect)) = self.verify(cx, data, scanned) {
             return Status::Invalid(position, defect);
         }
@@ -557,9 +562,15 @@ impl Cursor {
         }
         let next = self.position + consumed as u64;
         let size = self.end_position(data, cx.mutants);
+        if let Some(after) = corrupt.map(|batch| next + batch.header.size() as u64)
+            && after < size
+            && let Some(status) = self.pass_corrupt_batch(cx, io, data, after)
+        {
+            return status;
+        }
         let has_shrunk = (block.len() as u64) < self.requested && consumed == 0;
         let defect = match scanned.rest {
-            _ if scanned.batches.iter().any(|batch| !batch.crc_holds) => "CRC mismatch",
+            _ if corrupt.is_some() => "CRC mismatch",
             ScanRest::Damage { .. } => "expected the start of a batch",
             ScanRest::Short { need, .. } if need > u64::from(BATCH_MAX) => "invalid batch length",
             _ if has_shrunk => "the file is shorter than it was",
@@ -570,6 +581,45 @@ impl Cursor {
             ScanRest::Nothing => return self.read_block(cx, io, data, next, 0),
         };
         Status::Invalid(next, defect)
+    }
+
+    /// Continues at `position`, after a batch with a wrong CRC, if that is deleted, or is known and
+    /// precedes the read. Its header proves nothing, so the next intact batch must confirm this.
+    fn pass_corrupt_batch(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &Contents,
+        position: u64,
+    ) -> Option<Status> {
+        let needed = match self.goal {
+            Goal::Records(read) if data.is_damaged(self.segment) => read.from,
+            Goal::Records(_) | Goal::Timestamp(_) | Goal::Scrub(_) => data.offsets.start,
+            Goal::MaxTimestamp | Goal::Rebuild(_) => return None,
+        };
+        let end = self.corrupt_end.filter(|end| *end <= needed)?;
+        if let Goal::Scrub(mut scrub) = self.goal {
+            scrub.position = position as u32;
+            scrub.next_offset = scrub.next_offset.max(end);
+            return Some(Status::Scrubbed(Some(scrub)));
+        }
+        self.indexed_offset = Some(needed);
+        mutate!(cx.mutants, Mutant::TrustHeaderOfCorruptBatch => self.indexed_offset = None);
+        self.entry_offset = None;
+        self.verified_end = None;
+        Some(self.read_block(cx, io, data, position, 0))
+    }
+
+    /// The first offset that the cursor could not verify. If a reader fails, it is not a deleted one.
+    pub(super) fn first_unreadable(&self, data: &Contents) -> Offset {
+        let needed = match &self.goal {
+            Goal::Rebuild(rebuild) => return rebuild.expected,
+            Goal::Scrub(scrub) => return scrub.next_offset,
+            Goal::Records(read) if self.position > 0 => read.from,
+            Goal::Records(_) | Goal::Timestamp(_) | Goal::MaxTimestamp => self.segment,
+        };
+        let offset = self.verified_end.or(self.entry_offset).unwrap_or(needed);
+        offset.max(self.segment).max(data.offsets.start)
     }
 
     /// `records` end their segment. Continues in the next one if the read has a [rest](Read::rest).

@@ -1,11 +1,12 @@
 //! The reads of one log that are in progress.
 //!
-//! When a read finds invalid data, the index that led there is suspected first, and rebuilt. If the batches themselves are corrupt, the
-//! log goes offline: a replica must not serve only a part of its records.
+//! When a read finds invalid data, the index that led there is suspected first, and rebuilt. If the batches themselves are corrupt, only
+//! that read fails, as in Kafka. The metadata log goes offline instead.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use trialog_base::event::Level;
 use trialog_base::io::{Component, Cx, DiskDone, DiskError};
 use trialog_base::mutate;
 use trialog_base::work::JobResult;
@@ -19,6 +20,8 @@ use crate::format::journal_check::REMEDY;
 use crate::format::names::{LOG, file_name};
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::contents::Contents;
+use crate::partition::holes::Cause;
+use crate::partition::segment::Scrub;
 use crate::types::{LogEvent, Read, ReadError, ReadId};
 
 #[derive(Clone, Debug, Default)]
@@ -51,8 +54,8 @@ pub enum Progress {
     Rebuilt(Vec<ReadId>),
     /// The log must go offline, with this message.
     Corrupt(String),
-    /// The scrubber has ended at a corrupt batch, which no reader needs yet.
-    ScrubFailed(String),
+    /// It has ended at a corrupt batch. If it was a rebuild, these reads resume without the new indexes.
+    CorruptBatch(Vec<ReadId>),
     AccessDenied,
 }
 
@@ -239,6 +242,18 @@ impl Reads {
                 Some(Goal::Rebuild(rebuild)) => Progress::Rebuilt(rebuild.install(cx, io, data)),
                 _ => Progress::Ended,
             },
+            Status::NeedsRebuild { .. } if data.is_damaged(self.0[&id].segment) => {
+                let defect = "its indexes cannot be rebuilt";
+                if !matches!(self.0[&id].goal, Goal::MaxTimestamp) {
+                    return self.report_corruption(cx, io, data, id, 0, defect);
+                }
+                // The end of a read repeats the decision of retention, which would start this one again.
+                self.fail(io, id, &ReadError::Damaged(defect.to_owned()));
+                Progress::Nothing
+            }
+            Status::Invalid(position, defect) if data.is_damaged(self.0[&id].segment) => {
+                self.report_corruption(cx, io, data, id, position, defect)
+            }
             Status::NeedsRebuild { is_wrong } => self.await_rebuild(cx, io, data, id, is_wrong),
             Status::Invalid(position, defect) => {
                 let cursor = &self.0[&id];
@@ -265,18 +280,14 @@ impl Reads {
                 }
             }
             Status::Scrubbed(next) => {
-                if let Some(segment) = data.segment_mut(self.0[&id].segment) {
-                    segment.scrub = next;
-                }
+                set_scrub(data, self.0[&id].segment, next);
                 self.remove(io, id);
                 Progress::Ended
             }
             Status::Hole(offsets) => {
-                if let Some(segment) = data.segment_mut(self.0[&id].segment) {
-                    segment.scrub = None;
-                }
+                set_scrub(data, self.0[&id].segment, None);
                 let error = ReadError::Offline(data.describe_hole(io, &offsets));
-                data.add_hole(cx, io, offsets, None);
+                data.add_hole(cx, io, offsets, Cause::Unknown);
                 io.notify(LogEvent::StorageChanged(data.id()));
                 self.fail(io, id, &error);
                 Progress::Ended
@@ -324,31 +335,53 @@ impl Reads {
         &mut self,
         cx: &mut Cx<'_>,
         io: &mut Io,
-        data: &Contents,
+        data: &mut Contents,
         id: ReadId,
         position: u64,
         defect: &str,
     ) -> Progress {
-        let base = self.0[&id].segment;
-        let first_needed = match self.0[&id].goal {
-            Goal::Records(read) => read.from.max(base),
-            Goal::Scrub(scrub) => scrub.next_offset,
-            Goal::Timestamp(_) | Goal::MaxTimestamp | Goal::Rebuild(_) => base,
-        };
-        let offset = self
-            .rebuild_of(base)
-            .map_or(first_needed, |rebuild| rebuild.expected);
+        let cursor = self.0.get_mut(&id).expect("the read is in progress");
+        let (base, offset) = (cursor.segment, cursor.first_unreadable(data));
         let (path, file) = (data.identity.path(io), file_name(base, LOG));
         let message = format!(
             "{path}/{file} is damaged at byte {position}, at or after offset {offset}: {defect}. Check the disk. {REMEDY}"
         );
+        let error = ReadError::Damaged(message.clone());
         cx.out.mark(Mark::RotDetected);
-        if matches!(self.0[&id].goal, Goal::Scrub(_)) {
-            self.remove(io, id);
-            return Progress::ScrubFailed(message);
+        let goes_offline = data.identity.is_metadata();
+        mutate!(cx.mutants, Mutant::TakeLogOfflineAtCorruptBatch
+            if !matches!(cursor.goal, Goal::Scrub(_))
+            => let goes_offline = true);
+        if goes_offline {
+            self.fail(io, id, &error);
+            return Progress::Corrupt(message);
         }
-        self.fail(io, id, &ReadError::Damaged(message.clone()));
-        Progress::Corrupt(message)
+        if let Some(offset) = data.add_corruption(base, offset) {
+            let segment_end = data.end_of(base);
+            let end = (cursor.corrupt_end).filter(|end| offset < *end && *end < segment_end);
+            let message = format!(
+                "{message}. Until then, only the reads that need this batch fail. Deleting the records below offset {} also ends that",
+                end.unwrap_or(segment_end)
+            );
+            io.report(cx, Level::Error, message);
+        }
+        match &mut cursor.goal {
+            Goal::Rebuild(rebuild) => {
+                let waiting = std::mem::take(&mut rebuild.waiting);
+                self.remove(io, id);
+                return Progress::CorruptBatch(waiting);
+            }
+            Goal::Scrub(_) => set_scrub(data, base, None),
+            Goal::Records(_) | Goal::Timestamp(_) => data.corruption.note_failed_read(),
+            Goal::MaxTimestamp => {}
+        }
+        // The records of the preceding segments are intact, and only the next read must fail.
+        if let Some((_, records)) = cursor.collected.take().filter(|_| !cursor.is_ahead) {
+            self.finish(io, id, LogEvent::ReadDone(id, Ok(records)));
+        } else {
+            self.fail(io, id, &error);
+        }
+        Progress::CorruptBatch(Vec::new())
     }
 
     fn finish(&mut self, io: &mut Io, id: ReadId, result: LogEvent) -> Progress {
@@ -380,5 +413,16 @@ impl Reads {
             io.ops.cancel_job(job);
         }
         Some(cursor.goal)
+    }
+}
+
+/// Sets where the scrubber continues in segment `base`; `None` if it has finished there.
+fn set_scrub(data: &mut Contents, base: Offset, next: Option<Scrub>) {
+    let offsets = data.span_of(base);
+    if let Some(segment) = data.segment_mut(base) {
+        segment.scrub = next;
+    }
+    if next.is_none() {
+        data.corruption.resolve_suspicion(offsets);
     }
 }

@@ -62,7 +62,7 @@ impl Barrier {
         let last_epoch = data.epochs.entries().last();
         let mut barrier = Barrier {
             step: Step::SyncingDirectory,
-            file_has_lost_epochs: evidence.truncation.is_some()
+            file_has_lost_epochs: evidence.truncation().is_some()
                 || last_epoch.is_some_and(|(_, start)| *start > end),
         };
         data.epochs.truncate_end(end);
@@ -70,10 +70,11 @@ impl Barrier {
         // No pass has seen the records that will take the truncated offsets.
         if data.compacted_end > end {
             data.compacted_end = end;
+            data.corruption.is_record_outdated |= !data.pass_results().corrupt.is_empty();
             unlink.push(folder.unlink(name(compacted::FILE)));
         }
         let is_settled = evidence.is_clean()
-            && evidence.truncation.is_none()
+            && evidence.truncation().is_none()
             && data.snapshots.last() <= Some(&end)
             && unlink.is_empty();
         unlink.extend(remove_stale_snapshots(data, evidence, found));
@@ -94,13 +95,16 @@ impl Barrier {
         } else {
             let mut sync = folder.sync(cx.mutants);
             mutate!(cx.mutants, Mutant::TrustRemovalOfTornSegments
-                if evidence.truncation.is_none() && found.has_removed_segments
+                if evidence.truncation().is_none() && found.has_removed_segments
                 => sync.clear());
             mutate!(cx.mutants, Mutant::TrustRenamedEpochs
-                if evidence.truncation.is_none() && !found.has_removed_segments
+                if evidence.truncation().is_none() && !found.has_removed_segments
                 => sync.clear());
             // A follower waits for its truncation, which therefore joins no round that it can avoid.
-            let truncated = data.active().file.filter(|_| evidence.truncation.is_some());
+            let truncated = data
+                .active()
+                .file
+                .filter(|_| evidence.truncation().is_some());
             sync.extend(truncated.map(|file| folder.sync_files(vec![file])));
             data.run(cx, io, [unlink, sync], LogPlan::DirectorySynced);
         }
@@ -139,7 +143,7 @@ impl Barrier {
             let must_sync = needs_round(data, evidence);
             mutate!(cx.mutants, Mutant::RollPastTornTail if found.removed_bytes > 0
                 => let must_sync = data.offsets.synced < data.offsets.end);
-            mutate!(cx.mutants, Mutant::TrustReplayedPageCache if evidence.durable > Offset(0)
+            mutate!(cx.mutants, Mutant::TrustReplayedPageCache if evidence.durable() > Offset(0)
                 => let must_sync = data.offsets.synced < data.offsets.end);
             if must_sync {
                 self.step = Step::SyncingSegments;
@@ -156,7 +160,7 @@ impl Barrier {
         }
         if self.step != Step::WritingDerivedFiles {
             mutate!(cx.mutants, Mutant::ServeBeforeBarrier
-                if evidence.truncation.is_none() && data.offsets.synced == data.offsets.end
+                if evidence.truncation().is_none() && data.offsets.synced == data.offsets.end
                 => return true);
             return false;
         }
@@ -187,7 +191,7 @@ impl Barrier {
 fn needs_round(data: &Contents, evidence: &Evidence) -> bool {
     let has_unsynced_records = data.offsets.synced < data.offsets.end;
     // Recovery, or the killed process, may have shortened a file that has no such record.
-    let follows_crash = !evidence.is_clean() && evidence.truncation.is_none();
+    let follows_crash = !evidence.is_clean() && evidence.truncation().is_none();
     has_unsynced_records || follows_crash
 }
 

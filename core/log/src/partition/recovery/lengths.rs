@@ -15,6 +15,7 @@ use crate::format::length_marker::LengthMarker;
 use crate::format::names::{LOG, OFFSET_INDEX, file_name};
 use crate::instrumentation::Mutant;
 use crate::partition::contents::Contents;
+use crate::partition::holes::Cause;
 use crate::verdict::{Evidence, Verdict};
 
 /// One plan creates so many markers. Each keeps a file descriptor until the plan ends.
@@ -76,7 +77,7 @@ impl Lengths {
                 Some(_) if data.identity.is_metadata() && is_oldest => {}
                 Some(end) if !data.identity.is_metadata() => {
                     evidence.add_removed_segment(end);
-                    data.add_hole(cx, io, base..end, Some(mismatch.marker));
+                    data.add_hole(cx, io, base..end, Cause::Removal(mismatch.marker));
                 }
                 Some(_) | None => {
                     let (path, file) = (data.identity.path(io), file_name(base, LOG));

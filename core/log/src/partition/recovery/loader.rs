@@ -160,7 +160,9 @@ impl Loader {
             }
             (gaps::FILE, Some(content)) => data.gaps.limit = GapEvidence::recorded_in(content),
             (compacted::FILE, Some(content)) => {
-                data.compacted_end = compacted::decode(content).unwrap_or_default()
+                let results = compacted::PassResults::decode(&content).unwrap_or_default();
+                data.compacted_end = results.compacted_end;
+                data.corruption.suspect(results.corrupt);
             }
             (truncation::FILE, Some(content)) => {
                 let recorded = TruncationFile::decode(content).ok_or_else(|| format!(
@@ -240,7 +242,7 @@ impl Loader {
         if !evidence.is_clean() {
             let first = data
                 .segments
-                .get(data.first_to_recover(evidence.recovery_point, cx.mutants));
+                .get(data.first_to_recover(evidence.recovery_point(), cx.mutants));
             limit = limit.min(first.map_or(Offset(0), |segment| segment.base));
         }
         if let Some(offset) = data.snapshots.range(..=limit).next_back() {
@@ -285,7 +287,7 @@ impl Loader {
         }
         self.replay_from = Some(self.replay_from.map_or(base, |from| from.min(base)));
         // A crash may have interrupted the write of this index.
-        if !evidence.is_clean() && end >= evidence.recovery_point {
+        if !evidence.is_clean() && end >= evidence.recovery_point() {
             return;
         }
         let (path, file) = (data.identity.path(io), file_name(base, TRANSACTION_INDEX));

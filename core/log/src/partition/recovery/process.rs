@@ -170,10 +170,7 @@ impl Recovery {
             }
             RecoveryInput::Scanned(scanned) if self.phase == Phase::Replaying => {
                 if let Some(end) = self.replay.on_scanned(cx, io, data, &scanned) {
-                    // A later recovery may replay these batches again, so no others may take their place.
-                    self.evidence.durable = self.evidence.durable.max(end);
-                    mutate!(cx.mutants, Mutant::TrustReplayedPageCache
-                        => self.evidence.synced = end);
+                    self.evidence.add_replayed(cx.mutants, end);
                 }
                 ScanStatus::Waiting
             }
@@ -234,13 +231,13 @@ impl Recovery {
                 }
                 self.remove_tail(cx, io, data, end, Some((base, position)));
             }
-            ScanStatus::Truncate(end, _) if end < self.evidence.durable => {
+            ScanStatus::Truncate(end, _) if end < self.evidence.durable() => {
                 cx.out.mark(Mark::RotDetected);
                 return Err(ends_early(
                     io,
                     data,
                     end,
-                    Proof::Journaled(self.evidence.durable),
+                    Proof::Journaled(self.evidence.durable()),
                 ));
             }
             ScanStatus::Truncate(end, within) => self.remove_tail(cx, io, data, end, within),
@@ -423,19 +420,18 @@ impl Recovery {
             cx.out,
             data.identity.records(end..Offset(i64::MAX)),
             "removes the tail of its files",
-            if self.evidence.truncation.is_some() {
+            if self.evidence.truncation().is_some() {
                 "a truncation is in progress"
             } else {
                 "recovery takes it for a torn write"
             },
             bytes = size_before - data.size_bytes(),
             unlinked_files = unlink.len(),
-            known_synced = self.evidence.synced,
-            known_durable = self.evidence.durable
+            known_synced = self.evidence.synced(),
+            known_durable = self.evidence.durable()
         );
         self.scanner.found.removed_bytes = size_before - data.size_bytes();
-        // A truncation inside a batch removes the whole batch.
-        self.evidence.synced = self.evidence.synced.min(end);
+        self.evidence.add_removed_tail(end);
         // Later segments must not come back behind a shortened one, or the log would have a gap.
         self.scanner.found.has_removed_segments = !unlink.is_empty();
         let sync = if unlink.is_empty() {
@@ -443,7 +439,7 @@ impl Recovery {
         } else {
             folder.sync(cx.mutants)
         };
-        mutate!(cx.mutants, Mutant::TrustRemovalOfTornSegments if self.evidence.truncation.is_none()
+        mutate!(cx.mutants, Mutant::TrustRemovalOfTornSegments if self.evidence.truncation().is_none()
             => let sync = Vec::new());
         self.run_removal(cx, io, data, Target::To(end), vec![unlink, sync, truncate]);
     }
@@ -457,6 +453,7 @@ impl Recovery {
         let unlink = folder.unlink_all(segments.chain(snapshots));
         data.aborted = AbortedTransactions::default();
         data.holes.truncate(Offset(0));
+        data.corruption.remove(Offset(0)..Offset(i64::MAX));
         let log_start = data.log_start().min(start);
         data.offsets.start = start;
         data.epochs.clear(start);
@@ -482,14 +479,15 @@ impl Recovery {
         removal: Vec<Stage>,
     ) {
         self.scanner.found.end = Some(target.offset());
-        let stages = match self.evidence.truncation {
+        let stages = match self.evidence.truncation() {
             None => removal,
             // A killed process may have renamed the file without syncing the directory.
             Some(Truncation {
                 is_recorded: true, ..
             }) => [vec![data.folder().sync(cx.mutants)], removal].concat(),
             Some(_) => {
-                let record = data.write_truncation_file(cx, io, Some(target), self.evidence.synced);
+                let record =
+                    data.write_truncation_file(cx, io, Some(target), self.evidence.synced());
                 mutate!(cx.mutants, Mutant::CutBeforeNoted
                     => return data.run(cx, io, [removal, record].concat(), LogPlan::TailRemoved));
                 [record, removal].concat()
@@ -508,7 +506,7 @@ impl Recovery {
         let proof = self
             .evidence
             .disproves_end(end)
-            .filter(|_| !data.segments.is_empty() || end < self.evidence.durable);
+            .filter(|_| !data.segments.is_empty() || end < self.evidence.durable());
         mutate!(cx.mutants, Mutant::TrustMarkerOfShorterLog if self.evidence.is_clean()
             => let proof = None);
         if let Some(proof) = proof {
@@ -543,14 +541,8 @@ impl Recovery {
             &mut self.evidence,
             self.scanner.found.end.unwrap_or(data.offsets.start),
         );
-        if evidence.synced_at_truncation > end {
-            // Apache Kafka has truncated the log further, so the truncation file must be rewritten.
-            evidence.truncation.get_or_insert(Truncation {
-                target: Target::To(end),
-                is_recorded: true,
-            });
-        }
-        if evidence.truncation.is_some() {
+        evidence.add_log_end(end);
+        if evidence.truncation().is_some() {
             data.offsets.limit_start(end);
             self.stale_checkpoints = data.checkpointed.limit(data.offsets.start, end);
             if let Some(tier) = &mut data.tier {
@@ -589,14 +581,13 @@ impl Recovery {
             if evidence.is_clean() {
                 end
             } else {
-                evidence.synced
+                evidence.synced()
             },
         );
         data.offsets.high_watermark = data.offsets.high_watermark.min(end).max(start);
         if evidence.is_clean() {
             data.confirm_first_segment();
         }
-        data.unexplained_gap = self.scanner.found.gap.take().filter(|gap| gap.end <= end);
         data.producers.expire(
             cx.now.wall.0,
             io.config.producer_id_expiration_ms,
@@ -606,6 +597,7 @@ impl Recovery {
             => data.producers = Producers::default());
         data.aborted.truncate_end(end);
         data.holes.truncate(end);
+        data.corruption.remove(end..Offset(i64::MAX));
         decision!(
             cx.out,
             data.identity.subject(),
@@ -615,9 +607,9 @@ impl Recovery {
             end,
             checkpointed_start = data.checkpointed.get(CheckpointKind::StartOffsets),
             clean_shutdown = self.evidence.is_clean(),
-            recovery_point = self.evidence.recovery_point,
-            known_synced = self.evidence.synced,
-            known_durable = self.evidence.durable,
+            recovery_point = self.evidence.recovery_point(),
+            known_synced = self.evidence.synced(),
+            known_durable = self.evidence.durable(),
             producer_snapshots = data.snapshots,
             producers = data.producers.len()
         );
@@ -665,7 +657,7 @@ impl Recovery {
         if !barrier.poll(cx, io, data, sync, findings, &mut self.loader.lengths) {
             return false;
         }
-        if self.evidence.truncation.is_some() {
+        if self.evidence.truncation().is_some() {
             self.phase = Phase::CorrectingCheckpoints;
             for kind in &self.stale_checkpoints {
                 io.signal(Signal::WriteCheckpoint(data.folder().dir, *kind, data.id()));
@@ -674,7 +666,7 @@ impl Recovery {
                 end_truncation(cx, io, data);
             }
         }
-        self.evidence.truncation.is_none()
+        self.evidence.truncation().is_none()
     }
 
     pub fn report_opened(&self, cx: &mut Cx<'_>, data: &Contents) {

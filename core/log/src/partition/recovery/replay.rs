@@ -39,8 +39,7 @@ impl Replay {
         log: JournaledLog,
     ) -> Replay {
         let mut entries = VecDeque::from(log.entries);
-        // Compaction may have replaced a synced segment.
-        let synced = evidence.synced.max(evidence.synced_at_truncation);
+        let synced = evidence.replay_start();
         let found = entries.len();
         entries.retain(|(entry, batches)| {
             let is_unsynced = entry.log.end > synced;

@@ -15,14 +15,16 @@ use trialog_wire::ids::{FileId, LeaderEpoch, Offset};
 use super::snapshot;
 use crate::config::BATCH_MAX;
 use crate::disk::{FileUse, Io, LogOp, Step};
-use crate::format::index::{EntryCounts, IndexFiles, relative};
+use crate::format::epochs::Epochs;
+use crate::format::index::{EntryCounts, IndexFiles};
 use crate::format::journal_check::REMEDY;
 use crate::format::names::{LOG, file_name};
 use crate::format::recovery_snapshot::RecoverySnapshot;
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::contents::Contents;
+use crate::partition::holes::Cause;
 use crate::types::has_producer;
-use crate::verdict::{Evidence, Jump};
+use crate::verdict::{EpochDefect, Evidence, Jump, Placement, Walker};
 
 const BLOCK_BYTES: u64 = 256 * 1024;
 
@@ -37,24 +39,19 @@ pub(super) struct Scanner {
     snapshot: Option<RecoverySnapshot>,
     tasks: VecDeque<Task>,
     scan: Option<Scan>,
-    /// The last valid batch, if it follows a gap.
-    jump: Option<Jump>,
+    walker: Walker,
     /// The scan has stopped at the first batch that a truncation removes.
     reached_truncation: bool,
-    /// The scan began without any leader epoch, and learns them all from the batches.
-    rebuilds_epochs: bool,
     pub(super) found: Findings,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Findings {
-    /// The end offset of the valid batches so far. `None` while it is unknown.
+    /// The end offset of the log, once the scan has ended. `None` if it has no segment.
     pub(super) end: Option<Offset>,
     /// The epoch and CRC of the last valid batch.
     pub(super) last_batch: Option<(LeaderEpoch, u32)>,
     pub(super) used_recovery_snapshot: bool,
-    /// See [`Contents::unexplained_gap`].
-    pub(super) gap: Option<Range<Offset>>,
     /// The size of the tail that recovery has removed.
     pub(super) removed_bytes: u64,
     pub(super) has_removed_segments: bool,
@@ -111,12 +108,12 @@ impl Scanner {
         active_entries: EntryCounts,
     ) -> ScanStatus {
         self.producers_from = producers_from;
-        self.rebuilds_epochs = data.epochs.latest().is_none();
+        self.walker = new_walker(data, evidence);
         let count = data.segments.len();
         let recover_from = if evidence.is_clean() {
             count
         } else {
-            data.first_to_recover(evidence.recovery_point, cx.mutants)
+            data.first_to_recover(evidence.recovery_point(), cx.mutants)
         };
         let replay_from = data.segment_at(producers_from).unwrap_or(0);
         if let Some(first) = data.segments.get(recover_from) {
@@ -166,6 +163,7 @@ impl Scanner {
         let Some(snapshot) = &self.snapshot else {
             return ScanStatus::SnapshotRejected;
         };
+        self.walker = new_walker(data, evidence);
         self.tasks.push_back(Task {
             base: snapshot.segment,
             from: snapshot.last_batch.position.into(),
@@ -234,26 +232,32 @@ impl Scanner {
     ) -> ScanStatus {
         let file = io.ops.new_file();
         let Some(task) = self.tasks.pop_front() else {
+            self.found.end = self.scan.is_some().then(|| self.walker.end());
             return ScanStatus::Complete;
         };
         let base = task.base;
-        if let Some(end) = self.found.end
-            && (evidence.is_unsynced_gap(&(end..base)) || evidence.truncates(base))
+        let placement = self.walker.check_segment(base);
+        if self.scan.is_some()
+            && (matches!(placement, Placement::AfterInvalidGap(_)) || evidence.truncates(base))
         {
-            return ScanStatus::Truncate(end, None);
+            return ScanStatus::Truncate(self.walker.end(), None);
         }
-        let gap = self.gap_before(data, evidence, base);
+        let gap = self.gap_of_crash(data, evidence, placement);
         mutate!(cx.mutants, Mutant::KeepUnexplainedGap => let gap = None);
         if let Some(gap) = gap {
             // The metadata log is never compacted, and commits only what it has synced.
-            if data.identity.is_metadata() && gap.start >= evidence.synced {
+            if data.identity.is_metadata() && gap.start >= evidence.synced() {
                 return ScanStatus::Truncate(gap.start, None);
             } else if data.identity.is_metadata() {
                 return ScanStatus::Corrupt(describe_gap(io, data, &gap));
             }
-            self.found.gap.get_or_insert(gap);
+            data.holes.insert(gap, Cause::Crash);
         }
-        self.found.end = self.found.end.max(Some(base)).filter(|_| task.from == 0);
+        if task.from == 0 {
+            self.walker.enter_segment(base);
+        } else {
+            self.walker.seek_into_segment(base);
+        }
         let previous = data
             .segment_at(base.previous())
             .map(|index| data.segments[index].base);
@@ -278,21 +282,21 @@ impl Scanner {
         issue(cx, io, data, data.folder().open(file_name(base, LOG), file))
     }
 
-    /// The offsets that are missing between the segment just scanned and the next one, `base`, unless
-    /// they were deleted or are known to be compacted.
-    fn gap_before(
+    /// The offsets that are missing between the segment just scanned and its successor, unless they
+    /// were deleted or are known to be compacted.
+    fn gap_of_crash(
         &self,
         data: &Contents,
         evidence: &Evidence,
-        base: Offset,
+        successor: Placement,
     ) -> Option<Range<Offset>> {
-        let (previous, end) = (self.scan.as_ref()?.task.base, self.found.end?);
-        let is_next = data.next_base(previous) == Some(base);
-        Some(end..base).filter(|gap| {
-            is_next
-                && !data.holes.overlap(gap)
-                && evidence.is_gap_of_crash(gap, &data.gap_evidence())
-        })
+        let Placement::AfterGap(gap) = successor else {
+            return None;
+        };
+        let is_unexplained = data.next_base(self.walker.segment()) == Some(gap.end)
+            && !data.holes.overlap(&gap)
+            && evidence.is_gap_of_crash(&gap, &data.gap_evidence());
+        is_unexplained.then_some(gap)
     }
 
     fn scan(&mut self) -> &mut Scan {
@@ -393,7 +397,7 @@ impl Scanner {
                 data.identity.records(data.oldest_base()..last_batch.end),
                 "skips the scan of records",
                 "a recovery snapshot covers them",
-                known_synced = evidence.synced,
+                known_synced = evidence.synced(),
                 truncating_to = evidence.target().map(|target| target.offset()),
                 producers = data.producers.len()
             );
@@ -406,34 +410,29 @@ impl Scanner {
         let (mut valid, mut rest, mut unsynced_from) = (0, scanned.rest, None);
         for (index, batch) in scanned.batches.iter().enumerate() {
             let position = start + u64::from(batch.at);
-            if let Err(message) = self.check_jump(cx, io, data, evidence, batch) {
-                return ScanStatus::Corrupt(message);
+            let placement = check_offsets(cx, &self.walker, batch);
+            if let Placement::AfterShifted(jump) = &placement {
+                return ScanStatus::Corrupt(describe_jump(io, data, jump, batch));
             }
-            let gap_start = self.found.end.filter(|end| *end < batch.header.base_offset);
-            self.jump = gap_start.map(|expected| Jump {
-                segment: task.base,
-                position,
-                expected,
-                header: batch.header,
-            });
-            if !self.accepts(cx, data, evidence, task.base, batch) {
+            if !self.accepts(cx, data, evidence, batch, &placement) {
+                let expected = self.walker.end();
                 // A corrupt offset must not move a synced batch into the truncated range.
                 if self.reached_truncation
-                    && gap_start.is_some_and(|start| start < evidence.synced)
+                    && expected < evidence.synced()
                     && let Some(next) = scanned.batches.get(index + 1)
-                    && let Err(message) = self.check_jump(cx, io, data, evidence, next)
                 {
-                    return ScanStatus::Corrupt(message);
+                    let mut ahead = self.walker.clone();
+                    ahead.accept_offsets(position, &batch.header);
+                    if let Placement::AfterShifted(jump) = check_offsets(cx, &ahead, next) {
+                        return ScanStatus::Corrupt(describe_jump(io, data, &jump, next));
+                    }
                 }
                 // Trialog never writes the old formats, so such a message is not a torn tail.
                 let is_corrupt = is_old_message(batch) && !self.reached_truncation;
                 mutate!(cx.mutants, Mutant::CutOldMessages => let is_corrupt = false);
                 if is_corrupt {
                     let (path, file) = (data.identity.path(io), file_name(task.base, LOG));
-                    let (offset, expected) = (
-                        batch.header.base_offset,
-                        self.found.end.unwrap_or(task.base),
-                    );
+                    let offset = batch.header.base_offset;
                     return ScanStatus::Corrupt(format!(
                         "{path}/{file} has a v0 or v1 message at byte {position} with a valid CRC, but its offset {offset} cannot follow the preceding records, which end at {expected}. Nothing was truncated. {REMEDY}"
                     ));
@@ -450,7 +449,7 @@ impl Scanner {
                     },
                     segment = task.base,
                     position,
-                    expected_offset = self.found.end,
+                    expected_offset = expected,
                     crc_valid = batch.crc_holds,
                     leader_epoch = batch.header.leader_epoch,
                     latest_epoch = data.epochs.latest()
@@ -459,7 +458,8 @@ impl Scanner {
                 break;
             }
             self.replay(cx, data, task, batch, position);
-            let is_unsynced = batch.header.next_offset() > evidence.synced && !evidence.is_clean();
+            let is_unsynced =
+                batch.header.next_offset() > evidence.synced() && !evidence.is_clean();
             mutate!(cx.mutants, Mutant::TrustPageCache => let is_unsynced = false);
             if is_unsynced {
                 unsynced_from.get_or_insert(batch.at as usize);
@@ -485,61 +485,36 @@ impl Scanner {
         }
     }
 
-    /// Fails if `next` shows that the batch before it has a corrupt base offset.
-    fn check_jump(
-        &self,
-        cx: &mut Cx<'_>,
-        io: &Io,
-        data: &Contents,
-        evidence: &Evidence,
-        next: &ScannedBatch,
-    ) -> Result<(), String> {
-        if let Some(jump) = &self.jump
-            && next.crc_holds
-            && jump.is_disproved_by(next.header.base_offset, evidence.synced)
-        {
-            mutate!(cx.mutants, Mutant::TrustShiftedBatch => return Ok(()));
-            let (path, file) = (data.identity.path(io), file_name(jump.segment, LOG));
-            return Err(format!(
-                "{path}/{file} is damaged at byte {}, offset {}: the batch has the base offset {}, but the next one begins at {}. {REMEDY}",
-                jump.position, jump.expected, jump.header.base_offset, next.header.base_offset
-            ));
-        }
-        Ok(())
-    }
-
     /// Whether the batch is valid and stays in the log.
     fn accepts(
         &mut self,
         cx: &mut Cx<'_>,
         data: &Contents,
         evidence: &Evidence,
-        segment: Offset,
         batch: &ScannedBatch,
+        placement: &Placement,
     ) -> bool {
         let (header, base) = (&batch.header, batch.header.base_offset);
-        let expected = self.found.end.unwrap_or(base);
-        // The CRC does not cover the leader epoch.
-        let is_intact = batch.crc_holds && data.epochs.allows(base, header.leader_epoch);
-        let has_unknown_epoch =
-            !self.rebuilds_epochs && evidence.rejects_epoch(header, data.epochs.entries());
-        mutate!(cx.mutants, Mutant::AdoptUnknownEpoch => let has_unknown_epoch = false);
-        let is_intact = is_intact && !has_unknown_epoch;
+        let defect = self.walker.check_epoch(header);
+        mutate!(cx.mutants, Mutant::AdoptUnknownEpoch
+            if matches!(defect, Some(EpochDefect::Unlisted(_)))
+            => let defect = None);
+        let is_intact = batch.crc_holds && defect.is_none();
         mutate!(cx.mutants, Mutant::SkipTornTailCheck => let is_intact = true);
         mutate!(cx.mutants, Mutant::CutOldMessages if is_old_message(batch)
             => let is_intact = false);
-        if !is_intact || base < expected || relative(segment, header.last_offset()).is_none() {
+        if !is_intact || *placement == Placement::Misplaced {
             return false;
         }
-        let may_follow_gap = base <= data.gaps.limit;
         if evidence.truncates(header.next_offset()) {
             // Only compaction leaves a gap here, and Apache Kafka's is not recorded. Otherwise the offset is corrupt, and truncating would
             // drop synced records.
-            let skips_synced = base > expected && expected < evidence.synced;
-            self.reached_truncation = !skips_synced || may_follow_gap || data.config.compact;
+            let skips_synced = self.walker.expected(base) < base.min(evidence.synced());
+            self.reached_truncation =
+                !skips_synced || base <= data.gaps.limit || data.config.compact;
             return false;
         }
-        !evidence.rejects_gap(expected, header, &data.gap_evidence())
+        !matches!(placement, Placement::AfterInvalidGap(_))
     }
 
     /// Adds a batch to the indexes, the epochs and the producer state.
@@ -552,7 +527,7 @@ impl Scanner {
         position: u64,
     ) {
         let header = &batch.header;
-        self.found.end = Some(header.next_offset());
+        self.walker.accept_offsets(position, header);
         self.found.last_batch = Some((header.leader_epoch, header.crc));
         let interval = data.config.index_interval_bytes;
         if let Some(segment) = data
@@ -566,7 +541,7 @@ impl Scanner {
                 cx.mutants,
             );
         }
-        if data.epochs.is_news(header.base_offset, header.leader_epoch) {
+        if self.walker.accept_epoch(header) {
             data.epochs.assign(header.leader_epoch, header.base_offset);
         }
         let (last, from) = (header.last_offset(), self.producers_from);
@@ -621,7 +596,6 @@ impl Scanner {
         evidence: &Evidence,
     ) -> ScanStatus {
         let base = self.scan().task.base;
-        self.found.end.get_or_insert(base);
         if !data.is_active(base)
             && let Some(segment) = data.segment_mut(base)
         {
@@ -636,13 +610,38 @@ impl Scanner {
 
     fn stop_at_invalid_batch(&mut self) -> ScanStatus {
         let Scan { task, position, .. } = *self.scan();
-        let offset = self.found.end.unwrap_or(task.base);
+        let offset = self.walker.end();
         if self.reached_truncation {
             ScanStatus::Truncate(offset, Some((task.base, position)))
         } else {
             ScanStatus::Invalid(offset, (task.base, position))
         }
     }
+}
+
+fn new_walker(data: &Contents, evidence: &Evidence) -> Walker {
+    Walker::new(evidence, data.gap_evidence(), Epochs::clone(&data.epochs))
+}
+
+/// Only an intact batch is evidence against its predecessor.
+fn check_offsets(cx: &mut Cx<'_>, walker: &Walker, batch: &ScannedBatch) -> Placement {
+    let placement = walker.check_offsets(&batch.header);
+    if let Placement::AfterShifted(_) = placement {
+        if !batch.crc_holds {
+            return Placement::Misplaced;
+        }
+        mutate!(cx.mutants, Mutant::TrustShiftedBatch => return Placement::Misplaced);
+    }
+    placement
+}
+
+/// The error message for a batch whose base offset the `next` one disproves.
+fn describe_jump(io: &Io, data: &Contents, jump: &Jump, next: &ScannedBatch) -> String {
+    let (path, file) = (data.identity.path(io), file_name(jump.segment, LOG));
+    format!(
+        "{path}/{file} is damaged at byte {}, offset {}: the batch has the base offset {}, but the next one begins at {}. {REMEDY}",
+        jump.position, jump.gap.start, jump.gap.end, next.header.base_offset
+    )
 }
 
 /// The error message for a log that lacks the offsets in `gap`.

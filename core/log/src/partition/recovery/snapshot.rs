@@ -22,12 +22,12 @@ pub(super) fn applies(
 ) -> bool {
     let last = snapshot.last_batch;
     // The frontier lags a round behind. A snapshot is written after its sync, which still holds unless Apache Kafka has used the log since.
-    let is_synced = last.end <= evidence.synced
-        || (evidence.shutdown == Shutdown::Crash && evidence.truncation.is_none());
+    let is_synced = last.end <= evidence.synced()
+        || (evidence.shutdown() == Shutdown::Crash && evidence.truncation().is_none());
     let matches_log = data.segments.split_last().is_some_and(|(active, rolled)| {
         active.base == snapshot.segment
             // The replay may have written to an earlier segment, which only a scan syncs.
-            && evidence.synced >= active.base
+            && evidence.synced() >= active.base
             && active.size >= last.end_position()
             && rolled.iter().all(|segment| segment.sealed)
             && data.epochs.at(last.end.previous()) == last.epoch

@@ -2,7 +2,7 @@
 
 use trialog_wire::ids::{LeaderEpoch, Offset};
 
-use crate::format::checkpoint;
+use super::checkpoint;
 
 /// Epochs and their start offsets; both strictly grow (starts may repeat only while an epoch is empty and the last).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
