@@ -27,10 +27,10 @@ fn problem(broker: i32, report: &ConcernReport) -> Problem {
     let (what, to_do) = match report.concern {
         Concern::Damaged => (
             format!("Broker {broker} has corrupt or missing records in {names}."),
-            "It repairs a replica once enough others are in sync; its log names the file. A last replica serves its other records, but consumers, followers and coordinators stop at the damage. For that, stop the broker and run `trialog recover --partitions`, or give up all older records too with `trialog topic delete-records`.",
+            "It repairs a replica once enough others are in sync; its log names the file. A last replica serves its other records, but consumers, followers and coordinators stop at the damage. For that, stop the broker and run `trialog recover --partitions`, or, unless the topic is compacted, give up all older records too with `trialog topic delete-records`.",
         ),
         Concern::Suspect => (
-            format!("Broker {broker} had corrupt records in {names} before its restart."),
+            format!("Broker {broker} had corrupt records in {names}."),
             "It is verifying those segments again. Repeat this command in a minute.",
         ),
         Concern::ReadOnly => (

@@ -92,7 +92,12 @@ impl Node {
 
     /// The memory for the key maps of compaction. Only budgets that fill slowly lend theirs.
     pub(super) fn key_map_bytes(&self) -> u64 {
-        self.config.key_map_bytes(|| self.state_bytes())
+        // The use of decompression is not measured, so it counts as full.
+        let used = |(budget, bytes)| match budget {
+            Budget::Decompression => (budget, self.config.budget(budget)),
+            _ => (budget, bytes),
+        };
+        self.config.key_map_bytes(|| self.state_bytes().map(used))
     }
 
     /// Resumes the requests whose memory has become free. True if there may be more.

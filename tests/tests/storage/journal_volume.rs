@@ -123,6 +123,8 @@ fn status_and_a_start_name_a_full_volume() {
     until("the start names the volume", || {
         waiting.stderr().contains(&format!("{folder} is full"))
     });
+    // The start tries again each second, and more than once.
+    std::thread::sleep(std::time::Duration::from_millis(2500));
     fs::remove_file(&filler).unwrap();
     node.cli().await_health();
     let log = waiting.stderr();

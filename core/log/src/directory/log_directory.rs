@@ -621,7 +621,7 @@ impl Directory {
         }
         self.journal_shortage.retry_deferred(cx, io);
         if !self.is_ready() {
-            return;
+            return self.watch.on_timer(cx, io, std::iter::empty());
         }
         let has_disk_space = self.has_disk_space(cx);
         // A cycle needs the most files at its end, which may be many seconds away.

@@ -14,7 +14,8 @@ pub struct Corruption {
     /// For each damaged segment, the first offset that cannot be read. One below the log start only
     /// shows that the segment's indexes cannot be rebuilt.
     found: BTreeSet<Offset>,
-    /// The findings of the previous incarnation whose segments are not verified yet.
+    /// Offsets in segments that must be verified: after a restart, an error of the disk, or the
+    /// deletion of a finding.
     suspected: BTreeSet<Offset>,
     /// A reader, and not only background work, has met one of the findings.
     has_failed_read: bool,
@@ -71,7 +72,7 @@ impl Corruption {
         self.is_record_outdated |= self.suspected.len() < before;
     }
 
-    /// The batches with these offsets are truncated, deleted or replaced.
+    /// The batches with these offsets are truncated, replaced, or verified as intact.
     pub fn remove(&mut self, offsets: Range<Offset>) {
         self.resolve_suspicion(offsets.clone());
         let before = self.found.len();

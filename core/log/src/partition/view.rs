@@ -70,7 +70,7 @@ pub struct LogView<'a> {
     pub is_corrupt: bool,
     /// A read has failed at a corrupt batch that the log still has.
     pub has_failed_read: bool,
-    /// A segment was corrupt before the restart, and is being verified again.
+    /// A segment may still be corrupt, as after a restart, and is being verified again.
     pub is_suspect: bool,
     /// The log lacks offsets that nothing has deleted, and fails the reads below them. The replica
     /// needs a repair, or [`LogStore::accept_holes`](crate::LogStore::accept_holes).

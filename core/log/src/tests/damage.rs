@@ -2,7 +2,7 @@
 
 use trialog_base::mutant::Mutants;
 use trialog_base::work::TimestampTarget;
-use trialog_wire::ids::LogId;
+use trialog_wire::ids::{LogId, NodeId};
 
 use super::world::World;
 use super::{batch, small_log, values};
@@ -279,6 +279,7 @@ fn goes_offline_and_rotates(mutants: Mutants) {
         });
         let before = world.store.view(id).expect("there").end;
         assert!(world.read(id, before.0 - 2).is_err());
+        world.call(|store, cx| store.start_repair(cx, id, NodeId(2)));
         let offline = |world: &World, id| world.store.view(id).expect("there").offline.is_some();
         assert!(offline(&world, id));
         // Journal files come and go.

@@ -238,6 +238,7 @@ fn a_start_names_the_full_volume_and_waits() {
         let events = format!("{:?}", world.events);
         assert!(events.contains("The volume of /volume1/"), "{events}");
         assert!(!world.store.is_full(0), "{events}");
+        (0..3).for_each(|_| world.sleep(1000));
         world.disk.free_bytes = None;
         world.sleep(1000);
         assert_eq!(world.values(world.find("t")), values(0, 10));

@@ -155,12 +155,13 @@ impl Walker {
         }
     }
 
-    /// The rule for the epoch of a batch. A v0 or v1 message has none.
+    /// The rule for the epoch of a batch. A v0 or v1 message has none. An epoch may fall only where
+    /// the checkpoint says so, because Apache Kafka's cache accepts that.
     pub fn check_epoch(&self, header: &BatchHeader) -> Option<EpochDefect> {
         let (base, epoch) = (header.base_offset, header.leader_epoch);
         if epoch == LeaderEpoch::NONE {
             None
-        } else if epoch < self.last_epoch() {
+        } else if epoch < self.last_epoch() && (epoch.0 < 0 || self.epochs.at(base) != epoch) {
             Some(EpochDefect::Decreases(self.last_epoch()))
         } else if !self.epochs.allows(base, epoch) {
             Some(EpochDefect::Contradicts(self.epochs.at(base)))
@@ -219,7 +220,10 @@ impl Walker {
     /// Takes the epoch of a batch. Returns whether that changes the log's leader epochs.
     pub fn accept_epoch(&mut self, header: &BatchHeader) -> bool {
         let (base, epoch) = (header.base_offset, header.leader_epoch);
-        self.raise_epoch(epoch);
+        // The checkpoint cannot show that a deleted batch is wrong, so that one proves nothing.
+        if header.next_offset() > self.gaps.log_start {
+            self.raise_epoch(epoch);
+        }
         self.epochs.is_news(base, epoch) && self.epochs.assign(epoch, base)
     }
 

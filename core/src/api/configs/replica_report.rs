@@ -17,7 +17,7 @@ const EXAMPLES_MAX: usize = 5;
 pub enum Concern {
     /// It has a corrupt batch or a hole, and is not being repaired yet.
     Damaged,
-    /// It had a corrupt batch before the restart, and that segment is being verified again.
+    /// It had a corrupt batch, and that segment is being verified again.
     Suspect,
     /// It is elected, and takes no writes before it has compared its log.
     ReadOnly,

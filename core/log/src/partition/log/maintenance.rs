@@ -441,7 +441,10 @@ impl Log {
                 id,
             )),
         }
-        if self.data.corruption.is_found_in(deleted) {
+        // A segment has one finding, which may hide later ones.
+        if self.data.corruption.is_found_in(deleted.clone()) {
+            self.data.corruption.suspect(vec![deleted.end]);
+            self.attend_to_corruption(cx, io);
             self.probe_start(cx, io);
         }
         Ok(())

@@ -247,9 +247,12 @@ impl Log {
                 }
             }
             Progress::Corrupt(message) => self.on_corruption(cx, io, message),
-            Progress::CorruptBatch(waiting) => {
+            Progress::CorruptBatch { waiting, is_ahead } => {
                 self.on_corrupt_batch(cx, io);
-                self.probe_start(cx, io);
+                // A probe must not start the next one.
+                if !is_ahead {
+                    self.probe_start(cx, io);
+                }
                 self.on_read_ended(cx, io);
                 for id in waiting {
                     io.signal(Signal::IndexRebuilt(id));

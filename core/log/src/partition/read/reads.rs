@@ -54,8 +54,12 @@ pub enum Progress {
     Rebuilt(Vec<ReadId>),
     /// The log must go offline, with this message.
     Corrupt(String),
-    /// It has ended at a corrupt batch. If it was a rebuild, these reads resume without the new indexes.
-    CorruptBatch(Vec<ReadId>),
+    /// It has ended at a corrupt batch.
+    CorruptBatch {
+        /// If it was a rebuild, these reads resume without the new indexes.
+        waiting: Vec<ReadId>,
+        is_ahead: bool,
+    },
     AccessDenied,
 }
 
@@ -197,7 +201,14 @@ impl Reads {
             ReadInput::Disk(Ok(_)) => cursor.read_block(cx, io, data, position, 0),
             ReadInput::Disk(Err(DiskError::Denied)) => return Progress::AccessDenied,
             ReadInput::Disk(Err(error)) => {
-                return self.report_corruption(cx, io, data, id, position, &error.to_string());
+                let (base, was_damaged) = (cursor.segment, data.is_damaged(cursor.segment));
+                let progress =
+                    self.report_corruption(cx, io, data, id, position, &error.to_string());
+                // The error may be transient, which a scrub of the segment shows.
+                if !was_damaged && !data.identity.is_metadata() {
+                    data.corruption.suspect(vec![base.max(data.offsets.start)]);
+                }
+                return progress;
             }
             ReadInput::Job(result) => cursor.on_job(cx, io, data, result),
             ReadInput::Cancel if cursor.job.is_some() => {
@@ -280,7 +291,12 @@ impl Reads {
                 }
             }
             Status::Scrubbed(next) => {
-                set_scrub(data, self.0[&id].segment, next);
+                let cursor = &self.0[&id];
+                if let (None, Goal::Scrub(scrub)) = (next, &cursor.goal) {
+                    let start = cursor.segment.max(data.offsets.start);
+                    data.corruption.remove(start..scrub.next_offset);
+                }
+                set_scrub(data, cursor.segment, next);
                 self.remove(io, id);
                 Progress::Ended
             }
@@ -342,6 +358,7 @@ impl Reads {
     ) -> Progress {
         let cursor = self.0.get_mut(&id).expect("the read is in progress");
         let (base, offset) = (cursor.segment, cursor.first_unreadable(data));
+        let is_ahead = cursor.is_ahead;
         let (path, file) = (data.identity.path(io), file_name(base, LOG));
         let message = format!(
             "{path}/{file} is damaged at byte {position}, at or after offset {offset}: {defect}. Check the disk. {REMEDY}"
@@ -359,29 +376,33 @@ impl Reads {
         if let Some(offset) = data.add_corruption(base, offset) {
             let segment_end = data.end_of(base);
             let end = (cursor.corrupt_end).filter(|end| offset < *end && *end < segment_end);
-            let message = format!(
-                "{message}. Until then, only the reads that need this batch fail. Deleting the records below offset {} also ends that",
-                end.unwrap_or(segment_end)
-            );
+            let mut message =
+                format!("{message}. Until then, only the reads that need this batch fail");
+            if data.config.delete {
+                let end = end.unwrap_or(segment_end);
+                message += &format!(". Deleting the records below offset {end} also removes it");
+            }
             io.report(cx, Level::Error, message);
         }
         match &mut cursor.goal {
             Goal::Rebuild(rebuild) => {
                 let waiting = std::mem::take(&mut rebuild.waiting);
                 self.remove(io, id);
-                return Progress::CorruptBatch(waiting);
+                return Progress::CorruptBatch { waiting, is_ahead };
             }
             Goal::Scrub(_) => set_scrub(data, base, None),
+            Goal::Records(_) if is_ahead => {}
             Goal::Records(_) | Goal::Timestamp(_) => data.corruption.note_failed_read(),
             Goal::MaxTimestamp => {}
         }
         // The records of the preceding segments are intact, and only the next read must fail.
-        if let Some((_, records)) = cursor.collected.take().filter(|_| !cursor.is_ahead) {
+        if let Some((_, records)) = cursor.collected.take().filter(|_| !is_ahead) {
             self.finish(io, id, LogEvent::ReadDone(id, Ok(records)));
         } else {
             self.fail(io, id, &error);
         }
-        Progress::CorruptBatch(Vec::new())
+        let waiting = Vec::new();
+        Progress::CorruptBatch { waiting, is_ahead }
     }
 
     fn finish(&mut self, io: &mut Io, id: ReadId, result: LogEvent) -> Progress {
