@@ -106,7 +106,7 @@ fn status_and_a_start_name_a_full_volume() {
     let setup = setup(home.path(), volume.path());
     let mut node = start_with_records(&setup);
     let filler = volume.path().join("filler");
-    let fill = || fs::write(&filler, vec![1; 8 << 20]).unwrap_err();
+    let fill = || fs::write(&filler, vec![1; 9 << 20]).unwrap_err();
     let folder = journal_folder(setup.data()).display().to_string();
     fill();
     node.cli().await_status(&[], "the full volume", |status| {
