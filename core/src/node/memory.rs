@@ -90,6 +90,16 @@ impl Node {
         ]
     }
 
+    /// The memory for the key maps of compaction. Only budgets that fill slowly lend theirs.
+    pub(super) fn key_map_bytes(&self) -> u64 {
+        // The use of decompression is not measured, so it counts as full.
+        let used = |(budget, bytes)| match budget {
+            Budget::Decompression => (budget, self.config.budget(budget)),
+            _ => (budget, bytes),
+        };
+        self.config.key_map_bytes(|| self.state_bytes().map(used))
+    }
+
     /// Resumes the requests whose memory has become free. True if there may be more.
     pub(super) fn resume_memory_waits(&mut self, cx: &mut Cx) -> bool {
         for _ in 0..TURNS_PER_ROUND {

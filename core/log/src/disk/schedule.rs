@@ -21,6 +21,8 @@ pub enum Timer {
     IdleLogs(LogId),
     /// The scrubber continues.
     Scrub,
+    /// A log records its corrupt batches, or verifies those that were recorded.
+    Corruption(LogId),
     /// `log.cleaner.backoff.ms` has passed.
     Cleaner,
     /// A throttled cleaning pass may continue.
@@ -102,6 +104,7 @@ impl Schedule {
             | Timer::Producers
             | Timer::Cleaner
             | Timer::Scrub
+            | Timer::Corruption(_)
             | Timer::Throttle(_)
             | Timer::Removal(_)
             | Timer::Unlink(..)
