@@ -238,6 +238,11 @@ impl Cluster {
         });
     }
 
+    /// Changes the setup of a node from its next start on.
+    pub fn change(&mut self, at: usize, change: impl FnOnce(Setup) -> Setup) {
+        self.setups[at] = change(self.setups[at].clone());
+    }
+
     /// Where clients connect to each node.
     pub fn bootstraps(&self) -> Vec<String> {
         self.setups[..NODES].iter().map(Setup::bootstrap).collect()

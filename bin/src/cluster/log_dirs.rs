@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use indicatif::DecimalBytes;
 use serde::Serialize;
 use trialog_client::{Client, Error, address, log_dirs, membership};
+use trialog_core::api::stray_report::{self, StrayReport};
 use trialog_core::wire::describe_log_dirs_response::DescribeLogDirsResult;
 use trialog_core::wire::{ErrorCode, Str};
 
@@ -34,6 +35,8 @@ struct LogDir {
     state: &'static str,
     /// The sum of `replicas`.
     bytes: u64,
+    /// Of the stray and set-aside logs, if the broker reports them.
+    stray_bytes: Option<u64>,
     /// Of the file system, if the broker reports them.
     usable_bytes: Option<u64>,
     total_bytes: Option<u64>,
@@ -65,7 +68,15 @@ pub fn run(args: &Args, options: &Options) -> Result<(), Failure> {
             })
         });
         match described {
-            Ok(results) => dirs.extend(results.iter().map(|dir| LogDir::new(id, dir))),
+            Ok(results) => {
+                let response = client.call(&address, &stray_report::request(id)).ok();
+                let strays = response.as_ref().and_then(stray_report::read);
+                dirs.extend(
+                    results
+                        .iter()
+                        .map(|dir| LogDir::new(id, dir, strays.as_ref())),
+                );
+            }
             Err(error) => failures.push(format!("broker {id} is not shown: {}", error.message)),
         }
     }
@@ -112,7 +123,7 @@ pub fn state(dir: &DescribeLogDirsResult) -> &'static str {
 }
 
 impl LogDir {
-    fn new(broker: i32, dir: &DescribeLogDirsResult) -> LogDir {
+    fn new(broker: i32, dir: &DescribeLogDirsResult, strays: Option<&StrayReport>) -> LogDir {
         let mut replicas = Vec::new();
         for topic in &dir.topics {
             replicas.extend(topic.partitions.iter().map(|log| Replica {
@@ -132,6 +143,13 @@ impl LogDir {
                 .iter()
                 .map(|replica| replica.bytes)
                 .fold(0, u64::saturating_add),
+            stray_bytes: strays.map(|report| {
+                let totals = report
+                    .totals
+                    .iter()
+                    .filter(|total| total.log_dir == *dir.log_dir);
+                totals.map(|total| total.bytes).fold(0, u64::saturating_add)
+            }),
             usable_bytes: u64::try_from(dir.usable_bytes).ok(),
             total_bytes: u64::try_from(dir.total_bytes).ok(),
             replicas,
@@ -149,6 +167,7 @@ fn directory_table(dirs: &[LogDir]) -> String {
             DecimalBytes(dir.bytes).to_string(),
             or_dash(dir.usable_bytes.map(DecimalBytes)),
             or_dash(dir.total_bytes.map(DecimalBytes)),
+            or_dash(dir.stray_bytes.map(DecimalBytes)),
         ]
     });
     table(
@@ -160,6 +179,7 @@ fn directory_table(dirs: &[LogDir]) -> String {
             "size",
             "free",
             "capacity",
+            "strays",
         ],
         rows,
     )

@@ -6,6 +6,7 @@ mod balance;
 mod check;
 mod check_store;
 mod config;
+mod delete_strays;
 mod elect;
 mod execute;
 mod features;
@@ -52,6 +53,8 @@ enum Command {
     Elect(elect::Args),
     /// Show the size and the free space of each log directory.
     LogDirs(log_dirs::Args),
+    /// Delete the stray logs that earlier releases have left on a broker. Trialog only.
+    DeleteStrays(delete_strays::Args),
     /// Show the feature levels, such as metadata.version, or change them.
     Features(features::Args),
     /// Make a running controller a voter of the metadata quorum.
@@ -84,6 +87,7 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
         Command::MoveReplica(args) => move_replica::run(args, options),
         Command::Elect(args) => elect::run(args, options),
         Command::LogDirs(args) => log_dirs::run(args, options),
+        Command::DeleteStrays(args) => delete_strays::run(args, options),
         Command::Features(args) => features::run(args, options),
         Command::AddController(args) => nodes::add_controller(args, options),
         Command::RemoveController(node) => nodes::remove_controller(node, options),

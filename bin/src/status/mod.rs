@@ -12,6 +12,7 @@ mod outages;
 mod replicas;
 mod show;
 mod stalled;
+mod strays;
 mod tiered;
 mod transactions;
 
@@ -26,6 +27,7 @@ use trialog_client::{Connection, Connector, Error};
 use trialog_core::api::disk_report::{self, DiskReport};
 use trialog_core::api::memory_report::{self, BudgetReport};
 use trialog_core::api::replica_report::{self, ConcernReport};
+use trialog_core::api::stray_report::{self, StrayReport};
 use trialog_core::balance::State;
 use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
 use trialog_core::wire::describe_log_dirs_response::DescribeLogDirsResult;
@@ -80,6 +82,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     memory::check(&mut cluster, &probes);
     disks::check(&mut cluster, &probes);
     replicas::check(&mut cluster, &probes);
+    strays::check(&mut cluster, &probes);
     importing::check(&mut cluster, &responses, &probes);
     cluster.balance =
         Balance::of(&responses, &probes, epoch_ms(SystemTime::now())).unwrap_or_default();
@@ -113,6 +116,7 @@ pub struct Probe {
     budgets: Vec<BudgetReport>,
     disks: Vec<DiskReport>,
     concerns: Vec<ConcernReport>,
+    strays: StrayReport,
     balance: Option<Settings>,
     imports: Option<Sources>,
     suspensions: Vec<trialog_transfer::restore::Suspension>,
@@ -210,6 +214,7 @@ fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<P
         replica_report::request,
     ]
     .map(|request| broker.call(&request(id?)).ok());
+    let strays = id.and_then(|id| broker.call(&stray_report::request(id)).ok());
     let budgets = Vec::from_iter(memory.iter().flat_map(memory_report::read));
     // The budgets show that the release has self-healing and imports, and that the user may
     // describe properties.
@@ -235,6 +240,10 @@ fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<P
         budgets,
         disks: disks.iter().flat_map(disk_report::read).collect(),
         concerns: replicas.iter().flat_map(replica_report::read).collect(),
+        strays: strays
+            .as_ref()
+            .and_then(stray_report::read)
+            .unwrap_or_default(),
         balance,
         imports,
         suspensions: suspensions.unwrap_or_default(),

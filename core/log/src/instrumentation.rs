@@ -29,6 +29,8 @@ trialog_base::mutants! {
     ForgetProducersOfLostSnapshot = 23,
     TrustMarkerOfShorterLog = 24,
     DeleteStray = 25,
+    DeleteStraysOfOtherTopics = 768,
+    SkipBatchesAfterCorruption = 769,
     DeleteBeforeEpochSync = 677,
     TellStartBeforeCheckpoint = 26,
     ForgetStartWhileRemoving = 27,

@@ -72,10 +72,12 @@ pub use config::{CleanerConfig, LogConfig, Sizes, StoreConfig};
 pub use directory::Missing;
 pub use disk::DiskWaits;
 pub use format::frontier::without_batch_checksums as frontier_without_batch_checksums;
+pub use format::names::StrayKind;
 pub use instrumentation::{Mark, Mutant};
 pub use partition::{
     ClosedSegment, Epochs, Extent, LogView, RestorePoint, SegmentSummary, decode_producer_snapshot,
 };
+pub use store::{Excerpt, Stray, StrayEvent, StrayId, StraySize};
 pub use store::{IdleFuture, LogStore, MoveView, RemoteBlock, RemoteCache, RemoteRequest};
 pub use types::{
     Append, AppendError, Appended, Buffer, DiskUsage, FoundTimestamp, LogEvent, Lookup,

@@ -10,7 +10,9 @@ mod catch_up;
 mod declining;
 mod fetcher;
 mod fetcher_id;
+mod repair_queue;
 mod requests;
+mod strays;
 mod tail_copy;
 mod throttling;
 mod truncating;
@@ -48,7 +50,9 @@ use super::{Partition, Partitions};
 use crate::instrumentation::Mutant;
 
 pub use catch_up::CatchUp;
+pub use repair_queue::{Repair, RepairQueue};
 pub use requests::Bound;
+pub use strays::{Obstacle, StrayDeletion, deletion_id};
 pub use trialog_log::format::names::TAIL_FILE_PREFIX;
 pub use truncation_guard::TruncationGuard;
 
@@ -64,6 +68,8 @@ pub enum InFlight {
     Fetch,
     /// A ListOffsets for the start or end of the leader's log.
     ListOffsets(LogId, LeaderEpoch, Bound),
+    /// The request with this number, for the check of a stray.
+    Stray(u64),
 }
 
 /// The follower replicas of this broker, and their fetchers.
@@ -73,6 +79,12 @@ pub struct Followers {
     pub guard: TruncationGuard,
     /// The progress of the replicas that are being repaired.
     pub catch_up: CatchUp,
+    /// The space that those may take.
+    pub repair_queue: RepairQueue,
+    /// The repairs that are stopped for lack of it.
+    queued: BTreeSet<LogId>,
+    /// The deletion of strays, which fetches their records from other replicas.
+    pub strays: StrayDeletion,
     /// The truncations that the response being handled calls for.
     diverged: Vec<(LogId, Offset)>,
     tail_copies: TailCopies,
@@ -152,6 +164,9 @@ impl Followers {
         Followers {
             guard: TruncationGuard::default(),
             catch_up: CatchUp::default(),
+            repair_queue: RepairQueue::default(),
+            queued: BTreeSet::new(),
+            strays: StrayDeletion::default(),
             diverged: Vec::new(),
             tail_copies: TailCopies::default(),
             node,
@@ -369,6 +384,7 @@ impl Followers {
             }
             if self.fetchers[&id].has_partitions() {
                 self.stop_declined(cx, store, partitions, image, id);
+                self.stop_queued(cx, store, (partitions, image), id);
                 self.hold_throttled(cx, store, partitions, id);
                 self.grant_held(cx);
             }
@@ -429,12 +445,19 @@ impl Followers {
             match (ready, store.view(log)) {
                 (Some(replica), Some(view)) => {
                     let grant = self.throttling.send_grant(log, id);
+                    let space = self
+                        .repair_queue
+                        .allowance(store, log)
+                        .filter(|bytes| *bytes > 0);
+                    let space = space.and_then(|bytes| i32::try_from(bytes).ok());
                     let entry = SessionPartition {
                         topic_id: replica.topic_id,
                         index: replica.index,
                         fetch_offset: next_offset(&self.mid_batch_starts, log, &view),
                         epoch: replica.epoch,
-                        max_bytes: grant.unwrap_or(self.partition_bytes),
+                        max_bytes: grant
+                            .unwrap_or(self.partition_bytes)
+                            .min(space.unwrap_or(i32::MAX)),
                     };
                     fetcher.partitions.insert(log, entry);
                     self.catch_up.on_fetch(log, view.end);
@@ -534,6 +557,7 @@ impl Followers {
                 self.checks.submit(cx);
                 self.settle_grants(reply.from, has_records, is_lost);
             }
+            InFlight::Stray(request) => self.strays.on_reply(request, response),
             InFlight::ListOffsets(log, epoch, bound) => {
                 let response = response.and_then(|response| response.read::<ListOffsetsRequest>());
                 let is_current = |replica: &Replica| {
@@ -837,6 +861,7 @@ impl Followers {
             .min();
         let granted = self.throttling.next_wakeup();
         let next = backoff_end.into_iter().chain(lingers).chain(granted).min();
+        let next = next.into_iter().chain(self.strays.next_review()).min();
         let next = next.map(|at| (at, Wake::Replicas));
         next.into_iter().chain(self.peers.next_wakeup()).min()
     }

@@ -165,7 +165,7 @@ impl Replicas {
         }
         let mut properties = Properties::new(config, image);
         for _ in 0..cx.chunks.items(CHUNK) {
-            if let Some((id, index)) = self.next_removed(store) {
+            if let Some((id, index)) = self.next_removed(cx, store) {
                 self.remove(cx, store, partitions, (id, index), &mut released);
             } else if let Some(log) = self.compare.next() {
                 placement::reconcile(cx, store, image, self.node, LogId(log), &mut self.strays);
@@ -196,10 +196,11 @@ impl Replicas {
         released
     }
 
-    fn next_removed(&mut self, store: &mut LogStore) -> Option<(Uuid, i32)> {
+    fn next_removed(&mut self, cx: &mut Cx, store: &mut LogStore) -> Option<(Uuid, i32)> {
         while let Some(topic) = self.removed_topics.last_mut() {
             if let Some((index, _)) = topic.partitions.pop_first() {
                 store.forget_partition(&topic.name, (topic.id, PartitionIndex(index)));
+                store.delete_strays_of(cx, topic.id, PartitionIndex(index));
                 return Some((topic.id, index));
             }
             self.removed_topics.pop();

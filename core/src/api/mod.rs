@@ -26,7 +26,7 @@ pub(crate) mod transactions;
 
 use trialog_base::config::Config;
 
-pub use configs::{disk_report, import_support, memory_report, replica_report};
+pub use configs::{disk_report, import_support, memory_report, replica_report, stray_report};
 
 /// The state that handlers keep between requests. None of them knows another.
 #[derive(Clone, Debug)]

@@ -95,7 +95,7 @@ fn warn(cx: &mut Cx, logs: &LocalLogs, replica: &Partition, dir: usize) {
         format!("has less than {percent}% free (trialog.balance.min.free.percent)")
     };
     let message = format!(
-        "This broker declines the replica that self-healing is adding in {}: the disk {shortage}. The controller cancels the move, and avoids this broker for trialog.balance.delay.ms. Enlarge the disk or free space, for example that of old -stray directories",
+        "This broker declines the replica that self-healing is adding in {}: the disk {shortage}. The controller cancels the move, and avoids this broker for trialog.balance.delay.ms. Enlarge the disk or free space; `trialog status` shows that of stray logs",
         logs.store.path_of(replica.log)
     );
     let level = Level::Warn;

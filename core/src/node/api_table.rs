@@ -17,7 +17,7 @@ use crate::api::cluster::{
 };
 use crate::api::configs::{
     alter, describe_quotas, disk_report, import_support, list_resources, memory_report,
-    replica_report, store_report,
+    replica_report, store_report, stray_report,
 };
 use crate::api::context::Incoming;
 use crate::api::controller::commits::Decision;
@@ -202,6 +202,7 @@ api_table! {
                 .or_else(|| memory_report::handle(&request, node.config.node_id(), || node.budget_reports()))
                 .or_else(|| disk_report::handle(&request, node.config.node_id(), &node.store, cx.now.mono))
                 .or_else(|| replica_report::handle(&request, node.config.node_id(), &node.store, &node.partitions))
+                .or_else(|| stray_report::handle(&request, (&node.config, node.image.broker_epoch(node.id)), &node.store, &node.followers))
                 .or_else(|| import_support::handle(&request, node.config.node_id()))
             {
                 Some(response) => node.conns.respond(cx, &ctx, &response),

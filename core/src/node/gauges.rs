@@ -87,6 +87,8 @@ pub struct DirectoryGauges {
     pub waits: trialog_log::DiskWaits,
     /// Whether it is in `cordoned.log.dirs`.
     pub is_cordoned: bool,
+    /// The bytes in its `-stray` directories.
+    pub stray_bytes: u64,
 }
 
 /// Counts over all partitions.
@@ -214,6 +216,9 @@ impl Scan {
                 is_full: node.is_ready() && node.store().is_full(index),
                 is_stalled: node.store().is_stalled(index),
                 is_cordoned: node.config().is_cordoned(index),
+                stray_bytes: (node.store().strays())
+                    .filter_map(|stray| stray.size.filter(|_| stray.dir == index))
+                    .fold(0, |sum, size| sum.saturating_add(size.bytes)),
             });
         let gauges = Gauges {
             is_serving: node.is_serving(),

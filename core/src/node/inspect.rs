@@ -48,6 +48,12 @@ impl Node {
         self.replicas.has_work()
     }
 
+    /// The deletion of strays.
+    #[must_use]
+    pub fn stray_deletion(&self) -> &trialog_partition::follower::StrayDeletion {
+        &self.followers.strays
+    }
+
     /// Whether an AlterPartition is in flight or waits for its connection.
     #[must_use]
     pub fn awaits_alter_partition(&self) -> bool {

@@ -33,6 +33,8 @@ impl Node {
             .followers
             .resume(cx, store, partitions, &self.config, &self.image);
 
+        let is_current = self.is_ready() && self.replicas.is_settled();
+        self.followers.free_space(cx, &mut logs!(self), is_current);
         for log in moved {
             self.add_commit(cx, log);
         }

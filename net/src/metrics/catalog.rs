@@ -333,6 +333,11 @@ impl Snapshot {
             "1 while a log directory is in cordoned.log.dirs.",
             directories().map(|(labels, directory)| (labels, u32::from(directory.is_cordoned))),
         )?;
+        out.gauges(
+            "trialog_log_dir_stray_bytes",
+            "Bytes of the stray and corrupt logs that are set aside in a log directory.",
+            directories().map(|(labels, directory)| (labels, directory.stray_bytes)),
+        )?;
         let is_offline = |directory: &&DirectoryGauges| directory.is_offline;
         out.gauge(
             "kafka_log_logmanager_offlinelogdirectorycount",

@@ -174,7 +174,7 @@ impl Invariant {
                 "Without a fault, a modest client on its own topic is never rejected or left waiting."
             }
             Invariant::DiskSpace => {
-                "No repair or move makes a healthy partition reject writes. In the end, every log is a live replica or waits for its deletion."
+                "No repair or move makes a healthy partition reject writes. In the end, every log is a live replica, waits for its deletion, or is reported as a stray."
             }
             Invariant::TimestampLookup => {
                 "A lookup returns the first record at or after the timestamp."

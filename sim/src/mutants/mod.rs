@@ -111,6 +111,7 @@ mod requests;
 mod rules;
 mod scheduler;
 mod share;
+mod strays;
 mod streams;
 mod tiering;
 mod transactions;
@@ -143,6 +144,7 @@ fn entries() -> impl Iterator<Item = &'static Entry> {
         rules::ENTRIES,
         scheduler::ENTRIES,
         share::ENTRIES,
+        strays::ENTRIES,
         streams::ENTRIES,
         tiering::ENTRIES,
         transactions::ENTRIES,

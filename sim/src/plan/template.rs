@@ -117,7 +117,8 @@ impl Template {
             clients: draw::clients(cx, &cluster, &topics, &config)?,
             topics,
             properties,
-            disk_usage_percent: root.get("disk_usage_percent").read()?,
+            disk_usage_percent: (root.get("disk_usage_percent").read()?)
+                .or_else(|| draw::disk_usage_percent(cx, &cluster)),
             skips_self_checks: (root.get("skips_self_checks").read()?)
                 .unwrap_or_else(|| draw::skips_self_checks(cx)),
             cluster,

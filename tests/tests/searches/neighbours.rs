@@ -1,6 +1,6 @@
 //! What one client or one repair does to its neighbours: bystanders, and disks that are well filled.
 //!
-//! Each plan in `tests/plans` shows a known fault of the broker, so default seeds have neither.
+//! The plans with bystanders show known faults of the broker, so default seeds have none.
 
 use serde_json::{Value, json};
 use trialog_tests::broker::root;
@@ -29,15 +29,16 @@ fn assert_violates(plan: &Value, invariant: &str, problem: &str) {
 }
 
 #[test]
-fn a_repair_that_fills_the_disk_or_leaves_its_old_log_is_found() {
+fn a_repair_fits_on_a_filled_disk_and_one_that_fills_it_is_found() {
     let mut plan = plan("repair-on-a-filled-disk");
+    run(0, &plan);
+    let mut broken = plan.clone();
+    broken["mutant"] = "RepairWithoutSpace".into();
     assert_violates(
-        &plan,
+        &broken,
         "disk-space",
         "no space for writes to its healthy replica",
     );
-    plan["disk_usage_percent"] = 20.into();
-    assert_violates(&plan, "disk-space", "-stray, which is none of its replicas");
     plan["disk_usage_percent"] = 95.into();
     plan["faults"] = json!([]);
     run(0, &plan);

@@ -56,7 +56,7 @@ impl fmt::Display for StorageEvent {
             ),
             StorageEvent::Repaired { log, kept } => write!(
                 f,
-                "Partition {log} is repaired. Check the disk, and remove the corrupt files in {kept} if you do not need them."
+                "Partition {log} is repaired. Check the disk. The corrupt files stay in {kept} until the other replicas have confirmed their records."
             ),
             StorageEvent::MoveStarted { log, from, to } => {
                 write!(f, "Moving partition {log} from {from} to {to}.")

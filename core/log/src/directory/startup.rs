@@ -25,7 +25,7 @@ use crate::format::journal_marker::JournalId;
 use crate::format::journal_summary::{JournalSummary, JournaledLog};
 use crate::format::manifest::{self, ListedJournal, Manifest};
 use crate::format::names::{
-    DELETE_SUFFIX, FUTURE_SUFFIX, METADATA_LOG, name, parse_log_name, parse_set_aside_name,
+    DELETE_SUFFIX, FUTURE_SUFFIX, METADATA_LOG, name, parse_log_name, parse_stray_name,
     parse_tagged_name,
 };
 use crate::instrumentation::Mutant;
@@ -61,7 +61,7 @@ pub struct Startup {
     pub offline_logs: Vec<LogId>,
     /// The directories of interrupted moves.
     pub futures: Vec<Name>,
-    /// The directories of corrupt logs.
+    /// The `-stray` directories.
     pub set_aside: Vec<Name>,
     /// The directories of deleted logs.
     pub(super) deleted: Vec<Name>,
@@ -97,7 +97,7 @@ impl Startup {
             self.deleted.push(entry.name);
         } else if parse_tagged_name(text, FUTURE_SUFFIX).is_some() {
             self.futures.push(entry.name);
-        } else if parse_set_aside_name(text).is_some() {
+        } else if parse_stray_name(text).is_some() {
             self.set_aside.push(entry.name);
         } else if parse_log_name(text).is_some() {
             self.unopened.insert(text.to_owned());

@@ -25,6 +25,6 @@ pub use step::{Folder, Stage, Step};
 pub use throttle::Throttle;
 pub use waiter::{
     DirectoryOp, DirectoryPlan, DiskResult, FileUse, Lane, LogOp, LogPlan, PlanId, Purpose, Signal,
-    StartFile, Waiter,
+    StartFile, StrayOp, Waiter,
 };
 pub use waits::DiskWaits;

@@ -162,7 +162,11 @@ impl Operations {
     }
 
     pub fn start_job(&mut self, cx: &mut Cx<'_>, id: LogId, waiter: LogOp, job: Job) -> Token {
-        let token = self.pending.wait(InFlight::new(Waiter::Log(id, waiter)));
+        self.start_job_for(cx, Waiter::Log(id, waiter), job)
+    }
+
+    pub fn start_job_for(&mut self, cx: &mut Cx<'_>, waiter: Waiter, job: Job) -> Token {
+        let token = self.pending.wait(InFlight::new(waiter));
         cx.out.push(Effect::Work { token, job });
         token
     }

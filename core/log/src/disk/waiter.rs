@@ -31,6 +31,14 @@ pub enum Waiter {
     Removal(u64),
     /// The copier of the move with this number.
     Move(u64),
+    Stray(StrayOp),
+}
+
+/// The work on `-stray` directories. Each kind has one operation or job in flight at most.
+#[derive(Clone, Copy, Debug)]
+pub enum StrayOp {
+    Measure,
+    Examine,
 }
 
 #[derive(Clone, Copy, Debug)]

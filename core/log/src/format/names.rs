@@ -23,7 +23,7 @@ pub const SWAP: &str = ".swap";
 
 /// Ends the name of a deleted log's directory.
 pub const DELETE_SUFFIX: &str = "-delete";
-/// Ends the name of a directory whose topic is not in the metadata. Only the operator removes it.
+/// Ends the name of a directory with a log that the broker keeps, but does not serve.
 pub const STRAY_SUFFIX: &str = "-stray";
 /// Begins the name of each file with records that a follower has set aside.
 pub const TAIL_FILE_PREFIX: &str = "trialog-tail-";
@@ -35,9 +35,27 @@ pub const LEFTOVER_SUFFIXES: [&str; 4] = [SWAP, DELETED, CLEANED, ".tmp"];
 /// Begin the tags of directories: a corrupt log during and after its repair, and a future log that Trialog created.
 const REPAIRING_TAG: &str = "repairing-";
 const CORRUPT_TAG: &str = "corrupt-";
+/// Begin the tags of any other log that a broker has set aside, and of the files of `trialog recover`.
+const UNUSED_TAG: &str = "unused-";
+const RECOVERY_TAGS: [&str; 2] = ["recovery-", "staging"];
 const MOVE_TAG: &str = "move";
 
 const TOPIC_MARKER: &str = "trialog-topic-";
+
+/// Why a directory has the suffix `-stray`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StrayKind {
+    /// A log that the metadata does not assign to this broker, or that another one has replaced.
+    Unused,
+    /// A corrupt log whose replacement is incomplete.
+    Repairing,
+    /// A corrupt log whose repair has ended.
+    Corrupt,
+    /// The files that `trialog recover` has replaced.
+    Recovery,
+    /// Its name has no topic id, as with Apache Kafka and the releases up to 0.6.0.
+    Untagged,
+}
 
 /// Converts text that is known to be a valid file name.
 pub fn name(text: impl Into<String>) -> Name {
@@ -107,7 +125,19 @@ pub fn is_future_of(text: &str, topic_id: Uuid) -> bool {
 
 /// `topic-partition.repairing-<topic id in hex>-<8 hex digits>-stray`: a corrupt log whose replacement is incomplete.
 pub fn repairing_name(log_name: &str, topic_id: Uuid, random: [u8; 16]) -> Name {
-    let tag = format!("{REPAIRING_TAG}{}-{}", hex(&topic_id.0), hex(&random[..4]));
+    stray_name(log_name, REPAIRING_TAG, topic_id, random)
+}
+
+/// `topic-partition.unused-<topic id in hex>-<8 hex digits>-stray`, unless the topic id is unknown.
+pub fn unused_name(log_name: &str, topic_id: Uuid, random: [u8; 16]) -> Name {
+    if topic_id == Uuid::ZERO {
+        return retired_log_name(log_name, random, STRAY_SUFFIX);
+    }
+    stray_name(log_name, UNUSED_TAG, topic_id, random)
+}
+
+fn stray_name(log_name: &str, kind: &str, topic_id: Uuid, random: [u8; 16]) -> Name {
+    let tag = format!("{kind}{}-{}", hex(&topic_id.0), hex(&random[..4]));
     tagged_name(log_name, &tag, STRAY_SUFFIX)
 }
 
@@ -120,13 +150,23 @@ pub fn repaired_name(repairing: &str) -> Name {
     ))
 }
 
-/// The topic id and partition in a [`repairing_name`] or [`repaired_name`], and whether it is the latter.
-pub fn parse_set_aside_name(text: &str) -> Option<((Uuid, PartitionIndex), bool)> {
+/// The kind of a `-stray` directory, and its topic id and partition if the name has them.
+pub fn parse_stray_name(text: &str) -> Option<(StrayKind, Option<(Uuid, PartitionIndex)>)> {
+    const KINDS: [(&str, StrayKind); 3] = [
+        (UNUSED_TAG, StrayKind::Unused),
+        (REPAIRING_TAG, StrayKind::Repairing),
+        (CORRUPT_TAG, StrayKind::Corrupt),
+    ];
     let ((_, partition), tag) = parse_tagged_name(text, STRAY_SUFFIX)?;
-    let repaired = tag.strip_prefix(CORRUPT_TAG);
-    let digits = repaired.or(tag.strip_prefix(REPAIRING_TAG))?.get(..32)?;
-    let topic_id = Uuid(u128::from_str_radix(digits, 16).ok()?.to_be_bytes());
-    Some(((topic_id, partition), repaired.is_some()))
+    if RECOVERY_TAGS.iter().any(|prefix| tag.starts_with(prefix)) {
+        return Some((StrayKind::Recovery, None));
+    }
+    let tagged = KINDS.into_iter().find_map(|(prefix, kind)| {
+        let digits = tag.strip_prefix(prefix)?.get(..32)?;
+        let topic_id = Uuid(u128::from_str_radix(digits, 16).ok()?.to_be_bytes());
+        Some((kind, Some((topic_id, partition))))
+    });
+    Some(tagged.unwrap_or((StrayKind::Untagged, None)))
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -154,12 +194,28 @@ mod tests {
         let (id, log_name) = (Uuid([9; 16]), format!("a.{}-12", "b".repeat(247)));
         let key = (id, PartitionIndex(12));
         let repairing = repairing_name(&log_name, id, [1; 16]);
-        assert_eq!(parse_set_aside_name(repairing.as_str()), Some((key, false)));
-        let repaired = repaired_name(repairing.as_str());
-        assert_eq!(parse_set_aside_name(repaired.as_str()), Some((key, true)));
-        let stray = retired_log_name(&log_name, [1; 16], STRAY_SUFFIX);
-        assert!(parse_tagged_name(stray.as_str(), STRAY_SUFFIX).is_some());
-        assert_eq!(parse_set_aside_name(stray.as_str()), None);
+        let recovery = tagged_name(&log_name, "recovery-17", STRAY_SUFFIX);
+        for (name, kind, key) in [
+            (
+                repaired_name(repairing.as_str()),
+                StrayKind::Corrupt,
+                Some(key),
+            ),
+            (repairing, StrayKind::Repairing, Some(key)),
+            (
+                unused_name(&log_name, id, [1; 16]),
+                StrayKind::Unused,
+                Some(key),
+            ),
+            (
+                unused_name(&log_name, Uuid::ZERO, [1; 16]),
+                StrayKind::Untagged,
+                None,
+            ),
+            (recovery, StrayKind::Recovery, None),
+        ] {
+            assert_eq!(parse_stray_name(name.as_str()), Some((kind, key)));
+        }
     }
 
     #[test]

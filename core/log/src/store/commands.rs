@@ -38,6 +38,7 @@ impl LogStore {
     pub fn shutdown(&mut self, cx: &mut Cx<'_>, broker_epoch: i64) {
         if !self.io.stopping {
             self.stop_moves(cx);
+            self.cancel_examination(cx);
             self.shutdown.start(
                 cx,
                 &mut self.io,
@@ -196,7 +197,7 @@ impl LogStore {
     pub fn set_aside_duplicate(&mut self, cx: &mut Cx<'_>, id: LogId) {
         if let Some((path, renamed)) = self.retire_replica(cx, id, Disposal::Keep) {
             let message = format!(
-                "{path} duplicates a partition that this broker serves from another log directory. It is set aside as {renamed}: remove it if you do not need it"
+                "{path} duplicates a partition that this broker serves from another log directory. It is set aside as {renamed}"
             );
             self.io.report(cx, Level::Warn, message);
         }
@@ -207,7 +208,7 @@ impl LogStore {
         self.cancel_repair(cx, id);
         if let Some((path, renamed)) = self.retire_replica(cx, id, Disposal::Keep) {
             let message = format!(
-                "{path} was moved to another broker while this one was unreachable. It is set aside as {renamed}: remove it to free its space"
+                "{path} was moved to another broker while this one was unreachable. It is set aside as {renamed} until the other replicas have confirmed its records"
             );
             self.io.report(cx, Level::Info, message);
         }
@@ -217,7 +218,7 @@ impl LogStore {
     pub fn set_aside_outdated(&mut self, cx: &mut Cx<'_>, id: LogId) {
         if let Some((path, renamed)) = self.retire_replica(cx, id, Disposal::Keep) {
             let message = format!(
-                "{path} may hold deleted keys, because its replica was reassigned away from this broker and back. It is renamed to {renamed}, and the partition is replicated again from its leader. Remove that directory once the replica is in sync. Rename it back before an unclean election"
+                "{path} may hold deleted keys, because its replica was reassigned away from this broker and back. It is renamed to {renamed}, and the partition is replicated again from its leader. Rename that directory back before an unclean election"
             );
             self.io.report(cx, Level::Warn, message);
         }

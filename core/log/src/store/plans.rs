@@ -281,7 +281,8 @@ impl LogStore {
                     self.add_idle_future(dir, name);
                 }
                 for name in set_aside {
-                    self.repairs.add(dir, name);
+                    self.repairs.add(dir, name.clone());
+                    self.add_stray(cx, dir, name);
                 }
             }
             DirectoryPlan::JournalFileReady(number) => {

@@ -1,8 +1,8 @@
 //! Sets the files of a corrupt log aside, so that the replica can be replicated again. The store's caller decides when that is safe.
 //!
 //! The directory is renamed to `-stray` with the tag `repairing`, which marks the partition's next log as incomplete, also after a restart.
-//! When that log has caught up, the tag becomes `corrupt` and the files of the previous repair are removed. A log that is corrupt before it
-//! has caught up is deleted. If the replica is deleted during its repair, the tag becomes `corrupt` too, and no files are removed.
+//! When that log has caught up, or the replica is deleted, the tag becomes `corrupt`. A log that is corrupt before it has caught up is
+//! deleted. Only `strays` removes the corrupt files.
 
 use trialog_base::event::{Event, Level, StorageEvent};
 use trialog_base::io::Cx;
@@ -54,6 +54,12 @@ impl LogStore {
         directories.first().map(|(dir, _)| *dir)
     }
 
+    /// Whether any repair is unfinished.
+    #[must_use]
+    pub fn has_repairs(&self) -> bool {
+        !self.repairs.unfinished.is_empty()
+    }
+
     /// Whether a log replaces a corrupt one, and may be incomplete.
     #[must_use]
     pub fn is_repairing(&self, id: LogId) -> bool {
@@ -63,9 +69,6 @@ impl LogStore {
     }
 
     /// Notifies the operator, once per repair, if the disk with the corrupt files that a log replaces is full.
-    ///
-    /// The files are kept, whatever the size of the ISR: a replica notices corruption only when it reads the batch, so no other copy is
-    /// known to be intact until the new log has caught up.
     pub fn report_repair_on_full_disk(&mut self, cx: &mut Cx<'_>, id: LogId) {
         let Some(identity) = self.logs.get(id).map(|log| log.identity()) else {
             return;
@@ -78,7 +81,7 @@ impl LogStore {
         if self.repairs.reported_full.insert(key) {
             let (log, path) = (identity.name(), self.io.path(*dir));
             let message = format!(
-                "The repair of {log} is waiting for space: {path} is full. The corrupt files in {path}/{name} are kept, because they may hold the last copy of some records. Free space on that disk, or move those files to another disk and leave their directory in place"
+                "The repair of {log} is waiting for space: {path} is full. The corrupt files in {path}/{name} are kept until other replicas have confirmed their records. Free space on that disk, or move those files to another disk and leave their directory in place"
             );
             self.io.report(cx, Level::Error, message);
         }
@@ -92,9 +95,6 @@ impl LogStore {
         let (key, name) = (identity.key(), identity.name());
         if !self.repairs.unfinished.contains_key(&key) {
             return;
-        }
-        for (dir, previous) in self.repairs.finished.remove(&key).unwrap_or_default() {
-            self.removals.discard(cx, &mut self.io, dir, previous);
         }
         for kept in self.end_repair(cx, key) {
             let log = name.clone();
@@ -114,30 +114,32 @@ impl LogStore {
         else {
             return;
         };
-        let key = (view.topic_id, view.partition);
-        let log = format!("{}-{}", view.topic, view.partition);
-        for kept in self.end_repair(cx, key) {
+        self.abandon_repair(cx, view.topic_id, view.partition);
+    }
+
+    /// Cancels the repair of a partition of which this broker has no replica any more.
+    pub fn abandon_repair(&mut self, cx: &mut Cx<'_>, topic_id: Uuid, partition: PartitionIndex) {
+        for kept in self.end_repair(cx, (topic_id, partition)) {
             let message = format!(
-                "The repair of {log} is cancelled, because the replica is deleted from this broker. The corrupt files are kept in {kept}: remove them if you do not need them"
+                "A repair is cancelled, because the replica is deleted from this broker. The corrupt files are kept in {kept} until the other replicas have confirmed their records"
             );
             self.io.report(cx, Level::Warn, message);
         }
     }
 
     /// Changes the tag of a partition's `repairing` directories to `corrupt`, and returns their new paths.
-    fn end_repair(&mut self, cx: &mut Cx<'_>, key: LogKey) -> Vec<String> {
-        let (io, repairs) = (&mut self.io, &mut self.repairs);
-        repairs.reported_full.remove(&key);
+    pub(super) fn end_repair(&mut self, cx: &mut Cx<'_>, key: LogKey) -> Vec<String> {
+        self.repairs.reported_full.remove(&key);
         let mut paths = Vec::new();
-        for (dir, from) in repairs.unfinished.remove(&key).unwrap_or_default() {
-            let to = repaired_name(from.as_str());
+        for (dir, from) in self.repairs.unfinished.remove(&key).unwrap_or_default() {
+            let (io, to) = (&mut self.io, repaired_name(from.as_str()));
             paths.push(format!("{}/{to}", io.path(dir)));
             // If the rename is lost, the partition's log counts as incomplete after the next startup, until it has caught up.
             if !io.has_failed(dir) && !io.stopping {
-                let rename = io.volumes[dir].root.rename(from, to.clone());
+                let rename = io.volumes[dir].root.rename(from.clone(), to.clone());
                 io.ops.detach(cx, rename.op);
+                self.on_repair_renamed(cx, key, &from, &to);
             }
-            repairs.add(dir, to);
         }
         paths
     }

@@ -64,6 +64,7 @@ impl LogStore {
             Waiter::Directory(dir, op) => self.on_directory_op(cx, dir, op, result),
             Waiter::Removal(id) => self.removals.on_disk(cx, &mut self.io, id, result),
             Waiter::Move(number) => self.on_move_op(cx, number, result),
+            Waiter::Stray(op) => self.on_stray_disk(cx, op, result),
         }
         self.dispatch_signals(cx);
         if let Some(id) = log {
@@ -76,9 +77,10 @@ impl LogStore {
 
     /// Handles the result of a job.
     pub fn on_worked(&mut self, cx: &mut Cx<'_>, token: Token, result: JobResult) {
-        let Some(Waiter::Log(id, op)) = self.io.ops.complete(cx, token).map(|job| job.waiter)
-        else {
-            return;
+        let (id, op) = match self.io.ops.complete(cx, token).map(|job| job.waiter) {
+            Some(Waiter::Log(id, op)) => (id, op),
+            Some(Waiter::Stray(_)) => return self.on_stray_job(cx, result),
+            _ => return,
         };
         match (op, result) {
             (LogOp::Recovery, JobResult::Scanned(scanned)) => {
@@ -456,18 +458,19 @@ impl LogStore {
         let Some(disposal) = log.release_if_deleted(cx, io) else {
             return;
         };
-        let folder = io.new_folder(log.dir());
+        let (folder, name) = (io.new_folder(log.dir()), log.retired_name(cx, disposal));
         if disposal == Disposal::Remove {
-            let removal = self
-                .removals
-                .add(io, folder, log.retired_name(cx, disposal));
+            let removal = self.removals.add(io, folder, name);
             io.schedule.after(
                 cx,
                 log.config().file_delete_delay_ms,
                 Timer::Removal(removal),
             );
+        } else {
+            let name = self.repairs.current_name(name);
+            self.add_stray(cx, folder.dir, name);
         }
-        self.logs.remove(io, id);
+        self.logs.remove(&mut self.io, id);
     }
 
     pub(super) fn fail_directory(

@@ -147,7 +147,7 @@ impl LogStore {
             Waiter::Directory(dir, _) => Some(dir),
             Waiter::Plan(id, _) => Some(self.io.plan(id)?.dir),
             Waiter::Removal(id) => self.removals.dir(id),
-            Waiter::Ignored | Waiter::File(_) | Waiter::Move(_) => None,
+            Waiter::Ignored | Waiter::File(_) | Waiter::Move(_) | Waiter::Stray(_) => None,
         }
     }
 }

@@ -11,6 +11,7 @@ use super::scrubber::Scrubber;
 use super::set_aside::Repairs;
 use super::shutdown::Shutdown;
 use super::stall_state::{Stalls, Waits};
+use super::strays::Strays;
 use super::truncations::Truncations;
 use crate::config::{Sizes, StoreConfig};
 use crate::directory::{Directory, Removals};
@@ -31,6 +32,7 @@ pub struct LogStore {
     pub(super) scrubber: Scrubber,
     pub(super) moves: Moves,
     pub(super) repairs: Repairs,
+    pub(super) strays: Strays,
     pub(super) shutdown: Shutdown,
     pub(super) stalls: Stalls,
     pub(super) remote: RemoteCache,
@@ -62,6 +64,7 @@ impl LogStore {
             moves: Moves::default(),
             remote: RemoteCache::default(),
             repairs: Repairs::default(),
+            strays: Strays::default(),
             shutdown: Shutdown::default(),
         }
     }

@@ -22,6 +22,14 @@ impl FetcherId {
         let index = ((hash * u64::from(fetchers)) >> 32) as u32;
         FetcherId { leader, index }
     }
+
+    /// The connection for the checks of strays, which no fetcher shares.
+    pub(super) fn for_strays(broker: NodeId) -> FetcherId {
+        FetcherId {
+            leader: broker,
+            index: u32::MAX,
+        }
+    }
 }
 
 impl From<FetcherId> for NodeId {

@@ -15,7 +15,7 @@ use crate::instrumentation::Mutant;
 
 /// The ListOffsets timestamps for the log end offset and the log start offset.
 const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
+pub(super) const EARLIEST: i64 = -2;
 /// The ListOffsets timestamp for the first offset on the leader's disk. KIP-405.
 const EARLIEST_LOCAL: i64 = -4;
 

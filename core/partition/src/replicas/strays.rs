@@ -47,9 +47,12 @@ impl Strays {
             let (level, advice) = match metadata_offset.0 >= RECOVERY_OFFSET_STEP {
                 true => (
                     Level::Warn,
-                    "If `trialog recover` has undone a reassignment, these may be the only copies of their records: keep them until you have checked each partition",
+                    "If `trialog recover` has undone a reassignment, these may be the only copies of their records: the broker deletes only what the in-sync replicas have",
                 ),
-                false => (Level::Info, "Remove these directories to free their space"),
+                false => (
+                    Level::Info,
+                    "The broker deletes them once the in-sync replicas have confirmed their records",
+                ),
             };
             note(
                 level,
@@ -66,7 +69,7 @@ impl Strays {
             note(
                 Level::Warn,
                 format!(
-                    "{path} belongs to no topic in the metadata and is renamed to {name}.{others} If the topic was deleted, remove the directory. Otherwise the node has the wrong metadata log: stop it, restore the right one, and rename the directory back"
+                    "{path} belongs to no topic in the metadata and is renamed to {name}.{others} If the topic was deleted, run `trialog cluster delete-strays --all`. Otherwise the node has the wrong metadata log: stop it, restore the right one, and rename the directory back"
                 ),
             );
         }

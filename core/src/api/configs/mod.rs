@@ -11,3 +11,4 @@ pub mod memory_report;
 pub mod replica_report;
 mod report;
 pub mod store_report;
+pub mod stray_report;

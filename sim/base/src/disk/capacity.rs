@@ -2,21 +2,27 @@
 //!
 //! A fixed size would make every busy run end on a full disk. So each log directory is as large as
 //! an operator would have made it: the live logs of the machine's fullest one have never taken more
-//! than a given percentage of it. Only *surplus* logs can then fill it, which are strays, set-aside
-//! logs and the copies of moves between log directories.
+//! than a given percentage of it, and it grows with the workload. Only *surplus* logs can take its
+//! free space, which are strays, set-aside logs and the copies of moves between log directories. So
+//! only the copies of repairs and of those moves can fill it.
 //!
 //! For example, at 70 % a directory whose logs have taken up to 700 kB has 1,000 kB. If a repair
 //! sets all those logs aside, the disk is full once it has copied 300 kB.
 //!
-//! The files at the top of a log directory, such as the journal, have space of their own. The
-//! node gets no `Input::DiskUsage`, so it learns of the limit only from a failed write.
+//! The files at the top of a log directory, such as the journal, have space of their own.
 
 use std::collections::BTreeMap;
 
 use trialog_core::io::{DiskError, DiskOp};
+use trialog_core::log::DiskUsage;
 use trialog_core::log::format::names::{FUTURE_SUFFIX, STRAY_SUFFIX};
 
 use super::{Disk, ENTRY_BYTES, InodeId};
+
+const REPAIRING: &str = ".repairing-";
+/// A write fails only so far beyond the reported size. A node's margin is a part of its disk, and
+/// that of a simulated one is smaller than a batch.
+const SLACK_BYTES: u64 = 32 << 10;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Capacity {
@@ -24,6 +30,8 @@ pub(super) struct Capacity {
     usage_percent: Option<u64>,
     /// The most bytes that the live logs of any log directory have taken.
     peak_live_bytes: u64,
+    /// For each log directory: what the workload has added while a repair has kept its live logs below that peak.
+    workload_bytes: BTreeMap<usize, u64>,
     /// The log directories in which the last attempt to add bytes has failed.
     shortages: BTreeMap<usize, Usage>,
 }
@@ -46,9 +54,29 @@ impl Usage {
 }
 
 impl Disk {
-    /// Makes the disk finite. Its live logs fill up to `percent` of it.
-    pub fn set_usage_percent(&mut self, percent: u8) {
-        self.capacity.usage_percent = Some(percent.into());
+    /// Makes the disk finite, or unlimited again. Its live logs fill up to `percent` of it.
+    pub fn set_usage_percent(&mut self, percent: Option<u8>) {
+        self.capacity.usage_percent = percent.map(u64::from);
+        if percent.is_none() {
+            self.capacity.shortages.clear();
+        }
+    }
+
+    /// The size and the free space of a log directory; `None` if it has no limit.
+    #[must_use]
+    pub fn space(&self, root: usize) -> Option<DiskUsage> {
+        let usage = self.usage(root);
+        let total_bytes = self.total_bytes(root, &usage)?;
+        Some(DiskUsage {
+            total_bytes,
+            usable_bytes: total_bytes.saturating_sub(usage.live_bytes + usage.surplus_bytes()),
+        })
+    }
+
+    fn total_bytes(&self, root: usize, usage: &Usage) -> Option<u64> {
+        let peak = usage.live_bytes.max(self.capacity.peak_live_bytes);
+        let workload = self.capacity.workload_bytes.get(&root).unwrap_or(&0);
+        Some(peak * 100 / self.capacity.usage_percent? + workload)
     }
 
     /// The log directories that have run out of space, each with its usage at that time.
@@ -78,26 +106,56 @@ impl Disk {
 
     /// Rejects an operation for whose bytes a finite disk has no space.
     pub(super) fn check_capacity(&mut self, op: &DiskOp) -> Result<(), DiskError> {
-        let Some(percent) = self.capacity.usage_percent else {
+        if self.capacity.usage_percent.is_none() {
             return Ok(());
-        };
-        let Some((root, bytes)) = self.growth_of_log(op) else {
+        }
+        let Some((root, target, bytes)) = self.growth_of_log(op) else {
             return Ok(());
         };
         let usage = self.usage(root);
-        let peak = &mut self.capacity.peak_live_bytes;
-        *peak = usage.live_bytes.max(*peak);
-        let needed = usage.live_bytes + usage.surplus_bytes() + bytes;
-        if usage.surplus.is_empty() || needed <= (*peak + bytes) * 100 / percent {
-            self.capacity.shortages.remove(&root);
+        let is_copy = self.is_copy(root, target, &usage);
+        let total = self.total_bytes(root, &usage).unwrap_or(u64::MAX);
+        let capacity = &mut self.capacity;
+        if usage.live_bytes >= capacity.peak_live_bytes {
+            capacity.peak_live_bytes = usage.live_bytes;
+        } else if !is_copy {
+            *capacity.workload_bytes.entry(root).or_default() += bytes;
+        }
+        if !usage.surplus.keys().any(|name| name.contains(REPAIRING)) {
+            capacity.workload_bytes.remove(&root);
+        }
+        if !is_copy {
             return Ok(());
         }
-        self.capacity.shortages.insert(root, usage);
+        if usage.live_bytes + usage.surplus_bytes() + bytes <= total + SLACK_BYTES {
+            capacity.shortages.remove(&root);
+            return Ok(());
+        }
+        capacity.shortages.insert(root, usage);
         Err(DiskError::Full)
     }
 
-    /// The log directory and the bytes that an operation adds to the folder of a log.
-    fn growth_of_log(&self, op: &DiskOp) -> Option<(usize, u64)> {
+    /// Whether a folder, or that of a file, is the destination of a repair or a move.
+    fn is_copy(&self, root: usize, target: InodeId, usage: &Usage) -> bool {
+        let is_repaired = |log: &str| {
+            let mut others = usage
+                .surplus
+                .keys()
+                .filter_map(|name| name.strip_prefix(log));
+            others.any(|tag| tag.starts_with(REPAIRING))
+        };
+        self.top_entries(root).any(|(name, inode)| {
+            let mut files = self
+                .dir(*inode)
+                .into_iter()
+                .flat_map(|folder| folder.now.values());
+            (name.as_str().ends_with(FUTURE_SUFFIX) || is_repaired(name.as_str()))
+                && (*inode == target || files.any(|file| *file == target))
+        })
+    }
+
+    /// The log directory, the target and the bytes of an operation that adds to the folder of a log.
+    fn growth_of_log(&self, op: &DiskOp) -> Option<(usize, InodeId, u64)> {
         let target = self.target_of(op)?;
         let end = if let DiskOp::Write { at, data, .. } | DiskOp::WriteSynced { at, data, .. } = op
         {
@@ -113,7 +171,7 @@ impl Disk {
             self.root_of_inode(target),
             end.saturating_sub(self.taken_by(target)),
         );
-        (bytes > 0 && !self.is_outside_logs(root, target)).then_some((root, bytes))
+        (bytes > 0 && !self.is_outside_logs(root, target)).then_some((root, target, bytes))
     }
 
     fn is_outside_logs(&self, root: usize, inode: InodeId) -> bool {

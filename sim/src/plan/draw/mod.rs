@@ -245,6 +245,14 @@ pub(super) fn cluster(cx: &Context<'_>) -> Result<Cluster, PlanError> {
     field.over(drawn, &["machines"])
 }
 
+/// Half of the seeds that repair or replace replicas have well-filled disks. Nothing limits a move
+/// between log directories to the free space, so they have one directory.
+pub(super) fn disk_usage_percent(cx: &Context<'_>, cluster: &Cluster) -> Option<u8> {
+    let is_themed = cx.themes.emphasis(&[Theme::Damage, Theme::Healing]) == Emphasis::On;
+    let is_filled = is_themed && !cx.is_custom() && cx.has_variation("filled disks", 2);
+    (is_filled && cluster.log_dirs == 1).then_some(70)
+}
+
 /// Half of the seeds with themes save the cost of the nodes' checks of themselves.
 pub(super) fn skips_self_checks(cx: &Context<'_>) -> bool {
     !cx.themes.is_mixed() && cx.draws("self-checks", 0).one_in(2)

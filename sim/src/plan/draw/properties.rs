@@ -277,6 +277,7 @@ impl Drawn<'_> {
     /// Passes run often, and many have small buffers. The smallest key map holds 7 keys.
     fn cleaner(&mut self) {
         self.set("log.cleaner.backoff.ms", &[200, 700, 2000]);
+        self.set("trialog.stray.retention.ms", &[0, 2_000, 86_400_000]);
         self.set("trialog.scrub.period.ms", &[0, 0, 8_000, 40_000]);
         // Each thread needs a megabyte of the buffer.
         if !self.cx.fixes_any("log.cleaner.threads") && !self.cx.fixes_any("log.cleaner.dedupe.") {

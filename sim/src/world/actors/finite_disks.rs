@@ -1,8 +1,13 @@
 //! Gives the nodes finite disks if the plan says so, and checks how they use that space.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use trialog_core::ids::NodeId;
+use trialog_core::io::Input;
+use trialog_core::log::DiskUsage;
 use trialog_core::log::format::names::DELETE_SUFFIX;
 use trialog_sim_base::Invariant;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::disk::Usage;
 use trialog_sim_base::machine::node_id;
 use trialog_sim_base::net::MachineId;
@@ -11,15 +16,39 @@ use trialog_sim_env::{Actor, Hook, Signal};
 use crate::plan::Plan;
 use crate::world::host::{Env, Simulation};
 
+/// A simulated disk fills much faster than a real one, whose driver measures it once a second.
+const REPORT_INTERVAL: u64 = 200 * MILLISECOND;
+/// An operator enlarges a disk once its node has reported for so long that it must keep a stray.
+const OPERATOR_DELAY: u64 = 10 * SECOND;
+const ENLARGED: DiskUsage = DiskUsage {
+    total_bytes: 1 << 40,
+    usable_bytes: 1 << 39,
+};
+
 #[derive(Clone, Debug, Default)]
 pub struct FiniteDisks {
     /// `None`: the disks have no limit, and nothing is checked.
     usage_percent: Option<u8>,
+    /// What each running node knows of its log directories.
+    reported: BTreeMap<(MachineId, usize), DiskUsage>,
+    blocked_since: BTreeMap<MachineId, u64>,
+    enlarged: BTreeSet<MachineId>,
 }
 
 impl Actor<Simulation> for FiniteDisks {
-    fn start(&mut self, _: &mut Env, plan: &Plan) {
+    fn start(&mut self, env: &mut Env, plan: &Plan) {
         self.usage_percent = plan.disk_usage_percent;
+        if self.usage_percent.is_some() {
+            env.set_timer::<Self>(env.now + REPORT_INTERVAL);
+        }
+    }
+
+    fn on_timer(&mut self, env: &mut Env) {
+        for machine in 0..env.machines.len() {
+            self.enlarge_if_blocked(env, machine);
+            self.report(env, machine);
+        }
+        env.set_timer::<Self>(env.now + REPORT_INTERVAL);
     }
 
     fn hooks(&self) -> &'static [Hook] {
@@ -33,7 +62,9 @@ impl Actor<Simulation> for FiniteDisks {
         match (signal, self.usage_percent) {
             // A fault may have replaced the disk.
             (Signal::Starting { .. }, Some(percent)) => {
+                let percent = (!self.enlarged.contains(&machine)).then_some(percent);
                 env.machines[machine].disk.set_usage_percent(percent);
+                self.reported.retain(|(owner, _), _| *owner != machine);
             }
             (Signal::Stepped, _) => {
                 if let Some(message) = rejected_writes(env, machine) {
@@ -46,7 +77,42 @@ impl Actor<Simulation> for FiniteDisks {
 }
 
 impl FiniteDisks {
-    /// After the final read, every folder must hold a log of its node, or wait for its deletion.
+    /// Sends the changes of the free space, as the driver does.
+    fn report(&mut self, env: &mut Env, machine: MachineId) {
+        for root in 0..env.machines[machine].disk.roots() {
+            if !env.machines[machine].runs() {
+                return;
+            }
+            let usage = env.machines[machine].disk.space(root).unwrap_or(ENLARGED);
+            if self.reported.insert((machine, root), usage) != Some(usage) {
+                let input = Input::DiskUsage {
+                    dir: u32::try_from(root).expect("a machine has few log directories"),
+                    total_bytes: usage.total_bytes,
+                    usable_bytes: usage.usable_bytes,
+                };
+                env.step_for(self, machine, input);
+            }
+        }
+    }
+
+    /// Without the proof for a stray, a repair may rightly wait for ever. `trialog status` then
+    /// advises a larger disk.
+    fn enlarge_if_blocked(&mut self, env: &mut Env, machine: MachineId) {
+        let is_blocked = env.machines[machine].node().is_some_and(|node| {
+            let mut strays = node.store().strays();
+            strays.any(|stray| node.stray_deletion().obstacle(stray.id).is_some())
+        });
+        if !is_blocked {
+            self.blocked_since.remove(&machine);
+        } else if env.now >= *self.blocked_since.entry(machine).or_insert(env.now) + OPERATOR_DELAY
+        {
+            self.enlarged.insert(machine);
+            env.machines[machine].disk.set_usage_percent(None);
+        }
+    }
+
+    /// After the final read, every folder must hold a log of its node, wait for its deletion, or be
+    /// a stray that the node reports.
     pub fn audit(&self, env: &mut Env) {
         if self.usage_percent.is_none() {
             return;
@@ -54,7 +120,9 @@ impl FiniteDisks {
         for machine in 0..env.machines.len() {
             if let Some(folder) = leftover(env, machine) {
                 let node = node_id(machine);
-                let message = format!("node {node} keeps {folder}, which is none of its replicas");
+                let message = format!(
+                    "node {node} keeps {folder}, which is neither a replica nor a stray that it reports"
+                );
                 env.host.checker.violate(Invariant::DiskSpace, message);
             }
         }
@@ -67,8 +135,13 @@ fn leftover(env: &Env, machine: MachineId) -> Option<String> {
         &env.machines[machine].disk,
     );
     let logs = store.logs().filter_map(|log| store.view(log));
-    let logs =
+    let mut logs =
         Vec::from_iter(logs.map(|log| (log.dir, format!("{}-{}", log.topic, log.partition))));
+    logs.extend(
+        store
+            .strays()
+            .map(|stray| (stray.dir, stray.name.to_string())),
+    );
     let entries = (0..disk.roots()).flat_map(|root| {
         let names = disk.list(root, &[]).unwrap_or_default();
         names.into_iter().map(move |name| (root, name))

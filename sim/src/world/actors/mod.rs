@@ -16,6 +16,7 @@ pub mod operator;
 mod pacing;
 pub mod property_changes;
 mod storage;
+mod stray_deletions;
 pub mod tiering;
 pub mod transactions;
 
@@ -52,6 +53,7 @@ pub fn all() -> Vec<Box<dyn Actor<Simulation>>> {
         actor::<inject::ProcessFaults>(),
         actor::<property_changes::PropertyChanges>(),
         actor::<finite_disks::FiniteDisks>(),
+        actor::<stray_deletions::StrayDeletions>(),
     ]
 }
 

@@ -13,7 +13,7 @@ use super::state::{Change, Cleanup, Disposal, Log, State};
 use crate::config::LogConfig;
 use crate::disk::{Io, LogOp, LogPlan, Signal};
 use crate::format::checkpoint::CheckpointKind;
-use crate::format::names::{DELETE_SUFFIX, STRAY_SUFFIX, name, repairing_name, retired_log_name};
+use crate::format::names::{DELETE_SUFFIX, name, repairing_name, retired_log_name, unused_name};
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::checkpointed::Checkpointed;
 use crate::partition::cleaning::CleaningInput;
@@ -384,7 +384,7 @@ impl Log {
         let identity = &self.data.identity;
         match disposal {
             Disposal::Remove => retired_log_name(&identity.name(), random, DELETE_SUFFIX),
-            Disposal::Keep => retired_log_name(&identity.name(), random, STRAY_SUFFIX),
+            Disposal::Keep => unused_name(&identity.name(), identity.topic_id, random),
             Disposal::Repair => repairing_name(&identity.name(), identity.topic_id, random),
         }
     }

@@ -87,7 +87,7 @@ pub(super) enum State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Disposal {
     Remove,
-    /// They are left to the operator, in a `-stray` directory.
+    /// They are kept in a `-stray` directory.
     Keep,
     /// The same, under a name that marks the start of a repair.
     Repair,

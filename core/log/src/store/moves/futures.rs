@@ -68,8 +68,11 @@ impl LogStore {
                 self.io.path(future.dir)
             );
             self.io.report(cx, Level::Warn, message);
-            let rename = self.io.volumes[future.dir].root.rename(future.name, to);
+            let rename = self.io.volumes[future.dir]
+                .root
+                .rename(future.name, to.clone());
             self.io.ops.detach(cx, rename.op);
+            self.add_stray(cx, future.dir, to);
         }
     }
 

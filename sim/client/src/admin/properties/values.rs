@@ -11,10 +11,12 @@ use trialog_sim_base::limits;
 use super::Owner;
 
 /// The replication admin and the faults of tiered storage change these, and know the consequences.
-const CHANGED_ELSEWHERE: [&str; 3] = [
+const CHANGED_ELSEWHERE: [&str; 4] = [
     "cordoned.log.dirs",
     "remote.storage.enable",
     "trialog.remote.rebind",
+    // Only `trialog cluster delete-strays` knows its values.
+    "trialog.stray.delete",
 ];
 
 /// The properties of brokers and groups that are only set to the value that they have.

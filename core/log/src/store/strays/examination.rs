@@ -1,0 +1,368 @@
+//! Reads the oldest segment of a stray in excerpts, and deletes it once all are released.
+//!
+//! The segment may be corrupt. The intact batches behind a corrupt one may still be the last copies
+//! of their records, so the reader searches for the next batch instead of giving up on the rest.
+//!
+//! A deletion is not synced: a segment that returns after a power loss is examined again.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use trialog_base::io::{Cx, DiskDone, DiskError, DiskOp, Name};
+use trialog_base::mutate;
+use trialog_base::work::{Job, ScanRest, Scanned, ScannedBatch};
+use trialog_wire::batch::{BatchHeader, HEADER_LEN, MAGIC, PREFIX_LEN};
+use trialog_wire::ids::{FileId, LeaderEpoch, Offset};
+
+use super::listing::{Listed, Listing, SegmentFile, TEMPORARY};
+use super::{Excerpt, Stray, StrayEvent, StrayId};
+use crate::disk::{DiskResult, Io, Step, StrayOp, Waiter, files};
+use crate::format::names::{SEGMENT_FILES, TAIL_FILE_PREFIX, file_name, name};
+use crate::instrumentation::Mutant;
+
+const BLOCK_BYTES: usize = 1 << 20;
+/// A longer batch has a corrupt length.
+const BATCH_BYTES_MAX: u64 = 256 << 20;
+/// A longer rest of a segment is not copied to a tail file.
+const TAIL_BYTES_MAX: u64 = 4 << 20;
+/// The offsets that one segment can span.
+const SEGMENT_OFFSETS: i64 = 1 << 31;
+
+#[derive(Clone, Debug)]
+pub(super) struct Examination {
+    pub stray: StrayId,
+    pub event: Option<StrayEvent>,
+    /// The stray's files, without the segment once that is deleted.
+    pub listed: Option<Listed>,
+    pub is_cancelled: bool,
+    listing: Listing,
+    /// What is in flight.
+    phase: Phase,
+    open_files: Vec<FileId>,
+    reader: Reader,
+}
+
+#[derive(Clone, Debug)]
+enum Phase {
+    Idle,
+    Listing,
+    Opening(FileId),
+    Reading,
+    Scanning(Bytes),
+    ScanningForeign,
+    /// The bytes of the tail file with this name.
+    ReadingTail(Name),
+    /// One operation, which the others follow. The last ones delete the segment.
+    Changing(DiskOp, VecDeque<DiskOp>),
+}
+
+/// The position in the segment.
+#[derive(Clone, Debug, Default)]
+struct Reader {
+    len: u64,
+    /// The first byte that is neither released nor corrupt.
+    position: u64,
+    /// The offset after the released batches.
+    next: Offset,
+    /// No batch of the segment begins at or above this offset.
+    limit: Offset,
+    /// Another segment begins at `limit`.
+    has_successor: bool,
+    /// Corrupt bytes follow the released batches.
+    has_skipped: bool,
+    /// The batches of the current excerpt, which begins at `position`.
+    offered: Vec<ScannedBatch>,
+}
+
+impl Examination {
+    pub fn start(cx: &mut Cx<'_>, io: &mut Io, stray: &Stray) -> Examination {
+        Examination {
+            stray: stray.id,
+            event: None,
+            listed: None,
+            is_cancelled: false,
+            listing: Listing::start(cx, io, stray, StrayOp::Examine),
+            phase: Phase::Listing,
+            open_files: Vec::new(),
+            reader: Reader::default(),
+        }
+    }
+
+    /// Closes the files, unless an operation is in flight. Returns whether it did.
+    pub fn cancel(&mut self, cx: &mut Cx<'_>, io: &mut Io) -> bool {
+        self.is_cancelled = true;
+        self.event = None;
+        if !matches!(self.phase, Phase::Idle) {
+            return false;
+        }
+        for file in self.open_files.drain(..) {
+            io.ops.close(cx, file);
+        }
+        self.listing.close(cx, io);
+        true
+    }
+
+    pub fn on_disk(&mut self, cx: &mut Cx<'_>, io: &mut Io, result: DiskResult) {
+        match (std::mem::replace(&mut self.phase, Phase::Idle), result) {
+            (Phase::Listing, result) => match self.listing.on_disk(cx, io, result) {
+                None => self.phase = Phase::Listing,
+                Some(Ok(listed)) => self.open_segment(cx, io, listed),
+                Some(Err(error)) => self.fail(error),
+            },
+            (Phase::Changing(op, rest), result) => self.on_changed(cx, io, &op, rest, &result),
+            (Phase::Opening(file), Ok(DiskDone::Opened { len })) => {
+                self.open_files.push(file);
+                self.reader.len = len;
+                self.read_block(cx, io);
+            }
+            (Phase::Reading, Ok(DiskDone::Read(block))) if !block.is_empty() => {
+                self.scan(cx, io, block.clone(), Phase::Scanning(block));
+            }
+            (Phase::ReadingTail(file), Ok(DiskDone::Read(tail)))
+                if self.reader.position + tail.len() as u64 == self.reader.len =>
+            {
+                self.replace_with_tail(cx, io, file, tail);
+            }
+            (_, result) => self.fail(result.err().unwrap_or(DiskError::Failed)),
+        }
+    }
+
+    pub fn scan_foreign(&mut self, cx: &mut Cx<'_>, io: &mut Io, block: Bytes) {
+        self.scan(cx, io, block, Phase::ScanningForeign);
+    }
+
+    pub fn on_scanned(&mut self, cx: &mut Cx<'_>, io: &mut Io, scanned: Scanned) {
+        let Phase::Scanning(block) = std::mem::replace(&mut self.phase, Phase::Idle) else {
+            self.event = Some(StrayEvent::Scanned(scanned));
+            return;
+        };
+        let reader = &mut self.reader;
+        if let Some(excerpt) = reader.offer(&scanned.batches) {
+            self.event = Some(StrayEvent::Excerpt(excerpt));
+            return;
+        }
+        if let ([], ScanRest::Short { need, .. }) = (&scanned.batches[..], scanned.rest)
+            && need <= BATCH_BYTES_MAX.min(reader.len.saturating_sub(reader.position))
+            && need > block.len() as u64
+        {
+            return self.read(cx, io, need, Phase::Reading);
+        }
+        reader.skip_corrupt_bytes(&block);
+        mutate!(cx.mutants, Mutant::SkipBatchesAfterCorruption => {
+            reader.position = reader.len;
+            reader.has_skipped = false;
+        });
+        self.read_block(cx, io);
+    }
+
+    pub fn release(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        let reader = &mut self.reader;
+        if let Some(last) = std::mem::take(&mut reader.offered).last() {
+            reader.position += u64::from(last.at) + last.header.size() as u64;
+            reader.next = last.header.next_offset();
+        }
+        reader.has_skipped = false;
+        self.read_block(cx, io);
+    }
+
+    pub fn keep_from(&mut self, cx: &mut Cx<'_>, io: &mut Io, offset: Offset, epoch: LeaderEpoch) {
+        let reader = &mut self.reader;
+        let mut offered = reader.offered.iter();
+        let Some(first) = offered.find(|batch| batch.header.last_offset() >= offset) else {
+            self.event = Some(StrayEvent::SegmentKept);
+            return;
+        };
+        let base = first.header.base_offset;
+        let file = name(format!("{TAIL_FILE_PREFIX}{:020}-{epoch}", base.0));
+        reader.position += u64::from(first.at);
+        let bytes = reader.len.saturating_sub(reader.position);
+        let mut tail_files = self.listed.iter().flat_map(|listed| &listed.tail_files);
+        if reader.position == 0 || bytes > TAIL_BYTES_MAX || tail_files.any(|other| *other == file)
+        {
+            self.event = Some(StrayEvent::SegmentKept);
+        } else {
+            self.read(cx, io, bytes, Phase::ReadingTail(file));
+        }
+    }
+
+    fn open_segment(&mut self, cx: &mut Cx<'_>, io: &mut Io, listed: Listed) {
+        let first = listed.segments.first().cloned();
+        let successor = listed.segments.iter().skip(1).find(|next| !next.is_swap);
+        let successor = successor.map(|next| next.base);
+        self.listed = Some(listed);
+        let Some(segment) = first else {
+            self.event = Some(StrayEvent::Exhausted);
+            return;
+        };
+        let successor = successor.filter(|_| !segment.is_swap);
+        self.reader = Reader {
+            next: segment.base,
+            limit: successor.unwrap_or(Offset(segment.base.0.saturating_add(SEGMENT_OFFSETS))),
+            has_successor: successor.is_some(),
+            ..Reader::default()
+        };
+        let file = io.ops.new_file();
+        let open = self.listing.folder.open(segment.name, file);
+        self.issue(cx, io, open, Phase::Opening(file));
+    }
+
+    /// Continues after the released batches.
+    fn read_block(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        let reader = &self.reader;
+        if reader.position < reader.len {
+            let bytes = cx.chunks.bytes(BLOCK_BYTES).max(2 * HEADER_LEN);
+            self.read(cx, io, bytes as u64, Phase::Reading);
+        } else if reader.has_skipped && reader.has_successor && reader.next < reader.limit {
+            self.event = Some(StrayEvent::Excerpt(Excerpt {
+                offsets: reader.next..reader.limit,
+                batches: Vec::new(),
+            }));
+        } else {
+            self.change(cx, io, self.deletion().collect());
+        }
+    }
+
+    fn read(&mut self, cx: &mut Cx<'_>, io: &mut Io, bytes: u64, phase: Phase) {
+        let read = DiskOp::Read {
+            file: self.open_files[0],
+            at: self.reader.position,
+            len: u32::try_from(bytes).expect("batches and tails have limits"),
+        };
+        self.issue(cx, io, read, phase);
+    }
+
+    fn scan(&mut self, cx: &mut Cx<'_>, io: &mut Io, block: Bytes, phase: Phase) {
+        if self.may_continue(io) {
+            self.phase = phase;
+            let waiter = Waiter::Stray(StrayOp::Examine);
+            io.ops.start_job_for(cx, waiter, Job::Scan { block });
+        }
+    }
+
+    /// The tail file is durable before the segment is deleted.
+    fn replace_with_tail(&mut self, cx: &mut Cx<'_>, io: &mut Io, target: Name, tail: Bytes) {
+        let (folder, file) = (self.listing.folder, io.ops.new_file());
+        let temporary = name(format!("{target}{TEMPORARY}"));
+        if let Some(listed) = &mut self.listed {
+            listed.bytes += tail.len() as u64;
+        }
+        let mut steps = vec![
+            folder.unlink(temporary.clone()),
+            folder.create(temporary.clone(), file),
+        ];
+        steps.extend(files::write_chunks(file, 0, tail));
+        steps.push(folder.sync_files(vec![file]));
+        steps.push(folder.rename(temporary, target));
+        steps.extend(folder.sync(cx.mutants));
+        let ops = steps.into_iter().map(|step: Step| step.op);
+        self.change(cx, io, ops.chain(self.deletion()).collect());
+    }
+
+    fn segment(&self) -> &SegmentFile {
+        let listed = self.listed.as_ref();
+        &listed.expect("the stray is listed first").segments[0]
+    }
+
+    /// The length marker stays, so that a start notices the hole if an operator puts the log back.
+    fn deletion(&self) -> impl Iterator<Item = DiskOp> + use<> {
+        let (folder, segment) = (self.listing.folder, self.segment());
+        let mut names = vec![segment.name.clone()];
+        if !segment.is_swap {
+            names = Vec::from(SEGMENT_FILES.map(|suffix| file_name(segment.base, suffix)));
+        }
+        names.into_iter().map(move |file| folder.unlink(file).op)
+    }
+
+    fn change(&mut self, cx: &mut Cx<'_>, io: &mut Io, mut ops: VecDeque<DiskOp>) {
+        if let Some(op) = ops.pop_front() {
+            return self.issue(cx, io, op.clone(), Phase::Changing(op, ops));
+        }
+        if let Some(listed) = &mut self.listed {
+            let segment = listed.segments.remove(0);
+            listed.bytes = listed.bytes.saturating_sub(segment.len);
+        }
+        self.event = Some(StrayEvent::SegmentDeleted);
+    }
+
+    fn on_changed(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        op: &DiskOp,
+        rest: VecDeque<DiskOp>,
+        result: &DiskResult,
+    ) {
+        match (op, result) {
+            (DiskOp::Create { file, .. }, Ok(_)) => self.open_files.push(*file),
+            (_, Ok(_)) | (DiskOp::Unlink { .. }, Err(DiskError::NotFound)) => {}
+            (DiskOp::Sync { .. } | DiskOp::SyncDir { .. }, Err(error @ DiskError::Failed)) => {
+                io.fail_directory(self.listing.folder.dir, format!("fsync: {error}"));
+                return self.fail(*error);
+            }
+            (_, Err(error)) => return self.fail(*error),
+        }
+        self.change(cx, io, rest);
+    }
+
+    fn issue(&mut self, cx: &mut Cx<'_>, io: &mut Io, op: DiskOp, phase: Phase) {
+        if self.may_continue(io) {
+            self.phase = phase;
+            self.listing.issue(cx, io, op);
+        }
+    }
+
+    /// Fails the examination if not.
+    fn may_continue(&mut self, io: &Io) -> bool {
+        let is_over = self.is_cancelled || io.stopping || io.has_failed(self.listing.folder.dir);
+        if is_over {
+            self.fail(DiskError::Failed);
+        }
+        !is_over
+    }
+
+    fn fail(&mut self, error: DiskError) {
+        self.listed = None;
+        self.event = Some(StrayEvent::Failed(error.to_string()));
+    }
+}
+
+impl Reader {
+    /// The excerpt at the start of a block; `None` if that is not an intact batch.
+    fn offer(&mut self, batches: &[ScannedBatch]) -> Option<Excerpt> {
+        let epoch = batches.first()?.header.leader_epoch;
+        let mut end = self.next;
+        self.offered.clear();
+        for batch in batches {
+            // No checksum covers the base offset.
+            let is_in_order = (end..self.limit).contains(&batch.header.base_offset);
+            if !batch.crc_holds || !is_in_order || batch.header.leader_epoch != epoch {
+                break;
+            }
+            end = batch.header.next_offset();
+            self.offered.push(*batch);
+        }
+        (!self.offered.is_empty()).then(|| Excerpt {
+            offsets: self.next..end,
+            batches: self.offered.iter().map(|batch| batch.header).collect(),
+        })
+    }
+
+    fn may_begin_batch(&self, bytes: &[u8]) -> bool {
+        bytes.get(PREFIX_LEN) == Some(&MAGIC.cast_unsigned())
+            && bytes.first_chunk().is_some_and(|base| {
+                (self.next..self.limit).contains(&Offset(i64::from_be_bytes(*base)))
+            })
+            && (bytes.len() < HEADER_LEN || BatchHeader::decode(bytes).is_ok())
+    }
+
+    /// No intact batch begins `block`. Advances to the next byte at which one may begin.
+    fn skip_corrupt_bytes(&mut self, block: &[u8]) {
+        let searched = block.len().saturating_sub(PREFIX_LEN).max(1);
+        let found = (1..searched).find(|at| self.may_begin_batch(&block[*at..]));
+        self.position += found.unwrap_or(searched) as u64;
+        if self.len.saturating_sub(self.position) < HEADER_LEN as u64 {
+            self.position = self.len;
+        }
+        self.has_skipped = true;
+    }
+}

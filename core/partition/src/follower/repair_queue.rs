@@ -1,0 +1,272 @@
+//! Decides which repairs may copy, so that none fills its disk.
+//!
+//! A repair is expected to need as many bytes as its corrupt log had. It gets a *size limit* for its
+//! new log only while the rest of that fits, and fetches only below the limit. So a wrong estimate
+//! stops the repair, and not the other partitions.
+//!
+//! For example, a disk has 20 free bytes beyond its margin, and three repairs need 8, 9 and 30:
+//!
+//! 1. The first two copy, and share the 3 spare bytes. The third waits.
+//! 2. `strays` deletes their corrupt logs once they are in sync, so 20 bytes are free again.
+//! 3. Nothing else frees space. So `strays` deletes the oldest segments of the third corrupt log,
+//!    each after other replicas have read its records, until 30 bytes are free.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use trialog_base::io::Cx;
+use trialog_base::mutate;
+use trialog_base::time::Instant;
+use trialog_log::{DiskUsage, LogStore, StrayId, StrayKind};
+use trialog_metadata::Image;
+use trialog_wire::ids::{LogId, NodeId};
+
+use super::{FetcherId, Followers, Phase};
+use crate::Partitions;
+use crate::eligibility::Eligibility;
+use crate::instrumentation::Mutant;
+
+/// Repairs leave this part of a disk to the other logs and to the growth of the journal.
+const MARGIN_DIVISOR: u64 = 12;
+const MARGIN_BYTES_MAX: u64 = 4 << 30;
+/// A repair that has exceeded its estimate needs this part of the disk to continue.
+const STEP_DIVISOR: u64 = 256;
+const STEP_BYTES_MAX: u64 = 1 << 20;
+/// The driver's next report shows a write within this time, or has nothing new to show.
+const REPORT_DELAY: Duration = Duration::from_secs(3);
+/// Without any progress for this long, no other repair or stray is about to free space.
+const STANDSTILL: Duration = Duration::from_secs(3);
+
+/// The unfinished repairs of a broker.
+#[derive(Clone, Debug, Default)]
+pub struct RepairQueue {
+    repairs: BTreeMap<LogId, Repair>,
+    /// By index in `log.dirs`, for the directories with a repair.
+    disks: BTreeMap<usize, Disk>,
+}
+
+/// One unfinished repair.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Repair {
+    /// Its corrupt log.
+    pub stray: StrayId,
+    /// The free space that it still lacks; 0 while it copies, or waits for a leader.
+    pub missing_bytes: u64,
+    dir: usize,
+    /// The size of the new log at the last review.
+    size_bytes: u64,
+    /// The size up to which the new log may grow.
+    limit_bytes: u64,
+    /// It would fit without the segments of its corrupt log.
+    fits_in_place: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Disk {
+    /// The bytes that repairs have copied since the driver reported the free space.
+    unreported_bytes: u64,
+    /// When a repair last copied, or a stray without a repair last shrank.
+    progress_at: Instant,
+}
+
+/// A repair that has a leader to copy from.
+#[derive(Clone, Copy, Debug)]
+struct Demand {
+    log: LogId,
+    has_started: bool,
+    /// The estimate of what is left to copy.
+    bytes: u64,
+    /// The segments of the corrupt log.
+    old_bytes: u64,
+}
+
+impl RepairQueue {
+    /// The repairs that wait for space.
+    pub fn waiting(&self) -> impl Iterator<Item = (LogId, &Repair)> {
+        let all = self.repairs.iter().map(|(log, repair)| (*log, repair));
+        all.filter(|(_, repair)| repair.missing_bytes > 0)
+    }
+
+    /// The waiting repairs that only the segments of their own corrupt logs can make fit.
+    pub(super) fn stuck(&self, now: Instant) -> impl Iterator<Item = StrayId> {
+        let is_stuck = move |repair: &&Repair| {
+            let disk = self.disks.get(&repair.dir);
+            repair.fits_in_place
+                && disk.is_some_and(|disk| now.since(disk.progress_at) >= STANDSTILL)
+        };
+        let waiting = self.waiting().map(|(_, repair)| repair);
+        waiting.filter(is_stuck).map(|repair| repair.stray)
+    }
+
+    /// The log directories in which a repair waits, with repetitions.
+    pub(super) fn short_directories(&self) -> impl Iterator<Item = usize> {
+        self.waiting().map(|(_, repair)| repair.dir)
+    }
+
+    pub(super) fn note_progress(&mut self, now: Instant, dir: usize) {
+        if let Some(disk) = self.disks.get_mut(&dir) {
+            disk.progress_at = now;
+        }
+    }
+
+    /// The driver has reported the free space of `dir`.
+    pub fn on_usage(&mut self, now: Instant, store: &LogStore, dir: usize) {
+        self.charge_growth(now, store);
+        if let Some(disk) = self.disks.get_mut(&dir) {
+            disk.unreported_bytes = 0;
+        }
+    }
+
+    /// The bytes that `log` may still fetch; `None` without a limit.
+    pub(super) fn allowance(&self, store: &LogStore, log: LogId) -> Option<u64> {
+        if !store.is_repairing(log) {
+            return None;
+        }
+        let view = store.view(log)?;
+        known_usage(store, view.dir)?;
+        // Nothing shows the size of a corrupt log in a failed directory.
+        known_usage(
+            store,
+            store.repair_directory(view.topic_id, view.partition)?,
+        )?;
+        let repair = self.repairs.get(&log);
+        let limit = repair.map_or(0, |repair| repair.limit_bytes);
+        Some(limit.saturating_sub(view.size_bytes()))
+    }
+
+    /// Shares the free space among the repairs.
+    pub(super) fn review(&mut self, now: Instant, store: &LogStore, partitions: &Partitions) {
+        self.charge_growth(now, store);
+        self.repairs.clear();
+        let mut demands: BTreeMap<usize, Vec<Demand>> = BTreeMap::new();
+        for stray in store.strays() {
+            let key = stray
+                .partition
+                .filter(|_| stray.kind == StrayKind::Repairing);
+            let partition = key.and_then(|(topic_id, index)| partitions.find(topic_id, index));
+            let Some((partition, size)) = partition.zip(stray.size) else {
+                continue;
+            };
+            let log = partition.log;
+            let Some(view) = store.view(log).filter(|_| !self.repairs.contains_key(&log)) else {
+                continue;
+            };
+            let size_bytes = view.size_bytes();
+            let repair = Repair {
+                stray: stray.id,
+                missing_bytes: 0,
+                dir: view.dir,
+                size_bytes,
+                limit_bytes: 0,
+                fits_in_place: false,
+            };
+            self.repairs.insert(log, repair);
+            let demand = Demand {
+                log,
+                has_started: size_bytes > 0,
+                bytes: size.initial_segment_bytes.saturating_sub(size_bytes),
+                old_bytes: size.segment_bytes * u64::from(stray.dir == view.dir),
+            };
+            let has_source = partition.follows().is_some();
+            let demands = demands.entry(view.dir).or_default();
+            demands.extend(has_source.then_some(demand));
+        }
+        self.disks.retain(|dir, _| demands.contains_key(dir));
+        for (dir, demands) in demands {
+            let disk = self.disks.entry(dir).or_insert(Disk {
+                unreported_bytes: 0,
+                progress_at: now,
+            });
+            if now.since(disk.progress_at) >= REPORT_DELAY {
+                disk.unreported_bytes = 0;
+            }
+            if let Some(mut usage) = known_usage(store, dir) {
+                usage.usable_bytes = usage.usable_bytes.saturating_sub(disk.unreported_bytes);
+                share(&mut self.repairs, usage, demands);
+            }
+        }
+    }
+
+    fn charge_growth(&mut self, now: Instant, store: &LogStore) {
+        for (log, repair) in &mut self.repairs {
+            let size_bytes = store.view(*log).map_or(0, |view| view.size_bytes());
+            let growth = size_bytes.saturating_sub(repair.size_bytes);
+            repair.size_bytes = size_bytes;
+            if let Some(disk) = self.disks.get_mut(&repair.dir).filter(|_| growth > 0) {
+                disk.unreported_bytes += growth;
+                disk.progress_at = now;
+            }
+        }
+    }
+}
+
+/// Some FUSE file systems report a size of 0.
+pub(super) fn known_usage(store: &LogStore, dir: usize) -> Option<DiskUsage> {
+    store.usage(dir).filter(|usage| usage.total_bytes > 0)
+}
+
+/// Serves the repairs that have started first, and then the smallest.
+fn share(repairs: &mut BTreeMap<LogId, Repair>, usage: DiskUsage, mut demands: Vec<Demand>) {
+    let margin = (usage.total_bytes / MARGIN_DIVISOR).min(MARGIN_BYTES_MAX);
+    let step = (usage.total_bytes / STEP_DIVISOR).clamp(1, STEP_BYTES_MAX);
+    demands.sort_by_key(|demand| (!demand.has_started, demand.bytes, demand.log));
+    let (mut usable, mut admitted) = (usage.usable_bytes, Vec::new());
+    for demand in demands {
+        let repair = repairs.get_mut(&demand.log).expect("a demand has a repair");
+        let bytes = demand.bytes.max(step);
+        repair.missing_bytes = bytes.saturating_add(margin).saturating_sub(usable);
+        repair.fits_in_place = repair.missing_bytes <= demand.old_bytes;
+        if repair.missing_bytes == 0 {
+            usable -= bytes;
+            repair.limit_bytes = repair.size_bytes + bytes;
+            admitted.push(demand.log);
+        }
+    }
+    let spare = usable.saturating_sub(margin) / admitted.len().max(1) as u64;
+    for log in admitted {
+        let repair = repairs.get_mut(&log).expect("a demand has a repair");
+        repair.limit_bytes = repair.limit_bytes.saturating_add(spare);
+    }
+}
+
+impl Followers {
+    /// Stops the repairs without space that fetcher `id` would add to its next request. One that the
+    /// leader may admit to the ISR continues, because commits would wait for it.
+    pub(super) fn stop_queued(
+        &mut self,
+        cx: &mut Cx,
+        store: &LogStore,
+        (partitions, image): (&Partitions, &Image),
+        id: FetcherId,
+    ) {
+        if !store.has_repairs() {
+            return;
+        }
+        let is_stopped = |log: &LogId| {
+            let replica = self.replicas.get(log);
+            replica.is_some_and(|replica| replica.fetcher == id && replica.phase == Phase::Ready)
+                && self.repair_queue.allowance(store, *log) == Some(0)
+                && !may_join(partitions, image, self.node, *log)
+        };
+        for log in Vec::from_iter(self.fetchers[&id].changed.iter().filter(is_stopped)) {
+            mutate!(cx.mutants, Mutant::RepairWithoutSpace => continue);
+            self.queued.insert(log);
+            self.set_phase(cx, log, Phase::Declined);
+        }
+    }
+
+    /// Resumes the stopped repairs that have space, or have ended.
+    pub(super) fn resume_queued(&mut self, cx: &mut Cx, store: &LogStore) {
+        let may_fetch = |log: &LogId| self.repair_queue.allowance(store, *log) != Some(0);
+        for log in Vec::from_iter(self.queued.extract_if(.., may_fetch)) {
+            if self.replicas.get(&log).map(|replica| replica.phase) == Some(Phase::Declined) {
+                self.set_phase(cx, log, Phase::Ready);
+            }
+        }
+    }
+}
+
+fn may_join(partitions: &Partitions, image: &Image, node: NodeId, log: LogId) -> bool {
+    let partition = partitions.of(log);
+    partition.is_some_and(|partition| Eligibility::of(image, partition).is_live(node))
+}

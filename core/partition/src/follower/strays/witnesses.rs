@@ -1,0 +1,142 @@
+//! Decides from the metadata which replicas must have a stray's records, and builds the requests to them.
+
+use trialog_base::config::LogConfig;
+use trialog_base::io::Cx;
+use trialog_base::metadata_log::RECOVERY_OFFSET_STEP;
+use trialog_base::mutate;
+use trialog_log::{Stray, StrayKind};
+use trialog_metadata::Resource;
+use trialog_wire::fetch_request::{FetchPartition, FetchTopic};
+use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, Uuid};
+use trialog_wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use trialog_wire::{FetchRequest, ListOffsetsRequest, Str};
+
+use super::Obstacle;
+use super::proof::Rules;
+use crate::LocalLogs;
+use crate::follower::requests::EARLIEST;
+use crate::instrumentation::Mutant;
+
+const FETCH_BYTES: i32 = 1 << 20;
+/// A broker needs this time to load records from the object store.
+const FETCH_WAIT_MS: i32 = 200;
+
+/// The replicas that must have a stray's records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Witnesses {
+    /// The leader comes first.
+    pub brokers: Vec<NodeId>,
+    pub leader_epoch: LeaderEpoch,
+    topic: Str,
+    topic_id: Uuid,
+    index: PartitionIndex,
+}
+
+impl Witnesses {
+    /// A full ISR or, for an unfinished repair, an ISR with `min.insync.replicas` other members.
+    pub fn of(cx: &mut Cx, logs: &LocalLogs, stray: &Stray) -> Result<Witnesses, Obstacle> {
+        let (topic_id, index) = stray.partition.ok_or(Obstacle::UnknownTopic)?;
+        let topics = &logs.image.topics;
+        let known = topics
+            .by_id(topic_id)
+            .zip(topics.partition(topic_id, index.0));
+        let (topic, state) = known.ok_or(Obstacle::UnknownTopic)?;
+        let mut isr = state.isr.clone();
+        let required = if stray.kind == StrayKind::Repairing {
+            isr.retain(|id| *id != logs.config.node_id());
+            properties(logs, &topic.name).min_insync_replicas as usize
+        } else {
+            state
+                .replicas
+                .len()
+                .saturating_sub(state.adding_replicas.len())
+        };
+        mutate!(cx.mutants, Mutant::DeleteStrayWithShortIsr => let required = 1);
+        if isr.len() < required || !isr.contains(&state.leader.0) {
+            return Err(Obstacle::ShortIsr { required });
+        }
+        isr.sort_by_key(|id| (*id != state.leader.0, *id));
+        Ok(Witnesses {
+            brokers: isr.into_iter().map(NodeId).collect(),
+            leader_epoch: state.leader_epoch,
+            topic: topic.name.clone(),
+            topic_id,
+            index,
+        })
+    }
+
+    /// `trialog recover` can restart a partition empty, with offsets and leader epochs that a stray
+    /// has too. In such a cluster, neither shows that the stray has the same history.
+    pub fn rules(&self, cx: &Cx, logs: &LocalLogs, kind: StrayKind) -> Rules {
+        let properties = properties(logs, &self.topic);
+        if logs.image.offset.0 < RECOVERY_OFFSET_STEP || kind == StrayKind::Repairing {
+            return Rules {
+                is_compacted: properties.compact,
+                expired_before_ms: i64::MAX,
+            };
+        }
+        let expires = properties.delete && properties.retention_ms >= 0;
+        Rules {
+            is_compacted: false,
+            expired_before_ms: if expires {
+                cx.now.wall.0.saturating_sub(properties.retention_ms)
+            } else {
+                i64::MIN
+            },
+        }
+    }
+
+    /// A consumer's fetch. With `last_epoch`, only the check for divergence matters (KIP-595).
+    pub fn fetch(&self, offset: Offset, last_epoch: Option<LeaderEpoch>) -> FetchRequest {
+        let max_bytes = if last_epoch.is_some() { 1 } else { FETCH_BYTES };
+        let partition = FetchPartition {
+            partition: self.index.0,
+            current_leader_epoch: self.leader_epoch.0,
+            fetch_offset: offset.0,
+            last_fetched_epoch: last_epoch.unwrap_or(LeaderEpoch::NONE).0,
+            partition_max_bytes: max_bytes,
+            ..Default::default()
+        };
+        FetchRequest {
+            max_wait_ms: if last_epoch.is_some() {
+                0
+            } else {
+                FETCH_WAIT_MS
+            },
+            min_bytes: 1,
+            max_bytes,
+            topics: vec![FetchTopic {
+                topic_id: self.topic_id,
+                partitions: vec![partition],
+                ..Default::default()
+            }],
+            ..Default::default()
+        }
+    }
+
+    /// The request for the leader's log start offset.
+    pub fn list_start(&self) -> ListOffsetsRequest {
+        let partition = ListOffsetsPartition {
+            partition_index: self.index.0,
+            current_leader_epoch: self.leader_epoch.0,
+            timestamp: EARLIEST,
+            ..Default::default()
+        };
+        ListOffsetsRequest {
+            replica_id: -1,
+            topics: vec![ListOffsetsTopic {
+                name: self.topic.clone(),
+                partitions: vec![partition],
+                ..Default::default()
+            }],
+            ..Default::default()
+        }
+    }
+}
+
+fn properties(logs: &LocalLogs, topic: &Str) -> LogConfig {
+    LogConfig::resolve(
+        logs.config,
+        logs.image.config(&Resource::topic(topic.clone())),
+    )
+}
