@@ -4,6 +4,7 @@ mod conformance;
 mod crashfs;
 mod damage;
 mod disk_full;
+mod filled_disks;
 mod journal_damage;
 mod journal_volume;
 mod power;

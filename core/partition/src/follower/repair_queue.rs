@@ -28,7 +28,7 @@ use crate::instrumentation::Mutant;
 
 /// Repairs leave this part of a disk to the other logs and to the growth of the journal.
 const MARGIN_DIVISOR: u64 = 12;
-const MARGIN_BYTES_MAX: u64 = 4 << 30;
+const MARGIN_BYTES_MAX: u64 = 512 << 20;
 /// A repair that has exceeded its estimate needs this part of the disk to continue.
 const STEP_DIVISOR: u64 = 256;
 const STEP_BYTES_MAX: u64 = 1 << 20;

@@ -37,6 +37,8 @@ use witnesses::Witnesses;
 /// The time between reviews while a repair is unfinished, and otherwise.
 const REPAIR_REVIEW_INTERVAL: Duration = Duration::from_millis(250);
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
+/// A review visits all strays, so the changes of many share one.
+const CHANGE_DELAY: Duration = Duration::from_millis(50);
 const MEASURE_INTERVAL: Duration = Duration::from_secs(30);
 /// The backoff after a failed check doubles between these bounds.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
@@ -46,6 +48,8 @@ const LACKING_BACKOFF_MAX: Duration = Duration::from_secs(3600);
 /// A disk is short of space unless this part of it stays free after it has taken as many bytes as
 /// its strays have. A broker that returns gets about that many.
 const FREE_DIVISOR: u64 = 4;
+/// Strays that take less than this part of a disk keep their grace period until it is full.
+const NEGLIGIBLE_DIVISOR: u64 = 1000;
 
 /// Why a stray is not being deleted, although it is due.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -190,8 +194,12 @@ impl Followers {
     /// `is_current`: the local replicas reflect metadata that has this incarnation's registration.
     pub fn free_space(&mut self, cx: &mut Cx, logs: &mut LocalLogs, is_current: bool) {
         let now = cx.now.mono;
-        let is_due = self.strays.next_review.is_some_and(|at| at <= now);
-        if logs.store.take_stray_changes() || is_due {
+        if logs.store.take_stray_changes() {
+            let soon = now + CHANGE_DELAY;
+            let next = self.strays.next_review.map_or(soon, |at| at.min(soon));
+            self.strays.next_review = Some(next);
+        }
+        if self.strays.next_review.is_some_and(|at| at <= now) {
             self.review_space(cx, logs, is_current);
         }
         while self.strays.check.is_some() || self.start_check(cx, logs) {
@@ -398,7 +406,8 @@ fn short_directories(store: &LogStore) -> BTreeSet<usize> {
     let is_short = |(dir, bytes): &(usize, u64)| {
         store.is_full(*dir)
             || known_usage(store, *dir).is_some_and(|usage| {
-                usage.usable_bytes.saturating_sub(*bytes) < usage.total_bytes / FREE_DIVISOR
+                *bytes >= usage.total_bytes / NEGLIGIBLE_DIVISOR
+                    && usage.usable_bytes.saturating_sub(*bytes) < usage.total_bytes / FREE_DIVISOR
             })
     };
     stray_bytes

@@ -59,8 +59,9 @@ fn a_corrupt_replica_is_set_aside_and_replicated_again() {
         let corrupt = &intact[..intact.len() - lost_bytes];
         fs::write(&segment, corrupt).expect("a writable file");
         cluster.restart(2);
-        until("only the latest corrupt files are kept", || {
-            corrupt_segments(&log_dir) == [corrupt]
+        until("the corrupt files are kept", || {
+            let kept = corrupt_segments(&log_dir);
+            kept.len() == lost_bytes && kept.iter().any(|segment| segment == corrupt)
         });
         until("the replica is in sync again", || {
             let partition = &client.metadata().expect("a response").topics[0].partitions[0];
