@@ -35,9 +35,10 @@ pub const LEFTOVER_SUFFIXES: [&str; 4] = [SWAP, DELETED, CLEANED, ".tmp"];
 /// Begin the tags of directories: a corrupt log during and after its repair, and a future log that Trialog created.
 const REPAIRING_TAG: &str = "repairing-";
 const CORRUPT_TAG: &str = "corrupt-";
-/// Begin the tags of any other log that a broker has set aside, and of the files of `trialog recover`.
+/// Begin the tags of any other log that a broker has set aside, and of those that only an operator deletes.
 const UNUSED_TAG: &str = "unused-";
-const RECOVERY_TAGS: [&str; 2] = ["recovery-", "staging"];
+const UNIDENTIFIED_TAG: &str = "unidentified-";
+const MANUAL_TAGS: [&str; 4] = ["recovery-", "staging", MOVE_TAG, UNIDENTIFIED_TAG];
 const MOVE_TAG: &str = "move";
 
 const TOPIC_MARKER: &str = "trialog-topic-";
@@ -51,8 +52,8 @@ pub enum StrayKind {
     Repairing,
     /// A corrupt log whose repair has ended.
     Corrupt,
-    /// The files that `trialog recover` has replaced.
-    Recovery,
+    /// The files that `trialog recover` has replaced, the copy of an interrupted move, or a log with an unreadable topic id.
+    Manual,
     /// Its name has no topic id, as with Apache Kafka and the releases up to 0.6.0.
     Untagged,
 }
@@ -131,7 +132,7 @@ pub fn repairing_name(log_name: &str, topic_id: Uuid, random: [u8; 16]) -> Name 
 /// `topic-partition.unused-<topic id in hex>-<8 hex digits>-stray`, unless the topic id is unknown.
 pub fn unused_name(log_name: &str, topic_id: Uuid, random: [u8; 16]) -> Name {
     if topic_id == Uuid::ZERO {
-        return retired_log_name(log_name, random, STRAY_SUFFIX);
+        return stray_name(log_name, UNIDENTIFIED_TAG, topic_id, random);
     }
     stray_name(log_name, UNUSED_TAG, topic_id, random)
 }
@@ -158,8 +159,8 @@ pub fn parse_stray_name(text: &str) -> Option<(StrayKind, Option<(Uuid, Partitio
         (CORRUPT_TAG, StrayKind::Corrupt),
     ];
     let ((_, partition), tag) = parse_tagged_name(text, STRAY_SUFFIX)?;
-    if RECOVERY_TAGS.iter().any(|prefix| tag.starts_with(prefix)) {
-        return Some((StrayKind::Recovery, None));
+    if MANUAL_TAGS.iter().any(|prefix| tag.starts_with(prefix)) {
+        return Some((StrayKind::Manual, None));
     }
     let tagged = KINDS.into_iter().find_map(|(prefix, kind)| {
         let digits = tag.strip_prefix(prefix)?.get(..32)?;
@@ -209,10 +210,10 @@ mod tests {
             ),
             (
                 unused_name(&log_name, Uuid::ZERO, [1; 16]),
-                StrayKind::Untagged,
+                StrayKind::Manual,
                 None,
             ),
-            (recovery, StrayKind::Recovery, None),
+            (recovery, StrayKind::Manual, None),
         ] {
             assert_eq!(parse_stray_name(name.as_str()), Some((kind, key)));
         }

@@ -120,12 +120,16 @@ impl StrayDeletion {
     #[must_use]
     pub fn needs_operator(&self, stray: &Stray) -> bool {
         match stray.kind {
-            StrayKind::Recovery | StrayKind::Untagged => true,
-            StrayKind::Repairing => false,
-            StrayKind::Unused | StrayKind::Corrupt => matches!(
-                self.obstacle(stray.id),
-                Some(Obstacle::UnknownTopic | Obstacle::Lacking(_))
-            ),
+            StrayKind::Manual | StrayKind::Untagged => true,
+            StrayKind::Repairing => self.obstacle(stray.id) == Some(&Obstacle::UnknownTopic),
+            StrayKind::Unused | StrayKind::Corrupt => {
+                let blocked = self.blocked.get(&stray.id);
+                blocked.is_some_and(|blocked| match blocked.obstacle {
+                    Obstacle::UnknownTopic | Obstacle::Lacking(_) => true,
+                    Obstacle::Failed(_) => blocked.backoff >= BACKOFF_MAX,
+                    Obstacle::ShortIsr { .. } => false,
+                })
+            }
         }
     }
 
@@ -270,7 +274,7 @@ impl Followers {
                     (now.since(stray.found_at) >= grace).then_some(2)
                 }
                 StrayKind::Repairing => None,
-                StrayKind::Recovery | StrayKind::Untagged => continue,
+                StrayKind::Manual | StrayKind::Untagged => continue,
             };
             mutate!(cx.mutants, Mutant::KeepStrays => let rank = None);
             let blocked = self.strays.blocked.get(&stray.id);
@@ -372,7 +376,14 @@ impl Followers {
         let requested = logs.store.strays().filter(|stray| {
             self.strays.needs_operator(stray) && ids.contains(deletion_id(epoch, stray).as_str())
         });
-        for id in Vec::from_iter(requested.map(|stray| stray.id)) {
+        let requested = requested.map(|stray| {
+            let is_repair = stray.kind == StrayKind::Repairing;
+            (stray.id, stray.partition.filter(|_| is_repair))
+        });
+        for (id, repair) in Vec::from_iter(requested) {
+            if let Some((topic_id, index)) = repair {
+                logs.store.abandon_repair(cx, topic_id, index);
+            }
             logs.store
                 .delete_stray(cx, id, "an operator has requested that");
         }

@@ -97,8 +97,8 @@ impl Class {
     fn of(followers: &Followers, stray: &Stray) -> Class {
         match stray.kind {
             StrayKind::Untagged => Class::Earlier,
-            StrayKind::Repairing => Class::Repairing,
             _ if followers.strays.needs_operator(stray) => Class::Kept,
+            StrayKind::Repairing => Class::Repairing,
             _ => Class::Pending,
         }
     }
@@ -190,8 +190,8 @@ pub(crate) fn handle(
                 break;
             }
             let reason = match stray.kind {
-                StrayKind::Recovery => {
-                    "it has the files that `trialog recover` replaced".to_owned()
+                StrayKind::Manual => {
+                    "`trialog recover`, a failed move or a damaged topic id has left it".to_owned()
                 }
                 StrayKind::Untagged => "its name has no topic id".to_owned(),
                 _ => obstacle_of(stray.id).unwrap_or_default(),

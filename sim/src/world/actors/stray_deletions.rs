@@ -76,8 +76,8 @@ impl StrayDeletions {
             let stray = self.open.get(&(machine, *dir))?;
             let is_deleted = |file: &str| file == name.as_str() && has_records(file);
             let mut lost = only_copies(env, machine, &stray.name, is_deleted)?.into_iter();
-            let before = stray.only_copies.as_ref();
-            let batch = lost.find(|batch| before.is_none_or(|before| before.contains(batch)))?;
+            let before = stray.only_copies.as_ref()?;
+            let batch = lost.find(|batch| before.contains(batch))?;
             return Some((stray.name.clone(), batch));
         } else if let DiskOp::Rename { from, to, .. } = op
             && to.as_str().ends_with(DELETE_SUFFIX)
@@ -121,14 +121,16 @@ fn only_copies(
     Some(batches)
 }
 
-/// Retention or tiered storage has taken the records below. `None` for a compacted partition.
+/// Retention or tiered storage has taken the records below. `None` for a compacted partition,
+/// and for one that no running node has.
 fn first_required_offset(env: &Env, topic_id: Uuid, index: PartitionIndex) -> Option<i64> {
     let stores = env
         .machines
         .iter()
         .filter_map(|machine| Some(machine.node()?.store()));
     let mut logs = stores.filter_map(|store| store.view(store.find(topic_id, index)?));
-    logs.try_fold(0, |start, log| {
+    let first = logs.next().filter(|log| !log.config.compact)?;
+    logs.try_fold(first.start.0, |start, log| {
         (!log.config.compact).then_some(log.start.0.max(start))
     })
 }

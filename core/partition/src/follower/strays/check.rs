@@ -16,6 +16,8 @@ use crate::instrumentation::Mutant;
 
 /// A witness may return nothing this often in a row: it lags a little, or loads a remote segment.
 const EMPTY_FETCHES_MAX: u32 = 25;
+/// The high watermark of a new leader lags, so it counts as the end only after so many.
+const END_FETCHES: u32 = 5;
 
 #[derive(Clone, Debug)]
 pub struct SegmentCheck {
@@ -118,7 +120,9 @@ impl SegmentCheck {
                 return Next::Wait;
             }
             (ErrorCode::NONE, Step::Fetch(_, offset))
-                if is_leader && data.high_watermark <= offset.0 =>
+                if is_leader
+                    && data.high_watermark <= offset.0
+                    && self.empty_fetches >= END_FETCHES =>
             {
                 proof.on_end_reached();
             }

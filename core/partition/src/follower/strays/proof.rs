@@ -5,7 +5,7 @@
 //! checks their checksums. A batch of the stray is *held* by a witness if:
 //!
 //! - the witness returns the same batch at the same offset, or
-//! - the leader's log starts after it, or
+//! - the leader's log starts after it, and retention explains that, or
 //! - the topic is compacted, and the witness has the same leader epoch at its offsets.
 
 use std::ops::Range;

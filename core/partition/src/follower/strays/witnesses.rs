@@ -65,24 +65,27 @@ impl Witnesses {
         })
     }
 
+    /// The witnesses may also lack records because a last replica has lost segments. So their log
+    /// start excuses only what the topic's retention explains, and compaction excuses nothing in
+    /// the log of a broker that was away.
+    ///
     /// `trialog recover` can restart a partition empty, with offsets and leader epochs that a stray
-    /// has too. In such a cluster, neither shows that the stray has the same history.
+    /// has too. In such a cluster, only the age of a record excuses it.
     pub fn rules(&self, cx: &Cx, logs: &LocalLogs, kind: StrayKind) -> Rules {
         let properties = properties(logs, &self.topic);
-        if logs.image.offset.0 < RECOVERY_OFFSET_STEP || kind == StrayKind::Repairing {
-            return Rules {
-                is_compacted: properties.compact,
-                expired_before_ms: i64::MAX,
-            };
-        }
-        let expires = properties.delete && properties.retention_ms >= 0;
+        let is_recovered = logs.image.offset.0 >= RECOVERY_OFFSET_STEP;
+        let expired_before_ms = if !properties.delete {
+            i64::MIN
+        } else if properties.retention_bytes >= 0 && !is_recovered {
+            i64::MAX
+        } else if properties.retention_ms >= 0 {
+            cx.now.wall.0.saturating_sub(properties.retention_ms)
+        } else {
+            i64::MIN
+        };
         Rules {
-            is_compacted: false,
-            expired_before_ms: if expires {
-                cx.now.wall.0.saturating_sub(properties.retention_ms)
-            } else {
-                i64::MIN
-            },
+            is_compacted: properties.compact && !is_recovered && kind != StrayKind::Unused,
+            expired_before_ms,
         }
     }
 
