@@ -11,7 +11,7 @@ use super::scrubber::Scrubber;
 use super::set_aside::Repairs;
 use super::shutdown::Shutdown;
 use super::stall_state::{Stalls, Waits};
-use super::strays::Strays;
+use super::stray_state::Strays;
 use super::truncations::Truncations;
 use crate::config::{Sizes, StoreConfig};
 use crate::directory::{Directory, Removals};

@@ -15,7 +15,7 @@ use trialog_wire::batch::{BatchHeader, HEADER_LEN, MAGIC, PREFIX_LEN};
 use trialog_wire::ids::{FileId, LeaderEpoch, Offset};
 
 use super::listing::{Listed, Listing, SegmentFile, TEMPORARY};
-use super::{Excerpt, Stray, StrayEvent, StrayId};
+use super::types::{Excerpt, Stray, StrayEvent, StrayId};
 use crate::disk::{DiskResult, Io, Step, StrayOp, Waiter, files};
 use crate::format::names::{SEGMENT_FILES, TAIL_FILE_PREFIX, file_name, name};
 use crate::instrumentation::Mutant;
@@ -29,7 +29,7 @@ const TAIL_BYTES_MAX: u64 = 4 << 20;
 const SEGMENT_OFFSETS: i64 = 1 << 31;
 
 #[derive(Clone, Debug)]
-pub(super) struct Examination {
+pub(in crate::store) struct Examination {
     pub stray: StrayId,
     pub event: Option<StrayEvent>,
     /// The stray's files, without the segment once that is deleted.
@@ -292,14 +292,16 @@ impl Examination {
         rest: VecDeque<DiskOp>,
         result: &DiskResult,
     ) {
-        match (op, result) {
-            (DiskOp::Create { file, .. }, Ok(_)) => self.open_files.push(*file),
-            (_, Ok(_)) | (DiskOp::Unlink { .. }, Err(DiskError::NotFound)) => {}
-            (DiskOp::Sync { .. } | DiskOp::SyncDir { .. }, Err(error @ DiskError::Failed)) => {
+        if let Err(error) = *result {
+            let is_sync = matches!(op, DiskOp::Sync { .. } | DiskOp::SyncDir { .. });
+            if is_sync && error == DiskError::Failed {
                 io.fail_directory(self.listing.folder.dir, format!("fsync: {error}"));
-                return self.fail(*error);
             }
-            (_, Err(error)) => return self.fail(*error),
+            if error != DiskError::NotFound || !matches!(op, DiskOp::Unlink { .. }) {
+                return self.fail(error);
+            }
+        } else if let DiskOp::Create { file, .. } = op {
+            self.open_files.push(*file);
         }
         self.change(cx, io, rest);
     }

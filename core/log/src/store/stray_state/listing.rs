@@ -3,7 +3,7 @@
 use trialog_base::io::{Cx, DiskDone, DiskError, DiskOp, DiskPriority, Entry, Name};
 use trialog_wire::ids::Offset;
 
-use super::Stray;
+use super::types::Stray;
 use crate::disk::{DiskResult, Folder, Io, StrayOp, Waiter};
 use crate::format::names::{LOG, SWAP, TAIL_FILE_PREFIX, parse_file_name};
 
@@ -11,7 +11,7 @@ use crate::format::names::{LOG, SWAP, TAIL_FILE_PREFIX, parse_file_name};
 pub(super) const TEMPORARY: &str = ".tmp";
 
 #[derive(Clone, Debug)]
-pub(super) struct Listing {
+pub(in crate::store) struct Listing {
     pub folder: Folder,
     /// The name under which the stray is opened.
     pub name: Name,
@@ -23,7 +23,7 @@ pub(super) struct Listing {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Listed {
+pub(in crate::store) struct Listed {
     /// The bytes of all files.
     pub bytes: u64,
     /// Oldest first.
@@ -34,7 +34,7 @@ pub(super) struct Listed {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct SegmentFile {
+pub(in crate::store) struct SegmentFile {
     pub name: Name,
     pub base: Offset,
     pub len: u64,

@@ -3,101 +3,20 @@
 //! The store never decides that a record is dispensable. An *examination* hands the batches of a
 //! stray to the caller, oldest first, and deletes a segment once the caller has released all of them.
 
-mod examination;
-mod listing;
-
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::Bytes;
 use trialog_base::event::Level;
 use trialog_base::io::{Cx, Name};
 use trialog_base::mutate;
-use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
-use trialog_base::work::{JobResult, Scanned};
-use trialog_wire::batch::BatchHeader;
+use trialog_base::work::JobResult;
 use trialog_wire::ids::{LeaderEpoch, Offset, PartitionIndex, Uuid};
 
 use super::state::LogStore;
+use super::stray_state::{Examination, Listed, Listing, Stray, StrayEvent, StrayId};
 use crate::disk::{DiskResult, StrayOp};
 use crate::format::frontier::LogKey;
 use crate::format::names::{StrayKind, parse_stray_name};
 use crate::instrumentation::Mutant;
-use examination::Examination;
-use listing::{Listed, Listing};
-
-/// Identifies a stray until the node stops, also after a rename.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct StrayId(u64);
-
-/// A directory whose name ends in `-stray`.
-#[derive(Clone, Debug)]
-pub struct Stray {
-    /// Its id.
-    pub id: StrayId,
-    /// Index in `log.dirs`.
-    pub dir: usize,
-    /// Its name in the log directory.
-    pub name: Name,
-    /// Why it was set aside.
-    pub kind: StrayKind,
-    /// The topic id and the partition, if the name has them.
-    pub partition: Option<(Uuid, PartitionIndex)>,
-    /// When it was set aside, or found by this start.
-    pub found_at: Instant,
-    /// `None` until it has been listed.
-    pub size: Option<StraySize>,
-}
-
-/// The bytes of a [`Stray`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct StraySize {
-    /// Those of all files.
-    pub bytes: u64,
-    /// Those of the segments, which an examination can free.
-    pub segment_bytes: u64,
-    /// `segment_bytes` when this incarnation first listed it.
-    pub initial_segment_bytes: u64,
-}
-
-/// Consecutive intact batches of a stray's segment, all of one leader epoch.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Excerpt {
-    /// Their offsets, and those of the gaps and corrupt batches before them.
-    pub offsets: std::ops::Range<Offset>,
-    /// Empty for the corrupt end of a segment.
-    pub batches: Vec<BatchHeader>,
-}
-
-/// The progress of an examination. [`Trigger::Follow`] announces it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum StrayEvent {
-    /// [`LogStore::release_excerpt`] or [`LogStore::keep_excerpt_from`] continues the examination.
-    Excerpt(Excerpt),
-    /// The result of [`LogStore::scan_for_examination`].
-    Scanned(Scanned),
-    /// A segment is deleted. [`LogStore::examine_stray`] continues with the next.
-    SegmentDeleted,
-    /// The segment is kept, because of [`LogStore::keep_excerpt_from`].
-    SegmentKept,
-    /// The stray has no segment. It is deleted, unless it has other records or marks a repair.
-    Exhausted,
-    /// A disk operation has failed.
-    Failed(String),
-}
-
-#[derive(Clone, Debug, Default)]
-pub struct Strays {
-    all: BTreeMap<StrayId, Stray>,
-    /// The strays that have a partition.
-    by_partition: BTreeSet<(LogKey, StrayId)>,
-    /// Those that wait for `measuring`.
-    unmeasured: BTreeSet<StrayId>,
-    measuring: Option<(StrayId, Listing)>,
-    examination: Option<Examination>,
-    /// A stray has been added, removed, renamed or first measured.
-    has_changed: bool,
-}
 
 impl LogStore {
     /// The strays in the log directories that are online.
@@ -352,31 +271,5 @@ impl LogStore {
         }
         self.strays.note_change(cx);
         Some(stray)
-    }
-}
-
-impl Strays {
-    fn of(&self, key: LogKey) -> Vec<StrayId> {
-        let range = (key, StrayId(0))..=(key, StrayId(u64::MAX));
-        self.by_partition.range(range).map(|(_, id)| *id).collect()
-    }
-
-    fn note_change(&mut self, cx: &mut Cx<'_>) {
-        self.has_changed = true;
-        cx.wake(Trigger::Follow);
-    }
-
-    fn note_size(&mut self, id: StrayId, listed: &Listed) {
-        let Some(stray) = self.all.get_mut(&id) else {
-            return;
-        };
-        let segment_bytes = listed.segments.iter().map(|segment| segment.len);
-        let segment_bytes = segment_bytes.fold(0, u64::saturating_add);
-        let initial = stray.size.map(|size| size.initial_segment_bytes);
-        stray.size = Some(StraySize {
-            bytes: listed.bytes,
-            segment_bytes,
-            initial_segment_bytes: initial.unwrap_or(0).max(segment_bytes),
-        });
     }
 }

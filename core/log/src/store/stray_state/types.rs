@@ -1,0 +1,69 @@
+//! The values by which the store describes its strays.
+
+use trialog_base::io::Name;
+use trialog_base::time::Instant;
+use trialog_base::work::Scanned;
+use trialog_wire::batch::BatchHeader;
+use trialog_wire::ids::{Offset, PartitionIndex, Uuid};
+
+use crate::format::names::StrayKind;
+
+/// Identifies a stray until the node stops, also after a rename.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct StrayId(pub(in crate::store) u64);
+
+/// A directory whose name ends in `-stray`.
+#[derive(Clone, Debug)]
+pub struct Stray {
+    /// Its id.
+    pub id: StrayId,
+    /// Index in `log.dirs`.
+    pub dir: usize,
+    /// Its name in the log directory.
+    pub name: Name,
+    /// Why it was set aside.
+    pub kind: StrayKind,
+    /// The topic id and the partition, if the name has them.
+    pub partition: Option<(Uuid, PartitionIndex)>,
+    /// When it was set aside, or found by this start.
+    pub found_at: Instant,
+    /// `None` until it has been listed.
+    pub size: Option<StraySize>,
+}
+
+/// The bytes of a [`Stray`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StraySize {
+    /// Those of all files.
+    pub bytes: u64,
+    /// Those of the segments, which an examination can free.
+    pub segment_bytes: u64,
+    /// `segment_bytes` when this incarnation first listed it.
+    pub initial_segment_bytes: u64,
+}
+
+/// Consecutive intact batches of a stray's segment, all of one leader epoch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Excerpt {
+    /// Their offsets, and those of the gaps and corrupt batches before them.
+    pub offsets: std::ops::Range<Offset>,
+    /// Empty for the corrupt end of a segment.
+    pub batches: Vec<BatchHeader>,
+}
+
+/// The progress of an examination. `Trigger::Follow` announces it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StrayEvent {
+    /// [`LogStore::release_excerpt`](crate::LogStore::release_excerpt) or [`LogStore::keep_excerpt_from`](crate::LogStore::keep_excerpt_from) continues the examination.
+    Excerpt(Excerpt),
+    /// The result of [`LogStore::scan_for_examination`](crate::LogStore::scan_for_examination).
+    Scanned(Scanned),
+    /// A segment is deleted. [`LogStore::examine_stray`](crate::LogStore::examine_stray) continues with the next.
+    SegmentDeleted,
+    /// The segment is kept, because of [`LogStore::keep_excerpt_from`](crate::LogStore::keep_excerpt_from).
+    SegmentKept,
+    /// The stray has no segment. It is deleted, unless it has other records or marks a repair.
+    Exhausted,
+    /// A disk operation has failed.
+    Failed(String),
+}
