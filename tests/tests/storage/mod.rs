@@ -6,6 +6,7 @@ mod corrupt_batch;
 mod crashfs;
 mod damage;
 mod disk_full;
+mod filled_disks;
 mod flush_settings;
 mod journal_damage;
 mod journal_volume;
