@@ -10,11 +10,11 @@ use trialog_chaos::library::LIBRARIES;
 use trialog_chaos::rule::IdField;
 use trialog_chaos::verdict::KINDS;
 use trialog_client::properties::Override;
+use trialog_core::config::units;
 use trialog_sim::hosted::Topic;
 
 use super::process_tree::Reach;
 use crate::sim::{self, Seeds, Span};
-use crate::tools::rate;
 
 const CLUSTER: &str = "The cluster";
 const APPLICATION: &str = "The application";
@@ -239,7 +239,7 @@ impl Args {
 }
 
 fn bytes(text: &str) -> Result<u64, &'static str> {
-    rate::bytes(text)
+    units::bytes(text)
         .filter(|bytes| *bytes >= 10_000)
         .ok_or("expected at least 10kB, such as 20MB or 4GiB")
 }

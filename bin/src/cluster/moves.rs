@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use trialog_client::{Client, TopicPartition, reassignments};
+use trialog_core::config::units::bytes_per_second;
 use trialog_core::wire::Str;
 use trialog_core::work::placement::planner::{self, Goal, State, TooFewBrokers};
 
@@ -15,7 +16,6 @@ use crate::exit::{self, Failure};
 use crate::output::{counted, plain};
 use crate::tools::confirm::confirm;
 use crate::tools::options::{Options, name};
-use crate::tools::rate::bytes_per_second;
 
 /// The moves that are listed before a real run.
 const ROWS_MAX: usize = 20;

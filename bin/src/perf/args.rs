@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::value_parser;
+use trialog_core::config::units;
 use trialog_core::wire::Str;
 use trialog_core::wire::batch::Compression;
 
@@ -10,7 +11,7 @@ use super::payload::STAMP_BYTES;
 use super::phase::Extent;
 use crate::exit::Failure;
 use crate::tools::options::{Options, name};
-use crate::tools::{produce, rate};
+use crate::tools::produce;
 
 /// A producer does not read while it writes, so the responses to all its batches must fit in the socket's buffers.
 const BATCHES_IN_FLIGHT_MAX: u32 = 1024;
@@ -60,10 +61,10 @@ pub struct Args {
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration)]
     pub(super) warm_up: Duration,
     /// End the measurement early after this many bytes, such as 2GB.
-    #[arg(long, value_name = "BYTES", value_parser = |text: &str| rate::bytes(text).ok_or("expected a size such as 2GB"))]
+    #[arg(long, value_name = "BYTES", value_parser = |text: &str| units::bytes(text).ok_or("expected a size such as 2GB"))]
     pub(super) size: Option<u64>,
     /// Produce this many bytes a second in total, such as 20MB. Default: as many as the cluster accepts.
-    #[arg(long, value_name = "BYTES", value_parser = |text: &str| rate::bytes_per_second(text).ok_or("expected a rate such as 20MB"))]
+    #[arg(long, value_name = "BYTES", value_parser = |text: &str| units::bytes_per_second(text).ok_or("expected a rate such as 20MB"))]
     pub(super) rate: Option<u64>,
     #[command(flatten)]
     pub(super) options: Options,
@@ -97,7 +98,7 @@ impl Args {
 }
 
 fn payload_bytes(text: &str) -> Result<usize, String> {
-    let bytes = rate::bytes(text).and_then(|bytes| usize::try_from(bytes).ok());
+    let bytes = units::bytes(text).and_then(|bytes| usize::try_from(bytes).ok());
     bytes
         .filter(|bytes| (STAMP_BYTES..=16 << 20).contains(bytes))
         .ok_or_else(|| format!("expected {STAMP_BYTES} bytes to 16MiB, such as 1000 or 16KiB"))

@@ -9,7 +9,6 @@ pub mod options;
 mod password;
 pub mod produce;
 pub mod quota;
-pub mod rate;
 mod record_format;
 pub mod topic;
 pub mod transaction;

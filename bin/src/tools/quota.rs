@@ -6,10 +6,10 @@ use std::net::IpAddr;
 use serde::Serialize;
 use serde_json::Value;
 use trialog_client::quotas::{self, Entity, Quotas};
+use trialog_core::config::units::bytes_per_second;
 use trialog_core::wire::Str;
 
 use super::options::{Options, name};
-use super::rate::bytes_per_second;
 use crate::exit::Failure;
 use crate::output::{plain, table};
 

@@ -221,7 +221,7 @@ impl Reads {
             |offset: i64| offset <= partition.delete_limit || model.topics.has_retention(tp);
         let epochs = self.epochs(tp, model);
         let next = epochs.range(requested + 1..).next();
-        // A read-only replica does not claim to know the end.
+        // A read-only replica does not claim to know the end; see `responses/epoch_ends`.
         let too_far = next.is_some_and(|(_, (first, _))| end > *first)
             && !deleted(end)
             && end != UNKNOWN_EPOCH_END.0;

@@ -6,6 +6,7 @@
 
 mod brokers;
 mod deadlines;
+mod epoch_ends;
 mod fetch;
 mod followers;
 mod memory;
@@ -463,6 +464,7 @@ impl Responses {
             }
             RequestKind::Other => {
                 brokers::check_listed(&request, parts, node_view, model);
+                epoch_ends::check_unknown(&request, parts, node_view, model);
                 self.check_other_memory(&request, parts, model);
             }
             RequestKind::InitTransactions => {}

@@ -29,6 +29,11 @@ use crate::instrumentation::Mutant;
 /// Repairs leave this part of a disk to the other logs and to the growth of the journal.
 const MARGIN_DIVISOR: u64 = 12;
 const MARGIN_BYTES_MAX: u64 = 512 << 20;
+/// One repair at a time that needs only this part of the margin may use the margin. Otherwise a
+/// nearly full disk would keep its smallest replicas out of the ISR.
+const SMALL_DIVISOR: u64 = 8;
+/// The part of the margin that such repairs leave.
+const SMALL_MARGIN_DIVISOR: u64 = 4;
 /// A repair that has exceeded its estimate needs this part of the disk to continue.
 const STEP_DIVISOR: u64 = 256;
 const STEP_BYTES_MAX: u64 = 1 << 20;
@@ -214,7 +219,13 @@ fn share(repairs: &mut BTreeMap<LogId, Repair>, usage: DiskUsage, mut demands: V
     for demand in demands {
         let repair = repairs.get_mut(&demand.log).expect("a demand has a repair");
         let bytes = demand.bytes.max(step);
-        repair.missing_bytes = bytes.saturating_add(margin).saturating_sub(usable);
+        let is_small = bytes.saturating_add(repair.size_bytes) <= margin / SMALL_DIVISOR;
+        let kept = if is_small && admitted.is_empty() {
+            margin / SMALL_MARGIN_DIVISOR
+        } else {
+            margin
+        };
+        repair.missing_bytes = bytes.saturating_add(kept).saturating_sub(usable);
         repair.fits_in_place = repair.missing_bytes <= demand.old_bytes;
         if repair.missing_bytes == 0 {
             usable -= bytes;
@@ -269,4 +280,45 @@ impl Followers {
 fn may_join(partitions: &Partitions, image: &Image, node: NodeId, log: LogId) -> bool {
     let partition = partitions.of(log);
     partition.is_some_and(|partition| Eligibility::of(image, partition).is_live(node))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Which repairs of these sizes may copy, on a disk whose margin is 1,000 bytes.
+    fn admitted(usable_bytes: u64, sizes: &[u64]) -> Vec<bool> {
+        let (mut repairs, mut demands) = (BTreeMap::new(), Vec::new());
+        for (log, &bytes) in (0..).map(LogId).zip(sizes) {
+            let repair = Repair {
+                stray: StrayId::default(),
+                missing_bytes: 0,
+                dir: 0,
+                size_bytes: 0,
+                limit_bytes: 0,
+                fits_in_place: false,
+            };
+            repairs.insert(log, repair);
+            demands.push(Demand {
+                log,
+                has_started: false,
+                bytes,
+                old_bytes: bytes,
+            });
+        }
+        let usage = DiskUsage {
+            total_bytes: 12_000,
+            usable_bytes,
+        };
+        share(&mut repairs, usage, demands);
+        Vec::from_iter(repairs.values().map(|repair| repair.limit_bytes > 0))
+    }
+
+    #[test]
+    fn only_one_small_repair_uses_the_margin() {
+        assert_eq!(admitted(3000, &[3000, 900, 800]), [false, true, true]);
+        assert_eq!(admitted(900, &[100, 100, 200]), [true, false, false]);
+        assert_eq!(admitted(900, &[200]), [false]);
+        assert_eq!(admitted(300, &[100]), [false]);
+    }
 }

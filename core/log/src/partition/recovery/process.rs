@@ -20,7 +20,7 @@ use super::loader::Loader;
 use super::replay::Replay;
 use super::scanner::{ScanStatus, Scanner};
 use crate::disk::{
-    DiskResult, FileError, FileResult, Io, LogOp, LogPlan, Signal, Stage, Step, files,
+    DiskResult, FileError, FileResult, Io, LogOp, LogPlan, Signal, Stage, Step, Timer, files,
 };
 use crate::format::checkpoint::CheckpointKind;
 use crate::format::journal_check::REMEDY;
@@ -563,6 +563,13 @@ impl Recovery {
                 cleaner,
                 data.id(),
             ));
+        }
+        // Other records get the offsets of a lost tail. After a kill, they must not count as committed.
+        let high_watermarks = CheckpointKind::HighWatermarks;
+        if data.checkpointed.or_zero(high_watermarks) > end {
+            data.checkpointed.set(high_watermarks, Some(end));
+            let timer = Timer::HighWatermarks(data.folder().dir);
+            io.schedule.after(cx, 0, timer);
         }
         let (start, oldest) = (data.offsets.start, data.oldest_base());
         if start.max(oldest) > end {

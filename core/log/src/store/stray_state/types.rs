@@ -9,7 +9,7 @@ use trialog_wire::ids::{Offset, PartitionIndex, Uuid};
 use crate::format::names::StrayKind;
 
 /// Identifies a stray until the node stops, also after a rename.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StrayId(pub(in crate::store) u64);
 
 /// A directory whose name ends in `-stray`.

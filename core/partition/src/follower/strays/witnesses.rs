@@ -66,17 +66,18 @@ impl Witnesses {
     }
 
     /// The witnesses may also lack records because a last replica has lost segments. So their log
-    /// start excuses only what the topic's retention explains, and compaction excuses nothing in
-    /// the log of a broker that was away.
+    /// start excuses only what the topic's retention explains. No batch shows whether compaction or
+    /// `retention.bytes` has removed it, so these excuse nothing in the log of a broker that was away.
     ///
     /// `trialog recover` can restart a partition empty, with offsets and leader epochs that a stray
     /// has too. In such a cluster, only the age of a record excuses it.
     pub fn rules(&self, cx: &Cx, logs: &LocalLogs, kind: StrayKind) -> Rules {
         let properties = properties(logs, &self.topic);
         let is_recovered = logs.image.offset.0 >= RECOVERY_OFFSET_STEP;
+        let trusts_witnesses = !is_recovered && kind != StrayKind::Unused;
         let expired_before_ms = if !properties.delete {
             i64::MIN
-        } else if properties.retention_bytes >= 0 && !is_recovered {
+        } else if properties.retention_bytes >= 0 && trusts_witnesses {
             i64::MAX
         } else if properties.retention_ms >= 0 {
             cx.now.wall.0.saturating_sub(properties.retention_ms)
@@ -84,7 +85,7 @@ impl Witnesses {
             i64::MIN
         };
         Rules {
-            is_compacted: properties.compact && !is_recovered && kind != StrayKind::Unused,
+            is_compacted: properties.compact && trusts_witnesses,
             expired_before_ms,
         }
     }
