@@ -56,6 +56,8 @@ const NEGLIGIBLE_DIVISOR: u64 = 1000;
 pub enum Obstacle {
     /// The metadata has neither its topic, nor shown the deletion of that.
     UnknownTopic,
+    /// This broker has the only replica, so no other can confirm the records.
+    OnlyReplica,
     /// Its partition has no leader, or too few other in-sync replicas.
     ShortIsr {
         /// So many must have its records.
@@ -71,6 +73,7 @@ impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Obstacle::UnknownTopic => f.write_str("its topic is not in the metadata"),
+            Obstacle::OnlyReplica => f.write_str("no other broker has a replica of its partition"),
             Obstacle::ShortIsr { required } => write!(
                 f,
                 "{required} in-sync replicas must confirm its records, and the partition has fewer"
@@ -125,7 +128,7 @@ impl StrayDeletion {
             StrayKind::Unused | StrayKind::Corrupt => {
                 let blocked = self.blocked.get(&stray.id);
                 blocked.is_some_and(|blocked| match blocked.obstacle {
-                    Obstacle::UnknownTopic | Obstacle::Lacking(_) => true,
+                    Obstacle::UnknownTopic | Obstacle::OnlyReplica | Obstacle::Lacking(_) => true,
                     Obstacle::Failed(_) => blocked.backoff >= BACKOFF_MAX,
                     Obstacle::ShortIsr { .. } => false,
                 })

@@ -41,6 +41,9 @@ impl Witnesses {
             .by_id(topic_id)
             .zip(topics.partition(topic_id, index.0));
         let (topic, state) = known.ok_or(Obstacle::UnknownTopic)?;
+        if state.replicas == [logs.config.node_id()] {
+            return Err(Obstacle::OnlyReplica);
+        }
         let mut isr = state.isr.clone();
         let required = if stray.kind == StrayKind::Repairing {
             isr.retain(|id| *id != logs.config.node_id());
