@@ -43,6 +43,7 @@ fn report(settings: Settings, fenced: Option<i32>, replicas: &[&[i32]]) -> Balan
         balance: Some(settings),
         imports: None,
         suspensions: Vec::new(),
+        strays: Default::default(),
     };
     let probes = Probes::from([(4, Ok(probe))]);
     let observed = Observed {
