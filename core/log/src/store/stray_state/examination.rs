@@ -334,9 +334,15 @@ impl Reader {
         let epoch = batches.first()?.header.leader_epoch;
         let mut end = self.next;
         self.offered.clear();
-        for batch in batches {
-            // No checksum covers the base offset.
-            let is_in_order = (end..self.limit).contains(&batch.header.base_offset);
+        for (index, batch) in batches.iter().enumerate() {
+            // No checksum covers the base offset. One that leaves a gap is corrupt if the next
+            // batch lies in that gap. At the end of a block, it waits for the next block to show that.
+            let gap = end..batch.header.next_offset();
+            let is_suspect = batch.header.base_offset > end
+                && batches.get(index + 1).map_or(index > 0, |next| {
+                    next.crc_holds && gap.contains(&next.header.base_offset)
+                });
+            let is_in_order = (end..self.limit).contains(&batch.header.base_offset) && !is_suspect;
             if !batch.crc_holds || !is_in_order || batch.header.leader_epoch != epoch {
                 break;
             }
@@ -366,5 +372,42 @@ impl Reader {
             self.position = self.len;
         }
         self.has_skipped = true;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use trialog_wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+
+    use super::*;
+
+    /// The offsets of the excerpt of batches with one record each, in a segment that begins at 100.
+    fn offered(bases: &[i64]) -> Option<std::ops::Range<i64>> {
+        let bytes = encode_batch(BatchOptions::default(), &[RecordToWrite::default()]);
+        let batches = bases.iter().map(|base| ScannedBatch {
+            at: 0,
+            header: BatchHeader {
+                base_offset: Offset(*base),
+                ..BatchHeader::decode(&bytes).unwrap()
+            },
+            crc_holds: true,
+            marker: None,
+        });
+        let mut reader = Reader {
+            next: Offset(100),
+            limit: Offset(200),
+            ..Reader::default()
+        };
+        let offsets = reader.offer(&Vec::from_iter(batches))?.offsets;
+        Some(offsets.start.0..offsets.end.0)
+    }
+
+    #[test]
+    fn a_gap_of_compaction_is_offered_but_a_corrupt_base_offset_is_not() {
+        assert_eq!(offered(&[100, 164, 165]), Some(100..166));
+        assert_eq!(offered(&[100, 165, 102]), Some(100..101));
+        assert_eq!(offered(&[100, 165]), Some(100..101));
+        assert_eq!(offered(&[164, 101]), None);
+        assert_eq!(offered(&[164]), Some(100..165));
     }
 }
