@@ -11,6 +11,7 @@ use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
+use trialog_log::LogView;
 use trialog_metadata::{Image, Partition};
 use trialog_partition::LocalLogs;
 use trialog_wire::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
@@ -245,7 +246,9 @@ impl DirectoryReports {
         if view.is_corrupt && repair::can_be_spared(known, node, min_isr(logs, topic)) {
             return lost;
         }
-        let must_hand_over = view.has_failed_read && has_substitute(logs.image, known, node);
+        let must_hand_over = view.has_failed_read
+            && known.leader == node
+            && has_substitute(logs.image, known, node, &view);
         mutate!(cx.mutants, Mutant::LeadWithUnreadableBatch => let must_hand_over = false);
         if must_hand_over {
             return lost;
@@ -347,8 +350,12 @@ fn is_online(logs: &LocalLogs, directory: Uuid) -> bool {
 
 /// Whether another replica with all committed records is up, and could serve what that of `node`
 /// cannot read. Otherwise the replica stays, because it still serves its other records.
-fn has_substitute(image: &Image, known: &Partition, node: NodeId) -> bool {
-    let mut electable = known.isr.iter().chain(&known.elr);
+///
+/// An eligible leader replica lacks the records that were written with `acks=1` since it left the
+/// ISR. So it must join the ISR first, unless the corrupt batch prevents that.
+fn has_substitute(image: &Image, known: &Partition, node: NodeId, log: &LogView<'_>) -> bool {
+    let elr = known.elr.iter().filter(|_| log.blocks_followers);
+    let mut electable = known.isr.iter().chain(elr);
     electable.any(|id| {
         *id != node.0 && image.is_unfenced(*id) && known.directory(NodeId(*id)) != Some(Uuid::LOST)
     })

@@ -615,7 +615,7 @@ fn a_node_plans_for_its_memory_request_unless_it_has_a_limit_or_a_setting() {
         "config.trialog\\.memory\\.bytes=2GiB",
     ] {
         let objects = format!("{:?}", render(values));
-        assert!(!objects.contains("POD_MEMORY_REQUEST"), "{values}");
+        assert!(!objects.contains("TRIALOG_MEMORY_BYTES"), "{values}");
     }
     let mut release = Release::install("replicas=1,resources.requests.memory=768Mi");
     release.start(0);

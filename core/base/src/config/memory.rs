@@ -181,8 +181,8 @@ mod tests {
         };
         assert_eq!(bytes(&[memory], 8 * MIB), 28 * MIB);
         assert_eq!(bytes(&[memory], 100 * MIB), 8 * MIB);
-        let explicit = ("log.cleaner.dedupe.buffer.size", "1048576");
-        assert_eq!(bytes(&[memory, explicit], 0), MIB);
+        let explicit = ("log.cleaner.dedupe.buffer.size", "2097152");
+        assert_eq!(bytes(&[memory, explicit], 0), 2 * MIB);
         assert_eq!(bytes(&[], 0), 128 * MIB);
     }
 

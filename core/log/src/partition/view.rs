@@ -70,6 +70,8 @@ pub struct LogView<'a> {
     pub is_corrupt: bool,
     /// A read has failed at a corrupt batch that the log still has.
     pub has_failed_read: bool,
+    /// A corrupt batch lies at or above the high watermark, so no follower can catch up.
+    pub blocks_followers: bool,
     /// A segment may still be corrupt, as after a restart, and is being verified again.
     pub is_suspect: bool,
     /// The log lacks offsets that nothing has deleted, and fails the reads below them. The replica

@@ -317,6 +317,8 @@ impl LocalLogs<'_> {
             },
             None => Verification::Verified,
         };
+        // A witness may have reported commits that this replica has not fetched.
+        partition.forget_commits_beyond(end);
         partition.begin_leading(end, input.now);
         if partition.is_open() {
             let epoch = partition.assignment().leader_epoch;

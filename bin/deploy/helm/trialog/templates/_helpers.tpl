@@ -79,7 +79,8 @@ env:
       fieldRef:
         fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
   {{- if include "trialog.plansForRequest" . }}
-  - name: POD_MEMORY_REQUEST
+  {{- /* KAFKA_TRIALOG_MEMORY_BYTES in env or envFrom overrides this name. */}}
+  - name: KAFKA_CFG_TRIALOG_MEMORY_BYTES
     valueFrom:
       resourceFieldRef:
         resource: requests.memory
@@ -100,7 +101,7 @@ env:
   {{- range .Values.env }}
   {{- $property := regexReplaceAll "^KAFKA_(CFG_)?" .name "" | lower | replace "_" "." }}
   {{- $isManagedProperty := and (hasPrefix "KAFKA_" .name) (has $property (include "trialog.managedProperties" $ | splitList " ")) }}
-  {{- $variables := list "POD_NAME" "POD_MEMORY_REQUEST" "CLUSTER_ID" "SCRAM_PASSWORD" "TRIALOG_ADD_SCRAM" "TRIALOG_BOOTSTRAP_SERVER" "TRIALOG_COMMAND_CONFIG" "TRIALOG_LOG_FORMAT" "TRIALOG_METRICS" }}
+  {{- $variables := list "POD_NAME" "CLUSTER_ID" "SCRAM_PASSWORD" "TRIALOG_ADD_SCRAM" "TRIALOG_BOOTSTRAP_SERVER" "TRIALOG_COMMAND_CONFIG" "TRIALOG_LOG_FORMAT" "TRIALOG_METRICS" }}
   {{- if or $isManagedProperty (has .name $variables) }}
   {{- fail (printf "env: the chart manages %s; remove it" .name) }}
   {{- end }}

@@ -39,9 +39,6 @@ log.dirs=/var/lib/trialog/data
 {{- if (.Values.storage.journal).size }}
 trialog.journal.dir=/var/lib/trialog-journal
 {{- end }}
-{{- if include "trialog.plansForRequest" . }}
-trialog.memory.bytes=${env:POD_MEMORY_REQUEST}
-{{- end }}
 controller.listener.names=CONTROLLER
 controller.quorum.bootstrap.servers={{ join "," $servers }}
 inter.broker.listener.name=INTERNAL

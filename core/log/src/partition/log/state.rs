@@ -285,6 +285,7 @@ impl Log {
             is_uncleanable: config.compact && self.cleaning_retry.is_some(),
             is_corrupt: self.is_corrupt || corruption.is_found_from(offsets.start),
             has_failed_read: corruption.has_failed_read(offsets.start),
+            blocks_followers: corruption.is_found_from(offsets.high_watermark),
             is_suspect: corruption.first_suspected(offsets.start).is_some(),
             has_hole: self.data.has_hole(),
             has_removed_segment: self.data.holes.markers().next().is_some(),
