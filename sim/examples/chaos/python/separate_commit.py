@@ -1,17 +1,30 @@
 """Mistake: the output is in a transaction, but the offsets are committed after it. Any error ends the process, for a supervisor to restart."""
+import os
+import sys
+
 from confluent_kafka import TopicPartition
 
 from common import FIXED, INSTANCE, consumer, polled, producer
 
+# If its coordinator leaves the metadata during a call, librdkafka may neither finish that call nor close the producer.
+TIMEOUT_S = 20
+
+
+def exit_at_once(*error):
+    sys.__excepthook__(*error)
+    os._exit(1)
+
+
+sys.excepthook = exit_at_once
 invoices = producer("invoices", {"transactional.id": f"invoices-{INSTANCE}"})
-invoices.init_transactions()
+invoices.init_transactions(TIMEOUT_S)
 orders = consumer("invoicing")
 for record in polled(orders):
     invoices.begin_transaction()
     invoices.produce("invoices", key=record.key(), value=record.value())
     if FIXED:
         offset = TopicPartition(record.topic(), record.partition(), record.offset() + 1)
-        invoices.send_offsets_to_transaction([offset], orders.consumer_group_metadata())
-    invoices.commit_transaction()
+        invoices.send_offsets_to_transaction([offset], orders.consumer_group_metadata(), TIMEOUT_S)
+    invoices.commit_transaction(TIMEOUT_S)
     if not FIXED:
         orders.commit(record, asynchronous=False)
