@@ -139,6 +139,7 @@ impl Work {
             let kind = match job {
                 Job::Scan { .. }
                 | Job::ScanEach(_)
+                | Job::SkipCorruption { .. }
                 | Job::FindTimestamp { .. }
                 | Job::Unpack { .. }
                 | Job::ListBatches(_)
@@ -226,7 +227,7 @@ fn cost(job: &Job) -> usize {
             records.len() * if uses_codec { 32 } else { 1 }
         }
         // With spare cores, the checksums of a cold read or of a busy follower leave the stepping thread.
-        Job::Scan { block } => block.len(),
+        Job::Scan { block } | Job::SkipCorruption { block, .. } => block.len(),
         Job::ScanEach(blocks) => blocks.iter().map(|block| block.len()).sum(),
         Job::FindTimestamp { block, .. } | Job::Unpack { block } => block.len() * 8,
         // Only headers, and a bounded number of them.

@@ -158,7 +158,7 @@ fn of_job(token: u64, job: &Job) -> Kind {
             len: records.len() as u64,
             rules_digest: debug_digest(rules),
         },
-        Job::Scan { block } => Kind::Scan {
+        Job::Scan { block } | Job::SkipCorruption { block, .. } => Kind::Scan {
             token,
             len: block.len() as u64,
         },

@@ -46,6 +46,14 @@ pub enum Job {
     },
     /// As [`Job::Scan`], for the partitions of a fetch response.
     ScanEach(Vec<Bytes>),
+    /// Searches behind corrupt bytes. The result has no batches, and its rest is damage up to `at`:
+    /// the first later byte at which a batch may begin, or at which the search must continue.
+    SkipCorruption {
+        /// No intact batch begins at its first byte.
+        block: Bytes,
+        /// The possible base offsets.
+        offsets: std::ops::Range<Offset>,
+    },
     /// Find a record by its timestamp.
     FindTimestamp {
         /// Complete batches.
@@ -77,7 +85,7 @@ pub enum Job {
 pub enum JobResult {
     /// Of [`Job::Validate`].
     Validated(Result<ValidBatch, RecordsFault>),
-    /// Of [`Job::Scan`].
+    /// Of [`Job::Scan`] and [`Job::SkipCorruption`].
     Scanned(Scanned),
     /// Of [`Job::ScanEach`], in the order of the blocks.
     ScannedEach(Vec<Scanned>),
@@ -333,6 +341,9 @@ fn execute(job: &mut Job, budget: &mut u64) -> JobResult {
             JobResult::Validated(validate::validate(records, rules, budget))
         }
         Job::Scan { block } => JobResult::Scanned(scan::scan(block)),
+        Job::SkipCorruption { block, offsets } => {
+            JobResult::Scanned(scan::skip_corruption(block, offsets))
+        }
         Job::ScanEach(blocks) => JobResult::ScannedEach(blocks.iter().map(scan::scan).collect()),
         Job::FindTimestamp {
             block,

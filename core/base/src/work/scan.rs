@@ -1,7 +1,10 @@
 //! Lists the batches of a block and checks each CRC. Recovery and reads from disk see stored batches only through this job.
 
+use std::ops::Range;
+
 use bytes::Bytes;
-use trialog_wire::batch::{BatchError, BatchHeader, HEADER_LEN, stored_batches};
+use trialog_wire::batch::{BatchError, BatchHeader, HEADER_LEN, MAGIC, PREFIX_LEN, stored_batches};
+use trialog_wire::ids::Offset;
 
 use super::records::first_record;
 use super::{EndMarker, ScanRest, Scanned, ScannedBatch};
@@ -55,6 +58,24 @@ pub fn scan(block: &Bytes) -> Scanned {
     Scanned {
         batches: found,
         rest: ScanRest::Nothing,
+    }
+}
+
+/// See [`Job::SkipCorruption`](super::Job::SkipCorruption).
+pub fn skip_corruption(block: &[u8], offsets: &Range<Offset>) -> Scanned {
+    let may_begin_batch = |bytes: &[u8]| {
+        bytes.get(PREFIX_LEN) == Some(&MAGIC.cast_unsigned())
+            && bytes
+                .first_chunk()
+                .is_some_and(|base| offsets.contains(&Offset(i64::from_be_bytes(*base))))
+            && (bytes.len() < HEADER_LEN || BatchHeader::decode(bytes).is_ok())
+    };
+    let searched = block.len().saturating_sub(PREFIX_LEN).max(1);
+    let found = (1..searched).find(|at| may_begin_batch(&block[*at..]));
+    let at = u32::try_from(found.unwrap_or(searched)).unwrap_or(u32::MAX);
+    Scanned {
+        batches: Vec::new(),
+        rest: ScanRest::Damage { at },
     }
 }
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use trialog_base::io::{Cx, DiskDone, DiskError, DiskOp, Name};
 use trialog_base::mutate;
 use trialog_base::work::{Job, ScanRest, Scanned, ScannedBatch};
-use trialog_wire::batch::{BatchHeader, HEADER_LEN, MAGIC, PREFIX_LEN};
+use trialog_wire::batch::HEADER_LEN;
 use trialog_wire::ids::{FileId, LeaderEpoch, Offset};
 
 use super::listing::{Listed, Listing, SegmentFile, TEMPORARY};
@@ -49,6 +49,8 @@ enum Phase {
     Opening(FileId),
     Reading,
     Scanning(Bytes),
+    /// A job searches for the next batch, because a recording has no payloads to search in.
+    Skipping,
     ScanningForeign,
     /// The bytes of the tail file with this name.
     ReadingTail(Name),
@@ -116,7 +118,10 @@ impl Examination {
                 self.read_block(cx, io);
             }
             (Phase::Reading, Ok(DiskDone::Read(block))) if !block.is_empty() => {
-                self.scan(cx, io, block.clone(), Phase::Scanning(block));
+                let job = Job::Scan {
+                    block: block.clone(),
+                };
+                self.start_job(cx, io, job, Phase::Scanning(block));
             }
             (Phase::ReadingTail(file), Ok(DiskDone::Read(tail)))
                 if self.reader.position + tail.len() as u64 == self.reader.len =>
@@ -128,14 +133,21 @@ impl Examination {
     }
 
     pub fn scan_foreign(&mut self, cx: &mut Cx<'_>, io: &mut Io, block: Bytes) {
-        self.scan(cx, io, block, Phase::ScanningForeign);
+        self.start_job(cx, io, Job::Scan { block }, Phase::ScanningForeign);
     }
 
     pub fn on_scanned(&mut self, cx: &mut Cx<'_>, io: &mut Io, scanned: Scanned) {
-        let Phase::Scanning(block) = std::mem::replace(&mut self.phase, Phase::Idle) else {
-            self.event = Some(StrayEvent::Scanned(scanned));
-            return;
-        };
+        match (
+            std::mem::replace(&mut self.phase, Phase::Idle),
+            scanned.rest,
+        ) {
+            (Phase::Scanning(block), _) => self.on_block_scanned(cx, io, block, &scanned),
+            (Phase::Skipping, ScanRest::Damage { at }) => self.on_skipped(cx, io, at),
+            _ => self.event = Some(StrayEvent::Scanned(scanned)),
+        }
+    }
+
+    fn on_block_scanned(&mut self, cx: &mut Cx<'_>, io: &mut Io, block: Bytes, scanned: &Scanned) {
         let reader = &mut self.reader;
         if let Some(excerpt) = reader.offer(&scanned.batches) {
             self.event = Some(StrayEvent::Excerpt(excerpt));
@@ -147,7 +159,14 @@ impl Examination {
         {
             return self.read(cx, io, need, Phase::Reading);
         }
-        reader.skip_corrupt_bytes(&block);
+        let offsets = reader.next..reader.limit;
+        let job = Job::SkipCorruption { block, offsets };
+        self.start_job(cx, io, job, Phase::Skipping);
+    }
+
+    fn on_skipped(&mut self, cx: &mut Cx<'_>, io: &mut Io, count: u32) {
+        let reader = &mut self.reader;
+        reader.skip_corrupt_bytes(count);
         mutate!(cx.mutants, Mutant::SkipBatchesAfterCorruption => {
             reader.position = reader.len;
             reader.has_skipped = false;
@@ -231,11 +250,11 @@ impl Examination {
         self.issue(cx, io, read, phase);
     }
 
-    fn scan(&mut self, cx: &mut Cx<'_>, io: &mut Io, block: Bytes, phase: Phase) {
+    fn start_job(&mut self, cx: &mut Cx<'_>, io: &mut Io, job: Job, phase: Phase) {
         if self.may_continue(io) {
             self.phase = phase;
             let waiter = Waiter::Stray(StrayOp::Examine);
-            io.ops.start_job_for(cx, waiter, Job::Scan { block });
+            io.ops.start_job_for(cx, waiter, job);
         }
     }
 
@@ -355,19 +374,8 @@ impl Reader {
         })
     }
 
-    fn may_begin_batch(&self, bytes: &[u8]) -> bool {
-        bytes.get(PREFIX_LEN) == Some(&MAGIC.cast_unsigned())
-            && bytes.first_chunk().is_some_and(|base| {
-                (self.next..self.limit).contains(&Offset(i64::from_be_bytes(*base)))
-            })
-            && (bytes.len() < HEADER_LEN || BatchHeader::decode(bytes).is_ok())
-    }
-
-    /// No intact batch begins `block`. Advances to the next byte at which one may begin.
-    fn skip_corrupt_bytes(&mut self, block: &[u8]) {
-        let searched = block.len().saturating_sub(PREFIX_LEN).max(1);
-        let found = (1..searched).find(|at| self.may_begin_batch(&block[*at..]));
-        self.position += found.unwrap_or(searched) as u64;
+    fn skip_corrupt_bytes(&mut self, count: u32) {
+        self.position += u64::from(count);
         if self.len.saturating_sub(self.position) < HEADER_LEN as u64 {
             self.position = self.len;
         }
@@ -377,7 +385,7 @@ impl Reader {
 
 #[cfg(test)]
 mod tests {
-    use trialog_wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+    use trialog_wire::batch::{BatchHeader, BatchOptions, RecordToWrite, encode_batch};
 
     use super::*;
 

@@ -147,7 +147,13 @@ impl Proof {
             if ours.base_offset > theirs.last_offset() {
                 break;
             }
-            let is_same = ours.base_offset == theirs.base_offset && ours.crc == theirs.crc;
+            // A recording has no checksums, so its replay depends on the other fields.
+            // The leader epoch is left out, because no checksum protects it.
+            let leader_epoch = theirs.leader_epoch;
+            let is_same = BatchHeader {
+                leader_epoch,
+                ..ours
+            } == *theirs;
             mutate!(mutants, Mutant::CompareStrayByOffsets => let is_same = true);
             let is_absent = ours.last_offset() < theirs.base_offset;
             if is_same || (self.rules.is_compacted && is_rewritten(&ours, theirs)) {
