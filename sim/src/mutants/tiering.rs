@@ -61,7 +61,7 @@ bank! {
     ForgetCopyAtRestart: on 1 [Tiered],
     /// A restored broker that has rejoined its cluster holds its deletions until a rebind.
     LeaveRestoredBrokerHeld: on 3 []
-        missed "no checker awaits deletions after a restore: see tiered_copied_cluster.txt",
+        missed "the stamps that follow its claim of the store usually confirm the broker too",
     /// A lone broker writes the marker to the directory below a missing mount, because it finds a known copy there.
     RestoreMarkerAlone: on 1 [Tiered]
         missed "a mount must vanish twice, first during a write that fails; a unit test covers the rule",

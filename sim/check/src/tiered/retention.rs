@@ -219,7 +219,9 @@ impl TieredModel {
                     .store()
                     .last_stable_offset(replica.log, replica.high_watermark())
                     == view.end;
-                if is_stable && (0..later as i64).contains(&tiering.local_retention_bytes) {
+                // A last replica stays online with a corrupt batch, but must not upload or delete it.
+                let is_due = is_stable && !view.is_corrupt;
+                if is_due && (0..later as i64).contains(&tiering.local_retention_bytes) {
                     return Some(format!("the local retention of {dir}"));
                 }
                 if let Some(offset) =
