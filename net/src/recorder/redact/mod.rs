@@ -208,7 +208,7 @@ impl Redactor {
                     if !batch.crc_holds
                         && matches!(token.component, Component::Log | Component::Remote)
                     {
-                        (batch.header, batch.marker) = (EMPTY_HEADER, None);
+                        (batch.header, batch.marker) = (extent_of(&batch.header), None);
                     }
                 }
             }
@@ -244,6 +244,25 @@ impl Redactor {
             // Only the topics of coordinators are unpacked, and a replay needs their records.
             JobResult::Unpacked(_) | JobResult::Validated(Err(_)) | JobResult::Found(_) => {}
         }
+    }
+}
+
+/// No log reaches this offset, and the first bytes of any text exceed it.
+const IMPLAUSIBLE_OFFSET: Offset = Offset(1 << 48);
+
+/// What a reader needs to pass a corrupt batch: its size and its offsets, if those are plausible.
+fn extent_of(header: &BatchHeader) -> BatchHeader {
+    if header.base_offset >= IMPLAUSIBLE_OFFSET {
+        return BatchHeader {
+            base_offset: IMPLAUSIBLE_OFFSET,
+            ..EMPTY_HEADER
+        };
+    }
+    BatchHeader {
+        base_offset: header.base_offset,
+        length: header.length,
+        last_offset_delta: header.last_offset_delta,
+        ..EMPTY_HEADER
     }
 }
 
