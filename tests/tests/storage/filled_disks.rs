@@ -158,7 +158,12 @@ fn all_replicas_return_after_the_loss_of_the_journal_volume() {
 #[test]
 #[ignore = "needs tmpfs"]
 fn a_large_replica_with_one_bad_byte_waits_for_its_proof_and_is_then_repaired() {
-    let mut filled = Filled::start(1, 62, &[("trialog.scrub.period.ms", "1000")]);
+    let properties = [
+        ("trialog.scrub.period.ms", "1000"),
+        // The repair may leave so little of the corrupt log that space is not short.
+        ("trialog.stray.retention.ms", "0"),
+    ];
+    let mut filled = Filled::start(1, 62, &properties);
     filled.corrupt_first_segment();
     filled
         .cluster
