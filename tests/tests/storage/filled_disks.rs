@@ -106,7 +106,13 @@ impl Filled {
     fn await_repairs(&mut self, repairs: usize) {
         until("the replicas are repaired", || {
             let log = self.cluster.running(SMALL).log();
-            assert!(!log.contains("is full"), "{log}");
+            // On so small a disk, a start can report it as full before any log is open.
+            for incarnation in log.split("Serving metrics") {
+                let (_, served) = incarnation
+                    .split_once("A broker is active")
+                    .unwrap_or_default();
+                assert!(!served.contains("is full"), "{log}");
+            }
             log.matches("is repaired").count() >= repairs
         });
         self.cli.await_health();
