@@ -1,8 +1,11 @@
 // Writes overlapping transactions to the topics, with one producer for each compression type, until
 // stdin is closed. The header "outcome" says whether a record's transaction is to commit or abort.
 // Prints "round N" when each producer has ended another one.
-// Usage: TransactionLoad BOOTSTRAP TOPIC...
+// While the file PAUSE exists, it prints "paused" and leaves the transactions of one round open.
+// Usage: TransactionLoad BOOTSTRAP PAUSE TOPIC...
 
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
@@ -16,7 +19,8 @@ public class TransactionLoad {
     static final List<String> CODECS = List.of("none", "gzip", "snappy", "lz4", "zstd");
 
     public static void main(String[] arguments) throws Exception {
-        var topics = List.of(arguments).subList(1, arguments.length);
+        var pause = Path.of(arguments[1]);
+        var topics = List.of(arguments).subList(2, arguments.length);
         var input = new FutureTask<>(System.in::readAllBytes);
         new Thread(input).start();
         int round = 0;
@@ -26,6 +30,11 @@ public class TransactionLoad {
                 producers.forEach(KafkaProducer::initTransactions);
                 do {
                     writeRound(producers, topics, round);
+                    while (Files.exists(pause)) {
+                        System.out.println("paused");
+                        Thread.sleep(100);
+                    }
+                    endRound(producers, round);
                     System.out.println("round " + round++);
                     Thread.sleep(100);
                 } while (!input.isDone());
@@ -52,6 +61,10 @@ public class TransactionLoad {
             write(producers.get(index), topics, first + index);
         }
         producers.forEach(KafkaProducer::flush);
+    }
+
+    static void endRound(List<KafkaProducer<String, String>> producers, int round) {
+        int first = round * producers.size();
         for (int index = 0; index < producers.size(); index++) {
             if (commits(first + index)) {
                 producers.get(index).commitTransaction();

@@ -1,6 +1,7 @@
 //! Records keep their offsets through transactions, compaction, and kills of every process.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use kafka_protocol::records::Compression;
 use serde_json::json;
@@ -126,8 +127,10 @@ fn produce_two_batches(cli: &Cli, id: i64, value: &str) {
 
 /// Returns the last mirror, when the load has ended and all of it is copied.
 fn mirror_through_kills(kafka: &mut Broker, cluster: &mut Cluster, pair: &Pair) -> Process {
-    let mut load =
-        Process::spawn(java_client("TransactionLoad", &kafka.cli()).args(["orders", "compacted"]));
+    let home = tempfile::tempdir().expect("a directory");
+    let pause = home.path().join("pause");
+    let mut command = java_client("TransactionLoad", &kafka.cli());
+    let mut load = Process::spawn(command.arg(&pause).args(["orders", "compacted"]));
     Wait::SLOW.until("Kafka's cleaner has removed a batch", || has_gap(kafka));
     let mut mirror = pair.run(MIRROR);
     await_progress(&load, pair);
@@ -140,7 +143,7 @@ fn mirror_through_kills(kafka: &mut Broker, cluster: &mut Cluster, pair: &Pair) 
             cluster.restart(node);
             await_progress(&load, pair);
         }
-        kafka.restart();
+        restart_during_transactions(kafka, &load, &pause);
         await_progress(&load, pair);
     }
     assert_eq!(load.wait(), 0);
@@ -149,6 +152,19 @@ fn mirror_through_kills(kafka: &mut Broker, cluster: &mut Cluster, pair: &Pair) 
         pair.await_same_offsets(topic);
     }
     mirror
+}
+
+/// Kills Kafka while all transactions are open, and none is decided.
+///
+/// Kafka 4.4.0 can complete a decided transaction during its start without writing any marker. The
+/// producer's next commit then commits the aborted records, in the source and so in the copy.
+fn restart_during_transactions(kafka: &mut Broker, load: &Process, pause: &Path) {
+    let pauses = || load.stdout().matches("paused").count();
+    let before = pauses();
+    std::fs::write(pause, "").expect("a file");
+    until("the load has paused", || pauses() > before);
+    kafka.restart();
+    std::fs::remove_file(pause).expect("a file");
 }
 
 fn has_gap(kafka: &Broker) -> bool {
