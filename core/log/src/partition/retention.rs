@@ -64,7 +64,7 @@ pub fn decide(
     if log.tier().is_some_and(|tier| end <= tier.start) {
         return Decision::Wait;
     }
-    let Some(check) = check.filter(|check| may_expire(config, check, end, mutants)) else {
+    let Some(check) = check.filter(|check| may_expire(config, check, end)) else {
         return Decision::Keep;
     };
     let tier = log.tier().filter(|_| config.tiering.is_some());
@@ -154,7 +154,7 @@ pub fn decide_active(
     if active.size == 0 || end > data.offsets.high_watermark {
         return Decision::Wait;
     }
-    if !check.is_some_and(|check| may_expire(config, &check, end, mutants)) {
+    if !check.is_some_and(|check| may_expire(config, &check, end)) {
         return Decision::Keep;
     }
     match local_limits(config).map(|(_, value)| value) {
@@ -168,11 +168,9 @@ pub fn decide_active(
     }
 }
 
-fn may_expire(config: &LogConfig, check: &Check, end: Offset, mutants: &mut Mutants) -> bool {
+fn may_expire(config: &LogConfig, check: &Check, end: Offset) -> bool {
     let has_retention = config.delete || config.tiering.is_some();
-    let is_checked = end <= check.high_watermark;
-    mutate!(mutants, Mutant::ExpireAtEveryRoll if has_retention => let is_checked = true);
-    has_retention && is_checked
+    has_retention && end <= check.high_watermark
 }
 
 /// The limits in bytes and in ms, each with the name of its property.

@@ -249,12 +249,16 @@ impl Log {
         }
         self.expire_producers(cx, io);
         if self.cleanup != Cleanup::Unconfigured {
-            self.cleanup = Cleanup::Expired(Check {
-                high_watermark: self.data.offsets.high_watermark,
-                size: Measurement::of(&self.data),
-            });
+            self.cleanup = Cleanup::Expired(self.present_check());
         }
         self.apply_retention(cx, io)
+    }
+
+    fn present_check(&self) -> Check {
+        Check {
+            high_watermark: self.data.offsets.high_watermark,
+            size: Measurement::of(&self.data),
+        }
     }
 
     /// A truncation, a rollback or a cleaning pass has made the log smaller than retention measured.
@@ -278,6 +282,9 @@ impl Log {
             Cleanup::BelowStart => None,
             Cleanup::Expired(check) => Some(check),
         };
+        mutate!(cx.mutants, Mutant::ExpireAtEveryRoll
+            if check.is_none() && self.data.segments.len() > 1
+            => let check = Some(self.present_check()));
         let (oldest, now_ms) = (self.data.oldest_base(), cx.now.wall.0);
         let decision = match self.data.segments.len() {
             1 => retention::decide_active(&self.data, check, now_ms, cx.mutants),
