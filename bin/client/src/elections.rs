@@ -86,12 +86,19 @@ pub fn end_waits(client: &mut Client, address: &str, partitions: &[TopicPartitio
             let request = request(client, Election::Unclean, &waiting);
             elected_in(&client.retry(|client| client.call(address, &request))?)?;
             let left = client.retry(|client| read_only(client, address, &waiting))?;
-            // The broker has accepted these, and first fetches what a live replica has.
             if left.len() == waiting.len() {
                 break;
             }
             waiting = left;
         }
+    }
+    for chunk in partitions.chunks(ELECTIONS_PER_REQUEST) {
+        client.retry(|client| match read_only(client, address, chunk)?.first() {
+            Some(partition) => Err(Error::retriable(format_args!(
+                "{partition} is still read-only. Its broker has accepted the election, and leads once it has fetched the records of the live replicas and reached the controller"
+            ))),
+            None => Ok(()),
+        })?;
     }
     Ok(())
 }

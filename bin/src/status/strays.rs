@@ -30,7 +30,7 @@ fn problem(broker: i32, repair: &WaitingRepair) -> Problem {
         "The broker frees the space of corrupt logs once other replicas have confirmed their records. If that is not enough, enlarge the disk.".to_owned()
     } else {
         format!(
-            "The broker keeps the corrupt log, because {}. Correct that, or enlarge the disk.",
+            "The broker keeps the corrupt log, because {}. Correct that, enlarge the disk, or move segments from its `repairing` directory to another disk.",
             plain(&repair.obstacle)
         )
     };

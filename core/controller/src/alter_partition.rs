@@ -1,6 +1,9 @@
 //! AlterPartition: a partition's leader proposes a new ISR. KIP-497, KIP-841, KIP-903.
 //!
 //! Rejects a proposal that is based on stale metadata: the leader must decide again from the current state.
+//!
+//! Trialog adds one request: a recovering leader without an ISR gets a new leader epoch, and nothing
+//! else changes. Apache Kafka and the releases up to 0.6.0 return INVALID_REQUEST for it.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +15,8 @@ use trialog_metadata::Partition;
 use trialog_wire::alter_partition_request::{BrokerState, PartitionData};
 use trialog_wire::ids::{NodeId, Uuid};
 use trialog_wire::{
-    AlterPartitionRequest, AlterPartitionResponse, ErrorCode, alter_partition_response,
+    AlterPartitionRequest, AlterPartitionResponse, ErrorCode, PartitionChangeRecord,
+    alter_partition_response,
 };
 
 use super::election::RECOVERING;
@@ -83,8 +87,15 @@ impl Controller {
         if let Err(error_code) = self.check_alteration(sender, partition, proposal, mutants) {
             return rejected(error_code);
         }
-        let isr = new_isr(proposal).map(|member| member.broker_id).collect();
-        let change = self.with_isr(topic, partition, isr, proposal.leader_recovery_state);
+        let change = if requests_new_epoch(proposal) {
+            Some(PartitionChangeRecord {
+                leader: sender.0,
+                ..Default::default()
+            })
+        } else {
+            let isr = new_isr(proposal).map(|member| member.broker_id).collect();
+            self.with_isr(topic, partition, isr, proposal.leader_recovery_state)
+        };
         if let Some(mut change) = change {
             mutate!(mutants, Mutant::CompleteReassignmentEarly
                 if !partition.adding_replicas.is_empty() && change.adding_replicas.is_none()
@@ -142,6 +153,9 @@ impl Controller {
         if is_outdated {
             return Err(ErrorCode::INVALID_UPDATE_VERSION);
         }
+        if requests_new_epoch(proposal) {
+            return Ok(());
+        }
         let members: BTreeSet<i32> = set_of(new_isr(proposal).map(|member| member.broker_id));
         let is_valid_isr = members.len() == new_isr(proposal).count()
             && members.iter().all(|id| partition.replicas.contains(id))
@@ -175,6 +189,10 @@ impl Controller {
         mutate!(mutants, Mutant::AdmitFenced => let is_eligible = is_same);
         is_eligible
     }
+}
+
+fn requests_new_epoch(proposal: &PartitionData) -> bool {
+    proposal.leader_recovery_state == RECOVERING && new_isr(proposal).next().is_none()
 }
 
 /// The proposed ISR. Before version 3 it has no broker epochs.

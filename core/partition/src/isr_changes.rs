@@ -1,6 +1,7 @@
 //! Batches the ISR changes that this broker's leaders propose into AlterPartition requests, and retries them (KIP-497).
 //!
 //! One request is in flight at a time. An accepted change takes effect through the metadata, not through the response.
+//! The same request gets a new leader epoch for a replica that has been read-only.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,6 +24,8 @@ use crate::instrumentation::{Mark, Mutant};
 
 /// The most partitions that are checked or proposed at a time.
 const CHUNK: usize = 1_000;
+/// With an empty ISR, this `leader_recovery_state` requests a new leader epoch.
+const RECOVERING: i8 = 1;
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 /// How often the under-replicated partitions are checked.
 const EXPAND_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -114,7 +117,7 @@ impl IsrChanges {
                 let partition = partitions.find(id, index);
                 (response.is_none() || undecided.contains(&(id, index)))
                     && partition.is_some_and(|partition| {
-                        partition.leads()
+                        (partition.leads() || partition.awaits_new_epoch())
                             && partition.assignment().partition_epoch == proposal.partition_epoch
                     })
             });
@@ -130,6 +133,11 @@ impl IsrChanges {
             let Some(partition) = partitions.find_mut(id, index) else {
                 continue;
             };
+            if code == ErrorCode::INVALID_REQUEST && partition.awaits_new_epoch() {
+                let log = partition.log;
+                partitions.on_epoch_rejected(cx, log);
+                continue;
+            }
             // Any other error may mean that an earlier attempt succeeded, so the proposal stays until the metadata changes.
             let is_rejected = code == ErrorCode::INELIGIBLE_REPLICA;
             mutate!(cx.mutants, Mutant::SettleAtAnyRefusal
@@ -190,6 +198,14 @@ fn propose(cx: &mut Cx, logs: &mut LocalLogs) -> Option<AlterPartitionRequest> {
         let Some(partition) = logs.partitions.of_mut(log) else {
             continue;
         };
+        if partition.take_epoch_request() {
+            let data = PartitionData {
+                leader_recovery_state: RECOVERING,
+                ..proposal(partition, &[])
+            };
+            topics.entry(partition.topic_id).or_default().push(data);
+            continue;
+        }
         let brokers = Eligibility::of(logs.image, partition);
         let may_join = |id, epoch| brokers.may_join(id, epoch);
         let start = logs

@@ -145,6 +145,13 @@ impl Verification {
             }
             Verification::Comparing(comparison) => comparison,
         };
+        if new.leader_epoch != old.leader_epoch {
+            comparison.on_new_epoch();
+        }
+        // The controller rejects a request that names an older partition epoch.
+        if new.partition_epoch != old.partition_epoch {
+            comparison.epoch_request = None;
+        }
         // A broker leaves the ELR when it reports that it may have lost records.
         let has_left =
             |id: &NodeId| new.isr.len() < min_isr && old.elr.contains(id) && !new.elr.contains(id);
@@ -153,7 +160,8 @@ impl Verification {
             new.replicas.iter().copied().filter(|id| *id != node),
         ));
         // With a minimum of 1, no other replica need have the records of a sole ISR member.
-        if !comparison.witnesses.is_empty() || min_isr > 1 {
+        // A read-only replica still needs its new epoch.
+        if !comparison.witnesses.is_empty() || min_isr > 1 || comparison.is_read_only() {
             *self = Verification::Comparing(comparison);
         }
     }

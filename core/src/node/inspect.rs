@@ -54,6 +54,12 @@ impl Node {
         &self.followers.strays
     }
 
+    /// Whether a repair waits for free space.
+    #[must_use]
+    pub fn has_waiting_repair(&self) -> bool {
+        self.followers.repair_queue.waiting().next().is_some()
+    }
+
     /// Whether an AlterPartition is in flight or waits for its connection.
     #[must_use]
     pub fn awaits_alter_partition(&self) -> bool {

@@ -54,6 +54,8 @@ pub const TABLE: &[(Action, usize, u64)] = &[
     ),
     (World::suspect_live_leader, 2, 2),
     (World::restart_alone, 1, 4),
+    (World::leave_stray, 3, 2),
+    (World::elect_lagging_follower, 2, 1),
 ];
 
 impl World {

@@ -6,7 +6,7 @@ use trialog_core::io::Input;
 use trialog_core::metadata::Resource;
 use trialog_core::wire::batch::Compression;
 use trialog_core::wire::{Request, request_frame};
-use trialog_sim_base::clock::EPOCH_MS;
+use trialog_sim_base::clock::{EPOCH_MS, SECOND};
 use trialog_sim_base::machine::{machine_of, node_id};
 use trialog_sim_base::message;
 use trialog_sim_base::net::MachineId;
@@ -73,6 +73,25 @@ impl World {
         }
         let topics = vec![topic];
         self.send_to_controller(&message!(CreateTopicsRequest { topics }))
+    }
+
+    /// Creates another topic with as many partitions, and deletes it.
+    pub fn create_and_delete_topic(&mut self) -> Option<()> {
+        const NAME: &str = "other";
+        let topics = vec![message!(create_topics_request::CreatableTopic {
+            name: NAME.into(),
+            num_partitions: self.setup.partitions,
+            replication_factor: 1
+        })];
+        self.send_to_controller(&message!(CreateTopicsRequest { topics }))?;
+        self.run_for(SECOND / 4);
+        let topics = vec![message!(delete_topics_request::DeleteTopicState {
+            name: Some(NAME.into())
+        })];
+        self.send_to_controller(&message!(DeleteTopicsRequest {
+            topics,
+            timeout_ms: TIMEOUT_MS
+        }))
     }
 
     /// Every leader gets a batch, also one that is deposed and does not know it.

@@ -12,6 +12,7 @@
 //! |---|---|
 //! | After every step | The invariants of `sim run` for replicas, ISR changes, elections, broker sessions and fencing |
 //! | A write is acknowledged, or a record is read | Its offset has had no other committed record, unless the topic permits a rollback. |
+//! | A replica has moved while its broker was down | The broker deletes its stray, but only with a full ISR that has the records. |
 //! | The faults pause | All replicas are in sync within 60 s, without a further write. |
 //! | At the end | Each partition accepts a write, and each replica serves all committed records that were not deleted. |
 //!
@@ -39,6 +40,7 @@ mod records;
 mod recovery;
 mod sequences;
 mod setup;
+mod strays;
 mod world;
 
 use trialog_sim_base::choice::Draws;

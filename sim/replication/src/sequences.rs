@@ -34,6 +34,37 @@ impl World {
         self.hand_over(third)
     }
 
+    /// A follower that knows of commits beyond its log is elected uncleanly. It then loses and regains
+    /// the lead while it has uncommitted records at those offsets.
+    pub fn elect_lagging_follower(&mut self, _: MachineId) -> Option<()> {
+        let mut configs = self.setup.topic_configs.iter();
+        let is_unclean = configs.any(|(name, _)| name == "unclean.leader.election.enable");
+        (is_unclean && self.setup.cluster.controllers == 1).then_some(())?;
+        let (leader, follower) = self.restore_isr()?;
+        self.shrink_isr(leader, follower)?;
+        for _ in 0..4 {
+            self.commit_batch()?;
+        }
+        let end = self.log(follower)?.end;
+        repair(&mut self.env, false);
+        self.run_until(FAULT_MAX, |world| {
+            world.log(follower).is_some_and(|log| log.end > end)
+        })?;
+        for broker in (0..self.env.brokers).filter(|broker| *broker != follower) {
+            self.inject(Fault::PowerCut, broker, 2 * FAULT_MAX);
+        }
+        self.run_until(2 * FAULT_MAX, |world| world.leads(follower))?;
+        self.recover()?;
+        let successor = self.draws.choose(self.followers())?;
+        for other in self.followers() {
+            self.block(follower, other, SECOND / 4);
+        }
+        self.produce();
+        self.run_for(20 * MILLISECOND);
+        self.hand_over(successor)?;
+        self.hand_over(follower)
+    }
+
     /// A firewall makes the leader look dead, in a state that forbids an early fence.
     pub fn suspect_live_leader(&mut self, _: MachineId) -> Option<()> {
         let (leader, follower) = self.restore_isr()?;
@@ -273,7 +304,7 @@ impl World {
     }
 
     /// Gets three replicas in sync, and usually ends all faults. Returns the leader and a follower.
-    fn restore_isr(&mut self) -> Option<(MachineId, MachineId)> {
+    pub fn restore_isr(&mut self) -> Option<(MachineId, MachineId)> {
         let is_ready = |world: &World| {
             world.leader().is_some() && world.state().is_some_and(|state| state.isr.len() >= 3)
         };
@@ -290,7 +321,7 @@ impl World {
         self.leader().zip(self.draws.choose(followers))
     }
 
-    fn is_in_isr(&self, broker: MachineId) -> bool {
+    pub fn is_in_isr(&self, broker: MachineId) -> bool {
         self.state()
             .is_some_and(|state| state.isr.contains(&node_id(broker)))
     }
@@ -310,7 +341,7 @@ impl World {
         self.await_removal(follower)
     }
 
-    fn await_removal(&mut self, broker: MachineId) -> Option<()> {
+    pub fn await_removal(&mut self, broker: MachineId) -> Option<()> {
         self.run_until(FAULT_MAX, |world| !world.is_in_isr(broker))
     }
 }

@@ -109,6 +109,8 @@ impl Setup {
             heals: false,
             has_empty_broker: false,
         };
+        let (name, value) = owned(("trialog.stray.retention.ms", "0"));
+        setup.properties.insert(name, value);
         let mut healing = Draws::new(seed, "self-healing", 0);
         if workload == Workload::Import {
             setup.partitions = 1;

@@ -14,6 +14,7 @@ use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::machine::{self, machine_of, node_id};
 use trialog_sim_base::names::topic_name;
 use trialog_sim_base::net::{Link, MachineId, Net};
+use trialog_sim_check_cluster::stray_deletions::StrayDeletions;
 use trialog_sim_env::inject::Injector;
 use trialog_sim_env::newest;
 use trialog_sim_harness::{Plan, Report};
@@ -83,7 +84,10 @@ impl World {
                 machines,
                 net,
                 host,
-                vec![Box::new(Injector::default())],
+                vec![
+                    Box::new(Injector::default()),
+                    Box::new(StrayDeletions::default()),
+                ],
             ),
             setup,
             client: Client::default(),
@@ -136,7 +140,9 @@ impl World {
 
     pub fn replica(&self, machine: MachineId) -> Option<&Partition> {
         let mut replicas = self.env.machines[machine].node()?.partitions().iter();
-        replicas.find(|replica| replica.index == PartitionIndex(self.partition))
+        replicas.find(|replica| {
+            replica.index == PartitionIndex(self.partition) && replica.topic == self.topic
+        })
     }
 
     pub fn log(&self, machine: MachineId) -> Option<LogView<'_>> {

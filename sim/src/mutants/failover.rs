@@ -101,6 +101,13 @@ bank! {
     /// An unclean election does not end the wait of a read-only replica.
     IgnoreElectionWhileReadOnly: on replication [Progress],
 
+    /// A read-only replica begins to lead in the same epoch. A consumer does not validate its position again, and may skip records.
+    LeadInReadOnlyEpoch: on replication [LeaderEpoch],
+
+    /// The restarted leader of a pair waits for the dead broker that self-healing replaces, so the move never ends.
+    AwaitReplacedBroker: on replication [Progress]
+        missed "needs two replicas and a restart of the leader during a replacement: see cluster_healing_pair.txt",
+
     /// A leader that has committed nothing since its timeout makes a late witness truncate.
     IgnoreLateWitness: on 3 [Lost]
         missed "a lagging replica must return in time, and yet fail to catch up; a scenario uses two replicas",

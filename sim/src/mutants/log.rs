@@ -262,7 +262,7 @@ bank! {
 
     /// A truncation shortens the files before its intent is durable. After a power loss the log ends below its synced offset, and the partition
     /// goes offline.
-    CutBeforeNoted: on 3 [Progress],
+    CutBeforeNoted: on 3 [Progress, Isr],
 
     /// Marks in the journal from before a truncation still count. After a crash the truncated records seem lost, and the log goes offline.
     BelieveProofOfCut: on 3 [Progress],

@@ -5,26 +5,34 @@ bank! {
     RepairWithoutSpace: on 3 [DiskSpace],
 
     /// No stray is ever deleted, as in release 0.6.0. A repair that does not fit beside its corrupt log never ends.
-    KeepStrays: on 3 [Progress],
+    KeepStrays: on replication [DiskSpace],
 
     /// The segments of a stray are deleted as soon as the ISR is full, although no replica has read their records.
-    DeleteStrayUnread: on 3 [Lost],
+    DeleteStrayUnread: on replication [Lost],
 
     /// The records at the end of a stray are deleted as uncommitted if the in-sync replicas lack them.
-    DeleteTailOfStray: on 3 [Lost],
+    DeleteTailOfStray: on replication [Lost],
 
     /// A batch of a stray counts as replicated if the in-sync replicas have any record at its offset.
-    CompareStrayByOffsets: on 3 [Lost],
+    CompareStrayByOffsets: on replication [Lost],
+
+    /// The leader's log start excuses any batch of a stray, although a last replica may have lost its oldest segments.
+    ExcuseAnyLogStart: on replication [Lost],
+
+    /// A single witness may lack any batch of a compacted partition, although it may have lost a segment.
+    TrustCompactionOfOneWitness: on 3 []
+        missed "needs damage to both replicas of a compacted partition: see cluster_strays.txt",
 
     /// The check of a corrupt segment ends at the first corrupt batch. The intact ones behind it may be the only copies.
     SkipBatchesAfterCorruption: on 3 [Lost]
         missed "needs the loss of a later batch of that segment on the other replicas: see cluster_strays.txt",
 
     /// The leader alone vouches for the records of a stray.
-    DeleteStrayWithShortIsr: on 3 []
-        missed "only a scenario counts the copies: see cluster_strays.txt",
+    DeleteStrayWithShortIsr: on replication [Lost],
 
     /// The deletion of a topic also deletes the strays of other topics.
-    DeleteStraysOfOtherTopics: on 3 [Lost]
-        missed "needs a stray with the only copy of a record while a topic is deleted: see cluster_strays.txt",
+    DeleteStraysOfOtherTopics: on replication [Lost],
+
+    /// An operator's request for one stray deletes all that wait for an operator.
+    DeleteUnrequestedStray: on replication [Lost],
 }

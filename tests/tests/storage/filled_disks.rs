@@ -88,10 +88,7 @@ impl Filled {
     }
 
     fn corrupt_first_segment(&self) {
-        let path = self.data().join("t-0").join(FIRST_SEGMENT);
-        let mut bytes = fs::read(&path).expect("a segment");
-        bytes[1000] ^= 1;
-        fs::write(path, bytes).expect("a writable file");
+        corrupt(&self.data().join("t-0").join(FIRST_SEGMENT));
     }
 
     fn in_sync_on_small(&self) -> usize {
@@ -123,14 +120,25 @@ impl Filled {
     }
 }
 
-/// The segments of a log, joined.
-fn batches(log: &Path) -> Vec<u8> {
+fn corrupt(segment: &Path) {
+    let mut bytes = fs::read(segment).expect("a segment");
+    bytes[1000] ^= 1;
+    fs::write(segment, bytes).expect("a writable file");
+}
+
+/// Oldest first.
+fn segments(log: &Path) -> Vec<PathBuf> {
     let files = fs::read_dir(log).expect("a log").flatten();
     let mut segments = Vec::from_iter(files.map(|file| file.path()));
     segments.retain(|path| path.extension().is_some_and(|suffix| suffix == "log"));
     segments.sort();
-    let contents = segments
-        .iter()
+    segments
+}
+
+/// The segments of a log, joined.
+fn batches(log: &Path) -> Vec<u8> {
+    let contents = segments(log)
+        .into_iter()
         .map(|path| fs::read(path).expect("a segment"));
     contents.collect::<Vec<_>>().concat()
 }
@@ -187,6 +195,44 @@ fn a_large_replica_with_one_bad_byte_waits_for_its_proof_and_is_then_repaired() 
     until("the corrupt log is deleted", || {
         filled.folders("-stray").is_empty()
     });
+}
+
+#[test]
+#[ignore = "needs tmpfs"]
+fn a_segment_with_deleted_records_stays_and_does_not_hold_up_the_repair() {
+    let properties = [
+        ("trialog.scrub.period.ms", "1000"),
+        ("trialog.stray.retention.ms", "0"),
+    ];
+    let mut filled = Filled::start(1, 62, &properties);
+    filled.cli.text("topic delete-records t --before 1");
+    corrupt(&segments(&filled.data().join("t-0"))[1]);
+    filled.cluster.running(SMALL).await_log("is repaired");
+    filled.cli.await_status(&[], "status says why", |status| {
+        status.stdout.contains("lack its record at offset 0")
+    });
+    let stray = filled.folders("-stray").pop().expect("a stray");
+    assert_eq!(segments(&stray), [stray.join(FIRST_SEGMENT)]);
+}
+
+#[test]
+#[ignore = "needs tmpfs"]
+fn a_stray_is_deleted_after_the_size_limit_of_its_topic_has_passed_it() {
+    let properties = [
+        ("trialog.stray.retention.ms", "0"),
+        ("log.retention.check.interval.ms", "100"),
+        ("log.initial.task.delay.ms", "0"),
+    ];
+    let mut filled = Filled::start(1, 10, &properties);
+    filled.cluster.kill(SMALL);
+    (filled.cli).text("cluster reassign t -p 0 --replicas 1,2 --yes");
+    filled.cli.text("topic alter t -X retention.bytes=1500000");
+    for node in 0..SMALL {
+        let first = filled.cluster.data(node).join("t-0").join(FIRST_SEGMENT);
+        until("retention deletes the first segment", || !first.exists());
+    }
+    filled.cluster.start_node(SMALL);
+    (filled.cluster.running(SMALL)).await_log("the in-sync replicas have its records");
 }
 
 #[test]

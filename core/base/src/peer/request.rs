@@ -74,6 +74,7 @@ peer_requests! {
     AlterPartition(AlterPartitionRequest),
     AssignReplicasToDirs(AssignReplicasToDirsRequest),
     ListOffsets(ListOffsetsRequest),
+    DescribeLogDirs(trialog_wire::DescribeLogDirsRequest),
     AddPartitionsToTxn(AddPartitionsToTxnRequest),
     WriteTxnMarkers(WriteTxnMarkersRequest),
     Produce(ProduceRequest),

@@ -305,6 +305,20 @@ fn a_leader_alters_the_isr_of_the_state_that_it_knows() {
         before,
         "nothing changes, nothing is written"
     );
+    let new_epoch = PartitionData {
+        leader_recovery_state: 1,
+        ..world.alteration(&[])
+    };
+    let mut expected = before;
+    expected.leader_epoch.0 += 1;
+    expected.partition_epoch += 1;
+    let repeated = new_epoch.clone();
+    assert_eq!(world.alter_as(1, from_1, new_epoch), ErrorCode::NONE);
+    assert_eq!(world.partition(), expected, "only the epochs rise");
+    assert_eq!(
+        world.alter_as(1, from_1, repeated),
+        ErrorCode::FENCED_LEADER_EPOCH
+    );
     world.fence(&[1]);
     assert_eq!(
         world.alter_as(1, from_1, old),

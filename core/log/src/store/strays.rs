@@ -87,12 +87,12 @@ impl LogStore {
         self.strays.examination.is_some()
     }
 
-    /// Starts to examine the oldest segment of a stray.
-    pub fn examine_stray(&mut self, cx: &mut Cx<'_>, id: StrayId) {
+    /// Starts to examine the oldest segment of a stray after the first `kept` ones.
+    pub fn examine_stray(&mut self, cx: &mut Cx<'_>, id: StrayId, kept: usize) {
         assert!(!self.is_examining_stray(), "one examination runs at a time");
         let stray = self.strays.all.get(&id);
         if let Some(stray) = stray.filter(|stray| self.can_use(stray.dir)) {
-            self.strays.examination = Some(Examination::start(cx, &mut self.io, stray));
+            self.strays.examination = Some(Examination::start(cx, &mut self.io, stray, kept));
         }
     }
 
@@ -107,7 +107,8 @@ impl LogStore {
         self.cancel_examination(cx);
         if let Some(listed) = listed {
             self.strays.note_size(id, &listed);
-            if event == StrayEvent::Exhausted && !listed.has_other_records {
+            let has_records = listed.has_other_records || !listed.segments.is_empty();
+            if event == StrayEvent::Exhausted && !has_records {
                 self.delete_stray(cx, id, "the in-sync replicas have its records");
             }
         }

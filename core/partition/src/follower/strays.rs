@@ -9,6 +9,7 @@
 //! | The corrupt log of an unfinished repair | While the repair cannot fit otherwise |
 //! | The files of `trialog recover`, and the strays of earlier releases | Never |
 //!
+//! A segment without that proof stays, and the check continues with the next.
 //! Two deletions need no proof: that of a deleted topic's strays, and that which an operator requests.
 
 mod check;
@@ -31,7 +32,7 @@ use super::repair_queue::known_usage;
 use super::{FetcherId, Followers, InFlight};
 use crate::LocalLogs;
 use crate::instrumentation::Mutant;
-use check::{Next, SegmentCheck};
+use check::{Ending, Next, SegmentCheck};
 use witnesses::Witnesses;
 
 /// The time between reviews while a repair is unfinished, and otherwise.
@@ -63,7 +64,7 @@ pub enum Obstacle {
         /// So many must have its records.
         required: usize,
     },
-    /// The in-sync replicas lack its records from this offset on, or those of its tail files.
+    /// The in-sync replicas lack its record at this offset, or those of its tail files.
     Lacking(Option<Offset>),
     /// The last check has failed, and is repeated.
     Failed(String),
@@ -79,10 +80,7 @@ impl fmt::Display for Obstacle {
                 "{required} in-sync replicas must confirm its records, and the partition has fewer"
             ),
             Obstacle::Lacking(Some(offset)) => {
-                write!(
-                    f,
-                    "the in-sync replicas lack its records from offset {offset} on"
-                )
+                write!(f, "the in-sync replicas lack its record at offset {offset}")
             }
             Obstacle::Lacking(None) => f.write_str("it has records that the in-sync replicas lack"),
             Obstacle::Failed(cause) => write!(f, "the check of its records has failed: {cause}"),
@@ -103,6 +101,15 @@ pub struct StrayDeletion {
     request: u64,
     reply: Option<Option<PeerResponse>>,
     blocked: BTreeMap<StrayId, Blocked>,
+    kept: BTreeMap<StrayId, Kept>,
+}
+
+/// The oldest segments of a stray, which the current pass over it could not delete.
+#[derive(Clone, Debug)]
+struct Kept {
+    segments: usize,
+    /// That of the first.
+    obstacle: Obstacle,
 }
 
 #[derive(Clone, Debug)]
@@ -220,13 +227,8 @@ impl Followers {
             };
             match next {
                 Next::Wait => {}
-                Next::Fetch(broker, request) => {
-                    self.send_to_witness(cx, logs, broker, (*request).into())
-                }
-                Next::ListStart(broker, request) => {
-                    self.send_to_witness(cx, logs, broker, request.into())
-                }
-                Next::End(result) => self.on_check_ended(cx, logs, result),
+                Next::Send(broker, request) => self.send_to_witness(cx, logs, broker, *request),
+                Next::End(ending) => self.on_check_ended(cx, logs, ending),
             }
             self.cancel_outdated_check(cx, logs);
         }
@@ -244,6 +246,7 @@ impl Followers {
         strays
             .blocked
             .retain(|id, _| logs.store.stray(*id).is_some());
+        strays.kept.retain(|id, _| logs.store.stray(*id).is_some());
         if strays.next_measurement <= now {
             strays.next_measurement = now + MEASURE_INTERVAL;
             logs.store.measure_strays(cx);
@@ -307,7 +310,8 @@ impl Followers {
                 && let Ok(witnesses) = Witnesses::of(cx, logs, stray)
             {
                 let rules = witnesses.rules(cx, logs, stray.kind);
-                logs.store.examine_stray(cx, id);
+                let kept = self.strays.kept.get(&id).map_or(0, |kept| kept.segments);
+                logs.store.examine_stray(cx, id, kept);
                 if logs.store.is_examining_stray() {
                     self.strays.check = Some(SegmentCheck::new(id, witnesses, rules));
                     return true;
@@ -332,19 +336,40 @@ impl Followers {
         }
     }
 
-    fn on_check_ended(&mut self, cx: &mut Cx, logs: &mut LocalLogs, result: Result<(), Obstacle>) {
+    fn on_check_ended(&mut self, cx: &mut Cx, logs: &mut LocalLogs, ending: Ending) {
         let check = self.strays.end_check(cx, logs.store);
         let Some(stray) = check.and_then(|check| logs.store.stray(check.stray)) else {
             return;
         };
-        if let Err(obstacle) = result {
-            return self.strays.back_off(cx.now.mono, stray.id, obstacle);
-        }
-        self.strays.blocked.remove(&stray.id);
-        if stray.kind != StrayKind::Repairing {
-            self.repair_queue.note_progress(cx.now.mono, stray.dir);
-        } else if stray.size.is_none_or(|size| size.segment_bytes == 0) {
-            self.strays.due.retain(|id| *id != stray.id);
+        let (now, strays) = (cx.now.mono, &mut self.strays);
+        match ending {
+            Ending::Deleted => {
+                strays.blocked.remove(&stray.id);
+                if stray.kind != StrayKind::Repairing {
+                    self.repair_queue.note_progress(now, stray.dir);
+                } else if stray.size.is_none_or(|size| size.segment_bytes == 0) {
+                    strays.due.retain(|id| *id != stray.id);
+                }
+            }
+            Ending::Kept(obstacle) => {
+                let first = Kept {
+                    segments: 0,
+                    obstacle,
+                };
+                strays.kept.entry(stray.id).or_insert(first).segments += 1;
+            }
+            Ending::Exhausted => {
+                let obstacle = strays.kept.remove(&stray.id).map(|kept| kept.obstacle);
+                strays.back_off(now, stray.id, obstacle.unwrap_or(Obstacle::Lacking(None)));
+            }
+            Ending::Failed(cause) => {
+                // Retention may pass the kept segments, while this one fails for ever.
+                let blocked = strays.blocked.get(&stray.id);
+                if blocked.is_some_and(|blocked| blocked.backoff >= BACKOFF_MAX) {
+                    strays.kept.remove(&stray.id);
+                }
+                strays.back_off(now, stray.id, Obstacle::Failed(cause));
+            }
         }
     }
 
@@ -377,7 +402,9 @@ impl Followers {
             logs.image.broker_epoch(self.node),
         );
         let requested = logs.store.strays().filter(|stray| {
-            self.strays.needs_operator(stray) && ids.contains(deletion_id(epoch, stray).as_str())
+            let is_named = ids.contains(deletion_id(epoch, stray).as_str());
+            mutate!(cx.mutants, Mutant::DeleteUnrequestedStray => let is_named = true);
+            self.strays.needs_operator(stray) && is_named
         });
         let requested = requested.map(|stray| {
             let is_repair = stray.kind == StrayKind::Repairing;

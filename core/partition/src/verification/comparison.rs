@@ -7,6 +7,7 @@ use trialog_base::time::Instant;
 use trialog_wire::ids::{NodeId, Offset};
 
 use super::LogEnd;
+use super::read_only::EpochRequest;
 
 /// A replica repeats its rejected fetch at least this often, whatever the timeout is.
 const REPORT_INTERVAL_MAX: Duration = Duration::from_secs(2);
@@ -28,6 +29,8 @@ pub struct Comparison {
     /// From when until when enough peers were last present to commit without the others.
     committable: Option<(Instant, Instant)>,
     is_read_only: bool,
+    /// `Some` once a read-only replica could lead, and needs a new leader epoch for that.
+    pub(super) epoch_request: Option<EpochRequest>,
     /// An operator has given up the absent peers.
     is_wait_ended: bool,
 }
@@ -87,6 +90,11 @@ impl Comparison {
 
     pub fn is_read_only(&self) -> bool {
         self.is_read_only
+    }
+
+    /// Consumers validate their positions again in a new leader epoch.
+    pub(super) fn on_new_epoch(&mut self) {
+        self.is_read_only = false;
     }
 
     /// Ends the wait for the absent peers, as if it had timed out.

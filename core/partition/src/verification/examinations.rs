@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use trialog_base::balance::Reason;
 use trialog_base::config::topic_key;
 use trialog_base::decision;
 use trialog_base::decision::Subject;
@@ -11,7 +12,7 @@ use trialog_base::io::{Cx, Wake};
 use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
-use trialog_metadata::Resource;
+use trialog_metadata::{Image, Resource};
 use trialog_wire::ids::{LogId, NodeId, Offset, Uuid};
 
 use super::comparison::{Examination, Outcome};
@@ -135,7 +136,7 @@ impl LocalLogs<'_> {
         let yields = partition.assignment().elr.contains(&follower)
             && other.exceeds(end)
             && other.epoch < Some(partition.assignment().leader_epoch)
-            && (followers_min(partition) > 0 || partition.written() == end.offset);
+            && (followers_min(cx, self.image, partition) > 0 || partition.written() == end.offset);
         mutate!(cx.mutants, Mutant::IgnoreLateWitness => let yields = false);
         if yields {
             if partition.successor().is_none() {
@@ -204,7 +205,7 @@ impl LocalLogs<'_> {
         let followers_min = if permits_loss {
             0
         } else {
-            followers_min(partition)
+            followers_min(cx, image, partition)
         };
         mutate!(cx.mutants, Mutant::LeadAloneAfterTimeout => let followers_min = 0);
         let state = image.topics.partition(partition.topic_id, index.0)?;
@@ -241,7 +242,12 @@ impl LocalLogs<'_> {
         mutate!(cx.mutants, Mutant::IgnoreLongerLog if comparison.source().is_some()
             => outcome = Outcome::Confirmed);
         let next = match outcome {
-            Outcome::Confirmed | Outcome::TimedOut => return self.lead(cx, log, outcome, &input),
+            Outcome::Confirmed | Outcome::TimedOut => {
+                if !self.partitions.await_new_epoch(cx, log) {
+                    self.lead(cx, log, outcome, &input);
+                }
+                return Some(());
+            }
             Outcome::Waiting(next) => next?,
             Outcome::Blocked(source) => {
                 let message = format!(
@@ -332,12 +338,32 @@ impl LocalLogs<'_> {
 
 /// The followers that a commit needs, but never all: one dead broker must not stop the producers
 /// that use `acks=1`.
-fn followers_min(partition: &Partition) -> usize {
-    let followers = partition.assignment().replicas.len().saturating_sub(1);
+///
+/// The target of a move is one of the followers, because the leader could commit with it alone. So
+/// the leader of a pair waits for the other replica during a move. It does not wait for a replica
+/// that self-healing replaces as dead: that has been offline for the whole delay, and no operator watches.
+fn followers_min(cx: &mut Cx, image: &Image, partition: &Partition) -> usize {
+    let dead = usize::from(replaces_dead_broker(image, partition));
+    mutate!(cx.mutants, Mutant::AwaitReplacedBroker if dead > 0 => let dead = 0);
+    let followers = (partition.assignment().replicas.len()).saturating_sub(1 + dead);
     partition
         .effective_min_isr()
         .min(followers)
         .saturating_sub(1)
+}
+
+fn replaces_dead_broker(image: &Image, partition: &Partition) -> bool {
+    let state = (image.topics).partition(partition.topic_id, partition.index.0);
+    let Some(state) = state.filter(|state| !state.adding_replicas.is_empty()) else {
+        return false;
+    };
+    image.balance_state().running.iter().any(|running| {
+        let step = &running.step;
+        step.reason == Reason::DeadBroker
+            && (step.topic_id, step.index) == (partition.topic_id, partition.index.0)
+            && state.is_in_move(step)
+            && step.removed() != Some(state.leader.0)
+    })
 }
 
 fn note(cx: &mut Cx, level: Level, message: String) {

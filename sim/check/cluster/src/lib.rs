@@ -12,4 +12,5 @@ pub mod quorum;
 pub mod registrations;
 pub mod replicas;
 mod returned_replicas;
+pub mod stray_deletions;
 pub mod voter_changes;

@@ -5,6 +5,7 @@ mod goals;
 
 use std::collections::BTreeSet;
 
+use trialog_core::balance::Reason;
 use trialog_core::config::broker_key;
 use trialog_core::ids::{NodeId, Uuid};
 use trialog_core::io::Input;
@@ -39,7 +40,7 @@ impl World {
 
     /// A dead broker without which the partition's restarted leader stays read-only. That leader
     /// waits until enough replicas for a commit are present, or all but one. An incomplete replica
-    /// does not count.
+    /// does not count, and it never waits for one that self-healing replaces.
     pub fn awaited_dead_broker(&self) -> Option<MachineId> {
         let state = self.state()?;
         let leader = self.replica(machine_of(state.leader.0)?)?;
@@ -55,7 +56,14 @@ impl World {
                     .is_some_and(|log| log.log_start == log.end)
         });
         let min_isr = self.min_isr(newest(&self.env.machines)?);
-        (absent.len() > 1 && state.replicas.len() - absent.len() < min_isr).then_some(())?;
+        let is_replacing = self.env.host.balance.running.iter().any(|running| {
+            let step = &running.step;
+            step.reason == Reason::DeadBroker
+                && step.index == self.partition
+                && step.removed() != Some(state.leader.0)
+        });
+        let tolerated = 1 + usize::from(is_replacing);
+        (absent.len() > tolerated && state.replicas.len() - absent.len() < min_isr).then_some(())?;
         absent.into_iter().find(is_dead)
     }
 

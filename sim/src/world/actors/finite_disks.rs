@@ -18,7 +18,8 @@ use crate::world::host::{Env, Simulation};
 
 /// A simulated disk fills much faster than a real one, whose driver measures it once a second.
 const REPORT_INTERVAL: u64 = 200 * MILLISECOND;
-/// An operator enlarges a disk once its node has reported for so long that it must keep a stray.
+/// An operator enlarges a disk once its node has reported for so long that a stray keeps a repair or a
+/// move between log directories from fitting.
 const OPERATOR_DELAY: u64 = 10 * SECOND;
 const ENLARGED: DiskUsage = DiskUsage {
     total_bytes: 1 << 40,
@@ -100,7 +101,10 @@ impl FiniteDisks {
     fn enlarge_if_blocked(&mut self, env: &mut Env, machine: MachineId) {
         let is_blocked = env.machines[machine].node().is_some_and(|node| {
             let mut strays = node.store().strays();
-            strays.any(|stray| node.stray_deletion().obstacle(stray.id).is_some())
+            let mut logs = node.store().logs();
+            let needs_space =
+                node.has_waiting_repair() || logs.any(|log| node.store().move_of(log).is_some());
+            needs_space && strays.any(|stray| node.stray_deletion().obstacle(stray.id).is_some())
         });
         if !is_blocked {
             self.blocked_since.remove(&machine);

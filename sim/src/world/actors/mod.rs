@@ -16,10 +16,10 @@ pub mod operator;
 mod pacing;
 pub mod property_changes;
 mod storage;
-mod stray_deletions;
 pub mod tiering;
 pub mod transactions;
 
+use trialog_sim_check_cluster::stray_deletions::StrayDeletions;
 use trialog_sim_env::Actor;
 use trialog_sim_env::inject::Injector;
 
@@ -53,7 +53,7 @@ pub fn all() -> Vec<Box<dyn Actor<Simulation>>> {
         actor::<inject::ProcessFaults>(),
         actor::<property_changes::PropertyChanges>(),
         actor::<finite_disks::FiniteDisks>(),
-        actor::<stray_deletions::StrayDeletions>(),
+        actor::<StrayDeletions>(),
     ]
 }
 

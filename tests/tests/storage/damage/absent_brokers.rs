@@ -92,10 +92,34 @@ fn the_last_broker_serves_readers_after_a_restart_and_leads_after_an_unclean_ele
         client.produce("t", 0, 1, record).expect("a response").0
     };
     assert_eq!(write(), ErrorCode::NOT_LEADER_OR_FOLLOWER.0);
+    let epoch = || leader_epoch(&mut site.client(VICTIM).expect("it serves"));
+    let read_only_epoch = epoch();
     let report = cli.text("cluster elect --unclean --yes --topic t");
     assert!(report.contains("is read-only until"), "{report}");
     assert!(report.contains("Elected 1 leader"), "{report}");
     until("it takes writes", || write() == 0);
+    assert_eq!(epoch(), read_only_epoch + 1);
+}
+
+#[test]
+fn a_group_that_can_commit_continues_on_the_last_broker() {
+    let offsets = [
+        ("offsets.topic.num.partitions", "1"),
+        ("offsets.topic.replication.factor", "3"),
+        ("group.initial.rebalance.delay.ms", "0"),
+    ];
+    let properties = [&properties("1000")[..], &offsets].concat();
+    let mut site = Site::with_records(Cluster::start_separate(1, &properties));
+    let cli = Cli(site.cluster.bootstraps().remove(VICTIM));
+    cli.text("consume t --group g --count 40");
+    cli.text("topic alter __consumer_offsets -X min.insync.replicas=1");
+    site.cluster.stop(1);
+    site.cluster.stop(2);
+    site.cluster.kill(VICTIM);
+    site.start(&[VICTIM]);
+    site.await_status(VICTIM, READ_ONLY);
+    let rest = cli.text(&format!("consume t --group g --count {}", RECORDS - 40));
+    assert!(rest.lines().eq((40..RECORDS).map(value)), "{rest}");
 }
 
 fn start_move(client: &mut Client, replicas: [i32; 3]) {
@@ -107,6 +131,15 @@ fn start_move(client: &mut Client, replicas: [i32; 3]) {
     let request = AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]);
     let response = client.call(0, &request).expect("a response");
     assert_eq!(response.responses[0].partitions[0].error_code, 0);
+}
+
+fn leader_epoch(client: &mut Client) -> i32 {
+    let topics = client.metadata().expect("a response").topics;
+    let is_t = |name: &TopicName| name.as_str() == "t";
+    let topic = topics
+        .iter()
+        .find(|topic| topic.name.as_ref().is_some_and(is_t));
+    topic.expect("a topic").partitions[0].leader_epoch
 }
 
 /// The offset of the group `g` in t-0; -1 after an error.

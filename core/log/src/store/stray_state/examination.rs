@@ -1,4 +1,4 @@
-//! Reads the oldest segment of a stray in excerpts, and deletes it once all are released.
+//! Reads one segment of a stray in excerpts, and deletes it once all are released.
 //!
 //! The segment may be corrupt. The intact batches behind a corrupt one may still be the last copies
 //! of their records, so the reader searches for the next batch instead of giving up on the rest.
@@ -36,6 +36,8 @@ pub(in crate::store) struct Examination {
     pub listed: Option<Listed>,
     pub is_cancelled: bool,
     listing: Listing,
+    /// The position of the segment among those of the stray, oldest first.
+    index: usize,
     /// What is in flight.
     phase: Phase,
     open_files: Vec<FileId>,
@@ -77,13 +79,14 @@ struct Reader {
 }
 
 impl Examination {
-    pub fn start(cx: &mut Cx<'_>, io: &mut Io, stray: &Stray) -> Examination {
+    pub fn start(cx: &mut Cx<'_>, io: &mut Io, stray: &Stray, index: usize) -> Examination {
         Examination {
             stray: stray.id,
             event: None,
             listed: None,
             is_cancelled: false,
             listing: Listing::start(cx, io, stray, StrayOp::Examine),
+            index,
             phase: Phase::Listing,
             open_files: Vec::new(),
             reader: Reader::default(),
@@ -127,6 +130,9 @@ impl Examination {
                 if self.reader.position + tail.len() as u64 == self.reader.len =>
             {
                 self.replace_with_tail(cx, io, file, tail);
+            }
+            (Phase::Reading | Phase::ReadingTail(_), Err(error)) => {
+                self.event = Some(StrayEvent::SegmentUnreadable(error.to_string()));
             }
             (_, result) => self.fail(result.err().unwrap_or(DiskError::Failed)),
         }
@@ -205,11 +211,11 @@ impl Examination {
     }
 
     fn open_segment(&mut self, cx: &mut Cx<'_>, io: &mut Io, listed: Listed) {
-        let first = listed.segments.first().cloned();
-        let successor = listed.segments.iter().skip(1).find(|next| !next.is_swap);
-        let successor = successor.map(|next| next.base);
+        let mut segments = listed.segments.iter().skip(self.index);
+        let segment = segments.next().cloned();
+        let successor = segments.find(|next| !next.is_swap).map(|next| next.base);
         self.listed = Some(listed);
-        let Some(segment) = first else {
+        let Some(segment) = segment else {
             self.event = Some(StrayEvent::Exhausted);
             return;
         };
@@ -279,7 +285,7 @@ impl Examination {
 
     fn segment(&self) -> &SegmentFile {
         let listed = self.listed.as_ref();
-        &listed.expect("the stray is listed first").segments[0]
+        &listed.expect("the stray is listed first").segments[self.index]
     }
 
     /// The length marker stays, so that a start notices the hole if an operator puts the log back.
@@ -297,7 +303,7 @@ impl Examination {
             return self.issue(cx, io, op.clone(), Phase::Changing(op, ops));
         }
         if let Some(listed) = &mut self.listed {
-            let segment = listed.segments.remove(0);
+            let segment = listed.segments.remove(self.index);
             listed.bytes = listed.bytes.saturating_sub(segment.len);
         }
         self.event = Some(StrayEvent::SegmentDeleted);

@@ -62,7 +62,9 @@ pub enum StrayEvent {
     SegmentDeleted,
     /// The segment is kept, because of [`LogStore::keep_excerpt_from`](crate::LogStore::keep_excerpt_from).
     SegmentKept,
-    /// The stray has no segment. It is deleted, unless it has other records or marks a repair.
+    /// The segment is kept, because a read of it has failed.
+    SegmentUnreadable(String),
+    /// The stray has no further segment. It is deleted, unless it has records or marks a repair.
     Exhausted,
     /// A disk operation has failed.
     Failed(String),

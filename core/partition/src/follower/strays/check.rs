@@ -2,11 +2,11 @@
 
 use trialog_base::io::Cx;
 use trialog_base::mutate;
-use trialog_base::peer::PeerResponse;
+use trialog_base::peer::{PeerRequest, PeerResponse};
 use trialog_log::{StrayEvent, StrayId};
 use trialog_wire::fetch_response::PartitionData;
 use trialog_wire::ids::{NodeId, Offset};
-use trialog_wire::{ErrorCode, FetchRequest, ListOffsetsRequest};
+use trialog_wire::{DescribeLogDirsRequest, ErrorCode, FetchRequest, ListOffsetsRequest};
 
 use super::Obstacle;
 use super::proof::{Proof, Rules, Step};
@@ -26,21 +26,40 @@ pub struct SegmentCheck {
     rules: Rules,
     /// The proof for the current excerpt, and its step in flight.
     proof: Option<(Proof, Step)>,
-    /// That step has got OFFSET_OUT_OF_RANGE, so the leader's log start is requested.
-    awaits_start: bool,
+    /// `Some` if that step has got OFFSET_OUT_OF_RANGE, and the leader must explain it.
+    inquiry: Option<Inquiry>,
     empty_fetches: u32,
     /// The first offset that a witness lacks.
     lacking: Option<Offset>,
+    /// The leader has not returned the size of its log, which might have explained that.
+    lacks_size: bool,
+}
+
+/// A request to the leader about offsets that a witness lacks.
+#[derive(Clone, Copy, Debug)]
+enum Inquiry {
+    LogStart,
+    /// The size of the log that has this start.
+    LogSize(Offset),
 }
 
 /// What a [`SegmentCheck`] needs next.
 pub enum Next {
     /// The store's next event.
     Wait,
-    Fetch(NodeId, Box<FetchRequest>),
-    ListStart(NodeId, ListOffsetsRequest),
-    /// The check has ended, with or without a deletion.
-    End(Result<(), Obstacle>),
+    Send(NodeId, Box<PeerRequest>),
+    End(Ending),
+}
+
+/// The result of a [`SegmentCheck`].
+pub enum Ending {
+    Deleted,
+    /// The segment must stay. Later ones may still be deleted.
+    Kept(Obstacle),
+    /// The stray has no further segment.
+    Exhausted,
+    /// The check has no result, and must be repeated.
+    Failed(String),
 }
 
 impl SegmentCheck {
@@ -50,9 +69,10 @@ impl SegmentCheck {
             witnesses,
             rules,
             proof: None,
-            awaits_start: false,
+            inquiry: None,
             empty_fetches: 0,
             lacking: None,
+            lacks_size: false,
         }
     }
 
@@ -73,10 +93,20 @@ impl SegmentCheck {
                 }
                 self.advance(cx, logs, proof)
             }
-            StrayEvent::SegmentDeleted => Next::End(Ok(())),
-            StrayEvent::SegmentKept => Next::End(Err(Obstacle::Lacking(self.lacking))),
-            StrayEvent::Exhausted => Next::End(Err(Obstacle::Lacking(None))),
-            StrayEvent::Failed(error) => Next::End(Err(Obstacle::Failed(error))),
+            StrayEvent::SegmentDeleted => Next::End(Ending::Deleted),
+            StrayEvent::SegmentKept if self.lacks_size => {
+                let leader = self.witnesses.brokers[0];
+                let cause = format!(
+                    "broker {leader} does not return the size of its log, which needs Describe on the cluster"
+                );
+                Next::End(Ending::Kept(Obstacle::Failed(cause)))
+            }
+            StrayEvent::SegmentKept => Next::End(Ending::Kept(Obstacle::Lacking(self.lacking))),
+            StrayEvent::SegmentUnreadable(error) => {
+                Next::End(Ending::Kept(Obstacle::Failed(error)))
+            }
+            StrayEvent::Exhausted => Next::End(Ending::Exhausted),
+            StrayEvent::Failed(error) => Next::End(Ending::Failed(error)),
         }
     }
 
@@ -88,11 +118,26 @@ impl SegmentCheck {
     ) -> Next {
         let (mut proof, step) = self.proof.take().expect("a proof has sent the request");
         let is_leader = self.broker_of(step) == self.witnesses.brokers[0];
-        if std::mem::take(&mut self.awaits_start) {
-            let Some(start) = response.and_then(log_start) else {
-                return self.fail(step, "returns OFFSET_OUT_OF_RANGE");
+        if let Some(inquiry) = self.inquiry.take() {
+            let (start, size_bytes) = match (inquiry, response) {
+                (_, None) => return self.fail(step, "returns OFFSET_OUT_OF_RANGE"),
+                (Inquiry::LogSize(start), Some(response)) => {
+                    let size_bytes = log_size(response);
+                    self.lacks_size = size_bytes.is_none();
+                    (start, size_bytes)
+                }
+                (Inquiry::LogStart, Some(response)) => {
+                    let Some(start) = log_start(response) else {
+                        return self.fail(step, "returns OFFSET_OUT_OF_RANGE");
+                    };
+                    if self.rules.retention_bytes.is_some() {
+                        self.proof = Some((proof, step));
+                        return self.inquire(Inquiry::LogSize(start));
+                    }
+                    (start, None)
+                }
             };
-            if !proof.on_log_start(start) {
+            if !proof.on_log_start(start, size_bytes, cx.mutants) {
                 if !is_leader {
                     return self.fail(step, "lacks offsets that its leader has");
                 }
@@ -107,8 +152,7 @@ impl SegmentCheck {
         match (data.error_code, step) {
             (ErrorCode::OFFSET_OUT_OF_RANGE, _) => {
                 self.proof = Some((proof, step));
-                self.awaits_start = true;
-                return Next::ListStart(self.witnesses.brokers[0], self.witnesses.list_start());
+                return self.inquire(Inquiry::LogStart);
             }
             (ErrorCode::NONE, Step::CheckEpoch(..)) => {
                 proof.on_epoch_checked(data.diverging_epoch.epoch < 0);
@@ -155,7 +199,16 @@ impl SegmentCheck {
             }
         };
         self.proof = Some((proof, step));
-        Next::Fetch(self.broker_of(step), Box::new(request))
+        Next::Send(self.broker_of(step), Box::new(request.into()))
+    }
+
+    fn inquire(&mut self, inquiry: Inquiry) -> Next {
+        self.inquiry = Some(inquiry);
+        let request = match inquiry {
+            Inquiry::LogStart => self.witnesses.list_start().into(),
+            Inquiry::LogSize(_) => self.witnesses.describe_log().into(),
+        };
+        Next::Send(self.witnesses.brokers[0], Box::new(request))
     }
 
     fn broker_of(&self, step: Step) -> NodeId {
@@ -167,7 +220,7 @@ impl SegmentCheck {
 
     fn fail(&self, step: Step, what: &str) -> Next {
         let message = format!("broker {} {what}", self.broker_of(step));
-        Next::End(Err(Obstacle::Failed(message)))
+        Next::End(Ending::Failed(message))
     }
 }
 
@@ -188,4 +241,12 @@ fn log_start(response: &PeerResponse) -> Option<Offset> {
         .next()?;
     let data = topic.partitions.into_iter().next()?;
     (data.error_code == ErrorCode::NONE && data.offset >= 0).then_some(Offset(data.offset))
+}
+
+/// `None` if this broker may not describe the cluster.
+fn log_size(response: &PeerResponse) -> Option<u64> {
+    let directories = response.read::<DescribeLogDirsRequest>()?.results;
+    let topics = directories.iter().flat_map(|directory| &directory.topics);
+    let mut logs = topics.flat_map(|topic| &topic.partitions);
+    u64::try_from(logs.find(|log| !log.is_future_key)?.partition_size).ok()
 }

@@ -24,8 +24,10 @@ use crate::instrumentation::Mutant;
 pub struct Rules {
     /// Compaction explains the batches that a witness has rewritten or lacks.
     pub is_compacted: bool,
-    /// The log start explains only the batches that are older than this timestamp.
+    /// The log start explains the batches that are older than this timestamp.
     pub expired_before_ms: i64,
+    /// It explains all batches if the log has at least this size without them.
+    pub retention_bytes: Option<u64>,
 }
 
 /// The next step of a [`Proof`]. An index is that of a witness.
@@ -118,17 +120,32 @@ impl Proof {
         self.shorten(self.gap.unwrap_or(self.cursor));
     }
 
-    /// The leader's log starts at `start`. False if that excuses nothing that is still to be fetched.
-    pub fn on_log_start(&mut self, start: Offset) -> bool {
+    /// The leader's log starts at `start`, and has `size_bytes`. False if that excuses nothing that
+    /// is still to be fetched.
+    pub fn on_log_start(
+        &mut self,
+        start: Offset,
+        size_bytes: Option<u64>,
+        mutants: &mut Mutants,
+    ) -> bool {
         if start <= self.cursor {
             return false;
         }
+        let sizes = size_bytes.zip(self.rules.retention_bytes);
+        let is_full = sizes.is_some_and(|(size, limit)| size >= limit);
         let mut deleted = self
             .batches
             .iter()
             .take_while(|batch| batch.last_offset() < start);
-        let recent = deleted.find(|batch| batch.max_timestamp >= self.rules.expired_before_ms);
-        if let Some(recent) = recent {
+        // Records without a timestamp may have any age.
+        let recent = deleted.find(|batch| {
+            batch.max_timestamp >= self.rules.expired_before_ms
+                || (batch.max_timestamp < 0 && batch.count > 0)
+        });
+        let unexplained = recent.filter(|_| !is_full);
+        mutate!(mutants, Mutant::ExcuseAnyLogStart if unexplained.is_some()
+            => let unexplained = None::<&BatchHeader>);
+        if let Some(recent) = unexplained {
             self.shorten(recent.base_offset);
         }
         self.batches.retain(|batch| batch.last_offset() >= start);
@@ -199,6 +216,7 @@ mod tests {
     const PLAIN: Rules = Rules {
         is_compacted: false,
         expired_before_ms: i64::MAX,
+        retention_bytes: None,
     };
     const COMPACTED: Rules = Rules {
         is_compacted: true,
@@ -304,8 +322,27 @@ mod tests {
                     ..PLAIN
                 },
             );
-            assert!(proof.on_log_start(Offset(5)));
+            assert!(proof.on_log_start(Offset(5), None, &mut Mutants::default()));
             assert_eq!(proof.next_step(), result);
+        }
+    }
+
+    #[test]
+    fn a_size_limit_explains_the_log_start_only_if_the_log_reaches_it() {
+        let rules = Rules {
+            expired_before_ms: i64::MIN,
+            retention_bytes: Some(1000),
+            ..PLAIN
+        };
+        let lacking = Step::HeldBelow(Offset(0));
+        for (size, result) in [
+            (Some(1000), Step::Held),
+            (Some(999), lacking),
+            (None, lacking),
+        ] {
+            let mut proof = proof(2, rules);
+            assert!(proof.on_log_start(Offset(5), size, &mut Mutants::default()));
+            assert_eq!(proof.next_step(), result, "{size:?}");
         }
     }
 }

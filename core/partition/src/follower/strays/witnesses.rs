@@ -6,10 +6,11 @@ use trialog_base::metadata_log::RECOVERY_OFFSET_STEP;
 use trialog_base::mutate;
 use trialog_log::{Stray, StrayKind};
 use trialog_metadata::Resource;
+use trialog_wire::describe_log_dirs_request::DescribableLogDirTopic;
 use trialog_wire::fetch_request::{FetchPartition, FetchTopic};
 use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, Uuid};
 use trialog_wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use trialog_wire::{FetchRequest, ListOffsetsRequest, Str};
+use trialog_wire::{DescribeLogDirsRequest, FetchRequest, ListOffsetsRequest, Str};
 
 use super::Obstacle;
 use super::proof::Rules;
@@ -69,27 +70,30 @@ impl Witnesses {
     }
 
     /// The witnesses may also lack records because a last replica has lost segments. So their log
-    /// start excuses only what the topic's retention explains. No batch shows whether compaction or
-    /// `retention.bytes` has removed it, so these excuse nothing in the log of a broker that was away.
+    /// start excuses only what the topic's retention explains.
     ///
-    /// `trialog recover` can restart a partition empty, with offsets and leader epochs that a stray
-    /// has too. In such a cluster, only the age of a record excuses it.
-    pub fn rules(&self, cx: &Cx, logs: &LocalLogs, kind: StrayKind) -> Rules {
+    /// No batch shows whether compaction has removed it. That is believed only of two other brokers,
+    /// which clean their logs separately, and only after a repair. While a broker is away, its
+    /// partition may have had a last replica, from which all witnesses have copied. And `trialog
+    /// recover` can restart a partition empty, with offsets and leader epochs that a stray has too.
+    pub fn rules(&self, cx: &mut Cx, logs: &LocalLogs, kind: StrayKind) -> Rules {
         let properties = properties(logs, &self.topic);
         let is_recovered = logs.image.offset.0 >= RECOVERY_OFFSET_STEP;
-        let trusts_witnesses = !is_recovered && kind != StrayKind::Unused;
-        let expired_before_ms = if !properties.delete {
-            i64::MIN
-        } else if properties.retention_bytes >= 0 && trusts_witnesses {
-            i64::MAX
-        } else if properties.retention_ms >= 0 {
+        let node = NodeId(logs.config.node_id());
+        let others = self.brokers.iter().filter(|id| **id != node).count();
+        mutate!(cx.mutants, Mutant::TrustCompactionOfOneWitness if properties.compact && others < 2
+            => let others = 2);
+        let trusts_cleaners = others >= 2 && kind != StrayKind::Unused && !is_recovered;
+        let expired_before_ms = if properties.delete && properties.retention_ms >= 0 {
             cx.now.wall.0.saturating_sub(properties.retention_ms)
         } else {
             i64::MIN
         };
+        let retention_bytes = u64::try_from(properties.retention_bytes).ok();
         Rules {
-            is_compacted: properties.compact && trusts_witnesses,
+            is_compacted: properties.compact && trusts_cleaners,
             expired_before_ms,
+            retention_bytes: retention_bytes.filter(|_| properties.delete),
         }
     }
 
@@ -117,6 +121,19 @@ impl Witnesses {
                 partitions: vec![partition],
                 ..Default::default()
             }],
+            ..Default::default()
+        }
+    }
+
+    /// The request for the size of the leader's log.
+    pub fn describe_log(&self) -> DescribeLogDirsRequest {
+        let topic = DescribableLogDirTopic {
+            topic: self.topic.clone(),
+            partitions: vec![self.index.0],
+            ..Default::default()
+        };
+        DescribeLogDirsRequest {
+            topics: Some(vec![topic]),
             ..Default::default()
         }
     }

@@ -250,6 +250,10 @@ pub(super) fn is_stopping(case: &Case<'_>) -> bool {
     case.cx.machine.stopping && !case.cx.node.is_ready()
 }
 
+pub(super) fn has_disk_faults(case: &Case<'_>) -> bool {
+    case.cx.has_disk_faults
+}
+
 /// A node notices free space when it retries its writes, once a second.
 pub(super) fn is_disk_full(case: &Case<'_>) -> bool {
     case.process.history.full_at.is_some_and(|at| {

@@ -300,6 +300,8 @@ const DELEGATED: &[Cause] = rows! {
         | BROKER_ID_NOT_REGISTERED | CONTROLLER_ID_NOT_REGISTERED | INVALID_REGULAR_EXPRESSION
         | MISMATCHED_ENDPOINT_TYPE | UNSUPPORTED_ENDPOINT_TYPE
         => "a probe checks the response to its invalid request", case::is_from_probe;
+    &[DescribeLogDirs]; KAFKA_STORAGE_ERROR | REQUEST_TIMED_OUT
+        => "a fault has hit a disk", case::has_disk_faults;
     &[DescribeTopicPartitions, DescribeLogDirs, DescribeQuorum];
         UNKNOWN_TOPIC_OR_PARTITION | KAFKA_STORAGE_ERROR | REQUEST_TIMED_OUT
         => "a probe checks the description", case::is_from_probe;

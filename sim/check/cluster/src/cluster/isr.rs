@@ -21,7 +21,8 @@ const LAG_MAX: BrokerKey<i64> = broker_key::REPLICA_LAG_TIME_MAX_MS;
 /// How often the model looks for lagging followers.
 const SAMPLE_INTERVAL: u64 = 250 * MILLISECOND;
 
-/// The ISRs that leaders have proposed, by partition and partition epoch.
+/// The ISRs that leaders have proposed, by partition and partition epoch. An empty one requests a
+/// new leader epoch.
 pub(super) type Proposals = BTreeMap<(PartitionId, i32), Vec<Vec<i32>>>;
 
 /// The replicated partitions that one broker leads.
@@ -30,6 +31,8 @@ pub(super) struct IsrModel {
     leaders: BTreeMap<PartitionId, Leader>,
     /// The partitions that the broker will lead without a further change of the metadata.
     verifying: Vec<PartitionId>,
+    /// The last leader epoch in which each replica was read-only.
+    read_only: BTreeMap<PartitionId, i32>,
     /// The last fetch of each follower.
     fetches: BTreeMap<i32, Fetch>,
     /// It is empty between steps.
@@ -259,6 +262,8 @@ impl IsrModel {
         }
         for replica in cx.node.partitions().iter() {
             let locate = |alarm: super::Alarm| alarm.in_partition(&replica.topic, replica.index.0);
+            self.check_read_only(cx, replica, proposals)
+                .map_err(locate)?;
             if let Some(proposed) = replica.proposed() {
                 self.blocked_at = cx.now;
                 self.check_proposal(cx, replica, proposed, proposals)
@@ -269,6 +274,31 @@ impl IsrModel {
                 self.sample(cx, replica).map_err(locate)?;
             }
         }
+        Ok(())
+    }
+
+    /// A read-only replica has validated no position, and consumers do that once in each epoch.
+    fn check_read_only(
+        &mut self,
+        cx: Context<'_>,
+        replica: &Partition,
+        proposals: &mut Proposals,
+    ) -> Checked {
+        let (id, assignment) = ((replica.topic_id, replica.index.0), replica.assignment());
+        let epoch = assignment.leader_epoch.0;
+        if replica.is_read_only() {
+            self.read_only.insert(id, epoch);
+        }
+        if replica.awaits_new_epoch() {
+            let key = (id, assignment.partition_epoch);
+            proposals.insert(key, vec![Vec::new()]);
+        }
+        ensure!(
+            !replica.leads() || self.read_only.get(&id) != Some(&epoch),
+            LeaderEpoch,
+            "broker {} leads in epoch {epoch}, in which it was read-only, so no consumer would notice lost records",
+            cx.id
+        );
         Ok(())
     }
 

@@ -88,10 +88,12 @@ impl Change<'_> {
         let leader = after.leader.0;
         if after.leader == before.leader {
             let loses_replica = !is_subset(&before.replicas, &after.replicas);
+            let is_requested = self.proposals.iter().any(Vec::is_empty);
+            let has_risen = after.leader_epoch > before.leader_epoch;
             ensure!(
-                (after.leader_epoch > before.leader_epoch) == loses_replica,
+                has_risen == loses_replica || (has_risen && is_requested),
                 LeaderEpoch,
-                "under the same leader, the leader epoch must rise exactly when a replica is removed"
+                "under the same leader, the leader epoch must rise exactly when a replica is removed, or on its request"
             );
             return Ok(());
         }

@@ -114,12 +114,16 @@ impl ThrottleModel {
         let Some((request, response)) = request.zip(reply.decode::<FetchRequest>()) else {
             return Ok(());
         };
-        let follower = request.replica_state.replica_id;
-        self.leader.count(cx, reply, &response, follower)
+        match follower_of(&request) {
+            Some(follower) => self.leader.count(cx, reply, &response, follower),
+            None => Ok(()),
+        }
     }
 
     pub fn response_received(&mut self, cx: Context<'_>, reply: &Reply) -> Checked {
-        let Some(response) = reply.decode::<FetchRequest>() else {
+        let request = reply.call.decode::<FetchRequest>();
+        let follower = request.as_ref().and_then(follower_of);
+        let Some(response) = follower.and_then(|_| reply.decode::<FetchRequest>()) else {
             return Ok(());
         };
         self.follower.update_positions(cx, &response);
@@ -331,6 +335,12 @@ impl Meter {
         self.credit_max -= unpaid;
         Ok(())
     }
+}
+
+/// `None` for the consumer's fetch with which a broker checks a stray. No replication throttle
+/// applies to that: see Kafka's `KafkaApis.replicationQuota`.
+fn follower_of(request: &FetchRequest) -> Option<i32> {
+    Some(request.replica_state.replica_id).filter(|id| *id >= 0)
 }
 
 /// The leader's high watermark must not be waiting for a replica that its follower holds.

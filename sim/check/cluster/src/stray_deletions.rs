@@ -13,15 +13,14 @@ use trialog_core::log::format::names::{
 use trialog_core::wire::batch::{BatchHeader, checksum};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::disk::Disk;
-use trialog_sim_base::machine::node_id;
+use trialog_sim_base::machine::{Machine, node_id};
 use trialog_sim_base::net::MachineId;
-use trialog_sim_env::{Actor, Hook, Signal, newest};
-
-use crate::world::host::{Env, Simulation};
+use trialog_sim_env::{Actor, Env, Hook, Host, Signal, newest};
 
 /// The last offset and the checksum of a batch.
 type Batch = (i64, u32);
 
+/// The checker of deletions.
 #[derive(Clone, Debug, Default)]
 pub struct StrayDeletions {
     /// The strays that the nodes have open.
@@ -35,29 +34,34 @@ struct OpenStray {
     only_copies: Option<BTreeSet<Batch>>,
 }
 
-impl Actor<Simulation> for StrayDeletions {
+impl<H: Host> Actor<H> for StrayDeletions {
     fn hooks(&self) -> &'static [Hook] {
         &[Hook::Process, Hook::Disk]
     }
 
-    fn observe(&mut self, env: &mut Env, machine: MachineId, signal: &mut Signal<'_>) {
+    fn observe(&mut self, env: &mut Env<H>, machine: MachineId, signal: &mut Signal<'_>) {
         if let Signal::Starting { .. } = signal {
             self.open.retain(|(owner, _), _| *owner != machine);
         } else if let Signal::DiskRequest(op) = signal
-            && let Some((stray, (offset, _))) = self.lost_by(env, machine, op)
+            && let Some((stray, (offset, _))) = self.lost_by(&env.machines, machine, op)
         {
             let message = format!(
                 "node {} deletes the batch that ends at offset {offset} from {stray}, although no replica has it intact",
                 node_id(machine)
             );
-            env.host.checker.violate(Invariant::Lost, message);
+            env.host.violate(Invariant::Lost, message);
         }
     }
 }
 
 impl StrayDeletions {
     /// A batch whose only copy `op` deletes.
-    fn lost_by(&mut self, env: &Env, machine: MachineId, op: &DiskOp) -> Option<(Name, Batch)> {
+    fn lost_by(
+        &mut self,
+        machines: &[Machine],
+        machine: MachineId,
+        op: &DiskOp,
+    ) -> Option<(Name, Batch)> {
         if let DiskOp::OpenDir { name, dir, .. } = op
             && name.as_str().ends_with(STRAY_SUFFIX)
         {
@@ -71,18 +75,18 @@ impl StrayDeletions {
         } else if let DiskOp::Open { dir, name, .. } = op {
             let stray = self.open.get_mut(&(machine, *dir))?;
             stray.only_copies =
-                only_copies(env, machine, &stray.name, |file| file == name.as_str());
+                only_copies(machines, machine, &stray.name, |file| file == name.as_str());
         } else if let DiskOp::Unlink { dir, name } = op {
             let stray = self.open.get(&(machine, *dir))?;
             let is_deleted = |file: &str| file == name.as_str() && has_records(file);
-            let mut lost = only_copies(env, machine, &stray.name, is_deleted)?.into_iter();
+            let mut lost = only_copies(machines, machine, &stray.name, is_deleted)?.into_iter();
             let before = stray.only_copies.as_ref()?;
             let batch = lost.find(|batch| before.contains(batch))?;
             return Some((stray.name.clone(), batch));
         } else if let DiskOp::Rename { from, to, .. } = op
             && to.as_str().ends_with(DELETE_SUFFIX)
         {
-            let batch = only_copies(env, machine, from, has_records)?.pop_first()?;
+            let batch = only_copies(machines, machine, from, has_records)?.pop_first()?;
             return Some((from.clone(), batch));
         }
         None
@@ -96,24 +100,21 @@ fn has_records(file: &str) -> bool {
 /// The batches in some files of a stray that no replica and no other file of it has. `None` if the
 /// topic is deleted, or if its replicas need not have all batches.
 fn only_copies(
-    env: &Env,
+    machines: &[Machine],
     machine: MachineId,
     stray: &Name,
     is_selected: impl Fn(&str) -> bool,
 ) -> Option<BTreeSet<Batch>> {
     let (topic_id, index) = parse_stray_name(stray.as_str())?.1?;
-    let log = format!(
-        "{}-{index}",
-        newest(&env.machines)?.topics.by_id(topic_id)?.name
-    );
-    let start = first_required_offset(env, topic_id, index)?;
-    let disk = &env.machines[machine].disk;
+    let log = format!("{}-{index}", newest(machines)?.topics.by_id(topic_id)?.name);
+    let start = first_required_offset(machines, topic_id, index)?;
+    let disk = &machines[machine].disk;
     let mut batches = batches_in(disk, stray.as_str(), &is_selected);
     let kept = batches_in(disk, stray.as_str(), |file| {
         has_records(file) && !is_selected(file)
     });
     batches.retain(|batch| batch.0 >= start && !kept.contains(batch));
-    for other in &env.machines {
+    for other in machines {
         if !batches.is_empty() {
             batches = &batches - &batches_in(&other.disk, &log, |file| file.ends_with(LOG));
         }
@@ -123,9 +124,12 @@ fn only_copies(
 
 /// Retention or tiered storage has taken the records below. `None` for a compacted partition,
 /// and for one that no running node has.
-fn first_required_offset(env: &Env, topic_id: Uuid, index: PartitionIndex) -> Option<i64> {
-    let stores = env
-        .machines
+fn first_required_offset(
+    machines: &[Machine],
+    topic_id: Uuid,
+    index: PartitionIndex,
+) -> Option<i64> {
+    let stores = machines
         .iter()
         .filter_map(|machine| Some(machine.node()?.store()));
     let mut logs = stores.filter_map(|store| store.view(store.find(topic_id, index)?));
