@@ -144,6 +144,7 @@ trialog_base::mutants! {
     AwaitMinBytesDespiteBacklog = 650,
     OmitBatchAboveGrant = 651,
     OmitLargeBatchOnDisk = 652,
+    SpendFetchOnFailedRead = 781,
     ServeLastWaiterFirst = 653,
     IgnoreReaderRate = 654,
     ReadDiskWithoutReservation = 655,
@@ -173,7 +174,7 @@ trialog_base::marks! {
     FetchAwaitedMemory = 490,
     /// That wait timed out, and the fetch responded without those records.
     MemoryWaitTimedOut = 491,
-    /// A fetch read again, because a batch on disk exceeded its reservation.
+    /// A fetch read again, because a batch on disk exceeded its reservation, or could not be read.
     LargeBatchReread = 492,
     /// A fetch began with a partition that the previous response had no memory for.
     FetchRotated = 493,

@@ -2,8 +2,12 @@
 
 use std::fs;
 
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::{FetchRequest, TopicName};
+use kafka_protocol::records::Compression;
 use trialog_core::wire::batch::batches;
 use trialog_tests::broker::{Broker, Kind, Setup};
+use trialog_tests::client::{PLAIN, batch, text};
 
 use super::journal_damage::{RECORDS, write};
 
@@ -53,6 +57,30 @@ fn only_the_read_of_the_batch_fails_until_it_is_deleted() {
     node.while_stopped(|| {});
     assert_eq!(node.client().read_all("t", 0).unwrap().len(), RECORDS - 2);
     node.cli().await_health();
+}
+
+#[test]
+fn a_later_partition_of_the_fetch_gets_a_batch_that_exceeds_its_limit() {
+    let setup = Setup::temporary(Kind::Trialog).with("trialog.scrub.period.ms", "0");
+    let node = start_with_flip(&setup);
+    let topic = |name, offset| {
+        let partition = FetchPartition::default().with_fetch_offset(offset);
+        let topic = FetchTopic::default().with_topic(TopicName(text(name)));
+        topic.with_partitions(vec![partition.with_partition_max_bytes(1)])
+    };
+    node.cli().text("topic create u");
+    let records = batch(&[b"a".to_vec()], PLAIN, Compression::None);
+    assert_eq!(node.client().produce("u", 0, -1, records).unwrap().0, 0);
+    let request = FetchRequest::default().with_topics(vec![topic("t", 2), topic("u", 0)]);
+    let response = node.client().call(12, &request).unwrap();
+    let [corrupt, intact] = [0, 1].map(|index| &response.responses[index].partitions[0]);
+    assert_eq!(corrupt.error_code, KAFKA_STORAGE_ERROR);
+    assert!(
+        intact
+            .records
+            .as_ref()
+            .is_some_and(|bytes| !bytes.is_empty())
+    );
 }
 
 #[test]

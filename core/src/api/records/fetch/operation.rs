@@ -50,7 +50,7 @@ impl DelayedOperation for PendingFetch {
                             => return self.reads.is_empty());
                         self.memory.on_large_batch(bytes);
                     }
-                    Err(error) => slot.fail(ErrorCode(error.code())),
+                    Err(error) => self.on_failed_read(cx, index, ErrorCode(error.code())),
                 }
                 self.reads.is_empty()
             }
@@ -65,7 +65,7 @@ impl DelayedOperation for PendingFetch {
             Stage::Read | Stage::TimedOut if self.long_poll.is_none() => {
                 return fetches.respond_after_reads(cx, env.conns, logs, delayed, *self);
             }
-            Stage::Underestimated => {
+            Stage::Misjudged => {
                 cx.out.mark(Mark::LargeBatchReread);
                 fetches.drop_records(cx, &mut self);
                 env.conns.memory.release(cx, self.ctx.conn);

@@ -7,12 +7,13 @@ use trialog_base::rng::keyed;
 use trialog_base::trigger::Trigger;
 use trialog_partition::LocalLogs;
 use trialog_partition::selector::{Location, preferred_read_replica};
+use trialog_wire::ErrorCode;
 use trialog_wire::ids::{ConnId, LogId};
 
 use super::Fetches;
 use super::allowance::Allowance;
 use super::request::PendingFetch;
-use super::slot::Limits;
+use super::slot::{Limits, Slot};
 use crate::api::connection::Connections;
 use crate::api::delayed::DelayedOperations;
 use crate::api::response_memory::{FETCH_WAIT, Payload, ResponseMemory};
@@ -49,8 +50,8 @@ pub(super) struct FetchMemory {
 pub(super) enum Stage {
     /// The slots have their records, or their disk reads.
     Read,
-    /// A disk read has found a batch that exceeds its reservation, so all slots are read again.
-    Underestimated,
+    /// A disk read has failed, or found a batch that exceeds its reservation. So all slots are read again.
+    Misjudged,
     /// It waits its turn.
     Queued,
     /// That wait has timed out, so it responds with what needs no grant.
@@ -77,7 +78,7 @@ impl FetchMemory {
     }
 
     pub fn on_large_batch(&mut self, bytes: u32) {
-        self.stage = Stage::Underestimated;
+        self.stage = Stage::Misjudged;
         self.hints.batch_bytes = self.hints.batch_bytes.max(with_margin(bytes));
     }
 }
@@ -86,6 +87,18 @@ impl PendingFetch {
     /// Whether it has records to return, but no grant for them.
     pub(super) fn needs_grant(&self) -> bool {
         self.memory.grant.is_none() && self.memory.stage != Stage::TimedOut && self.is_shortened()
+    }
+
+    /// The disk read of a slot has failed. As in Kafka, that slot spends neither the response's bytes
+    /// nor its right to one batch of any size. Otherwise a corrupt batch would starve later partitions.
+    pub(super) fn on_failed_read(&mut self, cx: &mut Cx, index: usize, error: ErrorCode) {
+        self.slots[index].fail(error);
+        let is_unserved = |slot: &Slot| slot.result.more && slot.bytes == 0;
+        if self.slots.iter().any(is_unserved) {
+            mutate!(cx.mutants, Mutant::SpendFetchOnFailedRead => return);
+            self.slots[index].log = None;
+            self.memory.stage = Stage::Misjudged;
+        }
     }
 
     pub(super) fn is_shortened(&self) -> bool {
