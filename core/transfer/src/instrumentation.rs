@@ -4,6 +4,7 @@ trialog_base::mutants! {
     MoveLogStartDuringLag = 744,
     ForgetSplitOfLaggingTopic = 745,
     IgnoreRevokedCommit = 746,
+    KeepOffsetBeyondEnd = 782,
     IgnoreLagOfSkippedTopic = 747,
     MirrorOffsetsPastHiddenTopic = 748,
     MirrorOffsetsPastStoppedTopic = 749,

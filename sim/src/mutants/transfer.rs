@@ -57,4 +57,8 @@ bank! {
 
     /// A mirror copies group offsets although an ACL hides a topic with their outputs.
     MirrorOffsetsPastHiddenTopic: on backup [GroupSkip],
+
+    /// A backup keeps a group's offset of an earlier topic, beyond the end of the new one. A later point makes the group skip input.
+    KeepOffsetBeyondEnd: on backup [GroupSkip]
+        missed "needs a recreated input, a lagging output and a hole; a test replays such a run",
 }

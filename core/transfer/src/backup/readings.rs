@@ -11,6 +11,7 @@ use trialog_base::mutate;
 
 use super::cuts::Cut;
 use super::point::{Point, Reading, SavedTopic, start_of};
+use super::survey::Marks;
 use crate::Mutant;
 use crate::groups::{Group, Groups, INPUT_HOLD_MAX_MS, MARKER_DELAY_MAX_MS};
 use crate::io::{Error, Mutants, Offsets};
@@ -204,6 +205,25 @@ pub fn rewind(groups: &mut Groups, topic: &str, index: Option<i32>) {
     for commit in groups.values_mut().flat_map(|group| &mut group.commits) {
         if commit.topic == topic && index.is_none_or(|index| index == commit.partition) {
             commit.offset = 0;
+        }
+    }
+}
+
+/// Lowers the offsets that lie beyond the ends which were read after them.
+///
+/// A group can keep offset 23 of an earlier topic while the new one ends at 16. Its consumer then
+/// resets its position. A later point with a longer log must not make it skip the records below 23.
+pub fn limit_to_ends(
+    groups: &mut Groups,
+    marks: &BTreeMap<String, Vec<Marks>>,
+    mutants: &mut Mutants,
+) {
+    for commit in groups.values_mut().flat_map(|group| &mut group.commits) {
+        let index = usize::try_from(commit.partition).ok();
+        let marks = marks.get(&commit.topic).zip(index);
+        if let Some(marks) = marks.and_then(|(marks, index)| marks.get(index)) {
+            mutate!(mutants, Mutant::KeepOffsetBeyondEnd if commit.offset > marks.before => continue);
+            commit.offset = commit.offset.min(marks.before);
         }
     }
 }

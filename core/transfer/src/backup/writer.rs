@@ -338,6 +338,7 @@ impl Writer {
         let groups = groups.map(|mut groups| {
             self.readings
                 .add_hidden(&self.histories.point, &self.surveys.problems, &mut groups);
+            readings::limit_to_ends(&mut groups, &survey.marks, host.mutants());
             let offsets = survey.marks.iter().map(|(name, marks)| {
                 (
                     name.clone(),

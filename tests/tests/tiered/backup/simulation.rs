@@ -21,3 +21,21 @@ fn a_revoked_commit_takes_back_the_offsets_of_an_earlier_cut() {
     let outcome = trialog(&[&run[..], &["--mutant", "IgnoreRevokedCommit"]].concat());
     assert_eq!(outcome.code, 1, "{}", outcome.stdout);
 }
+
+/// The group keeps its offset when its input is created again, and an output then lags.
+#[test]
+fn an_offset_beyond_the_end_is_lowered_when_it_is_read() {
+    let actions = "1,4,11..14,16..17,19,43,49..50,52,58..59,62..63";
+    let run = [
+        "sim",
+        "backup",
+        "--seed",
+        "900616238347",
+        "--actions",
+        actions,
+    ];
+    let outcome = trialog(&run);
+    assert_eq!(outcome.code, 0, "{}", outcome.stdout);
+    let outcome = trialog(&[&run[..], &["--mutant", "KeepOffsetBeyondEnd"]].concat());
+    assert_eq!(outcome.code, 1, "{}", outcome.stdout);
+}
