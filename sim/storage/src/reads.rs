@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use trialog_core::ids::{LeaderEpoch, LogId, Offset};
 use trialog_core::io::Component;
+use trialog_core::log::format::names::LOG;
 use trialog_core::log::{
     FoundTimestamp, LookupOutcome, Read, ReadError, ReadId, ReadOutcome, Records, TimestampQuery,
 };
@@ -86,12 +87,32 @@ impl World {
             // The epochs of deleted records are gone.
             let is_undeleted = partition.damage == Outcome::Undeleted && epoch == LeaderEpoch::NONE;
             require!(
-                epoch == expected || is_undeleted || partition.damage == Outcome::WrongEpochs,
+                epoch == expected
+                    || is_undeleted
+                    || partition.damage == Outcome::WrongEpochs
+                    || self.is_in_hole(index, id, header.base_offset),
                 Derived,
                 "{partition} reports leader epoch {epoch} at offset {offset}, instead of {expected}"
             );
         }
         Ok(())
+    }
+
+    /// Whether the log reports a hole, and no segment has this batch. Nothing shows its epoch if the
+    /// checkpoint is behind: Kafka's `LogSegment.recover` too takes the epochs from the batches.
+    fn is_in_hole(&self, index: usize, id: LogId, base: Offset) -> bool {
+        let (disk, folder) = (&self.process.disk, self.partitions[index].to_string());
+        let Some(view) = self.process.store.view(id).filter(|view| view.has_hole) else {
+            return false;
+        };
+        let files = disk.list(view.dir, &[&folder]).unwrap_or_default();
+        let mut segments = files.iter().filter(|file| file.ends_with(LOG));
+        !segments.any(|file| {
+            let bytes = disk.content(view.dir, &[&folder], file).unwrap_or_default();
+            let bytes = bytes.to_vec().into();
+            let mut batches = batch::batches(&bytes).map_while(Result::ok);
+            batches.any(|batch| batch.header.base_offset == base)
+        })
     }
 
     fn check_producers(&self, index: usize, id: LogId) -> Checked {
