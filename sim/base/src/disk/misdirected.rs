@@ -27,7 +27,15 @@ impl Disk {
         }
         self.overwrite(from, source_at, &vec![0; moved.len()]);
         self.overwrite(to, target_at, &moved);
+        self.misdirected.push(moved);
         true
+    }
+
+    /// Whether a misdirected write has put these bytes where they do not belong.
+    #[must_use]
+    pub fn is_misplaced(&self, bytes: &[u8]) -> bool {
+        let mut sectors = self.misdirected.iter();
+        sectors.any(|sector| sector.windows(bytes.len()).any(|part| part == bytes))
     }
 
     /// Overwrites a range of a file with as much of `bytes` as fits.

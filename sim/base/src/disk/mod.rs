@@ -119,6 +119,8 @@ pub struct Disk {
     to_repair: Vec<InodeId>,
     /// A fault other than a crash or a full disk has changed a file or failed an operation.
     was_faulty: bool,
+    /// The sectors that were written to a wrong position.
+    misdirected: Vec<Vec<u8>>,
     capacity: capacity::Capacity,
     rules: rules::Rules,
     volume: journal_volume::JournalVolume,
@@ -147,6 +149,7 @@ impl Disk {
             failed_roots: BTreeSet::new(),
             to_repair: Vec::new(),
             was_faulty: false,
+            misdirected: Vec::new(),
             capacity: capacity::Capacity::default(),
             rules: rules::Rules::default(),
             volume: journal_volume::JournalVolume::default(),

@@ -139,7 +139,8 @@ fn first_required_offset(
     })
 }
 
-/// The intact batches in some files of a folder, also those behind corrupt bytes.
+/// The intact batches in some files of a folder, also those behind corrupt bytes. One that a
+/// misdirected write has put there is no record of the partition.
 fn batches_in(disk: &Disk, folder: &str, is_selected: impl Fn(&str) -> bool) -> BTreeSet<Batch> {
     let mut batches = BTreeSet::new();
     for root in 0..disk.roots() {
@@ -155,7 +156,9 @@ fn batches_in(disk: &Disk, folder: &str, is_selected: impl Fn(&str) -> bool) -> 
                     let base = header.base_offset.0;
                     next.is_none_or(|next: i64| {
                         base == next || (!is_adjacent && (next..next + (1 << 31)).contains(&base))
-                    }) && batch.is_some_and(|batch| checksum(batch) == header.crc)
+                    }) && batch.is_some_and(|batch| {
+                        checksum(batch) == header.crc && !disk.is_misplaced(batch)
+                    })
                 });
                 is_adjacent = header.is_some();
                 if let Some(header) = header {
