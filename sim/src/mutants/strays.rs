@@ -2,7 +2,8 @@
 
 bank! {
     /// A repair copies its partition whatever the free space, as in release 0.6.0. The disk fills, and intact partitions reject writes.
-    RepairWithoutSpace: on 3 [DiskSpace],
+    RepairWithoutSpace: on 3 [DiskSpace]
+        missed "needs a log that is larger than the free space: see repair-on-a-filled-disk.json",
 
     /// No stray is ever deleted, as in release 0.6.0. A repair that does not fit beside its corrupt log never ends.
     KeepStrays: on replication [DiskSpace],

@@ -1,6 +1,7 @@
 //! Checks retention across both tiers: a log start moves neither too far nor too late, and uploads and deletions end.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use trialog_core::ids::{LogId, Offset, PartitionIndex};
 use trialog_core::log::LogView;
@@ -193,6 +194,20 @@ impl TieredModel {
             tiered.map(|view| view.segments as u64).sum(),
             obsolete.count() as u64,
         ]
+    }
+
+    /// The offsets that a partition's leader on this machine has in neither tier, although it has
+    /// copies of earlier ones. Each comes with its topic and partition.
+    pub fn holes_after_copies(&self, machine: &Machine) -> Vec<(String, i32, Range<i64>)> {
+        let led = replicas(machine).filter(|(_, replica, _)| replica.leads());
+        let holes = led.filter_map(|(.., view)| {
+            let missing = |range| self.first_missing(key_of(&view), range, |_| true);
+            let first = missing(view.log_start.0..view.start.0)?;
+            let end = (first..view.start.0).find(|offset| missing(*offset..offset + 1).is_none());
+            let hole = first..end.unwrap_or(view.start.0);
+            (first > view.log_start.0).then(|| (view.topic.to_owned(), view.partition.0, hole))
+        });
+        holes.collect()
     }
 
     /// An upload, a repair or a deletion that is due.

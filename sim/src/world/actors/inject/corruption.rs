@@ -9,6 +9,7 @@ use trialog_sim_env::inject::{Active, disk, inject};
 use trialog_sim_trace::Injection;
 
 use crate::world::actors::api_probes::ApiProbes;
+use crate::world::actors::tiering::StoreOperator;
 use crate::world::host::{Env, partition_dirs};
 
 /// Log directory, partition directory, file name and partition.
@@ -98,7 +99,9 @@ pub(super) fn of_node_file(env: &mut Env, mut fault: Active) {
 /// Flips a bit in a number that decides which records are deleted, so that the file still looks valid. The node restarts and reads it.
 pub(super) fn of_number(env: &mut Env, mut fault: Active) {
     let path = match fault.draws.one_in(2) {
-        true => flip_start_offset(env, &mut fault),
+        true => flip_start_offset(env, &mut fault).inspect(|_| {
+            env.with(|operator: &mut StoreOperator, _| operator.note_lost_starts(fault.machine));
+        }),
         false => flip_time_index(env, fault.machine),
     };
     if let Some(path) = path {

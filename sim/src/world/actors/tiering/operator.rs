@@ -7,9 +7,12 @@
 //! | Any other loss, or a flipped bit, leaves remote records without an intact copy | The operator restores that copy after the fault's duration. |
 //! | The marker is lost, the cluster has several brokers, and the store has the last copy of every partition | The brokers must write it again. |
 //! | The marker is lost otherwise, or after a rebind | The operator rebinds the store after 6 s. |
+//! | A checkpoint has lost a log start. Deleted copies return, and a hole follows them. | The broker deletes no copy without a proof, and reports the hole. The operator deletes the records again. |
 //!
 //! Not simulated: a lone broker's wrong first store, a mount that vanishes while the store marker
 //! is missing, a move to another store, and two running clusters on the same store.
+
+use std::collections::BTreeSet;
 
 use trialog_core::config::tiering::REBIND;
 use trialog_core::metadata::Resource;
@@ -19,7 +22,7 @@ use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::machine::node_id;
 use trialog_sim_base::message;
 use trialog_sim_base::net::MachineId;
-use trialog_sim_env::{Actor, newest};
+use trialog_sim_env::{Actor, Stage, newest};
 
 use super::Tiering;
 use crate::plan::Plan;
@@ -42,6 +45,8 @@ pub struct StoreOperator {
     /// The broker and the request of a rebind that is not committed yet.
     rebind: Option<(MachineId, RebindRequest)>,
     has_rebound: bool,
+    /// The machines whose checkpoint of log start offsets a fault has corrupted.
+    lost_starts: BTreeSet<MachineId>,
 }
 
 impl Actor<Simulation> for StoreOperator {
@@ -53,6 +58,9 @@ impl Actor<Simulation> for StoreOperator {
 
     fn on_timer(&mut self, env: &mut Env) {
         env.with(|tiering: &mut Tiering, env| tiering.restore_objects(env));
+        for machine in &self.lost_starts {
+            skip_holes(env, *machine);
+        }
         let tiering = env.actor::<Tiering>();
         let bound = tiering.model.binding().store_id();
         self.rebind
@@ -74,6 +82,10 @@ impl StoreOperator {
     /// Whether the store of `machine` is about to become the cluster's, whichever that is.
     pub fn rebinds_to(&self, machine: MachineId) -> bool {
         self.rebind.is_some_and(|(broker, _)| broker == machine)
+    }
+
+    pub fn note_lost_starts(&mut self, machine: MachineId) {
+        self.lost_starts.insert(machine);
     }
 
     fn request_rebind(&mut self, env: &mut Env) -> Option<()> {
@@ -106,6 +118,26 @@ impl StoreOperator {
             configure(env, defaults, &configs);
         }
         Some(())
+    }
+}
+
+/// Follows the broker's advice, once the faults have ended.
+fn skip_holes(env: &mut Env, machine: MachineId) {
+    if env.stage == Stage::Safety || !env.machines[machine].serves() {
+        return;
+    }
+    let model = &env.actor::<Tiering>().model;
+    for (name, partition_index, hole) in model.holes_after_copies(&env.machines[machine]) {
+        let partitions = vec![message!(delete_records_request::DeleteRecordsPartition {
+            partition_index,
+            offset: hole.end
+        })];
+        let topics = vec![message!(delete_records_request::DeleteRecordsTopic {
+            name: name.into(),
+            partitions
+        })];
+        let request = message!(DeleteRecordsRequest { topics });
+        env.with(|probes: &mut ApiProbes, env| probes.send_unchecked(env, machine, &request));
     }
 }
 
