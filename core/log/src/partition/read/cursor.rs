@@ -67,6 +67,8 @@ pub(super) struct Cursor {
     verified_end: Option<Offset>,
     /// The end offset that the last batch of the block claims, if its CRC is wrong.
     pub(super) corrupt_end: Option<Offset>,
+    /// The same for a corrupt batch that the cursor has just passed.
+    passed_end: Option<Offset>,
     /// No request waits for the records yet: the read only fills the cache.
     pub(super) is_ahead: bool,
     pub(super) job: Option<Token>,
@@ -93,6 +95,7 @@ impl Cursor {
             entry_offset: None,
             verified_end: None,
             corrupt_end: None,
+            passed_end: None,
             is_ahead: false,
             job: None,
             parked,
@@ -149,6 +152,7 @@ impl Cursor {
         (self.indexed_offset, self.used_omitted_entries) = (None, false);
         self.entry_offset = None;
         self.verified_end = None;
+        self.passed_end = None;
         match self.goal {
             Goal::Records(read) => {
                 match io.blocks.position_after(data.id(), self.segment, read.from) {
@@ -607,6 +611,7 @@ impl Cursor {
         mutate!(cx.mutants, Mutant::TrustHeaderOfCorruptBatch => self.indexed_offset = None);
         self.entry_offset = None;
         self.verified_end = None;
+        self.passed_end = Some(end);
         Some(self.read_block(cx, io, data, position, 0))
     }
 
@@ -670,6 +675,11 @@ impl Cursor {
             allowed.start = scrub.next_offset;
         }
         for batch in scanned.batches.iter().filter(|batch| batch.crc_holds) {
+            // One of the two headers is wrong. If it is this batch's offset, the gap after it is no hole.
+            let passed_end = self.passed_end.take();
+            if passed_end.is_some_and(|end| batch.header.base_offset < end) {
+                self.entry_offset = self.indexed_offset;
+            }
             if self
                 .indexed_offset
                 .take()
