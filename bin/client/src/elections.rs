@@ -92,6 +92,15 @@ pub fn end_waits(client: &mut Client, address: &str, partitions: &[TopicPartitio
             waiting = left;
         }
     }
+    Ok(())
+}
+
+/// Waits until the broker at `address` serves none of `partitions` read-only. Retries.
+pub fn await_leading(
+    client: &mut Client,
+    address: &str,
+    partitions: &[TopicPartition],
+) -> Result<()> {
     for chunk in partitions.chunks(ELECTIONS_PER_REQUEST) {
         client.retry(|client| match read_only(client, address, chunk)?.first() {
             Some(partition) => Err(Error::retriable(format_args!(

@@ -222,12 +222,18 @@ fn elect(
         let mut states = elected.iter().filter_map(|name| assignments.get(name));
         !states.any(|state| is_needed(election, state))
     });
+    let mut ended = Vec::new();
     for (broker, address) in client.retry(Client::brokers)? {
         let waiting = partitions
             .iter()
             .filter(|partition| partition.read_only && partition.leader == Some(broker));
         let names = Vec::from_iter(waiting.map(|partition| partition.name.clone()));
         elections::end_waits(client, &address, &names)?;
+        ended.push((address, names));
+    }
+    // One slow broker must not keep the election from the others.
+    for (address, names) in ended {
+        elections::await_leading(client, &address, &names)?;
         elected.extend(names);
     }
     let assignments = client.retry(reassignments::assignments)?;
