@@ -123,6 +123,8 @@ impl TieredModel {
     }
 
     /// The batches of a damaged copy that have no intact one, and that some replica reads remotely.
+    /// A last replica that has found corruption cannot upload its own, and keeps its local segments
+    /// until their copies are back.
     fn unreadable<'a>(&self, segment: &'a Segment, machines: &[Machine]) -> Vec<&'a BatchHeader> {
         let identity = |header: &BatchHeader| (header.base_offset, header.leader_epoch);
         let intact = self
@@ -140,7 +142,13 @@ impl TieredModel {
             let views = Vec::from_iter(views.filter(|view| key_of(view) == segment.partition));
             batches.retain(|header| {
                 views.iter().any(|view| {
-                    header.base_offset.max(view.log_start) < header.next_offset().min(view.start)
+                    let serves_corruption = view.is_corrupt && view.online;
+                    let needed_end = if serves_corruption {
+                        view.end
+                    } else {
+                        view.start
+                    };
+                    header.base_offset.max(view.log_start) < header.next_offset().min(needed_end)
                 })
             });
         }
