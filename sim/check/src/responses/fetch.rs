@@ -25,6 +25,7 @@ const BATCH_MAX: i64 = 64 << 10;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PartitionParams {
     offset: i64,
+    leader_epoch: i32,
     max_bytes: i32,
     /// The last request named it; otherwise only its session has it.
     is_named: bool,
@@ -71,6 +72,7 @@ impl FetchParams {
             topic.partitions.iter().map(move |fetch| {
                 let partition = PartitionParams {
                     offset: fetch.fetch_offset,
+                    leader_epoch: fetch.current_leader_epoch,
                     max_bytes: fetch.partition_max_bytes,
                     is_named: true,
                     reported: None,
@@ -190,6 +192,10 @@ impl Responses {
                         let name = node_view.name(log);
                         let message = format!("a fetch session repeats the unchanged {name}");
                         model.violate(Invariant::Protocol, message);
+                    }
+                    if let Some((follower, _)) = params.follower.filter(|_| !has_failed) {
+                        let accepted = (NodeId(follower), partition.leader_epoch);
+                        self.check_position_is_recorded(log, accepted, node_view, model);
                     }
                     partition.reported = (!has_failed).then(|| Reported::of(params.epoch, data));
                 }

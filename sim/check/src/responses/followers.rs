@@ -199,6 +199,28 @@ impl Responses {
         self.check_commit_is_not_overdue(request, log, node_view, model);
     }
 
+    /// A leader that accepts a follower's fetch in its epoch knows that follower's position. Otherwise
+    /// the session omits the partition until its next write, and the follower cannot join the ISR.
+    pub(super) fn check_position_is_recorded(
+        &mut self,
+        log: Log,
+        (follower, leader_epoch): (NodeId, i32),
+        node_view: &NodeView<'_>,
+        model: &mut Model,
+    ) {
+        if let Some(leader) = node_view.replica(log)
+            && leader.leads()
+            && leader.assignment().leader_epoch.0 == leader_epoch
+            && leader.assignment().replicas.contains(&follower)
+            && leader.fetch_offset(follower).is_none()
+        {
+            let message =
+                format!("a fetch of node {follower} was accepted, but its position is unknown");
+            let end = leader.high_watermark().0;
+            self.violate_at(log, end, Invariant::Progress, &message, node_view, model);
+        }
+    }
+
     /// A follower that serves consumers gets a response as soon as the high watermark passes the one in its previous response.
     pub(super) fn check_high_watermark_is_prompt(
         &mut self,

@@ -14,7 +14,10 @@ const FIRST_READER: u64 = 38;
 /// The size of each budget, if the seed has small ones. The largest batches exceed the smaller sizes.
 pub(super) fn response_bytes(cx: &Context<'_>) -> Option<u64> {
     let mut draws = cx.draws("response memory", 0);
-    let is_small = cx.may_vary() && cx.has_feature(&[Theme::Memory], "small budgets", 3);
+    // Remote blocks are larger than most responses, so they have their own rules for memory.
+    let is_for_tiering = cx.themes.includes(Theme::Tiering) && cx.has_variation("small budgets", 3);
+    let is_small =
+        is_for_tiering || (cx.may_vary() && cx.has_feature(&[Theme::Memory], "small budgets", 3));
     is_small.then(|| draws.pick(&[4000, 4000, 16_000, 64_000]))
 }
 
