@@ -1,6 +1,7 @@
-//! The I/O around a node's SASL: its threads, randomness, and the endpoints of OAUTHBEARER.
+//! The I/O around a node's SASL: its threads, randomness, password files, and the endpoints of OAUTHBEARER.
 
 mod oauth;
+mod password_file;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,11 +12,12 @@ use trialog_core::config::{Channel, Config};
 use trialog_core::ids::ListenerId;
 use trialog_core::keyring::{self, Issuer, JaasFile, Keyring};
 use trialog_core::sasl::jwt::KeySet;
-use trialog_core::sasl::{Mechanism, TokenSource};
+use trialog_core::sasl::{Mechanism, Step, TokenSource};
 use trialog_core::time::WallMs;
 use trialog_net::sasl::SaslThreads;
 
 use self::oauth::Keys;
+use self::password_file::PasswordFiles;
 use crate::exit::Failure;
 
 /// Reads the node's SASL settings, loads the keys of token issuers, and starts the threads if a listener or a channel has SASL.
@@ -30,8 +32,11 @@ pub fn start(config: &Config) -> Result<SaslThreads, Failure> {
     let file = jaas_file().map_err(invalid)?;
     let keyring = Keyring::new(config, &file, &rand::random()).map_err(invalid)?;
     let endpoints = Endpoints::new(config, &file, &keyring)?;
+    let password_files = PasswordFiles::new(config, &file).map_err(invalid)?;
     SaslThreads::start(Arc::new(move |role, step| {
-        keyring.step(role, step, WallMs(now_ms()), &rand::random(), &endpoints)
+        let run =
+            |step: &Step| keyring.step(role, step, WallMs(now_ms()), &rand::random(), &endpoints);
+        password_files.step(role, step, &run)
     }))
     .map_err(|error| Failure::failed(format_args!("cannot start a thread: {error}.")))
 }

@@ -23,6 +23,7 @@ const DOMAIN: &str = "trialog-nodes.logs.svc.cluster.local";
 const SECURED: &str = "tls.secretName=tls,scram.secretName=admin";
 const EXTERNAL: &str = "external.enabled=true,external.host=kafka-{ordinal}.test";
 const PASSWORD: &str = "a $ecret]=";
+const PASSWORD_MOUNT: &str = "/etc/trialog/scram-secret";
 
 /// A template that prints the documents of a YAML file as one line of JSON.
 const TO_JSON: &str = r#"{{ $items := list }}{{ range splitList "\n---\n" (.Files.Get "rendered") }}{{ $items = append $items (fromYaml .) }}{{ end -}}
@@ -93,6 +94,8 @@ struct Release {
     /// The real port for each pod and container port.
     ports: BTreeMap<(usize, u16), u16>,
     running: BTreeMap<usize, Process>,
+    /// The current entry of the secret `admin`.
+    password: &'static str,
 }
 
 impl Release {
@@ -117,6 +120,7 @@ impl Release {
             objects: render(values),
             ports: ports.collect(),
             running: BTreeMap::new(),
+            password: PASSWORD,
         }
     }
 
@@ -130,6 +134,25 @@ impl Release {
 
     fn volume(&self, pod: usize) -> PathBuf {
         self.home.path().join(format!("data-{pod}"))
+    }
+
+    /// Holds a pod's variable from the secret, which keeps its value until the pod restarts.
+    fn password_variable(&self, pod: usize) -> PathBuf {
+        self.home.path().join(format!("password-variable-{pod}"))
+    }
+
+    /// Updates a pod's mount of the secret, as its kubelet does some time after an edit.
+    fn mount_password(&self, pod: usize) {
+        let mounts = items(&self.container()["volumeMounts"]);
+        if mounts
+            .iter()
+            .any(|mount| mount["mountPath"] == PASSWORD_MOUNT)
+        {
+            let directory = PathBuf::from(self.localize(pod, PASSWORD_MOUNT));
+            fs::create_dir_all(&directory).unwrap();
+            fs::write(directory.join("next"), self.password).unwrap();
+            fs::rename(directory.join("next"), directory.join("password")).unwrap();
+        }
     }
 
     fn metrics(&self, pod: usize) -> String {
@@ -160,6 +183,7 @@ impl Release {
         text.replace(&format!("{DOMAIN}:9404"), &all.join(","))
             .replace("/data/store", &format!("{home}/store"))
             .replace("/etc/trialog/tls", &format!("{home}/tls"))
+            .replace(PASSWORD_MOUNT, &format!("{home}/scram-{pod}"))
             .replace("/etc/trialog/config", &format!("{home}/config-{pod}"))
             .replace("/var/lib/trialog", &self.volume(pod).display().to_string())
     }
@@ -190,7 +214,9 @@ impl Release {
                     let request = string(&container["resources"]["requests"]["memory"]);
                     units::bytes(&format!("{request}B")).unwrap().to_string()
                 }
-                _ if source["secretKeyRef"]["name"] == "admin" => PASSWORD.to_owned(),
+                _ if source["secretKeyRef"]["name"] == "admin" => {
+                    fs::read_to_string(self.password_variable(pod)).unwrap()
+                }
                 _ => expand(string(&variable["value"]), &variables),
             };
             variables.push((string(&variable["name"]), value));
@@ -199,8 +225,10 @@ impl Release {
         Process::spawn(Command::new(binary()).args(arguments).envs(variables))
     }
 
-    /// Mounts the ConfigMap, and starts the init container.
+    /// Mounts the secret and the ConfigMap, and starts the init container.
     fn create(&self, pod: usize) -> Process {
+        fs::write(self.password_variable(pod), self.password).unwrap();
+        self.mount_password(pod);
         let directory = PathBuf::from(self.localize(pod, "/etc/trialog/config"));
         fs::create_dir_all(&directory).unwrap();
         for (name, text) in self.objects["ConfigMap"]["data"].as_object().unwrap() {
@@ -314,6 +342,77 @@ fn a_secured_cluster_scales_up_and_restarts() {
     release
         .exec(0, "cluster wait 3 --timeout 1s")
         .fails(1, "broker 3 is not running");
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn an_edited_password_locks_no_pod_out() {
+    let mut release = Release::boot(SECURED);
+
+    // A restarted pod has the new password before the others.
+    release.password = "second";
+    release.stop(2);
+    release.start(2);
+    until("the others reject pod 2", || {
+        (0..2).any(|pod: usize| release.running[&pod].stderr().contains("wrong password"))
+    });
+    (0..2).for_each(|pod| release.mount_password(pod));
+    (0..3).for_each(|pod| release.await_probes(pod));
+    release.produce(0, "second\n");
+
+    // The metadata still has the first password.
+    let module = "org.apache.kafka.common.security.scram.ScramLoginModule";
+    let jaas =
+        format!(r#"sasl.jaas.config={module} required username="admin" password="{PASSWORD}";"#);
+    let arguments = ["topic", "list", "-X", jaas.as_str()];
+    release
+        .spawn(0, release.container(), arguments.into_iter())
+        .fails(1, "invalid credentials");
+
+    // A replaced volume and a new pod have never seen the first password.
+    release.stop(1);
+    fs::remove_dir_all(release.volume(1)).unwrap();
+    release.objects = render(&format!("{SECURED},replicas=4"));
+    for pod in [1, 3] {
+        release.start(pod);
+        release.await_probes(pod);
+    }
+
+    // An edit while no pod runs.
+    release.running.clear();
+    release.password = "third";
+    for pod in 0..4 {
+        release.start(pod);
+    }
+    (0..4).for_each(|pod| release.await_probes(pod));
+    assert_eq!(
+        output(release.exec(3, "consume t -e --timeout 100s")),
+        "first\nsecond\n"
+    );
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn a_pod_keeps_its_password_while_the_mounted_one_is_empty_or_missing() {
+    let mut release = Release::install(&format!("{SECURED},replicas=1"));
+    release.start(0);
+    release.await_probes(0);
+    release.password = "";
+    release.mount_password(0);
+    output(release.exec(0, "topic list"));
+    until("the node warns", || {
+        release.running[&0]
+            .stderr()
+            .contains("The previous password stays in use")
+    });
+
+    // During an upgrade, a container can restart with the new ConfigMap in a pod without the mount.
+    release.stop(0);
+    release.password = PASSWORD;
+    let init = release.create(0);
+    fs::remove_dir_all(release.localize(0, PASSWORD_MOUNT)).unwrap();
+    release.run(0, init);
+    release.await_probes(0);
 }
 
 #[test]

@@ -8,6 +8,7 @@ use trialog_core::sasl::{Client, Mechanism, Outcome, Properties, Step, jaas};
 
 use super::http::Http;
 use super::tokens::Tokens;
+use super::{PASSWORD_FILE, read_password_file};
 
 /// A client's mechanism and credential.
 pub struct Login {
@@ -22,7 +23,7 @@ impl Login {
     pub fn new(properties: Properties<'_>) -> Result<Login, String> {
         let name = properties("sasl.mechanism").unwrap_or_else(|| "GSSAPI".to_owned());
         let mechanism = Mechanism::parse(&name).map_err(|why| format!("sasl.mechanism: {why}"))?;
-        let entries = match properties("sasl.jaas.config") {
+        let mut entries = match properties("sasl.jaas.config") {
             Some(line) => {
                 vec![jaas::parse_line(&line).map_err(|why| format!("sasl.jaas.config: {why}"))?]
             }
@@ -31,6 +32,13 @@ impl Login {
                 .unwrap_or_default(),
         };
         jaas::require_known(&entries)?;
+        for entry in &mut entries {
+            // As in a node, `password` applies if the file is unusable. A pod may get a new configuration before it has the file's mount.
+            let from_file = entry.option(PASSWORD_FILE).map(read_password_file);
+            if let Some(Ok(password)) = from_file {
+                entry.options.insert("password".to_owned(), password);
+            }
+        }
         let module = mechanism.login_module();
         let entry = entries.iter().find(|entry| entry.module == module);
         let user = entry

@@ -1,4 +1,4 @@
-//! The I/O around a SASL login: the JAAS file, the clock, and the token issuer. Nodes use it, too.
+//! The I/O around a SASL login: the JAAS file, password files, the clock, and the token issuer. Nodes use it, too.
 
 pub mod http;
 mod java_options;
@@ -17,6 +17,9 @@ pub use tokens::Tokens;
 use self::java_options::JavaOptions;
 use crate::properties::text;
 
+/// The JAAS option that names a file whose content overrides the option `password`.
+pub const PASSWORD_FILE: &str = "passwordFile";
+
 /// The file that `KAFKA_OPTS` names, as for Kafka's scripts. Empty if it names none.
 pub fn jaas_file() -> Result<JaasFile, String> {
     let options = JavaOptions::from_environment();
@@ -29,6 +32,19 @@ pub fn jaas_file() -> Result<JaasFile, String> {
         .and_then(|bytes| text::decode(&bytes).map_err(|why| why.to_string()))
         .and_then(|text| jaas::parse_file(&text))
         .map_err(|why| format!("the JAAS file {path}, named in KAFKA_OPTS: {why}"))
+}
+
+/// The one line of a file that [`PASSWORD_FILE`] names, without its line ending.
+pub fn read_password_file(path: &str) -> Result<String, String> {
+    let content = std::fs::read_to_string(path)
+        .map_err(|error| format!("cannot read the password file {path}: {error}"))?;
+    let lines: Vec<&str> = content.lines().collect();
+    match lines[..] {
+        [line] if !line.is_empty() => Ok(line.to_owned()),
+        _ => Err(format!(
+            "the password file {path} must have one line that is not empty"
+        )),
+    }
 }
 
 /// The wall time in milliseconds since 1970.

@@ -45,6 +45,7 @@ tls:
 
 scram:
   # A secret with the entry `password`. It enables SCRAM-SHA-512 on all Kafka listeners, and ACLs.
+  # To change the password, edit that secret. Running pods follow it.
   secretName: ""
   # The super user with that password. The nodes log in to each other as this user.
   username: admin

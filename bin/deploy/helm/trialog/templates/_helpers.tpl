@@ -63,6 +63,9 @@ volumeMounts:
   {{- if .Values.tls.secretName }}
   - {name: tls, mountPath: /etc/trialog/tls, readOnly: true}
   {{- end }}
+  {{- if .Values.scram.secretName }}
+  - {name: trialog-scram-secret, mountPath: /etc/trialog/scram-secret, readOnly: true}
+  {{- end }}
   {{- range .Values.extraVolumeMounts }}
   - {{ toJson . }}
   {{- end }}

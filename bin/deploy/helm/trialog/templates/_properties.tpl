@@ -22,8 +22,9 @@ ssl.keystore.certificate.chain=${dir:/etc/trialog/tls:tls.crt}
 node.id broker.id process.roles log.dir log.dirs metadata.log.dir trialog.journal.dir listeners advertised.listeners controller.quorum.voters controller.quorum.bootstrap.servers controller.quorum.auto.join.enable
 {{- end }}
 
+{{/* The file follows edits of the secret. The variable serves pods of an older release, which get this ConfigMap before they are replaced. */}}
 {{- define "trialog.jaas" -}}
-org.apache.kafka.common.security.scram.ScramLoginModule required username="{{ .Values.scram.username }}" password="${env:SCRAM_PASSWORD}";
+org.apache.kafka.common.security.scram.ScramLoginModule required username="{{ .Values.scram.username }}" password="${env:SCRAM_PASSWORD}" passwordFile="/etc/trialog/scram-secret/password";
 {{- end }}
 
 {{/* The properties of all nodes. A change restarts the pods, so they must not depend on the number of pure brokers. */}}

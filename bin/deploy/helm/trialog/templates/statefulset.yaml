@@ -131,6 +131,13 @@ spec:
             secretName: {{ quote . }}
             defaultMode: 0440
         {{- end }}
+        {{- with .Values.scram.secretName }}
+        - name: trialog-scram-secret
+          secret:
+            secretName: {{ quote . }}
+            items:
+              - {key: password, path: password}
+        {{- end }}
         {{- range .Values.extraVolumes }}
         {{- if or (has .name (list "data" "config" "tls")) (and (eq .name "journal") ($.Values.storage.journal).size) }}
         {{- fail (printf "extraVolumes: the chart has a volume named %s; choose another name" .name) }}
