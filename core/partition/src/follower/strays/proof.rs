@@ -5,6 +5,7 @@
 //! checks their checksums. A batch of the stray is *held* by a witness if:
 //!
 //! - the witness returns the same batch at the same offset, or
+//! - it has no records, and the witness omits it as it does for any consumer, or
 //! - the leader's log starts after it, and retention explains that, or
 //! - the topic is compacted, and the witness has the same leader epoch at its offsets.
 
@@ -176,6 +177,8 @@ impl Proof {
             if is_same || (self.rules.is_compacted && is_rewritten(&ours, theirs)) {
                 self.gap
                     .take_if(|_| ours.leader_epoch == theirs.leader_epoch);
+            } else if is_absent && ours.count == 0 {
+                continue;
             } else if self.rules.is_compacted && is_absent {
                 self.gap.get_or_insert(ours.base_offset);
             } else {
@@ -293,6 +296,14 @@ mod tests {
             let step = fetch(&mut proof(1, PLAIN), &[(0, 1, 10), theirs]);
             assert_eq!(step, Some(Step::HeldBelow(Offset(1))), "{theirs:?}");
         }
+    }
+
+    #[test]
+    fn a_witness_need_not_return_a_batch_without_records() {
+        let mut proof = proof(1, PLAIN);
+        proof.batches[0].count = 0;
+        let step = fetch(&mut proof, &[(1, 1, 11), (2, 1, 12)]);
+        assert_eq!(step, Some(Step::Held));
     }
 
     #[test]
