@@ -44,6 +44,7 @@ func parseOptions() (o options, err error) {
 		flag.PrintDefaults()
 	}
 	flag.BoolVar(&o.cluster.IsKafka, "kafka", false, "measure Apache Kafka")
+	nodeCount := flag.Int("nodes", 3, "the `number` of nodes: 3, or 1 for phases that move no replica")
 	memoryMiB := flag.Int64("memory", 1024, "the memory limit of each node, in `MiB`")
 	flag.StringVar(&o.cluster.ParentCgroup, "cgroup", cluster.CurrentCgroup(),
 		"create the cgroups of the nodes in this `directory`; if empty, create none")
@@ -74,13 +75,17 @@ func parseOptions() (o options, err error) {
 	if *memoryMiB <= 0 || o.canaryRecordsPerSecond <= 0 || o.scale <= 0 || o.seconds <= 0 || o.loadMegabytesPerSecond < 0 {
 		return o, errors.New("--memory, --canary-rate, --scale and --seconds must be positive, and --load at least 0")
 	}
+	if *nodeCount != 1 && *nodeCount != 3 {
+		return o, errors.New("--nodes must be 1 or 3")
+	}
 	if len(names) == 0 {
 		names = namesOf(fullDay)
 	}
+	o.cluster.NodeCount = int32(*nodeCount)
 	o.cluster.MemoryBytes = *memoryMiB << 20
 	o.cluster.Binary = cmp.Or(os.Getenv("TRIALOG_BINARY"), "target/release/trialog")
 	lag := fmt.Sprint("replica.lag.time.max.ms=", *lagSeconds*1000)
 	o.cluster.Properties = append([]string{lag}, o.cluster.Properties...)
-	o.phases, err = findPhases(names)
+	o.phases, err = findPhases(names, *nodeCount)
 	return o, err
 }

@@ -20,6 +20,10 @@ type phase struct {
 
 func (p phase) stopsNodes() bool { return p.hasRestarts || p.killsNode }
 
+func (p phase) movesReplicas() bool {
+	return p.killsNode || slices.Contains(p.workloads, "new-replica")
+}
+
 // single returns the phase that runs only the workload of the same name.
 func single(name string, length float64, description string) phase {
 	return phase{name: name, description: description, workloads: []string{name}, length: length, scale: 1}
@@ -66,7 +70,7 @@ var extraPhases = []phase{
 	single("capacity", 3, "the base load as fast as possible; use it with --load 0"),
 }
 
-func findPhases(names []string) (phases []phase, err error) {
+func findPhases(names []string, nodeCount int) (phases []phase, err error) {
 	known := slices.Concat(fullDay, extraPhases)
 	for position, name := range names {
 		index := slices.Index(namesOf(known), name)
@@ -75,6 +79,9 @@ func findPhases(names []string) (phases []phase, err error) {
 		}
 		if known[index].killsNode && position < len(names)-1 {
 			return nil, fmt.Errorf("the phase %q kills a node for good: name it last", name)
+		}
+		if known[index].movesReplicas() && nodeCount == 1 {
+			return nil, fmt.Errorf("the phase %q needs three nodes: with --nodes=1, name other phases", name)
 		}
 		phases = append(phases, known[index])
 	}

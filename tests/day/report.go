@@ -34,12 +34,16 @@ func newReport(options options) *report {
 	if config.IsKafka {
 		system = "Apache Kafka"
 	}
+	nodes := fmt.Sprintf("%d nodes with %d MiB each", config.NodeCount, config.MemoryBytes>>20)
+	if config.NodeCount == 1 {
+		nodes = fmt.Sprintf("1 node with %d MiB", config.MemoryBytes>>20)
+	}
 	limit := "in a cgroup"
 	if config.ParentCgroup == "" {
 		limit = "without a cgroup"
 	}
-	fmt.Printf("%s: 3 nodes with %d MiB each, %s; base load %g MB/s; scale %g. Latencies are the canary's p99 in ms.\n",
-		system, config.MemoryBytes>>20, limit, options.loadMegabytesPerSecond, options.scale)
+	fmt.Printf("%s: %s, %s; base load %g MB/s; scale %g. Latencies are the canary's p99 in ms.\n",
+		system, nodes, limit, options.loadMegabytesPerSecond, options.scale)
 	return &report{memoryBytes: config.MemoryBytes}
 }
 

@@ -1,4 +1,4 @@
-// Package cluster runs three nodes of Trialog or Apache Kafka, and observes them from outside, in
+// Package cluster runs the nodes of Trialog or Apache Kafka, and observes them from outside, in
 // the same way for both systems.
 package cluster
 
@@ -19,10 +19,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-const nodeCount = 3
-
 // Config describes the nodes.
 type Config struct {
+	// NodeCount is 1 or 3. A spare broker does not count.
+	NodeCount int32
 	IsKafka   bool
 	Binary    string
 	ClassPath string
@@ -58,7 +58,7 @@ func New(config Config) *Cluster {
 // Start returns once all nodes serve clients. Call Close even if it fails.
 func (c *Cluster) Start() (err error) {
 	var voters []string
-	for id := int32(1); id <= nodeCount; id++ {
+	for id := int32(1); id <= c.config.NodeCount; id++ {
 		node, err := c.addNode()
 		if err != nil {
 			return err
@@ -66,7 +66,7 @@ func (c *Cluster) Start() (err error) {
 		voters = append(voters, fmt.Sprintf("%d@%s", id, node.relays[controllerListener]))
 	}
 	c.voters = strings.Join(voters, ",")
-	failures := make([]error, nodeCount)
+	failures := make([]error, len(c.nodes))
 	var formats sync.WaitGroup
 	for index, node := range c.nodes {
 		formats.Go(func() { failures[index] = node.format(c.voters) })

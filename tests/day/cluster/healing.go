@@ -61,7 +61,7 @@ func (c *Cluster) PrepareHealing() error {
 // KillAndAwaitHealing kills the third node, and waits until it is fenced and every ISR is complete
 // without it.
 func (c *Cluster) KillAndAwaitHealing() error {
-	dead := c.nodes[nodeCount-1]
+	dead := c.nodes[c.config.NodeCount-1]
 	dead.kill()
 	if err := process.RetryFor(healingTimeout, func() error { return c.checkHealth(c.nodes[0]) }); err != nil {
 		return fmt.Errorf("node %d was not replaced: %w", dead.id, err)

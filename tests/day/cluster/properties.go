@@ -12,7 +12,6 @@ var commonProperties = []string{
 	"listener.security.protocol.map=CLIENTS:PLAINTEXT,BROKERS:PLAINTEXT,CONTROLLER:PLAINTEXT",
 	"controller.listener.names=CONTROLLER",
 	"inter.broker.listener.name=BROKERS",
-	"min.insync.replicas=2",
 	"auto.create.topics.enable=false",
 	// The day lasts minutes, so background work must begin within seconds.
 	"group.initial.rebalance.delay.ms=0",
@@ -25,7 +24,7 @@ var commonProperties = []string{
 func (n *node) properties(voters string) string {
 	roles := "broker"
 	listeners := []string{clientListener, brokerListener}
-	if n.id <= nodeCount {
+	if n.id <= n.config.NodeCount {
 		roles += ",controller"
 		listeners = append(listeners, controllerListener)
 	}
@@ -36,6 +35,12 @@ func (n *node) properties(voters string) string {
 		"controller.quorum.voters=" + voters,
 		"listeners=" + endpoints(n.listeners, listeners...),
 		"advertised.listeners=" + endpoints(n.relays, clientListener, brokerListener),
+	}
+	if n.config.NodeCount == 1 {
+		specific = append(specific, "offsets.topic.replication.factor=1",
+			"transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1")
+	} else {
+		specific = append(specific, "min.insync.replicas=2")
 	}
 	if n.cgroup == "" && !n.config.IsKafka {
 		specific = append(specific, fmt.Sprint("trialog.memory.bytes=", n.config.MemoryBytes))

@@ -34,6 +34,8 @@ func balanced(partition int32) []int32 {
 
 func ledByFirstNode(int32) []int32 { return balanced(0) }
 
+func onlyOnFirstNode(int32) []int32 { return []int32{1} }
+
 // setup creates the topics that last all day.
 func setup(r *run) string {
 	r.begin()
@@ -75,6 +77,9 @@ func (r *run) createTopic(topic string, partitions int32, replicas placement, co
 }
 
 func (r *run) createTopics(names []string, partitions int32, replicas placement, configs ...string) {
+	if len(r.DirectAddresses) == 1 {
+		replicas = onlyOnFirstNode
+	}
 	topic := kmsg.CreateTopicsRequestTopic{NumPartitions: -1, ReplicationFactor: -1}
 	for partition := range partitions {
 		topic.ReplicaAssignment = append(topic.ReplicaAssignment,
