@@ -49,7 +49,8 @@ func newReport(options options) *report {
 
 func (r *report) beginTable() {
 	printHeader("Phase", "Seconds", "Write", "Commit", "End to end", "× quiet", "Errors", "ISR changes",
-		"Dropped replicas", "Disconnections", "Crashes", "Peak MiB", "Descriptors", "Workload")
+		"Dropped replicas", "Disconnections", "Crashes", "Peak MiB", "Cgroup MiB", "Socket MiB",
+		"Descriptors", "Workload")
 }
 
 func (r *report) addPhase(result result) {
@@ -64,7 +65,8 @@ func (r *report) addPhase(result result) {
 	printRow(result.name, result.duration.Round(time.Second).Seconds(),
 		formatP99(canary.writes), formatP99(canary.commits), formatP99(canary.reads), ratio,
 		len(canary.errors), result.ISRChanges, result.DroppedReplicas, len(result.Disconnected),
-		len(result.Crashes), result.PeakBytes>>20, result.PeakDescriptors, result.summary)
+		len(result.Crashes), result.PeakBytes>>20, formatMiB(result.PeakCgroupBytes),
+		formatMiB(result.PeakSocketBytes), result.PeakDescriptors, result.summary)
 	r.check(result)
 }
 
@@ -82,6 +84,9 @@ func (r *report) check(result result) {
 	}
 	if result.PeakBytes > r.memoryBytes {
 		r.addFailure(result.name, fmt.Errorf("a node used %d MiB", result.PeakBytes>>20))
+	}
+	if result.PeakCgroupBytes > r.memoryBytes {
+		r.addFailure(result.name, fmt.Errorf("a node used %d MiB with its sockets", result.PeakCgroupBytes>>20))
 	}
 }
 
@@ -132,6 +137,13 @@ func formatP99(latencies []time.Duration) string {
 		return "-"
 	}
 	return fmt.Sprint(p99(latencies).Round(time.Millisecond).Milliseconds())
+}
+
+func formatMiB(bytes int64) string {
+	if bytes == 0 {
+		return "-"
+	}
+	return fmt.Sprint(bytes >> 20)
 }
 
 func printHeader(titles ...any) {

@@ -56,11 +56,38 @@ func createCgroup(parent string, limitBytes int64) (string, error) {
 		set("memory.swap.max", 0)
 	case set("memory.limit_in_bytes", limitBytes):
 		set("memory.memsw.limit_in_bytes", limitBytes)
+		// Version 1 counts sockets only once this file has been written. -1 sets no limit.
+		set("memory.kmem.tcp.limit_in_bytes", -1)
 	default:
 		removeCgroup(cgroup)
 		return "", fmt.Errorf("%s does not give its children the memory controller", parent)
 	}
 	return cgroup, nil
+}
+
+type cgroupUsage struct {
+	// What the kernel cannot reclaim: anonymous memory, files in memory, and sockets.
+	totalBytes  int64
+	socketBytes int64
+}
+
+// sampleCgroup leaves out the page cache, which fills any limit. Version 1 does not charge sockets
+// to the limit, so there the total can exceed it.
+func sampleCgroup(cgroup string) cgroupUsage {
+	text, _ := os.ReadFile(filepath.Join(cgroup, "memory.stat"))
+	stat := map[string]int64{}
+	for line := range strings.Lines(string(text)) {
+		var name string
+		var value int64
+		fmt.Sscan(line, &name, &value)
+		stat[name] = value
+	}
+	anonymousBytes, socketBytes := stat["anon"], stat["sock"]
+	if text, err := os.ReadFile(filepath.Join(cgroup, "memory.kmem.tcp.usage_in_bytes")); err == nil {
+		anonymousBytes = stat["rss"]
+		fmt.Sscan(string(text), &socketBytes)
+	}
+	return cgroupUsage{anonymousBytes + stat["shmem"] + socketBytes, socketBytes}
 }
 
 // removeCgroup fails while the cgroup has a process.

@@ -88,6 +88,9 @@ func (c *Cluster) Start() (err error) {
 			c.recorder.addUsage(c.Usage())
 		}
 	}()
+	if c.config.ParentCgroup != "" {
+		go c.watchCgroups()
+	}
 	return c.AwaitHealth()
 }
 

@@ -7,6 +7,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"time"
 )
 
 // Observations cover a period.
@@ -20,6 +21,8 @@ type Observations struct {
 	// The maximums of any one node.
 	PeakBytes       int64
 	PeakDescriptors int
+	// The same for the cgroups, without the page cache, and for the sockets in them.
+	PeakCgroupBytes, PeakSocketBytes int64
 }
 
 // Usage is zero for a node that is down.
@@ -40,6 +43,15 @@ func (c *Cluster) Usage() []Usage {
 		}
 	}
 	return usages
+}
+
+// watchCgroups samples often, because the kernel keeps no peak that leaves out the page cache.
+func (c *Cluster) watchCgroups() {
+	for range time.Tick(100 * time.Millisecond) {
+		for _, node := range c.allNodes() {
+			c.recorder.addCgroupUsage(sampleCgroup(node.cgroup))
+		}
+	}
 }
 
 func sample(proc string) Usage {
@@ -76,6 +88,13 @@ func (r *recorder) addUsage(usages []Usage) {
 		r.current.PeakBytes = max(r.current.PeakBytes, usage.peakBytes)
 		r.current.PeakDescriptors = max(r.current.PeakDescriptors, usage.Descriptors)
 	}
+}
+
+func (r *recorder) addCgroupUsage(usage cgroupUsage) {
+	r.mutex.Lock()
+	defer r.mutex.Unlock()
+	r.current.PeakCgroupBytes = max(r.current.PeakCgroupBytes, usage.totalBytes)
+	r.current.PeakSocketBytes = max(r.current.PeakSocketBytes, usage.socketBytes)
 }
 
 func (r *recorder) addDisconnection(clientID string) {
