@@ -4,10 +4,6 @@
 package workload
 
 import (
-	"errors"
-	"fmt"
-	"maps"
-	"slices"
 	"strings"
 	"sync"
 
@@ -97,8 +93,7 @@ func (r *run) groupsBesideCanary(count int) (groups []string) {
 // A client gives up at its third error.
 func (r *run) countOutcomes(groups []string, send func(*kgo.Client, string) error) string {
 	clients := r.scaled(16)
-	var mutex sync.Mutex
-	counts := map[string]int{}
+	var counts outcomes
 	inParallel(clients, func(first int) {
 		client := r.newClient()
 		defer client.Close()
@@ -108,28 +103,8 @@ func (r *run) countOutcomes(groups []string, send func(*kgo.Client, string) erro
 			if err != nil {
 				failures++
 			}
-			outcome := r.outcomeOf(err)
-			mutex.Lock()
-			counts[outcome]++
-			mutex.Unlock()
+			counts.add(r.outcomeOf(err))
 		}
 	})
-	var parts []string
-	for _, outcome := range slices.Sorted(maps.Keys(counts)) {
-		parts = append(parts, fmt.Sprint(counts[outcome], " ", outcome))
-	}
-	return strings.Join(parts, ", ")
-}
-
-func (r *run) outcomeOf(err error) string {
-	if err == nil {
-		return "accepted"
-	}
-	if code, isCode := errors.AsType[*kerr.Error](err); isCode {
-		return code.Message
-	}
-	if !r.HasRestarts {
-		fail("no response: %v", err)
-	}
-	return "interrupted"
+	return counts.String()
 }
