@@ -33,6 +33,8 @@ type Config struct {
 	MemoryBytes int64
 	// ParentCgroup holds the cgroups of the nodes. If it is empty, they get none.
 	ParentCgroup string
+	// HasTLS adds a listener with TLS to each node.
+	HasTLS bool
 	// Properties are lines of the form NAME=VALUE.
 	Properties []string
 }
@@ -57,6 +59,11 @@ func New(config Config) *Cluster {
 
 // Start returns once all nodes serve clients. Call Close even if it fails.
 func (c *Cluster) Start() (err error) {
+	if c.config.HasTLS {
+		if err := writeKeyStore(c.config.KeyStore()); err != nil {
+			return err
+		}
+	}
 	var voters []string
 	for id := int32(1); id <= c.config.NodeCount; id++ {
 		node, err := c.addNode()
@@ -116,6 +123,9 @@ func (c *Cluster) DirectAddresses() (addresses []string) {
 	}
 	return addresses
 }
+
+// TLSAddress returns where the first node listens with TLS, or "". It has no relay.
+func (c *Cluster) TLSAddress() string { return c.nodes[0].listeners[tlsListener] }
 
 // AwaitHealth waits until each node reports the live brokers, and a complete ISR for every partition.
 func (c *Cluster) AwaitHealth() error {

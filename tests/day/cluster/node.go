@@ -16,6 +16,7 @@ import (
 
 const (
 	clientListener     = "CLIENTS"
+	tlsListener        = "TLS"
 	brokerListener     = "BROKERS"
 	controllerListener = "CONTROLLER"
 	clusterID          = "dHJpYWxvZy10ZXN0cy0wMQ"
@@ -51,6 +52,11 @@ func newNode(id int32, config *Config, recorder *recorder) (n *node, err error) 
 			return nil, err
 		}
 		if n.relays[name], err = startRelay(n.listeners[name], carry); err != nil {
+			return nil, err
+		}
+	}
+	if config.HasTLS {
+		if n.listeners[tlsListener], err = freeAddress(); err != nil {
 			return nil, err
 		}
 	}

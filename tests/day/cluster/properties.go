@@ -9,7 +9,7 @@ import (
 )
 
 var commonProperties = []string{
-	"listener.security.protocol.map=CLIENTS:PLAINTEXT,BROKERS:PLAINTEXT,CONTROLLER:PLAINTEXT",
+	"listener.security.protocol.map=CLIENTS:PLAINTEXT,BROKERS:PLAINTEXT,CONTROLLER:PLAINTEXT,TLS:SSL",
 	"controller.listener.names=CONTROLLER",
 	"inter.broker.listener.name=BROKERS",
 	"auto.create.topics.enable=false",
@@ -28,13 +28,21 @@ func (n *node) properties(voters string) string {
 		roles += ",controller"
 		listeners = append(listeners, controllerListener)
 	}
+	advertised := endpoints(n.relays, clientListener, brokerListener)
+	if n.config.HasTLS {
+		listeners = append(listeners, tlsListener)
+		advertised += "," + endpoints(n.listeners, tlsListener)
+	}
 	specific := []string{
 		"process.roles=" + roles,
 		fmt.Sprint("node.id=", n.id),
 		"log.dirs=" + n.dataDir(),
 		"controller.quorum.voters=" + voters,
 		"listeners=" + endpoints(n.listeners, listeners...),
-		"advertised.listeners=" + endpoints(n.relays, clientListener, brokerListener),
+		"advertised.listeners=" + advertised,
+	}
+	if n.config.HasTLS {
+		specific = append(specific, "ssl.keystore.type=PEM", "ssl.keystore.location="+n.config.KeyStore())
 	}
 	if n.config.NodeCount == 1 {
 		specific = append(specific, "offsets.topic.replication.factor=1",
