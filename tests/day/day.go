@@ -193,16 +193,23 @@ func (d *day) checkLedger() {
 }
 
 func (d *day) workloadConfig(name string, phase phase) workload.Config {
-	return workload.Config{
+	config := workload.Config{
 		Name:               name,
 		Bootstrap:          d.cluster.Bootstrap(),
 		DirectAddresses:    d.cluster.DirectAddresses(),
+		TLSAddress:         d.cluster.TLSAddress(),
+		KeyStore:           d.options.cluster.KeyStore(),
 		JavaAddress:        d.javaAddress,
 		Duration:           seconds(d.options.seconds * phase.length),
 		Scale:              d.options.scale * phase.scale,
 		LoadBytesPerSecond: d.options.loadMegabytesPerSecond * 1e6,
 		HasRestarts:        phase.hasRestarts,
+		KeepsState:         phase.keepsState,
 	}
+	if !d.options.cluster.IsKafka {
+		config.Binary = d.options.cluster.Binary
+	}
+	return config
 }
 
 func seconds(count float64) time.Duration { return time.Duration(count * float64(time.Second)) }

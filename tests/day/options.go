@@ -8,6 +8,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 
 	"day/cluster"
@@ -87,5 +88,6 @@ func parseOptions() (o options, err error) {
 	lag := fmt.Sprint("replica.lag.time.max.ms=", *lagSeconds*1000)
 	o.cluster.Properties = append([]string{lag}, o.cluster.Properties...)
 	o.phases, err = findPhases(names, *nodeCount)
+	o.cluster.HasTLS = slices.Contains(namesOf(o.phases), "tls-producers")
 	return o, err
 }

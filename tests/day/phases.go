@@ -16,6 +16,8 @@ type phase struct {
 	hasRestarts   bool
 	// No phase can follow, because the workloads place their replicas on the first three nodes.
 	killsNode bool
+	// The workloads do not delete what they have created.
+	keepsState bool
 }
 
 func (p phase) stopsNodes() bool { return p.hasRestarts || p.killsNode }
@@ -27,6 +29,12 @@ func (p phase) movesReplicas() bool {
 // single returns the phase that runs only the workload of the same name.
 func single(name string, length float64, description string) phase {
 	return phase{name: name, description: description, workloads: []string{name}, length: length, scale: 1}
+}
+
+// flood returns the phase that runs a workload at 200 times its size. Its length is only a timeout.
+func flood(name, workload, description string) phase {
+	return phase{name: name, description: description, workloads: []string{workload},
+		length: 300, scale: 200, keepsState: true}
 }
 
 var ordinaryPhases = []phase{
@@ -45,6 +53,15 @@ var ordinaryPhases = []phase{
 	single("retention", 1, "DeleteRecords and retention remove 2.1 GB"),
 	single("topic-churn", 1, "40 topics a second are created and deleted"),
 	single("producer-churn", 1, "50 new idempotent producers a second write one record each"),
+	single("transactional-ids", 1, "60 transactions on 200 partitions, each with a new id, beside new producers"),
+	single("random-groups", 1, "100 consumers join groups with random ids, beside new applications"),
+}
+
+// These fill the sockets of one node. At a tenth of their size they would fill nothing.
+var socketPhases = []phase{
+	single("paused-consumers", 2, "17 fast consumers stop reading a fetch of 50 MB, beside another reader"),
+	single("frozen-clients", 1, "60 clients freeze after a request for all metadata, beside `trialog status`"),
+	single("fast-producers", 1, "128 producers send requests of 1 MB faster than the node writes them"),
 }
 
 // These come late, because a system without a limit on such state does not survive them.
@@ -55,8 +72,8 @@ var coordinatorPhases = []phase{
 
 var allWorkloads = namesOf(slices.Concat(ordinaryPhases, coordinatorPhases))
 
-var fullDay = slices.Concat(ordinaryPhases, []phase{
-	{name: "together", description: "all workloads of the day at once, at a tenth of their size",
+var fullDay = slices.Concat(ordinaryPhases, socketPhases, []phase{
+	{name: "together", description: "all workloads of the day but the previous three at once, at a tenth of their size",
 		workloads: allWorkloads, length: 2.5, scale: 0.1},
 	{name: "restart", description: "a rolling restart", hasRestarts: true},
 }, coordinatorPhases, []phase{
@@ -68,6 +85,9 @@ var extraPhases = []phase{
 	{name: "together-restart", description: "`together` during a rolling restart",
 		workloads: allWorkloads, length: 5, scale: 0.1, hasRestarts: true},
 	single("capacity", 3, "the base load as fast as possible; use it with --load 0"),
+	single("tls-producers", 10, "5,500 producers with TLS send 300 kB at once"),
+	flood("transaction-flood", "transactional-ids", "`transactional-ids` with 12,000 transactions, whose state remains"),
+	flood("group-flood", "random-groups", "`random-groups` with 20,000 groups, which remain"),
 }
 
 func findPhases(names []string, nodeCount int) (phases []phase, err error) {

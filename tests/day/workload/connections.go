@@ -59,8 +59,7 @@ func (r *run) connect(index int) (connection net.Conn) {
 }
 
 func (r *run) roundTrip(connection net.Conn, request kmsg.Request) error {
-	formatter := kmsg.NewRequestFormatter(kmsg.FormatterClientID(r.Name))
-	if _, err := connection.Write(formatter.AppendRequest(nil, request, 0)); err != nil {
+	if _, err := connection.Write(r.encode(request)); err != nil {
 		return err
 	}
 	var size int32

@@ -23,6 +23,7 @@ const (
 	backlogPartitions = 50
 	backlogBytes      = 150_000_000
 	fillRecordBytes   = 50_000
+	fillBatchBytes    = 256 << 10
 )
 
 // A placement returns the replicas of a partition, the leader first.
@@ -61,6 +62,10 @@ func topicChurn(r *run) string {
 // createTopic returns once all partitions have a leader. A config has the form NAME=VALUE.
 func (r *run) createTopic(topic string, partitions int32, replicas placement, configs ...string) {
 	r.createTopics([]string{topic}, partitions, replicas, configs...)
+	r.awaitTopic(topic)
+}
+
+func (r *run) awaitTopic(topic string) {
 	// kcat exits if the node that it contacts first does not know the topic yet.
 	request := kmsg.NewPtrMetadataRequest()
 	request.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
@@ -122,7 +127,7 @@ func (r *run) deleteTopics(topics ...string) {
 // fill writes as fast as it can, in batches that are small enough to fill a fetch response.
 func (r *run) fill(topic string, partitions int32, bytes int) {
 	producer := r.newClient(kgo.RecordPartitioner(kgo.ManualPartitioner()),
-		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(256<<10),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(fillBatchBytes),
 		kgo.MaxBufferedBytes(8<<20))
 	defer producer.Close()
 	for index := range int32(bytes / fillRecordBytes) {

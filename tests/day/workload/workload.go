@@ -27,6 +27,10 @@ type Config struct {
 	Name            string
 	Bootstrap       []string
 	DirectAddresses []string
+	// TLSAddress is a listener of the first node, whose certificate is in the file KeyStore.
+	TLSAddress, KeyStore string
+	// Binary runs `trialog status`. It is empty in a day of Apache Kafka.
+	Binary string
 	// JavaAddress is where java/Consumers.java listens.
 	JavaAddress string
 	// Duration applies to the workloads that have no fixed amount of work.
@@ -37,6 +41,8 @@ type Config struct {
 	LoadBytesPerSecond float64
 	// HasRestarts is set if nodes restart meanwhile.
 	HasRestarts bool
+	// KeepsState is set if topics and groups must remain, so that a later restart loads them.
+	KeepsState bool
 }
 
 var workloads = map[string]func(*run) string{
@@ -58,6 +64,12 @@ var workloads = map[string]func(*run) string{
 	"retention":         retention,
 	"topic-churn":       topicChurn,
 	"producer-churn":    producerChurn,
+	"transactional-ids": transactionalIDs,
+	"random-groups":     randomGroups,
+	"paused-consumers":  pausedConsumers,
+	"frozen-clients":    frozenClients,
+	"fast-producers":    fastProducers,
+	"tls-producers":     tlsProducers,
 	"large-commits":     largeCommits,
 	"large-joins":       largeJoins,
 }
