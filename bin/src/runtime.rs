@@ -11,6 +11,7 @@ use trialog_net::driver::Threads;
 use trialog_net::machine;
 use trialog_net::objects::Objects;
 use trialog_net::sasl::SaslThreads;
+use trialog_net::spill::Spill;
 use trialog_net::tls::Tls;
 use trialog_net::tuning::Tuning;
 use trialog_net::work::Work;
@@ -68,6 +69,7 @@ pub fn tune(config: &Config, driver: IoDriver) -> Result<Tuning, Failure> {
 
 /// Starts the network and job threads.
 pub fn start_threads(
+    config: &Config,
     tuning: &Tuning,
     sasl: SaslThreads,
     tls: Tls,
@@ -81,7 +83,10 @@ pub fn start_threads(
     let network = (tuning.network_threads > 0).then(|| network_runtime(tuning.network_threads));
     // The stepping thread may serve plaintext sockets, but it never encrypts.
     let tls_network = (network.is_none() && tls.is_used()).then(|| network_runtime(1));
+    let spill_dir = config.log_dirs()[config.metadata_log_dir()].clone();
+    let spill_bytes = config.trialog_response_spill_bytes().unsigned_abs();
     Ok(Threads {
+        spill: Some(Spill::start(spill_dir.into(), spill_bytes).map_err(failed)?),
         objects,
         sasl,
         tls,

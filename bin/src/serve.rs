@@ -233,7 +233,7 @@ async fn node(serve: Serve) -> Result<(), Failure> {
         },
         frame_limits: FrameLimits::of(&config),
         sockets: tuning.sockets,
-        threads: runtime::start_threads(&tuning, sasl, tls, objects)?,
+        threads: runtime::start_threads(&config, &tuning, sasl, tls, objects)?,
         hooks: Hooks {
             witness,
             ready: Some(ready),

@@ -149,6 +149,8 @@ trialog_base::mutants! {
     IgnoreReaderRate = 654,
     ReadDiskWithoutReservation = 655,
     RespondToQueryWithoutMemory = 656,
+    KeepUnreadResponseInMemory = 826,
+    LendReserveToAnyClient = 827,
 }
 
 trialog_base::marks! {

@@ -29,6 +29,7 @@ mod pool;
 pub mod recorder;
 pub mod sasl;
 pub mod socket;
+pub mod spill;
 #[cfg_attr(madsim, path = "tls/absent.rs")]
 pub mod tls;
 pub mod tuning;

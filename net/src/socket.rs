@@ -15,6 +15,8 @@ pub struct SocketOptions {
     pub send_buffer: Option<usize>,
     /// `socket.receive.buffer.bytes`.
     pub receive_buffer: Option<usize>,
+    /// The sum of the receive buffers that the kernel tunes, for connections with large requests.
+    pub all_receive_buffers: Option<usize>,
     /// `replica.socket.receive.buffer.bytes`.
     pub outgoing_receive_buffer: Option<usize>,
     /// `socket.listen.backlog.size`.
@@ -96,6 +98,7 @@ mod tests {
         let options = SocketOptions {
             send_buffer: Some(20_000),
             receive_buffer: Some(30_000),
+            all_receive_buffers: None,
             outgoing_receive_buffer: Some(40_000),
             backlog: Some(5),
         };

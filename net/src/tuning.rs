@@ -54,6 +54,9 @@ impl Tuning {
             sockets: SocketOptions {
                 send_buffer: explicit(broker_key::SOCKET_SEND_BUFFER_BYTES),
                 receive_buffer: explicit(broker_key::SOCKET_RECEIVE_BUFFER_BYTES),
+                all_receive_buffers: usize::try_from(config.memory_bytes() / 16)
+                    .ok()
+                    .filter(|_| explicit(broker_key::SOCKET_RECEIVE_BUFFER_BYTES).is_none()),
                 outgoing_receive_buffer: explicit(broker_key::REPLICA_SOCKET_RECEIVE_BUFFER_BYTES),
                 backlog: explicit(broker_key::SOCKET_LISTEN_BACKLOG_SIZE),
             },

@@ -1,7 +1,7 @@
-//! Names the memory budgets that keep connections waiting.
+//! Names the memory budgets that keep connections waiting, and the limits that reject a client.
 
 use serde::Serialize;
-use trialog_core::api::memory_report::BudgetReport;
+use trialog_core::api::memory_report::{BudgetReport, LimitReport};
 use trialog_core::config::memory::Budget;
 
 use super::Probes;
@@ -52,12 +52,14 @@ pub struct MemoryBudget {
     wait_ms: u64,
 }
 
-/// Adds the budgets to the nodes of `cluster`, and a problem for each long wait.
+/// Adds the budgets to the nodes of `cluster`, and a problem for each long wait or recent rejection.
 pub fn check(cluster: &mut Cluster, probes: &Probes) {
     for node in &mut cluster.nodes {
         let Some(Ok(probe)) = probes.get(&node.id) else {
             continue;
         };
+        let rejections = probe.limits.iter();
+        (cluster.problems).extend(rejections.map(|report| rejection(node.id, report)));
         for report in &probe.budgets {
             if report.wait_ms >= WAIT_MS_MIN {
                 cluster.problems.push(problem(node.id, report));
@@ -70,6 +72,23 @@ pub fn check(cluster: &mut Cluster, probes: &Probes) {
                 wait_ms: report.wait_ms,
             });
         }
+    }
+}
+
+fn rejection(broker: i32, report: &LimitReport) -> Problem {
+    let property = plain(&report.property);
+    Problem {
+        what: format!(
+            "Broker {broker} has reached {property}. It rejected `{}` {} s ago, for the client `{}` of User:{} at {}.",
+            plain(&report.resource),
+            report.age_ms / 1000,
+            plain(&report.client_id),
+            plain(&report.user),
+            plain(&report.address)
+        ),
+        to_do: format!(
+            "If that client keeps creating ids, make it reuse them. The log event limit_reached names other clients. If the ids are needed, give the broker more memory, or raise {property}. This notice ends five minutes after the last rejection."
+        ),
     }
 }
 

@@ -25,7 +25,7 @@ use trialog_client::balance::Settings;
 use trialog_client::offsets::epoch_ms;
 use trialog_client::{Connection, Connector, Error};
 use trialog_core::api::disk_report::{self, DiskReport};
-use trialog_core::api::memory_report::{self, BudgetReport};
+use trialog_core::api::memory_report::{self, BudgetReport, LimitReport};
 use trialog_core::api::replica_report::{self, ConcernReport};
 use trialog_core::api::stray_report::{self, StrayReport};
 use trialog_core::balance::State;
@@ -115,6 +115,7 @@ pub struct Probe {
     is_kafka: bool,
     /// Empty if the broker does not report them.
     budgets: Vec<BudgetReport>,
+    limits: Vec<LimitReport>,
     disks: Vec<DiskReport>,
     concerns: Vec<ConcernReport>,
     strays: StrayReport,
@@ -239,6 +240,7 @@ fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<P
             .unwrap_or_default(),
         is_kafka,
         budgets,
+        limits: memory.iter().flat_map(memory_report::read_limits).collect(),
         disks: disks.iter().flat_map(disk_report::read).collect(),
         concerns: replicas.iter().flat_map(replica_report::read).collect(),
         strays: strays

@@ -84,6 +84,8 @@ pub enum Event {
         property: &'static str,
         /// The partition, the transactional id or the group id.
         resource: Str,
+        /// The sender, unless that is a broker.
+        client: Option<Box<Requester>>,
     },
     /// Data is deleted.
     Deletion(Box<DeletionEvent>),

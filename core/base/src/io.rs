@@ -394,6 +394,12 @@ pub enum Effect {
         /// The frame's bytes.
         parts: Parts,
     },
+    /// Free the memory of the earlier sends, by moving their unsent bytes to a file. They then count
+    /// as [`Input::Sent`], and still reach the peer in order. A driver without space does nothing.
+    Spill {
+        /// The connection.
+        conn: ConnId,
+    },
     /// Stop reading the connection and delivering its frames, until it is resumed or ends.
     Pause {
         /// The connection.

@@ -7,13 +7,11 @@
 use trialog_base::config::Config;
 use trialog_base::config::limits::Limit;
 use trialog_base::config::memory::Budget;
-use trialog_base::event::Event;
-use trialog_base::io::Cx;
 use trialog_partition::LocalLogs;
 use trialog_wire::ErrorCode;
 use trialog_wire::ids::PartitionIndex;
 
-use super::{Committed, Coordinator, Machine, Shard, Waiter};
+use super::{Committed, Coordinator, LimitDecision, Machine, Shard, Waiter};
 
 /// The largest part of [`Budget::CoordinatorWrites`] for one coordinator.
 const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
@@ -41,28 +39,29 @@ impl<M: Machine> Coordinator<M> {
         self.responses.extend(replies);
     }
 
-    /// The response to a write that a budget has no space for.
+    /// The response to a write that a budget has no space for, and the limit if it is at one.
     pub(super) fn budget_rejection(
         &mut self,
-        cx: &mut Cx,
         logs: &LocalLogs,
         index: PartitionIndex,
         context: &M::RequestContext,
         request: &M::Request,
-    ) -> Option<M::Response> {
+    ) -> Option<(M::Response, Option<LimitDecision>)> {
         if self.is_congested(logs.config, index) {
             // Clients retry, as after a write that was not committed in time.
-            return Some(M::time_out(M::reject(
-                request,
-                ErrorCode::COORDINATOR_NOT_AVAILABLE,
-            )));
+            let response = M::reject(request, ErrorCode::COORDINATOR_NOT_AVAILABLE);
+            return Some((M::time_out(response), None));
         }
         let id = self.exceeding_id(logs, index, context, request)?;
-        cx.out.event(Event::LimitReached {
-            property: Limit::CoordinatorBytes.property(),
-            resource: id.clone(),
-        });
-        Some(M::reject(request, ErrorCode::POLICY_VIOLATION))
+        let decision = LimitDecision {
+            limit: Limit::CoordinatorBytes,
+            id: id.clone(),
+            is_admitted: false,
+        };
+        Some((
+            M::reject(request, ErrorCode::POLICY_VIOLATION),
+            Some(decision),
+        ))
     }
 
     /// Whether a partition must wait for commits before it writes more.

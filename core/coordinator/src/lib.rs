@@ -48,7 +48,8 @@ use oversized::Oversized;
 pub use instrumentation::{Mark, Mutant};
 pub use trace::{Cause, Trace, TraceEvent};
 pub use trialog_machine::{
-    ContextOf, CoordinatorContext, Growth, IdMap, Machine, Record, Timers, Usage, Waiter,
+    ContextOf, CoordinatorContext, Growth, IdMap, LimitDecision, Machine, Record, ReserveAccess,
+    Timers, Usage, Waiter,
 };
 
 /// The most timers that a machine handles in one step.
@@ -168,10 +169,30 @@ impl<M: Machine> Coordinator<M> {
         &mut self,
         cx: &mut Cx,
         world: &mut LocalLogs,
-        (partition, waiter): (PartitionIndex, Waiter),
+        target: (PartitionIndex, Waiter),
         context: M::RequestContext,
         request: M::Request,
     ) {
+        let reserve = ReserveAccess::Closed;
+        if let Some(rejection) = self.submit_with(cx, world, target, context, request, reserve) {
+            cx.out.event(Event::LimitReached {
+                property: rejection.limit.property(),
+                resource: rejection.id,
+                client: None,
+            });
+        }
+    }
+
+    /// The same for a client's request that may create an id. The caller reports the result.
+    pub fn submit_with(
+        &mut self,
+        cx: &mut Cx,
+        world: &mut LocalLogs,
+        (partition, waiter): (PartitionIndex, Waiter),
+        context: M::RequestContext,
+        request: M::Request,
+        reserve: ReserveAccess,
+    ) -> Option<LimitDecision> {
         cx.wake(self.component.trigger());
         let shard = self.shards.get_mut(&partition);
         let replica = shard
@@ -184,6 +205,7 @@ impl<M: Machine> Coordinator<M> {
             high_watermark,
             context: context.clone(),
             request: request.clone(),
+            has_reserve: reserve == ReserveAccess::Open,
         });
         let is_read = M::is_read(&request);
         mutate!(cx.mutants, Mutant::HoldGroupReads
@@ -212,7 +234,8 @@ impl<M: Machine> Coordinator<M> {
             );
             committed.machine.read(latest, &mut ctx, context, request);
             let replies = ctx.replies;
-            return self.respond_now(replies);
+            self.respond_now(replies);
+            return None;
         }
         let error = match self.shards.get(&partition) {
             Some(shard) if shard.load.is_none() => None,
@@ -226,15 +249,20 @@ impl<M: Machine> Coordinator<M> {
                 && self.shards.get(&partition).is_some_and(|shard| !shard.held.is_empty())
             => let error = Some(ErrorCode::NOT_COORDINATOR));
         let rejection = match error {
-            Some(error) => Some(M::reject(&request, error)),
-            None => self.budget_rejection(cx, world, partition, &context, &request),
+            Some(error) => Some((M::reject(&request, error), None)),
+            None => self.budget_rejection(world, partition, &context, &request),
         };
-        match rejection {
-            Some(response) => self.responses.push_back((waiter, response)),
-            None => self.run_machine(cx, world, partition, Cause::Request, |machine, ctx| {
-                machine.handle(ctx, context, request);
-            }),
+        if let Some((response, decision)) = rejection {
+            self.responses.push_back((waiter, response));
+            return decision;
         }
+        let mut decision = None;
+        self.run_machine(cx, world, partition, Cause::Request, |machine, ctx| {
+            ctx.reserve = reserve;
+            machine.handle(ctx, context, request);
+            decision = ctx.limit_decision.take();
+        });
+        decision
     }
 
     /// The next response that is ready to be sent.

@@ -11,6 +11,7 @@
 use trialog_base::config::Config;
 use trialog_base::config::limits::Limit;
 use trialog_base::config::memory::Budget;
+use trialog_metadata::Image;
 use trialog_partition::LocalLogs;
 use trialog_wire::Str;
 use trialog_wire::ids::PartitionIndex;
@@ -39,6 +40,14 @@ impl<M: Machine> Coordinator<M> {
                 + self.overflowing_id_bytes(config),
             capacity,
         }
+    }
+
+    /// The part of a limit of the cluster that belongs to this broker's partitions.
+    #[must_use]
+    pub fn part_of(&self, image: &Image, limit: usize) -> usize {
+        let topic = image.topics.by_name(self.topic);
+        let partitions = topic.map_or(1, |topic| topic.partitions.len().max(1));
+        limit.saturating_mul(self.shards.len()) / partitions
     }
 
     /// The estimated memory that counts towards [`Budget::ClientIds`].

@@ -44,6 +44,8 @@ pub enum TraceEvent<M: Machine> {
         high_watermark: Offset,
         context: M::RequestContext,
         request: M::Request,
+        /// Its client may create an id beyond a limit.
+        has_reserve: bool,
     },
     /// The state machine ran. `state` is the result of [`Machine::inspect`] afterwards.
     Decided {

@@ -2,7 +2,6 @@
 
 use trialog_base::config::Config;
 use trialog_base::config::limits::Limit;
-use trialog_base::event::Event;
 use trialog_base::mutate;
 use trialog_machine::Usage;
 use trialog_metadata::{Image, OFFSETS_TOPIC};
@@ -29,20 +28,13 @@ impl Groups {
         })
     }
 
-    /// Succeeds if the group exists or may be created. Otherwise it reports the limit, and the caller must reject the request.
+    /// Succeeds if the group exists or may be created. Otherwise the caller must reject the request.
     pub(super) fn check_limits(&self, ctx: &mut CoordinatorContext, id: &Str) -> Result<(), Limit> {
         if self.groups.contains_key(id) {
             return Ok(());
         }
-        let mut usage = self.usage(ctx.config, ctx.image).into_iter();
-        let Some((limit, _)) = usage.find(|(_, usage)| !usage.fits(id)) else {
-            return Ok(());
-        };
-        mutate!(ctx.mutants, Mutant::ExceedGroupLimit => return Ok(()));
-        ctx.out.event(Event::LimitReached {
-            property: limit.property(),
-            resource: id.clone(),
-        });
-        Err(limit)
+        let result = ctx.admit_id(id, &self.usage(ctx.config, ctx.image));
+        mutate!(ctx.mutants, Mutant::ExceedGroupLimit if result.is_err() => return Ok(()));
+        result
     }
 }

@@ -186,6 +186,7 @@ trialog_base::mutants! {
     CountStallsAcrossVolumes = 675,
     BlameLogDirectoryForJournal = 810,
     ChargeEntireRemoteBlock = 697,
+    ForgetPackedProducer = 825,
 }
 
 trialog_base::marks! {

@@ -14,6 +14,8 @@ use trialog_metadata::Image;
 use trialog_wire::Str;
 use trialog_wire::ids::{ProducerId, RequestId, Uuid};
 
+use super::{LimitDecision, ReserveAccess};
+
 /// Identifies the part of a client's request that waits for a response. Most requests have one part; a request for several groups has one for
 /// each group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -70,6 +72,10 @@ pub struct CoordinatorContext<'a, R, A = Infallible> {
     pub producer: Option<(ProducerId, i16)>,
     /// For each id that the call may have changed, the memory of its state that no record shows.
     pub unstored_bytes: Vec<(Str, usize)>,
+    /// For [`CoordinatorContext::admit_id`].
+    pub reserve: ReserveAccess,
+    /// Set if the request has met a limit there.
+    pub limit_decision: Option<LimitDecision>,
     pub(super) rng: &'a Rng,
     /// The number of ids that the coordinator has generated since the node started.
     pub(super) ids_generated: &'a mut u64,
@@ -98,6 +104,8 @@ impl<'a, R, A> CoordinatorContext<'a, R, A> {
             actions: Vec::new(),
             producer: None,
             unstored_bytes: Vec::new(),
+            reserve: ReserveAccess::Closed,
+            limit_decision: None,
             rng,
             ids_generated,
         }

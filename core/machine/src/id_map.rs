@@ -5,7 +5,7 @@ use std::collections::btree_map::RangeMut;
 use std::ops::{Deref, RangeBounds};
 
 use trialog_base::config::Config;
-use trialog_base::config::limits::Limit;
+use trialog_base::config::limits::{Limit, RESERVE_DIVISOR};
 use trialog_metadata::Image;
 use trialog_wire::Str;
 
@@ -36,6 +36,15 @@ impl Usage {
             .map_or(1, |topic| topic.partitions.len());
         let capacity = config.limit(limit).div_ceil(partitions.max(1));
         Usage { used, capacity }
+    }
+
+    /// The same, with the reserve beyond the limit.
+    #[must_use]
+    pub fn with_reserve(self) -> Usage {
+        let capacity = self
+            .capacity
+            .saturating_add(self.capacity / RESERVE_DIVISOR);
+        Usage { capacity, ..self }
     }
 
     /// Whether there is space for `id`.

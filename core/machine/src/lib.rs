@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod context;
+mod id_limits;
 mod id_map;
 mod timers;
 
@@ -17,6 +18,7 @@ use trialog_wire::ids::{Offset, ProducerId};
 use trialog_wire::{ErrorCode, Str};
 
 pub use context::{CoordinatorContext, Record, Waiter};
+pub use id_limits::{LimitDecision, ReserveAccess};
 pub use id_map::IdMap;
 pub use id_map::Usage;
 pub use timers::Timers;

@@ -31,6 +31,7 @@ use throttling::Throttles;
 
 use super::connection_quotas::{Admission, ConnectionQuotas};
 use super::context::{Client, Incoming, Principal, RequestContext};
+use super::id_reserve::IdReserve;
 use super::response_memory::{Charge, ResponseMemory, SMALL_BYTES_MAX};
 use crate::instrumentation::{Mark, Mutant};
 
@@ -140,6 +141,7 @@ pub struct Connections {
     /// The part of `held` for running Produce requests.
     produce_bytes: u64,
     pub memory: ResponseMemory,
+    pub id_reserve: IdReserve,
     /// The number of queued requests.
     waiting: usize,
     quotas: ConnectionQuotas,
@@ -177,6 +179,7 @@ impl Connections {
             unsent: 0,
             produce_bytes: 0,
             memory: ResponseMemory::new(config),
+            id_reserve: IdReserve::default(),
             waiting: 0,
             quotas: ConnectionQuotas::new(config),
             throttles: Throttles::new(config),
@@ -619,8 +622,16 @@ impl Connections {
         }
     }
 
-    /// Closes connections that have left a response unread for too long while others wait.
+    /// Spills the unread responses whose memory others wait for, and closes the connections that
+    /// keep it for too long.
     pub fn close_stalled(&mut self, cx: &mut Cx) {
+        while let Some(conn) = self.memory.take_unread(cx) {
+            mutate!(cx.mutants, Mutant::KeepUnreadResponseInMemory => continue);
+            let connection = self.connections.get(&conn);
+            if connection.is_some_and(|connection| !connection.gone && !connection.closing) {
+                cx.out.push(Effect::Spill { conn });
+            }
+        }
         while let Some(conn) = self.memory.take_overdue(cx) {
             mutate!(cx.mutants, Mutant::KeepStalledReader => continue);
             cx.out.mark(Mark::StalledReaderClosed);

@@ -16,6 +16,7 @@ pub(crate) mod coordinator_request;
 pub(crate) mod delayed;
 pub(crate) mod env;
 pub(crate) mod groups;
+pub(crate) mod id_reserve;
 mod listings;
 pub(crate) mod quorum;
 pub(crate) mod records;

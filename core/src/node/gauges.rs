@@ -355,9 +355,12 @@ impl Gauges {
             totals.unserved_partitions += usize::from(partition.leader == node_id);
         }
         let Some(log) = log else { return };
-        self.limits[Limit::ProducerIds as usize].used += log.producers;
+        self.limits[Limit::ProducerIds as usize].used +=
+            log.producer_usage(node.config(), Limit::ProducerIds);
         let fullest = &mut self.limits[Limit::PartitionProducerIds as usize].used;
-        *fullest = log.producers.max(*fullest);
+        *fullest = log
+            .producer_usage(node.config(), Limit::PartitionProducerIds)
+            .max(*fullest);
         totals.damaged_replicas += usize::from(log.is_corrupt || log.has_hole);
         totals.uncleanable_replicas += usize::from(log.is_uncleanable);
         let local = node.partitions().find(topic.id, PartitionIndex(index));

@@ -1,6 +1,5 @@
 //! The node's use of its memory plan: the turns of waiting requests, and the state of each budget.
 
-use trialog_base::config::limits::PRODUCER_ID_BYTES;
 use trialog_base::config::memory::{Budget, BudgetUsage};
 use trialog_base::io::Cx;
 use trialog_remote::RemoteStorage;
@@ -59,7 +58,7 @@ impl Node {
             shares,
         } = &self.coordinators;
         let views = store.logs().filter_map(|log| store.view(log));
-        let producer_bytes = views.map(|view| view.producers).sum::<usize>() * PRODUCER_ID_BYTES;
+        let producer_bytes: usize = views.map(|view| view.producer_bytes).sum();
         let ids = producer_bytes + groups.id_bytes(config) + transactions.id_bytes(config);
         let writes = groups.uncommitted_bytes()
             + transactions.uncommitted_bytes()

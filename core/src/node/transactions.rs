@@ -13,6 +13,7 @@ use super::{Node, Phase};
 use crate::api::context::RequestContext;
 use crate::api::coordinator_request;
 use crate::api::delayed::Progress;
+use crate::api::transactions::coordinator::submit_with_spare;
 use crate::api::transactions::split::{self, Shape};
 use crate::api::transactions::write_txn_markers::write_marker;
 
@@ -103,15 +104,8 @@ impl Node {
 
     /// Passes the requests that have their producer id to the coordinator, and its responses to the requests and the verifier.
     pub(super) fn take_transaction_responses(&mut self, cx: &mut Cx) {
-        while let Some((partition, sender, request)) = self.api.producer_ids.next_reserved() {
-            let coordinator = &mut self.coordinators.transactions;
-            coordinator.submit(
-                cx,
-                &mut logs!(self),
-                (partition, sender.waiter),
-                sender,
-                request,
-            );
+        while let Some((part, spare)) = self.api.producer_ids.next_reserved() {
+            submit_with_spare(cx, &mut handler_env!(self), part, spare);
         }
         let (env, delayed) = (&mut handler_env!(self), &mut self.delayed);
         while let Some((waiter, response)) = env.coordinators.transactions.next_response() {

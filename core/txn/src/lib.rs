@@ -23,7 +23,6 @@ use trialog_base::config::memory::Budget;
 use trialog_base::config::{BrokerKey, Config, broker_key};
 use trialog_base::decision;
 use trialog_base::decision::Subject;
-use trialog_base::event::Event;
 use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_coordinator::{Growth, IdMap, Machine, Record, Timers, Usage, Waiter, partition_for};
@@ -252,15 +251,14 @@ impl Transactions {
 
     /// Decides a write, or parks it until `deadline`.
     fn write(&mut self, ctx: &mut TxnContext, id: &Str, request: Parked) {
-        let exceeds_limit = matches!(request.write, Write::Init { .. })
-            && !self.ids.contains_key(id)
-            && !self.usage(ctx.config, ctx.image).fits(id);
+        let exceeds_limit =
+            matches!(request.write, Write::Init { .. }) && !self.ids.contains_key(id) && {
+                let usage = self.usage(ctx.config, ctx.image);
+                ctx.admit_id(id, &[(Limit::TransactionalIds, usage)])
+                    .is_err()
+            };
         mutate!(ctx.mutants, Mutant::ExceedTransactionalIdLimit => let exceeds_limit = false);
         if exceeds_limit {
-            ctx.out.event(Event::LimitReached {
-                property: Limit::TransactionalIds.property(),
-                resource: id.clone(),
-            });
             return ctx.reply(request.sender.waiter, Err(ErrorCode::POLICY_VIOLATION));
         }
         let context = transitions::Context {

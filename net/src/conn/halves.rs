@@ -7,6 +7,9 @@ use tokio::net::TcpStream;
 pub(crate) trait Source: AsyncRead + Unpin {
     /// Waits, without reading, until the connection is reset.
     fn reset(&mut self) -> impl Future<Output = ()> + Send;
+
+    /// Fixes the kernel's receive buffer at no more than `bytes`, if it has grown beyond that.
+    fn limit_buffer(&self, bytes: usize);
 }
 
 #[cfg(not(madsim))]
@@ -18,6 +21,19 @@ pub(super) fn split(stream: TcpStream) -> (impl Source, impl AsyncWrite + Unpin)
 impl Source for tokio::net::tcp::OwnedReadHalf {
     fn reset(&mut self) -> impl Future<Output = ()> + Send {
         reset((*self).as_ref())
+    }
+
+    fn limit_buffer(&self, bytes: usize) {
+        limit_buffer(self.as_ref(), bytes);
+    }
+}
+
+#[cfg(not(madsim))]
+pub(crate) fn limit_buffer(socket: &TcpStream, bytes: usize) {
+    use rustix::net::sockopt::{set_socket_recv_buffer_size, socket_recv_buffer_size};
+    if socket_recv_buffer_size(socket).is_ok_and(|current| current > bytes) {
+        // Linux doubles the value. The call fails only if the connection has ended.
+        let _ = set_socket_recv_buffer_size(socket, bytes / 2);
     }
 }
 
@@ -32,10 +48,12 @@ pub(super) fn split(stream: TcpStream) -> (impl Source, impl AsyncWrite + Unpin)
     tokio::io::split(stream)
 }
 
-/// A simulated socket is never reset.
+/// A simulated socket is never reset, and has no buffer.
 #[cfg(madsim)]
 impl Source for tokio::io::ReadHalf<TcpStream> {
     fn reset(&mut self) -> impl Future<Output = ()> + Send {
         std::future::pending()
     }
+
+    fn limit_buffer(&self, _bytes: usize) {}
 }

@@ -20,6 +20,8 @@ pub struct Control {
     pub paused: bool,
     /// Flush, then end.
     pub closing: bool,
+    /// Move the unsent ones of the connection's first so many bytes to the spill file.
+    pub spill_end: u64,
 }
 
 /// A message from a socket task to the driver.

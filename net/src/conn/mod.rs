@@ -4,9 +4,11 @@
 mod buffer;
 mod halves;
 mod message;
+mod outbox;
 #[cfg(madsim)]
 pub mod planted;
 mod reader;
+mod receive_buffers;
 #[cfg(all(test, not(madsim)))]
 mod tests;
 mod writer;
@@ -25,10 +27,12 @@ use trialog_core::io::{CloseReason, Parts};
 
 pub(crate) use self::halves::Source;
 #[cfg(not(madsim))]
-pub(crate) use self::halves::reset;
+pub(crate) use self::halves::{limit_buffer, reset};
 pub use self::message::{Control, Message};
+pub(crate) use self::receive_buffers::ReceiveBuffers;
 use crate::events::UNKNOWN_PEER;
 use crate::frame_memory::{FrameMemory, Traffic};
+use crate::spill::Spill;
 use crate::tls;
 
 /// How long the peer may take to close its side. Closing first could reset the connection and discard responses in transit.
@@ -48,6 +52,8 @@ pub(crate) struct Task {
     pub(crate) out: UnboundedReceiver<Parts>,
     pub(crate) inbox: Sender<Message>,
     pub(crate) memory: Arc<FrameMemory>,
+    pub(crate) spill: Option<Spill>,
+    pub(crate) receive_buffers: Option<Arc<ReceiveBuffers>>,
 }
 
 /// Runs a plaintext connection to its end.
@@ -72,11 +78,14 @@ impl Task {
             out,
             inbox,
             memory,
+            spill,
+            receive_buffers,
         } = &mut self;
+        let budgets = (&*memory, receive_buffers.as_deref());
         let reason = tokio::select! {
             biased;
-            reason = writer::run(*conn, &mut writing, control.clone(), out, inbox) => reason,
-            reason = reader::run(*conn, *traffic, peer, &mut reading, control.clone(), inbox, memory) => reason,
+            reason = writer::run((*conn, peer), &mut writing, control.clone(), out, inbox, spill.as_ref()) => reason,
+            reason = reader::run(*conn, *traffic, peer, &mut reading, control.clone(), inbox, budgets) => reason,
         };
         if reason == CloseReason::CoreClosed {
             linger(&mut reading, &mut writing).await;

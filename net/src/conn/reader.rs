@@ -19,6 +19,7 @@ use trialog_core::work::Received;
 use super::buffer::FrameBuffer;
 use super::halves::Source;
 use super::message::{Control, Message};
+use super::receive_buffers::{ReceiveBuffers, Share};
 use crate::events::ConnectionWarning;
 use crate::frame_memory::{Account, Change, FREE, FrameMemory, Traffic};
 
@@ -34,10 +35,11 @@ pub(super) async fn run(
     socket: &mut impl Source,
     mut control: watch::Receiver<Control>,
     inbox: &Sender<Message>,
-    memory: &Arc<FrameMemory>,
+    (memory, receive_buffers): (&Arc<FrameMemory>, Option<&ReceiveBuffers>),
 ) -> CloseReason {
     let mut buffer = FrameBuffer::new();
     let mut account = Account::new(Arc::clone(memory), traffic);
+    let mut share = Share::default();
     let read_ahead = Arc::new(Semaphore::new(READ_AHEAD_BYTES));
     #[cfg(madsim)]
     let mut unfinished = crate::frame_memory::observed::Unfinished::default();
@@ -48,6 +50,7 @@ pub(super) async fn run(
             limit,
             paused,
             closing,
+            ..
         } = *control.borrow_and_update();
         if closing {
             drop((buffer, account));
@@ -97,7 +100,11 @@ pub(super) async fn run(
         buffer.backlogged = space.get_ref().len() == space.get_ref().capacity();
         match read {
             Ok(0) => return CloseReason::PeerClosed,
-            Ok(_) => {}
+            Ok(bytes) => {
+                if let Some(all) = receive_buffers.filter(|_| len > FREE) {
+                    share.on_read(all, bytes, socket);
+                }
+            }
             Err(error) => match crate::tls::warning_for(&error) {
                 Some(kind) => break (CloseReason::Failed, kind, format!("{error}.")),
                 None => return CloseReason::Failed,

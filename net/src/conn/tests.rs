@@ -29,6 +29,7 @@ async fn paused_in_a_frame() -> Served {
         limit: u32::try_from(FRAME).unwrap(),
         paused: false,
         closing: false,
+        spill_end: 0,
     });
     let (out, sending) = mpsc::unbounded_channel();
     let (sender, inbox) = mpsc::channel(8);
@@ -46,6 +47,8 @@ async fn paused_in_a_frame() -> Served {
             out: sending,
             inbox: sender,
             memory: memory.clone(),
+            spill: None,
+            receive_buffers: None,
         },
     );
     drop(tokio::spawn(serving));

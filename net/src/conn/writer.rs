@@ -1,58 +1,103 @@
-//! The sending half of a connection: gathers the queued responses into vectored writes, without copying.
+//! The sending half of a connection: gathers the queued responses into vectored writes, without
+//! copying. If the core needs their memory first, it moves them to the spill file.
 
-use std::collections::VecDeque;
-use std::io::{self, IoSlice};
+use std::io;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes};
-use tokio::io::{AsyncWrite, AsyncWriteExt};
+use tokio::io::AsyncWrite;
 use tokio::sync::mpsc::{Sender, UnboundedReceiver};
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 use trialog_core::ids::ConnId;
 use trialog_core::io::{CloseReason, Parts};
 
 use super::message::{Control, Message};
+use super::outbox::{Outbox, SLICES_MAX, WriteError};
+use crate::events::ConnectionWarning;
+use crate::spill::Spill;
 
-/// `IOV_MAX`.
-const SLICES_MAX: usize = 1024;
-/// The kernel copies a write on this thread, which other connections and the state machine may share.
-/// So a larger response is sent in parts, and the task yields between them.
-const WRITE_BYTES_MAX: usize = 256 << 10;
 /// How long a write to a closing connection may make no progress.
 const CLOSING_TIMEOUT: Duration = Duration::from_secs(1);
+const SPILL_BACKOFF: Duration = Duration::from_secs(1);
+
+/// What has ended a wait of the sender. A number is a [`Control::spill_end`], and a result has the
+/// bytes to report as sent.
+enum Step {
+    Wrote(Result<u64, WriteError>),
+    SpillDue(u64),
+    Spilled(u64, io::Result<u64>),
+    /// The connection has been closing for too long.
+    Closed,
+}
 
 /// Sends `out` in order, until the driver closes it.
 pub(super) async fn run(
-    conn: ConnId,
+    (conn, peer): (ConnId, &str),
     to: &mut (impl AsyncWrite + Unpin),
     mut control: watch::Receiver<Control>,
     out: &mut UnboundedReceiver<Parts>,
     inbox: &Sender<Message>,
+    spill: Option<&Spill>,
 ) -> CloseReason {
     let mut batch = Vec::new();
-    let mut slices = VecDeque::new();
+    let mut outbox = Outbox::default();
+    let mut reported = 0;
+    // The `spill_end` of the last failed spill, and when to try again.
+    let mut failed: Option<(u64, Instant)> = None;
     while out.recv_many(&mut batch, SLICES_MAX).await > 0 {
         #[cfg(madsim)]
         super::planted::reorder(&mut batch);
         for parts in batch.drain(..) {
-            slices.extend(parts.slices().iter().cloned());
+            outbox.push(&parts);
         }
-        while !slices.is_empty() {
-            let wrote = tokio::select! {
+        while !outbox.is_empty() {
+            let retry_at = failed.map(|(_, at)| at);
+            let mut step = tokio::select! {
                 biased;
-                wrote = write_some(to, &mut slices) => wrote,
-                () = closing_timeout(&mut control) => return CloseReason::CoreClosed,
+                wrote = outbox.write_some(to) => Step::Wrote(wrote),
+                step = interruption(&mut control, spill.map(|_| reported), retry_at) => step,
             };
-            match wrote {
-                Ok(bytes) => {
-                    if inbox.send(Message::Sent { conn, bytes }).await.is_err() {
-                        return CloseReason::Failed;
-                    }
+            if let (Step::SpillDue(end), Some(spill)) = (&step, spill) {
+                let end = *end;
+                while let Ok(parts) = out.try_recv() {
+                    outbox.push(&parts);
                 }
-                Err(_) => return CloseReason::Failed,
+                step = tokio::select! {
+                    biased;
+                    spilled = outbox.spill(spill) => Step::Spilled(end, spilled),
+                    step = interruption(&mut control, None, None) => step,
+                };
             }
-            if !slices.is_empty() {
+            let message = match step {
+                Step::Wrote(Ok(bytes)) | Step::Spilled(_, Ok(bytes)) => {
+                    reported += bytes;
+                    (bytes > 0).then_some(Message::Sent { conn, bytes })
+                }
+                Step::Wrote(Err(WriteError::Socket)) => return CloseReason::Failed,
+                Step::Wrote(Err(WriteError::Spill(error))) => {
+                    let line = format!(
+                        "Closed connection {conn} with {peer}: its responses cannot be read from their file: {error}."
+                    );
+                    let _ = inbox.send(warning(line)).await;
+                    return CloseReason::Failed;
+                }
+                Step::Spilled(end, Err(error)) => {
+                    let earlier = failed.replace((end, Instant::now() + SPILL_BACKOFF));
+                    earlier.is_none_or(|(earlier, _)| earlier != end).then(|| {
+                        warning(format!(
+                            "Cannot move the unread responses of connection {conn} with {peer} to a file: {error}. Other clients wait for their memory."
+                        ))
+                    })
+                }
+                Step::SpillDue(_) => unreachable!("only a connection with a file spills"),
+                Step::Closed => return CloseReason::CoreClosed,
+            };
+            if let Some(message) = message
+                && inbox.send(message).await.is_err()
+            {
+                return CloseReason::Failed;
+            }
+            if !outbox.is_empty() {
                 tokio::task::yield_now().await;
             }
         }
@@ -60,47 +105,35 @@ pub(super) async fn run(
     CloseReason::CoreClosed
 }
 
-/// Ends when the connection has been closing for too long without a write getting through.
-async fn closing_timeout(control: &mut watch::Receiver<Control>) {
-    while !control.borrow_and_update().closing {
-        if control.changed().await.is_err() {
+/// Ends when the connection has been closing for too long, or when a spill is due: the core needs
+/// bytes beyond the `reported` ones, and `retry_at` has passed. Without `reported`, none ever is.
+async fn interruption(
+    control: &mut watch::Receiver<Control>,
+    reported: Option<u64>,
+    retry_at: Option<Instant>,
+) -> Step {
+    loop {
+        let current = *control.borrow_and_update();
+        if current.closing {
             break;
+        }
+        let is_requested = reported.is_some_and(|reported| current.spill_end > reported);
+        let backoff = async {
+            if let Some(at) = retry_at {
+                sleep_until(at).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            changed = control.changed() => if changed.is_err() { break },
+            () = backoff, if is_requested => return Step::SpillDue(current.spill_end),
         }
     }
     sleep(CLOSING_TIMEOUT).await;
+    Step::Closed
 }
 
-/// One gathered write of the front of `slices`; takes off what was written.
-async fn write_some(
-    to: &mut (impl AsyncWrite + Unpin),
-    slices: &mut VecDeque<Bytes>,
-) -> io::Result<u64> {
-    let mut space = WRITE_BYTES_MAX;
-    let gathered: Vec<IoSlice<'_>> = slices
-        .iter()
-        .take(SLICES_MAX)
-        .map_while(|slice| {
-            let part = (space > 0).then(|| &slice[..slice.len().min(space)])?;
-            space -= part.len();
-            Some(IoSlice::new(part))
-        })
-        .collect();
-    let written = to.write_vectored(&gathered).await?;
-    to.flush().await?;
-    if written == 0 {
-        return Err(io::ErrorKind::WriteZero.into());
-    }
-    let mut left = written;
-    while let Some(front) = slices.front_mut() {
-        if left < front.len() {
-            front.advance(left);
-            break;
-        }
-        left -= front.len();
-        slices.pop_front();
-        if left == 0 {
-            break;
-        }
-    }
-    Ok(written as u64)
+fn warning(line: String) -> Message {
+    let kind = ConnectionWarning::SpillFailed;
+    Message::Warning { kind, line }
 }

@@ -31,6 +31,8 @@ struct Connection {
     /// `None` once the core has closed the connection. The task ends when it has sent the rest.
     out: Option<UnboundedSender<Parts>>,
     control: watch::Sender<Control>,
+    /// All bytes that the core has sent.
+    sent_bytes: u64,
     frames: VecDeque<Queued>,
     /// The remote address, for the log.
     peer: String,
@@ -51,10 +53,12 @@ impl Connections {
             limit: FRAME_LIMIT_UNTRUSTED,
             paused: false,
             closing: false,
+            spill_end: 0,
         });
         let connection = Connection {
             out: Some(out),
             control,
+            sent_bytes: 0,
             frames: VecDeque::new(),
             peer,
             task: None,
@@ -77,10 +81,19 @@ impl Connections {
         self.open.get(&conn).map(|open| open.peer.as_str())
     }
 
-    pub(super) fn send(&self, conn: ConnId, parts: Parts) {
-        if let Some(out) = self.open.get(&conn).and_then(|open| open.out.as_ref()) {
+    pub(super) fn send(&mut self, conn: ConnId, parts: Parts) {
+        if let Some(open) = self.open.get_mut(&conn)
+            && let Some(out) = &open.out
+        {
+            open.sent_bytes += parts.len() as u64;
             // If the task has ended, its last message is in the inbox.
             let _ = out.send(parts);
+        }
+    }
+
+    pub(super) fn spill(&self, conn: ConnId) {
+        if let Some(open) = self.open.get(&conn) {
+            self.control(conn, |control| control.spill_end = open.sent_bytes);
         }
     }
 

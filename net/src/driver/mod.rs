@@ -41,6 +41,7 @@ use self::network::Network;
 use self::step_time::StepTime;
 use crate::admission::{Admission, Class, ConnectionLimits, Decision};
 use crate::clock::Clock;
+use crate::conn::ReceiveBuffers;
 use crate::conn::{self, Message, Socket};
 use crate::disk::{Completion, Disk, Submission};
 use crate::events::{ConnectionWarning, EventLog};
@@ -48,6 +49,7 @@ use crate::frame_memory::{FrameLimits, FrameMemory, Traffic};
 use crate::objects::Objects;
 use crate::sasl::SaslThreads;
 use crate::socket::SocketOptions;
+use crate::spill::Spill;
 use crate::tls::Tls;
 use crate::work::{JobCompletion, Work};
 
@@ -113,6 +115,8 @@ pub struct Threads {
     pub tls: Tls,
     /// The runtime for TLS connections, if there are no network threads.
     pub tls_network: Option<Handle>,
+    /// Takes the responses that clients leave unread.
+    pub spill: Option<Spill>,
 }
 
 /// Steps `machine` from [`Input::Start`] until it halts. Returns the disk too, because dropping it blocks while a device is stalled.
@@ -129,6 +133,9 @@ pub async fn run<M: Machine>(machine: M, world: World<M>) -> (Ended, Box<dyn Dis
         runtime,
         inbox: sender,
         frame_memory: Arc::new(FrameMemory::new(world.frame_limits)),
+        spill: world.threads.spill,
+        receive_buffers: (world.sockets.all_receive_buffers)
+            .map(|bytes| Arc::new(ReceiveBuffers::new(bytes))),
         sockets: world.sockets,
         hosts: Default::default(),
     };
@@ -388,6 +395,7 @@ impl<M: Machine> Driver<M> {
                     }
                     connections.send(conn, parts);
                 }
+                Effect::Spill { conn } => connections.spill(conn),
                 Effect::Pause { conn } => {
                     connections.control(conn, |control| control.paused = true)
                 }

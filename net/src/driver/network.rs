@@ -13,11 +13,12 @@ use trialog_core::ids::{ConnId, ListenerId};
 use trialog_core::io::{Component, Parts, Token};
 
 use crate::admission::ACCEPTED_MAX;
-use crate::conn::{self, Control, Message, Socket, Task};
+use crate::conn::{self, Control, Message, ReceiveBuffers, Socket, Task};
 use crate::events::ConnectionWarning;
 use crate::frame_memory::{FrameMemory, Traffic};
 use crate::peer_hosts::PeerHosts;
 use crate::socket::SocketOptions;
+use crate::spill::Spill;
 use crate::tls::{self, Endpoint, State, Tls};
 
 /// The pause after a failed accept, whose likely cause is a lack of file descriptors.
@@ -35,6 +36,8 @@ pub(super) struct Network {
     pub(super) tls: Tls,
     pub(super) inbox: Sender<Message>,
     pub(super) frame_memory: Arc<FrameMemory>,
+    pub(super) spill: Option<Spill>,
+    pub(super) receive_buffers: Option<Arc<ReceiveBuffers>>,
     pub(super) sockets: SocketOptions,
     pub(super) hosts: PeerHosts,
 }
@@ -105,6 +108,8 @@ impl Network {
             out,
             inbox,
             memory,
+            spill: self.spill.clone(),
+            receive_buffers: (self.receive_buffers.clone()).filter(|_| traffic.is_inbound()),
         };
         match socket.tls {
             Some(state) => self

@@ -70,6 +70,8 @@ pub enum ConnectionWarning {
     FrameLimit,
     /// A frame came too slowly while others waited for its memory.
     SlowFrame,
+    /// Unread responses could not be moved to a file.
+    SpillFailed,
     /// One side of a connection uses TLS, and the other does not.
     TlsPlaintext,
     /// A certificate has expired or is not valid yet.
@@ -110,6 +112,7 @@ impl ConnectionWarning {
             Self::Unreachable => "connect_failed",
             Self::FrameLimit => "frame_too_large",
             Self::SlowFrame => "frame_too_slow",
+            Self::SpillFailed => "spill_failed",
             Self::TlsPlaintext => "tls_plaintext",
             Self::TlsExpired => "tls_certificate_expired",
             Self::TlsUntrusted => "tls_certificate_rejected",
@@ -290,8 +293,15 @@ impl EventLog {
                 "Log directory {path} failed, and all its partitions are offline: {}",
                 one_line(message)
             ),
-            Event::LimitReached { property, resource } => {
+            Event::LimitReached {
+                property,
+                resource,
+                client,
+            } => {
+                let client = client.as_deref();
                 log!(self.limiter, Quota { per_subject: 3, total: 15 }, property; Level::Warn, "limit_reached", property, resource = shorten(resource),
+                    user = client.map(|client| shorten(&client.user)), address = client.map(|client| client.address.as_str()),
+                    client_id = client.map(|client| shorten(&client.client_id)),
                     "Rejected a new producer id, transactional id, group, member or offset. Stop the client that keeps creating them, or raise the property or the memory.");
             }
             Event::DirectoryStalled {

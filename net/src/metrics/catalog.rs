@@ -164,7 +164,7 @@ impl Snapshot {
         )?;
         out.gauges(
             "trialog_limit_capacity",
-            "The value of trialog_limit_used at which new ids are rejected.",
+            "The value of trialog_limit_used from which new ids need the reserve.",
             Limit::ALL.map(|limit| (labels(limit), usage(limit).capacity)),
         )?;
         let rejections = &self.counters.limit_rejections;

@@ -90,6 +90,7 @@ outlines! {
     32 => DeadLetters { token, len, letters_digest }
     33 => ScanEach { token, blocks, len }
     34 => PlanMoves { token, partitions, conditions_digest }
+    35 => Spill { conn }
     40 => Sasl { conn, role_digest, len }
     41 => Object { token, key_digest, operation_digest, len }
 }
@@ -110,6 +111,7 @@ impl Outline {
                 len: parts.len() as u64,
                 digest: Digest::of(redactor.sent(*conn, parts)),
             },
+            Effect::Spill { conn } => Kind::Spill { conn: conn.0 },
             Effect::Pause { conn } => Kind::Pause { conn: conn.0 },
             Effect::Resume { conn } => Kind::Resume { conn: conn.0 },
             Effect::Close { conn, why } => Kind::Close {

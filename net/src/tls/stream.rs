@@ -26,8 +26,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const HANDSHAKE_JITTER_MS: u64 = 2_000;
 /// Large enough to make system calls rare, and small enough to stay in the CPU's cache between the cipher and the kernel.
 const BATCH_BYTES: usize = 256 << 10;
-/// The largest record, with its header and tag.
-const RECORD_BYTES: usize = 17 << 10;
+/// The headers and tags of the records in one read.
+const OVERHEAD_BYTES: usize = 1 << 10;
 
 /// A session, and the input that it has not processed yet.
 pub(crate) struct Established {
@@ -63,7 +63,6 @@ pub(crate) async fn serve(mut socket: TcpStream, state: State, mut task: Task) {
         socket: reading,
         ciphertext,
         processed: 0,
-        is_bulk: false,
         failure: None,
     };
     task.run(
@@ -130,29 +129,19 @@ struct Decrypting<'a> {
     ciphertext: Vec<u8>,
     /// The length of the processed prefix of `ciphertext`.
     processed: usize,
-    /// The last read from the socket was large, so the next one probably is too.
-    is_bulk: bool,
     /// Reported after the plaintext that preceded it.
     failure: Option<io::Error>,
 }
 
 impl Decrypting<'_> {
-    /// Replaces `ciphertext` with enough input for about `wanted` bytes of plaintext.
+    /// Replaces `ciphertext` with enough input for about `requested` bytes of plaintext. The rest
+    /// stays in the socket, because the connection may have to wait for memory.
     fn poll_refill(&mut self, cx: &mut Context<'_>, requested: usize) -> Poll<io::Result<usize>> {
         self.processed = 0;
-        let mut buffer = std::mem::take(&mut self.ciphertext);
+        self.ciphertext = Vec::new();
         ready!(self.socket.as_ref().poll_read_ready(cx))?;
-        let capacity = if requested > RECORD_BYTES || self.is_bulk {
-            BATCH_BYTES
-        } else {
-            RECORD_BYTES
-        };
-        buffer.clear();
-        if buffer.capacity() < capacity {
-            buffer = Vec::with_capacity(capacity);
-        }
+        let mut buffer = Vec::with_capacity((requested + OVERHEAD_BYTES).min(BATCH_BYTES));
         let read = ready!(pin!(self.socket.read_buf(&mut buffer)).poll(cx));
-        self.is_bulk = buffer.len() > RECORD_BYTES;
         self.ciphertext = buffer;
         Poll::Ready(read)
     }
@@ -191,6 +180,11 @@ impl AsyncRead for Decrypting<'_> {
                 break;
             }
         }
+        // The connection may now wait for memory, so it keeps only what is unprocessed.
+        if this.processed > this.ciphertext.len() / 2 {
+            this.ciphertext = this.ciphertext[this.processed..].to_vec();
+            this.processed = 0;
+        }
         Poll::Ready(Ok(()))
     }
 }
@@ -198,6 +192,10 @@ impl AsyncRead for Decrypting<'_> {
 impl Source for Decrypting<'_> {
     fn reset(&mut self) -> impl Future<Output = ()> + Send {
         conn::reset(self.socket.as_ref())
+    }
+
+    fn limit_buffer(&self, bytes: usize) {
+        conn::limit_buffer(self.socket.as_ref(), bytes);
     }
 }
 

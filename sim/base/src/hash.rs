@@ -300,6 +300,10 @@ impl RollingHash {
                 self.word(conn.0);
                 self.parts(parts);
             }
+            Effect::Spill { conn } => {
+                self.word(97);
+                self.word(conn.0);
+            }
             Effect::Pause { conn } => {
                 self.word(35);
                 self.word(conn.0);

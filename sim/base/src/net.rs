@@ -431,6 +431,16 @@ impl Net {
         self.schedule_sent(now, (conn, side), out);
     }
 
+    /// A node moves the unsent bytes of a connection to a file, which takes all of them.
+    pub fn node_spills(&mut self, now: u64, conn: ConnId, out: &mut Outcome) {
+        let (conn, side) = find(conn);
+        if let Some(connection) = self.conns.get_mut(&conn) {
+            let (end, _) = connection.ends(side);
+            end.spilled = end.sent;
+            self.schedule_sent(now, (conn, side), out);
+        }
+    }
+
     /// A node stops reading a connection. Sometimes it still reads the bytes or the close that have already arrived.
     pub fn node_pauses(
         &mut self,
@@ -725,7 +735,8 @@ impl Net {
                 None => self.link(connection.direction(side.other())).buffer,
             };
             let end = connection.end(side);
-            end.sent.min(end.arrived + buffer).max(end.reported)
+            let in_socket = end.sent.min(end.arrived + buffer);
+            in_socket.max(end.spilled).max(end.reported)
         })
     }
 

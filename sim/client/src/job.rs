@@ -163,7 +163,9 @@ impl Jobs {
         ];
         self.started_jobs += 1;
         Job {
-            name: format!("job-{}-{}", self.settings.id, self.started_jobs).into(),
+            name: format!("{:?}-{}-{}", self.role, self.settings.id, self.started_jobs)
+                .to_lowercase()
+                .into(),
             started: now,
             deadline: match (self.role, self.started_jobs) {
                 (Role::Churner, _) => u64::MAX,

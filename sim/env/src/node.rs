@@ -171,6 +171,7 @@ impl<H: Host> Env<H> {
                 self.net
                     .node_sends(now, conn, &parts, &mut self.choices, &mut out);
             }
+            Effect::Spill { conn } => self.net.node_spills(now, conn, &mut out),
             Effect::Pause { conn } => self.net.node_pauses(now, conn, choices, &mut out),
             Effect::Resume { conn } => self.net.node_resumes(now, conn, &mut out),
             Effect::Close { conn, why: _ } => {
@@ -386,6 +387,7 @@ fn is_local(effect: &Effect) -> bool {
     | Effect::Close { conn, .. }
     | Effect::Pause { conn }
     | Effect::Resume { conn }
+    | Effect::Spill { conn }
     | Effect::FrameLimit { conn, .. }) = effect
     else {
         return false;

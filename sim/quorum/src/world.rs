@@ -371,6 +371,7 @@ impl World {
             | Effect::Work { .. }
             | Effect::Pause { .. }
             | Effect::Resume { .. }
+            | Effect::Spill { .. }
             | Effect::Object { .. }
             | Effect::Sasl { .. }
             | Effect::Halt { .. } => {

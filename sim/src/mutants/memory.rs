@@ -5,7 +5,7 @@ bank! {
     ReadWithoutGrant: on 1 [Memory],
 
     /// A short read of remote records spends its grant on their entire block.
-    ChargeEntireRemoteBlock: on 3 [Late],
+    ChargeEntireRemoteBlock: on 3 [Late, Memory],
 
     /// A follower's rejected partition succeeds in the fetch's second read, with no position recorded.
     AcceptRejectedFetchOnReread: on 3 [Progress],
@@ -24,6 +24,15 @@ bank! {
 
     /// A stalled reader keeps its connection and its memory while others wait.
     KeepStalledReader: on 1 [Memory],
+
+    /// An unread response stays in memory while others wait, although the spill file has space.
+    KeepUnreadResponseInMemory: on 1 [Memory],
+
+    /// The client that has filled a limit on ids also spends its reserve, so others are rejected.
+    LendReserveToAnyClient: on 1 [Bystander] missed "only a plan has a churner and a bystander",
+
+    /// A batch of an idle producer is checked as if that producer were unknown.
+    ForgetPackedProducer: on 1 [Duplicate] missed "a producer must retry after eight others have begun in its partition",
 
     /// Followers use the budgets of consumers, so slow consumers delay replication.
     QueueFollowersWithConsumers: on 3 [Memory],
@@ -47,7 +56,7 @@ bank! {
     OmitLargeBatchOnDisk: on 1 [Late, Progress],
 
     /// A partition whose disk read fails uses up the fetch's right to one batch of any size. A corrupt batch starves later partitions.
-    SpendFetchOnFailedRead: on 1 [Late, Progress],
+    SpendFetchOnFailedRead: on 1 [Late, Progress] missed "a fetch must meet a corrupt batch, and then one above its limit",
 
     /// Free memory goes to the request that has waited least.
     ServeLastWaiterFirst: on 1 [Memory],

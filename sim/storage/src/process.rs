@@ -207,6 +207,7 @@ impl Process {
                 | Effect::Send { .. }
                 | Effect::Pause { .. }
                 | Effect::Resume { .. }
+                | Effect::Spill { .. }
                 | Effect::Close { .. }
                 | Effect::FrameLimit { .. }
                 | Effect::Object { .. }

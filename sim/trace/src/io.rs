@@ -52,6 +52,7 @@ pub fn effect(effect: &Effect) -> String {
         | Effect::Sasl { .. }
         | Effect::Pause { .. }
         | Effect::Resume { .. }
+        | Effect::Spill { .. }
         | Effect::Close { .. }
         | Effect::FrameLimit { .. }
         | Effect::Halt { .. } => format!("{effect:?}"),

@@ -104,6 +104,7 @@ impl Driven {
                 | Effect::Sasl { .. }
                 | Effect::Pause { .. }
                 | Effect::Resume { .. }
+                | Effect::Spill { .. }
                 | Effect::Close { .. }
                 | Effect::FrameLimit { .. } => {}
             }

@@ -270,7 +270,10 @@ impl Cluster {
             }
             Effect::Halt { .. } => self.kill(index),
             Effect::Sasl { .. } => unreachable!("no listener has SASL"),
-            Effect::Pause { .. } | Effect::Resume { .. } | Effect::FrameLimit { .. } => {}
+            Effect::Pause { .. }
+            | Effect::Resume { .. }
+            | Effect::Spill { .. }
+            | Effect::FrameLimit { .. } => {}
         }
         None
     }

@@ -7,3 +7,4 @@ mod many_partitions;
 mod production_day;
 mod request_limits;
 mod senders;
+mod unread_responses;

@@ -1,6 +1,9 @@
 //! The limits on producer ids, transactional ids and groups, with a real process.
 
+use std::path::Path;
+
 use kafka_protocol::records::Compression;
+use trialog_core::wire::batch::crc32c;
 use trialog_core::wire::join_group_request::JoinGroupRequestProtocol;
 use trialog_core::wire::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -10,8 +13,9 @@ use trialog_core::wire::{
     OffsetCommitRequest,
 };
 use trialog_tests::broker::{Broker, Kind, Setup};
-use trialog_tests::client::{Client, PLAIN, Producer, batch};
+use trialog_tests::client::{Client, PLAIN, Producer, batch, now_ms};
 use trialog_tests::transactional::{Transactional, call};
+use trialog_tests::wait::until;
 
 const OK: ErrorCode = ErrorCode::NONE;
 const REJECTED: ErrorCode = ErrorCode::POLICY_VIOLATION;
@@ -254,4 +258,126 @@ fn a_full_coordinator_rejects_new_members_until_state_is_freed() {
     assert_eq!(call(client, 1, &restarted(0, 1_000)).error_code, OK);
     assert_eq!(call(client, 1, &restarted(-1, 0)).error_code, OK);
     assert_eq!(heartbeat(client, "new"), OK);
+}
+
+/// Calls `create` with rising numbers until it is rejected, and returns that number.
+fn fill(mut create: impl FnMut(i64) -> ErrorCode) -> i64 {
+    let rejected = (0..2_000).find(|number| match create(*number) {
+        REJECTED => true,
+        error => {
+            assert_eq!(error, OK);
+            false
+        }
+    });
+    rejected.expect("the limit stops the client")
+}
+
+/// Checks that `status` fails, and names the limit and its client.
+fn expect_status(node: &Broker, property: &str, resource: &str) {
+    let status = node.cli().status(&[]);
+    let words = Vec::from_iter(status.stdout.split_whitespace()).join(" ");
+    for part in [
+        &format!("has reached {property}. It rejected `{resource}`"),
+        "the client `tests` of User:ANONYMOUS at 127.0.0.1",
+    ] {
+        assert!(status.code == 1 && words.contains(part), "{words}");
+    }
+    node.await_log_line(&["limit_reached", resource, "tests", "127.0.0.1"]);
+}
+
+#[test]
+fn random_group_ids_stop_only_their_own_client() {
+    const LIMIT: &str = "trialog.max.groups";
+    let mut node = start(&[(LIMIT, "128")]);
+    let client = &mut group_client(&node);
+    let random = |number: i64| format!("test-{number:08x}-4562");
+    assert_eq!(fill(|number| commit(client, &random(number), 0)), 130);
+    assert_eq!(join(client, "orders"), OK);
+    assert_eq!(heartbeat(client, "billing"), OK);
+    assert_eq!(commit(client, &random(131), 0), REJECTED);
+    expect_status(&node, LIMIT, &random(131));
+
+    node.restart();
+    let client = &mut group_client(&node);
+    assert_eq!(fill(|number| commit(client, &random(200 + number), 0)), 2);
+    assert_eq!(commit(client, "shipping", 0), OK);
+}
+
+#[test]
+fn a_new_transactional_id_for_each_transaction_stops_only_its_own_client() {
+    const LIMIT: &str = "trialog.max.transactional.ids";
+    let node = start(&[(LIMIT, "64")]);
+    let init = |id: &str| transactional(&node, id).init(4, false);
+    assert_eq!(fill(|number| init(&format!("sink-0-{number}"))), 65);
+    assert_eq!(init("payments"), OK);
+    expect_status(&node, LIMIT, "sink-0-65");
+}
+
+#[test]
+fn transactions_that_fill_the_memory_for_producers_stop_only_their_own_client() {
+    const LIMIT: &str = "trialog.max.producer.ids";
+    // The default limit, which 64 MiB make this low.
+    const CAPACITY: i64 = 157_286;
+    const PARTITIONS: i32 = 4;
+    let mut node = start(&[("trialog.memory.bytes", "67108864")]);
+    node.client().create_topic("full", PARTITIONS, &[]).unwrap();
+    let transaction = |node: &Broker, number: i64| {
+        let id = format!("sink-0-{number}");
+        let mut producer = Transactional::connect(&node.bootstrap(), &id, "full");
+        let error = match producer.init(4, false) {
+            OK => producer.produce(12, 0, 0, "a"),
+            error => return (error, "init"),
+        };
+        assert_eq!(producer.end(5, error == OK), OK);
+        (error, "produce")
+    };
+    assert_eq!(transaction(&node, 0), (OK, "produce"));
+    // A log has a snapshot only if it has records.
+    node.client().touch("full", PARTITIONS).unwrap();
+    let data = node.data().to_owned();
+    node.while_stopped(|| {
+        for index in 1..PARTITIONS {
+            add_idle_producers(&data.join(format!("full-{index}")), CAPACITY / 2);
+        }
+        add_idle_producers(&data.join("full-0"), CAPACITY / 8);
+    });
+
+    until("the logs are open", || node.client().serves(true));
+    assert_eq!(transaction(&node, 1), (REJECTED, "produce"));
+    assert_eq!(transaction(&node, 2), (REJECTED, "init"));
+    assert_eq!(produce(&mut node.client(), 0, 101, 0), (OK, 0));
+    let mut other = transactional(&node, "payments");
+    assert_eq!(other.init(4, false), OK);
+    assert_eq!(other.produce(12, 1, 0, "a"), OK);
+    expect_status(&node, LIMIT, "sink-0-2");
+
+    (node.cli()).text(&format!("cluster config -X {LIMIT}=1000000"));
+    until("the higher limit applies", || {
+        transaction(&node, 3) == (OK, "produce")
+    });
+}
+
+/// Adds producers whose transactions have just ended to the last snapshot of a stopped node's log.
+fn add_idle_producers(log: &Path, count: i64) {
+    let files = std::fs::read_dir(log)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    let snapshots = files.filter(|path| path.extension().is_some_and(|it| it == "snapshot"));
+    let path = snapshots.max().expect("a snapshot");
+    let mut body = std::fs::read(&path).unwrap().split_off(6);
+    let entries = i32::from_be_bytes(*body.first_chunk().unwrap()) + count as i32;
+    body[..4].copy_from_slice(&entries.to_be_bytes());
+    for id in 1_000_000..1_000_000 + count {
+        body.extend(id.to_be_bytes());
+        // The epoch, and no batch.
+        body.extend([[0; 2], [0xff; 2], [0xff; 2]].concat());
+        body.extend((-1_i64).to_be_bytes());
+        body.extend([0; 4]);
+        body.extend(now_ms().to_be_bytes());
+        // The coordinator's epoch, and no open transaction.
+        body.extend([0; 4]);
+        body.extend((-1_i64).to_be_bytes());
+    }
+    let file = [&[0, 1][..], &crc32c(&body).to_be_bytes(), &body].concat();
+    std::fs::write(path, file).unwrap();
 }

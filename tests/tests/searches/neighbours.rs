@@ -1,6 +1,4 @@
 //! What one client or one repair does to its neighbours: bystanders, and disks that are well filled.
-//!
-//! The plans with bystanders show known faults of the broker, so default seeds have none.
 
 use serde_json::{Value, json};
 use trialog_tests::broker::root;
@@ -45,21 +43,19 @@ fn a_repair_fits_on_a_filled_disk_and_one_that_fills_it_is_found() {
 }
 
 #[test]
-fn a_bystander_that_is_rejected_for_the_ids_of_another_client_is_found() {
+fn a_bystander_continues_beside_a_client_that_fills_the_limits() {
     let mut plan = plan("bystander-beside-new-ids");
-    assert_violates(&plan, "bystander", "gets POLICY_VIOLATION");
-    plan["properties"] = json!({});
-    plan["nodes"] = 3.into();
-    plan["clients"]["churners"] = json!([{"interval": "100ms"}]);
     run(0, &plan);
+    plan["mutant"] = "LendReserveToAnyClient".into();
+    assert_violates(&plan, "bystander", "gets POLICY_VIOLATION");
 }
 
 #[test]
-fn a_bystander_that_waits_behind_paused_readers_is_found() {
+fn a_bystander_waits_behind_paused_readers_only_without_the_spill_file() {
     let mut plan = plan("bystander-beside-paused-readers");
-    assert_violates(&plan, "bystander", "still waits for the backlog");
-    plan["clients"]["consumers"] = json!([{"stall_percent": 0}]);
     run(0, &plan);
+    plan["properties"] = json!({"trialog.response.spill.bytes": 0});
+    assert_violates(&plan, "bystander", "still waits for the backlog");
 }
 
 #[test]

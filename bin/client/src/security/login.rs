@@ -35,8 +35,10 @@ impl Login {
         for entry in &mut entries {
             // As in a node, `password` applies if the file is unusable. A pod may get a new configuration before it has the file's mount.
             let from_file = entry.option(PASSWORD_FILE).map(read_password_file);
-            if let Some(Ok(password)) = from_file {
-                entry.options.insert("password".to_owned(), password);
+            match from_file {
+                Some(Ok(password)) => _ = entry.options.insert("password".to_owned(), password),
+                Some(Err(why)) if entry.option("password").is_none() => return Err(why),
+                Some(Err(_)) | None => {}
             }
         }
         let module = mechanism.login_module();

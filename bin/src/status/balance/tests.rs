@@ -38,6 +38,7 @@ fn report(settings: Settings, fenced: Option<i32>, replicas: &[&[i32]]) -> Balan
         log_dirs: Vec::new(),
         is_kafka: false,
         budgets: Vec::new(),
+        limits: Vec::new(),
         disks: Vec::new(),
         concerns: Vec::new(),
         balance: Some(settings),

@@ -5,8 +5,10 @@
 use super::memory::Budget;
 use super::{BrokerKey, Config, broker_key};
 
-/// The memory of a producer id in one replica.
-pub const PRODUCER_ID_BYTES: usize = 400;
+/// Beyond a limit lies a reserve for other clients, of the limit divided by this.
+pub const RESERVE_DIVISOR: usize = 4;
+/// The memory of an idle producer id in one replica, with its part of the snapshots being written.
+const PRODUCER_ID_BYTES: usize = 40;
 /// The memory of a transactional id.
 pub const TRANSACTIONAL_ID_BYTES: usize = 1_000;
 /// The memory of a group with a few offsets of one topic.
@@ -85,6 +87,29 @@ impl Config {
         })
     }
 
+    /// How much `count` producers with `bytes` of memory count towards a limit on producer ids. The
+    /// defaults protect the memory, so they are also reached when producers fill their budget.
+    #[must_use]
+    pub fn producer_usage(&self, limit: Limit, count: usize, bytes: usize) -> usize {
+        if self.is_limit_set(limit) || self.is_limit_set(Limit::ProducerIds) {
+            return count;
+        }
+        let divisor = if limit == Limit::ProducerIds { 1 } else { 2 };
+        let bytes_max = u128::from(self.budget(Budget::ClientIds) / divisor);
+        count.max((bytes as u128 * self.limit(limit) as u128 / bytes_max) as usize)
+    }
+
+    /// The value of a limit on producer ids for a verified transaction. An operator can raise it,
+    /// but not lower it below what fits into the memory.
+    #[must_use]
+    pub fn limit_for_transactions(&self, limit: Limit) -> usize {
+        if !self.is_limit_set(limit) {
+            return self.limit(limit);
+        }
+        let fitting = self.budget(Budget::ClientIds) as usize / PRODUCER_ID_BYTES;
+        self.limit(limit).max(fitting)
+    }
+
     /// Whether the operator has set the property of a limit.
     #[must_use]
     pub fn is_limit_set(&self, limit: Limit) -> bool {
@@ -105,7 +130,7 @@ mod tests {
     fn the_defaults_follow_the_memory_up_to_those_of_the_table() {
         assert_eq!(
             limits(&[("trialog.memory.bytes", "1073741824")]),
-            [251_658, 125_829, 100_663, 16_777, 20_000_000, 96 << 20]
+            [2_516_582, 1_000_000, 100_663, 16_777, 20_000_000, 96 << 20]
         );
         assert_eq!(
             limits(&[("trialog.memory.bytes", "1000000000000")]),
@@ -118,6 +143,19 @@ mod tests {
                 1 << 30
             ]
         );
+    }
+
+    #[test]
+    fn active_producers_reach_a_default_limit_when_they_fill_their_budget() {
+        for memory_bytes in [1_u64 << 29, 8 << 30] {
+            let memory = memory_bytes.to_string();
+            let config =
+                Config::single(1, &["/data"], &[("trialog.memory.bytes", &memory)]).unwrap();
+            let (limit, budget) = (Limit::ProducerIds, config.budget(Budget::ClientIds));
+            let usage = |bytes| config.producer_usage(limit, 1, bytes as usize);
+            assert_eq!(usage(budget), config.limit(limit));
+            assert_eq!(usage(budget / 2), config.limit(limit) / 2);
+        }
     }
 
     #[test]

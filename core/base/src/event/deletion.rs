@@ -40,7 +40,7 @@ pub enum DeletionEvent {
     },
 }
 
-/// The client that has requested a deletion. For a forwarded request, this is the original client.
+/// The client that has sent a request. For a forwarded request, this is the original client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Requester {
     /// The name of its principal.

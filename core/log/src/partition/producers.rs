@@ -3,134 +3,39 @@
 //! Owns the rules of epoch, sequence and duplicates, which transactions are open, and the bytes of producer snapshots. The state is a
 //! function of the batches of the log (less what has expired): a snapshot and the batches after it give the same state.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+mod packed;
+mod producer;
+mod table;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, Bytes};
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
 use trialog_base::work::EndMarker;
-use trialog_wire::batch::{BatchHeader, NO_SEQUENCE, NO_TIMESTAMP, crc32c, increment_sequence};
+use trialog_wire::batch::{BatchHeader, NO_SEQUENCE, NO_TIMESTAMP, crc32c};
 use trialog_wire::ids::{Offset, ProducerId};
 
 use crate::format::transaction_index::Aborted;
 use crate::instrumentation::Mutant;
 use crate::types::{AppendError, Origin, ProducerState};
+use producer::{
+    BATCHES_REMEMBERED, Continuation, NO_EPOCH, ProducedBatch, Producer, SNAPSHOT_ENTRY,
+};
+use table::ProducerTable;
 
-/// Batches of a producer that are remembered to recognise duplicates.
-const BATCHES_REMEMBERED: usize = 5;
 /// Batches that are also remembered from earlier leader epochs: enough for three leader changes within a request timeout.
 const INHERITED_MAX: usize = 3 * BATCHES_REMEMBERED;
-const NO_EPOCH: i16 = -1;
 /// Since this `transaction.version` each transaction has an epoch of its own, and its marker the next.
 const MARKER_HAS_NEXT_EPOCH: i8 = 2;
 const SNAPSHOT_VERSION: i16 = 1;
 /// Bytes of version and CRC: the CRC covers what follows.
 const SNAPSHOT_HEADER: usize = 6;
-const SNAPSHOT_ENTRY: usize = 46;
-
-/// One batch of a producer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ProducedBatch {
-    pub last_sequence: i32,
-    pub last_offset: Offset,
-    pub offset_delta: i32,
-    pub timestamp: i64,
-}
-
-impl ProducedBatch {
-    fn first_sequence(&self) -> i32 {
-        increment_sequence(self.last_sequence, self.offset_delta.saturating_neg())
-    }
-
-    /// Offset of the batch's first record.
-    pub fn base(&self) -> Offset {
-        self.last_offset.plus(-i64::from(self.offset_delta))
-    }
-}
-
-/// One producer.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Producer {
-    epoch: i16,
-    coordinator_epoch: i32,
-    last_timestamp: i64,
-    /// The first offset of the open transaction.
-    transaction: Option<Offset>,
-    /// At most five, oldest first; all of the present epoch.
-    batches: VecDeque<ProducedBatch>,
-    /// The last batches of earlier leader epochs that have left `batches`, oldest first. Not in snapshots.
-    inherited: VecDeque<ProducedBatch>,
-    /// See [`ProducerState::last_marker`]. Not in snapshots.
-    last_marker: Option<Offset>,
-}
-
-impl Default for Producer {
-    fn default() -> Producer {
-        Producer {
-            epoch: NO_EPOCH,
-            coordinator_epoch: -1,
-            last_timestamp: NO_TIMESTAMP,
-            transaction: None,
-            batches: VecDeque::new(),
-            inherited: VecDeque::new(),
-            last_marker: None,
-        }
-    }
-}
-
-impl Producer {
-    fn last_sequence(&self) -> i32 {
-        self.batches.back().map_or(NO_SEQUENCE, |b| b.last_sequence)
-    }
-
-    fn state(&self, id: ProducerId) -> ProducerState {
-        ProducerState {
-            id,
-            epoch: self.epoch,
-            last_sequence: self.last_sequence(),
-            last_timestamp: self.last_timestamp,
-            coordinator_epoch: self.coordinator_epoch,
-            transaction: self.transaction,
-            last_marker: self.last_marker,
-        }
-    }
-
-    /// Returns the batch that leaves the window.
-    fn remember(&mut self, batch: ProducedBatch) -> Option<ProducedBatch> {
-        let is_full = self.batches.len() == BATCHES_REMEMBERED;
-        let forgotten = self.batches.pop_front_if(|_| is_full);
-        self.batches.push_back(batch);
-        forgotten
-    }
-
-    /// Whether the batch changes neither the epoch nor the transaction.
-    fn is_continued_by(&self, header: &BatchHeader) -> bool {
-        !header.is_control()
-            && self.epoch == header.producer_epoch
-            && self.transaction.is_some() == header.is_transactional()
-    }
-
-    fn revert(&mut self, continuation: Continuation) {
-        self.batches.pop_back();
-        if let Some(batch) = continuation.forgotten {
-            self.batches.push_front(batch);
-        }
-        self.last_timestamp = continuation.previous_timestamp;
-    }
-
-    fn enter_epoch(&mut self, epoch: i16) {
-        if self.epoch != epoch {
-            self.batches.clear();
-            self.inherited.clear();
-            self.epoch = epoch;
-        }
-    }
-}
 
 /// All producers of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Producers {
-    producers: BTreeMap<ProducerId, Producer>,
+    producers: ProducerTable,
     /// The first offsets of the open transactions.
     open: BTreeSet<(Offset, ProducerId)>,
     /// The first offsets of the transactions whose marker may be above the high watermark, by the marker's offset.
@@ -152,13 +57,6 @@ enum Change {
     },
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Continuation {
-    /// The batch that left the window.
-    forgotten: Option<ProducedBatch>,
-    previous_timestamp: i64,
-}
-
 /// The producers in a `.snapshot` file; `None` if it is corrupt or of another version.
 #[must_use]
 pub fn decode_producer_snapshot(file: Bytes) -> Option<Vec<ProducerState>> {
@@ -171,7 +69,11 @@ impl Producers {
     }
 
     pub fn knows(&self, id: ProducerId) -> bool {
-        self.producers.contains_key(&id)
+        self.producers.get(id).is_some()
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.producers.memory_bytes()
     }
 
     /// Before the producer's next batch pushes its oldest one out of the window, keeps that one if the leader has changed since.
@@ -179,7 +81,7 @@ impl Producers {
     /// A leader appends all pipelined requests of a connection, so five batches may be replicated but unacknowledged when it hangs.
     /// Java's producer sends newer batches to the new leader before it retries those five, and never gives up on a rejected retry.
     pub fn inherit(&mut self, id: ProducerId, leader_epoch_start: Offset, mutants: &mut Mutants) {
-        if let Some(producer) = self.producers.get_mut(&id)
+        if let Some(producer) = self.producers.get_mut(id)
             && producer.batches.len() == BATCHES_REMEMBERED
             && producer.batches[0].last_offset < leader_epoch_start
         {
@@ -202,7 +104,7 @@ impl Producers {
         origin: Origin,
         mutants: &mut Mutants,
     ) -> Result<Option<ProducedBatch>, AppendError> {
-        let Some(known) = self.producers.get(&header.producer_id) else {
+        let Some(known) = self.producers.get_for_check(header.producer_id, mutants) else {
             return Ok(None);
         };
         if origin == Origin::Client {
@@ -249,7 +151,7 @@ impl Producers {
             return Ok(None);
         }
         if origin == Origin::Client {
-            check_sequence(header, known)?;
+            check_sequence(header, &known)?;
         }
         if known.transaction.is_some() && !header.is_transactional() {
             mutate!(mutants, Mutant::AcceptPlainBatchInTransaction => return Ok(None));
@@ -281,11 +183,11 @@ impl Producers {
     pub fn states(&self) -> impl Iterator<Item = ProducerState> {
         self.producers
             .iter()
-            .map(|(id, producer)| producer.state(*id))
+            .map(|(id, producer)| producer.state(id))
     }
 
     pub fn state(&self, id: ProducerId) -> Option<ProducerState> {
-        Some(self.producers.get(&id)?.state(id))
+        Some(self.producers.get(id)?.state(id))
     }
 
     /// Applies a batch at offset `base`. Returns its undo record, and the transaction that it aborts.
@@ -302,7 +204,7 @@ impl Producers {
             offset_delta: header.last_offset_delta,
             timestamp: header.max_timestamp,
         };
-        let previous = match self.producers.get_mut(&id) {
+        let previous = match self.producers.get_mut(id) {
             Some(producer) if marker.is_none() && producer.is_continued_by(header) => {
                 let change = Change::Continued(Continuation {
                     forgotten: producer.remember(batch),
@@ -317,7 +219,7 @@ impl Producers {
         if header.is_control() && marker.is_none() {
             return (undo(None), None);
         }
-        let producer = self.producers.entry(id).or_default();
+        let producer = self.producers.get_or_add(id);
         let ends_older_epoch =
             producer.transaction.is_some() && producer.epoch < header.producer_epoch;
         if marker.is_some() && !ends_older_epoch {
@@ -355,7 +257,7 @@ impl Producers {
     pub fn undo(&mut self, Undo(id, change): Undo) -> Option<(ProducerId, i16, i32)> {
         match change {
             Change::Continued(continuation) => {
-                if let Some(producer) = self.producers.get_mut(&id) {
+                if let Some(producer) = self.producers.get_mut(id) {
                     producer.revert(continuation);
                 }
                 None
@@ -371,7 +273,11 @@ impl Producers {
     pub fn detach_undos<'a>(&self, undos: impl Iterator<Item = &'a mut Undo>) {
         let mut states = BTreeMap::new();
         for Undo(id, change) in undos {
-            let current = || self.producers.get(id).cloned().map(Box::new);
+            let current = || {
+                self.producers
+                    .get(*id)
+                    .map(|known| Box::new(known.into_owned()))
+            };
             let state = states.entry(*id).or_insert_with(current);
             match change {
                 Change::Replaced { previous, .. } => state.clone_from(previous),
@@ -397,10 +303,10 @@ impl Producers {
             self.ended.remove(&marker);
         }
         let was_open = before.as_ref().and_then(|before| before.transaction);
-        let after = match before {
-            Some(before) => self.producers.insert(id, before),
-            None => self.producers.remove(&id),
-        };
+        let after = self.producers.remove(id);
+        if let Some(before) = before {
+            *self.producers.get_or_add(id) = before;
+        }
         let first = after.as_ref().filter(|_| is_unknown).and_then(|after| {
             let batch = after.batches.back()?;
             Some((id, after.epoch, batch.first_sequence()))
@@ -417,13 +323,13 @@ impl Producers {
     pub fn last_writes(&self) -> Vec<(ProducerId, i64)> {
         let producers = self.producers.iter();
         producers
-            .map(|(id, producer)| (*id, producer.last_timestamp))
+            .map(|(id, producer)| (id, producer.last_timestamp))
             .collect()
     }
 
     /// The producer's epoch, and the last sequence of each batch that a retry may repeat.
     pub fn sequences(&self, id: ProducerId) -> Option<(i16, Vec<i32>)> {
-        let producer = self.producers.get(&id)?;
+        let producer = self.producers.get(id)?;
         let batches = producer.inherited.iter().chain(&producer.batches);
         Some((
             producer.epoch,
@@ -433,8 +339,8 @@ impl Producers {
 
     /// Forgets producers that were idle for `expiration_ms` and have no transaction under way.
     pub fn expire(&mut self, now_ms: i64, expiration_ms: i64, mutants: &mut Mutants) {
-        self.producers.retain(|_, producer| {
-            let is_recent = |time: i64| now_ms.saturating_sub(time) < expiration_ms;
+        let is_recent = |time: i64| now_ms.saturating_sub(time) < expiration_ms;
+        let stays = |producer: &Producer| {
             // A marker is activity too: its coordinator epoch must stay known (KAFKA-9144).
             let is_active = is_recent(producer.last_timestamp);
             mutate!(mutants, Mutant::ExpireProducerDespiteMarker
@@ -443,7 +349,8 @@ impl Producers {
                 => let is_active = producer.batches.front()
                     .map_or(is_active, |first| is_recent(first.timestamp)));
             producer.transaction.is_some() || is_active
-        });
+        };
+        self.producers.expire(stays, |time| !is_recent(time));
     }
 
     /// The `.snapshot` file.
@@ -451,7 +358,8 @@ impl Producers {
     /// A producer has one entry for each batch that is remembered, the latest last. Kafka writes the latest only, so that a
     /// retry of an earlier batch is rejected after a restart; it reads ours as its own, since a later entry replaces an earlier.
     pub fn encode(&self) -> Vec<u8> {
-        let mut body = vec![0; 4];
+        let mut file = Vec::with_capacity(SNAPSHOT_HEADER + 4 + self.len() * SNAPSHOT_ENTRY);
+        file.resize(SNAPSHOT_HEADER + 4, 0);
         let mut count: i32 = 0;
         let none = ProducedBatch {
             last_sequence: NO_SEQUENCE,
@@ -459,7 +367,7 @@ impl Producers {
             offset_delta: 0,
             timestamp: NO_TIMESTAMP,
         };
-        for (id, producer) in &self.producers {
+        for (id, producer) in self.producers.iter() {
             let latest = ProducedBatch {
                 timestamp: producer.last_timestamp,
                 ..producer.batches.back().copied().unwrap_or(none)
@@ -467,21 +375,20 @@ impl Producers {
             let earlier = producer.batches.len().saturating_sub(1);
             for batch in producer.batches.iter().take(earlier).chain([&latest]) {
                 count = count.saturating_add(1);
-                body.extend_from_slice(&id.0.to_be_bytes());
-                body.extend_from_slice(&producer.epoch.to_be_bytes());
-                body.extend_from_slice(&batch.last_sequence.to_be_bytes());
-                body.extend_from_slice(&batch.last_offset.0.to_be_bytes());
-                body.extend_from_slice(&batch.offset_delta.to_be_bytes());
-                body.extend_from_slice(&batch.timestamp.to_be_bytes());
-                body.extend_from_slice(&producer.coordinator_epoch.to_be_bytes());
-                body.extend_from_slice(&producer.transaction.map_or(-1, |o| o.0).to_be_bytes());
+                file.extend_from_slice(&id.0.to_be_bytes());
+                file.extend_from_slice(&producer.epoch.to_be_bytes());
+                file.extend_from_slice(&batch.last_sequence.to_be_bytes());
+                file.extend_from_slice(&batch.last_offset.0.to_be_bytes());
+                file.extend_from_slice(&batch.offset_delta.to_be_bytes());
+                file.extend_from_slice(&batch.timestamp.to_be_bytes());
+                file.extend_from_slice(&producer.coordinator_epoch.to_be_bytes());
+                file.extend_from_slice(&producer.transaction.map_or(-1, |o| o.0).to_be_bytes());
             }
         }
+        let (header, body) = file.split_at_mut(SNAPSHOT_HEADER);
         body[..4].copy_from_slice(&count.to_be_bytes());
-        let mut file = Vec::with_capacity(SNAPSHOT_HEADER + body.len());
-        file.extend_from_slice(&SNAPSHOT_VERSION.to_be_bytes());
-        file.extend_from_slice(&crc32c(&body).to_be_bytes());
-        file.extend_from_slice(&body);
+        header[..2].copy_from_slice(&SNAPSHOT_VERSION.to_be_bytes());
+        header[2..].copy_from_slice(&crc32c(body).to_be_bytes());
         file
     }
 
@@ -498,9 +405,9 @@ impl Producers {
         if file.len() < count.checked_mul(SNAPSHOT_ENTRY)? {
             return None;
         }
-        let mut producers: BTreeMap<ProducerId, Producer> = BTreeMap::new();
+        let mut producers = ProducerTable::default();
         for _ in 0..count {
-            let producer = producers.entry(ProducerId(file.get_i64())).or_default();
+            let producer = producers.get_or_add(ProducerId(file.get_i64()));
             producer.enter_epoch(file.get_i16());
             let last_sequence = file.get_i32();
             let last_offset = file.get_i64();
@@ -518,9 +425,11 @@ impl Producers {
                 });
             }
         }
-        let first = |(id, producer): (&ProducerId, &Producer)| Some((producer.transaction?, *id));
+        let open = producers
+            .iter()
+            .filter_map(|(id, producer)| Some((producer.transaction?, id)));
         Some(Producers {
-            open: producers.iter().filter_map(first).collect(),
+            open: open.collect(),
             producers,
             ended: BTreeMap::new(),
         })
@@ -528,10 +437,14 @@ impl Producers {
 
     /// The last offsets of the producer's batches whose retries are recognized.
     pub fn recent_offsets(&self, id: ProducerId) -> impl Iterator<Item = Offset> {
-        let producer = self.producers.get(&id).into_iter();
-        producer
-            .flat_map(|producer| producer.batches.iter().chain(&producer.inherited))
-            .map(|batch| batch.last_offset)
+        let producer = self.producers.get(id).unwrap_or_default();
+        let recent = producer.batches.len();
+        (0..recent + producer.inherited.len()).map(move |index| {
+            let batch = producer.batches.get(index);
+            batch
+                .unwrap_or_else(|| &producer.inherited[index - recent])
+                .last_offset
+        })
     }
 }
 
@@ -695,7 +608,7 @@ mod tests {
                 let _ = producers.apply(&header, Offset(i64::from(sequence)), None);
             }
             producers.expire(150, 100, &mut mutants);
-            !producers.producers.is_empty()
+            producers.len() > 0
         };
         assert!(stays(Mutants::NONE));
         assert!(!stays(Mutants::only(Mutant::ExpireBusyProducer)));

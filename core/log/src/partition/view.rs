@@ -1,5 +1,7 @@
 //! The public view of a log's state.
 
+use trialog_base::config::Config;
+use trialog_base::config::limits::Limit;
 use trialog_wire::ids::{LeaderEpoch, Offset, PartitionIndex, Uuid};
 
 use super::segment::Segment;
@@ -62,6 +64,8 @@ pub struct LogView<'a> {
     pub segments: usize,
     /// The number of producers with state.
     pub producers: usize,
+    /// Their memory.
+    pub producer_bytes: usize,
     /// Whether the log serves reads and, unless it is being truncated, appends.
     pub online: bool,
     /// Whether the last cleaning pass failed.
@@ -92,6 +96,12 @@ pub struct LogView<'a> {
 }
 
 impl LogView<'_> {
+    /// How much its producers count towards a limit on producer ids.
+    #[must_use]
+    pub fn producer_usage(&self, config: &Config, limit: Limit) -> usize {
+        config.producer_usage(limit, self.producers, self.producer_bytes)
+    }
+
     /// Bytes in the rolled segments that are still to be uploaded.
     #[must_use]
     pub fn upload_lag_bytes(&self) -> u64 {

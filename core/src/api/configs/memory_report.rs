@@ -1,7 +1,8 @@
 //! The DescribeConfigs with which `trialog status` reads the memory budgets of a broker.
 //!
 //! The value has one line for each budget: its name, and then the numbers of [`BudgetReport`],
-//! separated by spaces. A later release may add budgets and numbers.
+//! separated by spaces. A later release may add budgets and numbers. Each [`LimitReport`] adds a
+//! line that begins with `limit`, which release 0.6.0 skips.
 
 use trialog_base::config::memory::BudgetUsage;
 use trialog_base::time::Instant;
@@ -61,6 +62,52 @@ impl BudgetReport {
     }
 }
 
+/// The last request that a limit on ids or on a coordinator's state has rejected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LimitReport {
+    /// The property of the limit.
+    pub property: String,
+    /// The time since the rejection.
+    pub age_ms: u64,
+    /// The client's principal.
+    pub user: String,
+    /// The client's address.
+    pub address: String,
+    /// The client's id.
+    pub client_id: String,
+    /// The partition, the transactional id or the group id.
+    pub resource: String,
+}
+
+impl LimitReport {
+    /// The client's texts are in hexadecimal, because they may have any character.
+    fn encode(&self) -> String {
+        let mut line = format!("limit {} {}", self.property, self.age_ms);
+        for text in [&self.user, &self.address, &self.client_id, &self.resource] {
+            line.push(' ');
+            line.extend(text.bytes().map(|byte| format!("{byte:02x}")));
+        }
+        line + "\n"
+    }
+
+    fn decode(line: &str) -> Option<LimitReport> {
+        let text = |hex: &str| {
+            let pairs = (0..hex.len()).step_by(2).map(|at| hex.get(at..at + 2));
+            let bytes = pairs.map(|pair| u8::from_str_radix(pair?, 16).ok());
+            String::from_utf8(bytes.collect::<Option<_>>()?).ok()
+        };
+        let mut fields = line.strip_prefix("limit ")?.split(' ');
+        Some(LimitReport {
+            property: fields.next()?.to_owned(),
+            age_ms: fields.next()?.parse().ok()?,
+            user: text(fields.next()?)?,
+            address: text(fields.next()?)?,
+            client_id: text(fields.next()?)?,
+            resource: text(fields.next()?)?,
+        })
+    }
+}
+
 /// The request to send to `broker` itself.
 #[must_use]
 pub fn request(broker: i32) -> DescribeConfigsRequest {
@@ -76,13 +123,25 @@ pub fn read(response: &DescribeConfigsResponse) -> Vec<BudgetReport> {
         .collect()
 }
 
+/// The recent rejections in the same response.
+#[must_use]
+pub fn read_limits(response: &DescribeConfigsResponse) -> Vec<LimitReport> {
+    report::lines(response)
+        .filter_map(LimitReport::decode)
+        .collect()
+}
+
 /// `None` for any other request.
 pub(crate) fn handle(
     request: &DescribeConfigsRequest,
     node_id: i32,
-    budgets: impl FnOnce() -> Vec<BudgetReport>,
+    reports: impl FnOnce() -> (Vec<BudgetReport>, Vec<LimitReport>),
 ) -> Option<DescribeConfigsResponse> {
     report::handle(request, node_id, KEY, || {
-        budgets().iter().map(BudgetReport::encode).collect()
+        let (budgets, limits) = reports();
+        let budgets = budgets.iter().map(BudgetReport::encode);
+        budgets
+            .chain(limits.iter().map(LimitReport::encode))
+            .collect()
     })
 }

@@ -8,6 +8,7 @@ pub mod streams;
 
 use std::collections::BTreeSet;
 
+use trialog_base::config::limits::Limit;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_coordinator::{Waiter, partition_for};
@@ -21,6 +22,7 @@ use split::{Shape, Targets};
 use crate::api::context::RequestContext;
 use crate::api::coordinator_request::{CoordinatorApi, Part};
 use crate::api::env::Env;
+use crate::api::id_reserve::{Applicant, IdKind};
 use crate::instrumentation::Mutant;
 
 impl CoordinatorApi for Shape {
@@ -60,6 +62,9 @@ impl CoordinatorApi for Shape {
         parts: impl Iterator<Item = (PartitionIndex, Waiter, Request)>,
     ) {
         let client_host = Str::from(format!("/{}", ctx.client.address));
+        let config = env.logs.config;
+        let limit = (config.limit(Limit::Groups)).min(config.limit(Limit::CommittedOffsets));
+        let limit = env.coordinators.groups.part_of(env.logs.image, limit);
         for (partition, waiter, request) in parts {
             mutate!(cx.mutants, Mutant::IgnoreBatchedRequireStable if waiter.part > 0
                 => let request = match request.clone() {
@@ -76,8 +81,19 @@ impl CoordinatorApi for Shape {
                 client_host: client_host.clone(),
                 user: ctx.client.principal.0.clone(),
             };
-            let groups = &mut env.coordinators.groups;
-            groups.submit(cx, &mut env.logs, (partition, waiter), origin, request);
+            let group = request.group_id().cloned().unwrap_or_default();
+            let applicant = Applicant {
+                kind: IdKind::Group,
+                client: &ctx.client,
+                name: &group,
+            };
+            let (groups, reserve) = (&mut env.coordinators.groups, &mut env.conns.id_reserve);
+            let access = reserve.access(cx, config, applicant, limit);
+            let target = (partition, waiter);
+            let decision = groups.submit_with(cx, &mut env.logs, target, origin, request, access);
+            if let Some(decision) = decision {
+                reserve.record(cx, applicant, &decision);
+            }
         }
     }
 

@@ -7,8 +7,9 @@
 //!    therefore exceeded by at most one response.
 //! 2. Otherwise the request waits its turn, and holds no memory meanwhile. A small response never
 //!    waits.
-//! 3. While a request waits, a connection is closed if it has left a response of that budget unread
-//!    for `trialog.slow.client.timeout.ms`.
+//! 3. While a request waits, each response of that budget that has been unread for [`SPILL_DELAY`]
+//!    moves to a file. So a client that does not read holds almost no memory.
+//! 4. If the file cannot take it, its connection is closed after `trialog.slow.client.timeout.ms`.
 //!
 //! The state is kept for each connection, because only Produce requests overlap, and they neither
 //! reserve nor wait. This module never reads a log or sends a byte.
@@ -45,6 +46,8 @@ pub const SMALL_BYTES_MAX: u64 = 64 << 10;
 /// How long a fetch waits for memory before it responds without the records, so that its client
 /// does not time out. A longer `max_wait_ms` takes precedence.
 pub const FETCH_WAIT: Duration = Duration::from_millis(500);
+/// Twice the time that a [`Window`] aims at, so a slow reader's responses stay in memory.
+const SPILL_DELAY: Duration = Duration::from_secs(1);
 /// The next fetch of such a client keeps its position in the queue if it comes within this time.
 const TICKET_LIFETIME: Duration = Duration::from_secs(1);
 
@@ -67,6 +70,7 @@ pub struct ResponseMemory {
     /// See [`ResponseMemory::must_drop`].
     unplanned_bytes_max: u64,
     slow_client_timeout: Duration,
+    may_spill: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -105,6 +109,7 @@ impl ResponseMemory {
             accounts: BTreeMap::new(),
             unplanned_bytes_max: (config.memory_bytes() / 4).min(256 << 20),
             slow_client_timeout: config.slow_client_timeout(),
+            may_spill: config.trialog_response_spill_bytes() > 0,
         }
     }
 
@@ -282,9 +287,27 @@ impl ResponseMemory {
         }
     }
 
-    /// When to call [`ResponseMemory::take_overdue`].
+    /// When to call [`ResponseMemory::take_unread`] and [`ResponseMemory::take_overdue`].
     pub fn next_deadline(&self) -> Option<Instant> {
-        self.oldest_obstacle().map(|(deadline, _)| deadline)
+        let due = [self.next_spill(), self.oldest_obstacle()];
+        due.into_iter().flatten().map(|(at, _)| at).min()
+    }
+
+    /// The next connection whose responses should move to the file. Their memory returns when the
+    /// driver reports them as sent.
+    pub fn take_unread(&mut self, cx: &mut Cx) -> Option<ConnId> {
+        let (_, index) = self.next_spill().filter(|(due, _)| *due <= cx.now.mono)?;
+        let (ready_at, conn, _) = self.pools[index].unspilled.pop_first()?;
+        decision!(
+            cx.out,
+            Subject::Connection(conn),
+            "spills an unread response",
+            "others need its memory",
+            budget = BUDGETS[index].name(),
+            waiting = self.pools[index].queue.len(),
+            unread_ms = cx.now.mono.since(ready_at)
+        );
+        Some(conn)
     }
 
     /// The next connection to close. Its memory returns when it has ended.
@@ -361,8 +384,20 @@ impl ResponseMemory {
         self.pools.iter().map(Pool::unplanned_bytes).sum::<u64>() >= self.unplanned_bytes_max
     }
 
-    /// The deadline of the oldest response whose memory others need, and the index of its pool.
+    /// When the next response is to be spilled, and the index of its pool.
+    fn next_spill(&self) -> Option<(Instant, usize)> {
+        let (ready_at, index) = self.oldest_needed(|pool| pool.unspilled.first())?;
+        self.may_spill.then_some((ready_at + SPILL_DELAY, index))
+    }
+
+    /// When the next connection is to be closed, and the index of its pool.
     fn oldest_obstacle(&self) -> Option<(Instant, usize)> {
+        let (ready_at, index) = self.oldest_needed(|pool| pool.holders.first())?;
+        Some((ready_at + self.slow_client_timeout, index))
+    }
+
+    /// The oldest `first` response of the pools whose memory others need.
+    fn oldest_needed(&self, first: fn(&Pool) -> Option<&Holder>) -> Option<(Instant, usize)> {
         let is_needed = |pool: &Pool| {
             !pool.queue.is_empty() || (pool.unplanned_bytes() > 0 && self.is_overflowing())
         };
@@ -371,9 +406,8 @@ impl ResponseMemory {
             .iter()
             .zip(0..)
             .filter(|(pool, _)| is_needed(pool));
-        let oldest = needed.filter_map(|(pool, index)| Some((pool.holders.first()?.0, index)));
-        let (ready_at, index) = oldest.min()?;
-        Some((ready_at + self.slow_client_timeout, index))
+        let oldest = needed.filter_map(|(pool, index)| Some((first(pool)?.0, index)));
+        oldest.min()
     }
 }
 

@@ -24,6 +24,8 @@ pub struct Pool {
     buffers: BTreeMap<Buffer, usize>,
     /// The unsent responses whose connections are not closing yet.
     pub holders: BTreeSet<Holder>,
+    /// Those of them that the driver has no request to spill.
+    pub unspilled: BTreeSet<Holder>,
     /// The waiting requests, each with the bytes to reserve at its turn.
     pub queue: BTreeMap<Ticket, (RequestId, u64)>,
 }
@@ -79,6 +81,7 @@ impl Pool {
 
     pub fn add(&mut self, holder: Holder, charge: &Charge) {
         self.holders.insert(holder);
+        self.unspilled.insert(holder);
         self.used_bytes += charge.private_bytes;
         self.unplanned_bytes += charge.unplanned_bytes;
         for buffer in &charge.buffers {
@@ -92,6 +95,7 @@ impl Pool {
 
     pub fn remove(&mut self, holder: Holder, charge: &Charge) {
         self.holders.remove(&holder);
+        self.unspilled.remove(&holder);
         self.used_bytes -= charge.private_bytes;
         self.unplanned_bytes -= charge.unplanned_bytes;
         for buffer in &charge.buffers {

@@ -1,17 +1,50 @@
 //! Routes the parts of a request to the transaction coordinator, with a spare producer id for those that may need one.
 
+use trialog_base::config::limits::Limit;
 use trialog_base::io::Cx;
 use trialog_coordinator::Waiter;
 use trialog_metadata::TRANSACTIONS_TOPIC;
-use trialog_txn::{Request, Response, Sender, Transactions, state_partition};
+use trialog_txn::{Producer, Request, Response, Sender, Transactions, state_partition};
 use trialog_wire::ErrorCode;
 use trialog_wire::ids::PartitionIndex;
 
+use super::init_producer_id::CoordinatorPart;
 use super::merge;
 use super::split::{self, Shape};
 use crate::api::context::RequestContext;
 use crate::api::coordinator_request::{CoordinatorApi, Part};
 use crate::api::env::Env;
+use crate::api::id_reserve::{Applicant, IdKind};
+
+/// Passes a request to the coordinator, once it has its spare producer id or has timed out.
+pub fn submit_with_spare(
+    cx: &mut Cx,
+    env: &mut Env,
+    part: CoordinatorPart,
+    spare: Option<Producer>,
+) {
+    let CoordinatorPart {
+        partition,
+        waiter,
+        client,
+        request,
+    } = part;
+    let id = request.transactional_id().cloned().unwrap_or_default();
+    let applicant = Applicant {
+        kind: IdKind::Transactional,
+        client: &client,
+        name: &id,
+    };
+    let (config, reserve) = (env.logs.config, &mut env.conns.id_reserve);
+    let coordinator = &mut env.coordinators.transactions;
+    let limit = coordinator.part_of(env.logs.image, config.limit(Limit::TransactionalIds));
+    let access = reserve.access(cx, config, applicant, limit);
+    let (target, sender) = ((partition, waiter), Sender { waiter, spare });
+    let decision = coordinator.submit_with(cx, &mut env.logs, target, sender, request, access);
+    if let Some(decision) = decision {
+        reserve.record(cx, applicant, &decision);
+    }
+}
 
 impl CoordinatorApi for Shape {
     type Machine = Transactions;
@@ -45,14 +78,18 @@ impl CoordinatorApi for Shape {
     fn submit(
         cx: &mut Cx,
         env: &mut Env,
-        _: &RequestContext,
+        ctx: &RequestContext,
         parts: impl Iterator<Item = (PartitionIndex, Waiter, Request)>,
     ) {
         for (partition, waiter, request) in parts {
             if request.may_need_producer_id() {
-                env.handlers
-                    .producer_ids
-                    .reserve(cx, env.conns, partition, waiter, request);
+                let part = CoordinatorPart {
+                    partition,
+                    waiter,
+                    client: ctx.client.clone(),
+                    request,
+                };
+                env.handlers.producer_ids.reserve(cx, env.conns, part);
             } else {
                 let sender = Sender {
                     waiter,

@@ -13,7 +13,7 @@ use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_coordinator::Waiter;
 use trialog_metadata::Image;
-use trialog_txn::{Producer, Request, Sender};
+use trialog_txn::{Producer, Request};
 use trialog_wire::ids::PartitionIndex;
 use trialog_wire::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, ErrorCode, InitProducerIdRequest,
@@ -22,7 +22,7 @@ use trialog_wire::{
 
 use super::split::is_valid_id;
 use crate::api::connection::Connections;
-use crate::api::context::RequestContext;
+use crate::api::context::{Client, RequestContext};
 use crate::api::controller::Purpose;
 use crate::controller_client::ControllerClient;
 use crate::instrumentation::Mutant;
@@ -42,7 +42,7 @@ pub struct ProducerIds {
     /// Claims with their deadlines, oldest first.
     waiting: VecDeque<(Instant, Claim)>,
     /// The results of [`ProducerIds::reserve`].
-    reserved: VecDeque<(PartitionIndex, Sender, Request)>,
+    reserved: VecDeque<(CoordinatorPart, Option<Producer>)>,
     is_allocating: bool,
     retry_at: Instant,
 }
@@ -52,8 +52,16 @@ pub struct ProducerIds {
 enum Claim {
     /// A request and its validation result. Only a mutant lets an invalid one wait.
     Client(RequestContext, Result<(), ErrorCode>),
-    /// A part of a request to the transaction coordinator.
-    Coordinator(PartitionIndex, Waiter, Request),
+    Coordinator(CoordinatorPart),
+}
+
+/// A part of a request to the transaction coordinator.
+#[derive(Clone, Debug)]
+pub struct CoordinatorPart {
+    pub partition: PartitionIndex,
+    pub waiter: Waiter,
+    pub client: Client,
+    pub request: Request,
 }
 
 impl ProducerIds {
@@ -84,15 +92,8 @@ impl ProducerIds {
     }
 
     /// Takes an id for a request to the transaction coordinator, which may leave it unused. [`ProducerIds::next_reserved`] returns the request.
-    pub fn reserve(
-        &mut self,
-        cx: &mut Cx,
-        conns: &mut Connections,
-        partition: PartitionIndex,
-        waiter: Waiter,
-        request: Request,
-    ) {
-        let claim = Claim::Coordinator(partition, waiter, request);
+    pub fn reserve(&mut self, cx: &mut Cx, conns: &mut Connections, part: CoordinatorPart) {
+        let claim = Claim::Coordinator(part);
         if self.block.is_empty() {
             self.waiting.push_back((cx.now.mono + WAIT_TIMEOUT, claim));
             cx.wake(Trigger::Forward);
@@ -101,8 +102,8 @@ impl ProducerIds {
         }
     }
 
-    /// The next request for the coordinator. Its sender has no spare id if none was allocated in time.
-    pub fn next_reserved(&mut self) -> Option<(PartitionIndex, Sender, Request)> {
+    /// The next request for the coordinator. It has no spare id if none was allocated in time.
+    pub fn next_reserved(&mut self) -> Option<(CoordinatorPart, Option<Producer>)> {
         self.reserved.pop_front()
     }
 
@@ -110,13 +111,12 @@ impl ProducerIds {
     fn settle(&mut self, cx: &mut Cx, conns: &mut Connections, claim: Claim) {
         match claim {
             Claim::Client(ctx, valid) => conns.respond(cx, &ctx, &self.response(valid)),
-            Claim::Coordinator(partition, waiter, request) => {
+            Claim::Coordinator(part) => {
                 let spare = self
                     .block
                     .next()
                     .map(|id| Producer::new(id, self.first_epoch));
-                self.reserved
-                    .push_back((partition, Sender { waiter, spare }, request));
+                self.reserved.push_back((part, spare));
                 cx.wake(Trigger::Transaction);
             }
         }

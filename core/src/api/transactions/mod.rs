@@ -1,6 +1,6 @@
 //! APIs for idempotent and transactional producers.
 
-mod coordinator;
+pub mod coordinator;
 pub mod describe_producers;
 pub mod init_producer_id;
 mod merge;

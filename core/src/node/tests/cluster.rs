@@ -284,7 +284,10 @@ impl Cluster {
             }
             Effect::Object { .. } => panic!("no topic is tiered"),
             Effect::Sasl { .. } => panic!("no listener has SASL"),
-            Effect::Pause { .. } | Effect::Resume { .. } | Effect::FrameLimit { .. } => {}
+            Effect::Pause { .. }
+            | Effect::Resume { .. }
+            | Effect::Spill { .. }
+            | Effect::FrameLimit { .. } => {}
         }
     }
 

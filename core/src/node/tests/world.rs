@@ -193,6 +193,7 @@ impl World {
                         .expect("a response is a complete frame");
                     self.clients.get_mut(&conn).unwrap().frames.push_back(frame);
                 }
+                Effect::Spill { .. } => {}
                 Effect::Pause { conn } => self.clients.get_mut(&conn).unwrap().paused = true,
                 Effect::Resume { conn } => self.clients.get_mut(&conn).unwrap().paused = false,
                 Effect::Close { conn, why } => {

@@ -52,6 +52,8 @@ pub(super) struct End {
     pub(super) sent: u64,
     pub(super) arrived: u64,
     pub(super) reported: u64,
+    /// The end of the sent bytes that the node has moved to a file.
+    pub(super) spilled: u64,
     pub(super) sent_due: bool,
 }
 
@@ -71,6 +73,7 @@ impl End {
             sent: 0,
             arrived: 0,
             reported: 0,
+            spilled: 0,
             sent_due: false,
         }
     }

@@ -150,6 +150,7 @@ impl<M: Machine, C: Checker<M>> Coordinator<M, C> {
             high_watermark: self.log.end().1,
             context: context.clone(),
             request: request.clone(),
+            has_reserve: false,
         });
         let bytes = |machine: &M| machine.id_bytes() + machine.pending_bytes();
         let bytes_before = bytes(&self.machine);

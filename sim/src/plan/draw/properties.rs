@@ -222,6 +222,8 @@ impl Drawn<'_> {
     fn limits(&mut self, cluster: &Cluster) {
         if super::memory::response_bytes(self.cx).is_some() {
             self.set("trialog.slow.client.timeout.ms", &[300, 1000, 2500]);
+            // A node whose file cannot take a response closes the connection instead.
+            self.set("trialog.response.spill.bytes", &[0, 1_u64 << 32]);
         }
         for limit in limits::of_node() {
             // The lag time and the idle timeout must outlast the followers' fetch wait. Kafka's

@@ -282,6 +282,7 @@ impl Log {
             all_segments: segments,
             segments: segments.len(),
             producers: self.data.producers.len(),
+            producer_bytes: self.data.producers.memory_bytes(),
             is_uncleanable: config.compact && self.cleaning_retry.is_some(),
             is_corrupt: self.is_corrupt || corruption.is_found_from(offsets.start),
             has_failed_read: corruption.has_failed_read(offsets.start),

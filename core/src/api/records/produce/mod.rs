@@ -79,7 +79,13 @@ impl Produces {
         let (id, conn) = (ctx.id, ctx.conn);
         let mut produce = PendingProduce::start(cx, logs, &mut self.validations, ctx, request);
         if self.can_append_at_once(logs, &produce) {
-            produce.append_chunk(cx, logs, &mut self.limits, usize::MAX);
+            produce.append_chunk(
+                cx,
+                logs,
+                &mut self.limits,
+                &mut conns.id_reserve,
+                usize::MAX,
+            );
             assert!(
                 produce.is_appended(),
                 "only a transaction needs a verification"
@@ -177,9 +183,13 @@ impl Produces {
                 delayed.watch(logs.partitions, Key::LogOpened(log), id);
                 return delayed.set_deadline(cx, id, Some(deadline));
             }
-            if let Some(verification) =
-                produce.append_chunk(cx, logs, &mut self.limits, self.appends_per_step)
-            {
+            if let Some(verification) = produce.append_chunk(
+                cx,
+                logs,
+                &mut self.limits,
+                &mut conns.id_reserve,
+                self.appends_per_step,
+            ) {
                 self.verifications.push_back(verification);
                 let deadline = produce.acks_deadline();
                 mutate!(cx.mutants, Mutant::ForgetVerifierWakeup

@@ -21,6 +21,7 @@ use super::producer_limits::ProducerLimits;
 use super::transactional::Transaction;
 use crate::api::context::RequestContext;
 use crate::api::delayed::{NEW_LOG_TIMEOUT, millis};
+use crate::api::id_reserve::IdReserve;
 
 /// The client id whose holder may write to internal topics.
 const ADMIN_CLIENT: &str = "__admin_client";
@@ -299,6 +300,7 @@ impl PendingProduce {
         cx: &mut Cx,
         logs: &mut LocalLogs,
         producer_limits: &mut ProducerLimits,
+        reserve: &mut IdReserve,
         limit: usize,
     ) -> Option<(trialog_coordinator::Waiter, Verification)> {
         let mut left = limit;
@@ -314,8 +316,13 @@ impl PendingProduce {
             slot.state = match std::mem::replace(&mut slot.state, placeholder) {
                 State::Checked(checked) => {
                     left -= 1;
+                    let sender = (
+                        &self.ctx.client,
+                        self.transaction.as_ref().map(Transaction::id),
+                    );
                     if let Ok(batch) = &checked
-                        && let Err(outcome) = producer_limits.admit(cx, logs, log, &batch.header)
+                        && let Err(outcome) =
+                            producer_limits.admit(cx, logs, reserve, sender, log, &batch.header)
                     {
                         State::Done(*outcome)
                     } else {

@@ -39,6 +39,10 @@ impl Transaction {
         }
     }
 
+    pub fn id(&self) -> &str {
+        &self.id
+    }
+
     /// Decides on a slot; `None` unless it has a valid transactional batch.
     fn admission(&self, cx: &mut Cx, logs: &LocalLogs, slot: &Slot) -> Option<Admission> {
         let (log, header) = slot.transactional_batch()?;

@@ -35,6 +35,8 @@ pub(super) struct Context<'a> {
     pub group: Str,
     /// The group does not exist, and a limit forbids creating it.
     pub is_at_limit: bool,
+    /// The client may exceed the limits by a quarter.
+    pub has_reserve: bool,
     /// The responses that this step must produce.
     pub expected: BTreeMap<Waiter, Outcome>,
     /// The step changed state that must survive a failover.
@@ -54,6 +56,7 @@ impl<'a> Context<'a> {
             decision: Decision::default(),
             group: Str::EMPTY,
             is_at_limit: false,
+            has_reserve: false,
             expected: BTreeMap::new(),
             must_write: false,
             invalid_choice: None,

@@ -87,6 +87,8 @@ struct NodeModel {
     exemptions: Vec<Exemption>,
     /// The request that the next coordinator operation must handle.
     arrived: Option<(RequestContext, Request)>,
+    /// Its client may use the reserve beyond the limits.
+    has_reserve: bool,
     /// The leaderships that ended in this step.
     resigned: Vec<(LogId, LeaderEpoch)>,
     /// The earliest deadline of all shards, with its group.
@@ -360,7 +362,9 @@ impl NodeModel {
                 high_watermark,
                 context,
                 request,
+                has_reserve,
             } => {
+                self.has_reserve = has_reserve;
                 if step.config().authorizer_class_name().is_empty() {
                     self.translations
                         .submitted(&context, &request, self.shards.len());
@@ -505,6 +509,7 @@ impl NodeModel {
         })?;
         let mut cx = Context {
             decision,
+            has_reserve: self.has_reserve,
             ..Context::new(step.now, &self.image, step.config())
         };
         let arrived = self.arrived.take().filter(|_| cause == Cause::Request);

@@ -131,12 +131,12 @@ impl Shard {
             groups += weight(id);
             offsets += group.offsets.len();
         }
-        groups
-            > cx.limit(broker_key::TRIALOG_MAX_GROUPS)
-                .div_ceil(partitions)
-            || offsets
-                > cx.limit(broker_key::TRIALOG_MAX_COMMITTED_OFFSETS)
-                    .div_ceil(partitions)
+        let capacity = |key| {
+            let share = cx.limit(key).div_ceil(partitions);
+            share + if cx.has_reserve { share / 4 } else { 0 }
+        };
+        groups > capacity(broker_key::TRIALOG_MAX_GROUPS)
+            || offsets > capacity(broker_key::TRIALOG_MAX_COMMITTED_OFFSETS)
     }
 
     pub(super) fn handle(&mut self, cx: &mut Context, from: &RequestContext, request: &Request) {

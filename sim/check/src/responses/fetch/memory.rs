@@ -159,6 +159,7 @@ impl Responses {
             contents.collect(),
             model,
         );
+        memory.check_charge(request.conn, request.correlation, 1 + BLOCK_FACTOR, model);
         fetch.check_size(limit, model);
         self.check_budget(fetch, limit, model);
         if fetch.params.follower.is_none() {

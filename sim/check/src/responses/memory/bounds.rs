@@ -90,6 +90,22 @@ impl NodeMemory {
         }
     }
 
+    /// Checks that a new response keeps no blocks alive that exceed it by more than `factor`.
+    pub fn check_charge(&self, conn: ConnId, correlation: i32, factor: u64, model: &mut Model) {
+        let mut unsent = self
+            .connections
+            .get(&conn)
+            .into_iter()
+            .flat_map(|it| &it.unsent);
+        if let Some(response) = unsent.rfind(|response| response.correlation == correlation)
+            && response.charged_bytes > factor * response.frame_bytes
+        {
+            let (charged, frame) = (response.charged_bytes, response.frame_bytes);
+            let problem = format!("holds {charged} bytes for a response of {frame}");
+            violate(conn, &problem, model);
+        }
+    }
+
     /// Checks that the budgets count nothing but the uses of connections.
     pub fn check_returned(&self, node: &Node, model: &mut Model) {
         for usage in node.memory_usage() {

@@ -36,7 +36,12 @@ pub(super) struct Unsent {
     pub request: RequestMemory,
     /// The budget that the node charges for it.
     pub budget: Option<Budget>,
+    pub frame_bytes: u64,
+    /// The memory that the node charges for it, if it shared nothing.
+    pub charged_bytes: u64,
     pub contents: Vec<(Content, u64)>,
+    /// The node has requested to move it to a file.
+    pub is_spilled: bool,
     /// The connection's unsent bytes up to its end: at first, and now.
     queued_bytes: u64,
     remaining_bytes: u64,
@@ -86,7 +91,10 @@ impl Connection {
             ready_at: now,
             request: std::mem::take(&mut self.running),
             budget: None,
+            frame_bytes: parts.len() as u64,
+            charged_bytes: 0,
             contents: Vec::new(),
+            is_spilled: false,
             queued_bytes,
             remaining_bytes: queued_bytes,
         });
@@ -114,7 +122,8 @@ impl Connection {
                 self.running.may_time_out = false;
             }
             MemoryUse::Unsent {
-                remaining_bytes, ..
+                remaining_bytes,
+                bytes,
             } => {
                 let mut unsent = self.unsent.iter_mut();
                 let Some(response) = unsent.find(|each| each.remaining_bytes == remaining_bytes)
@@ -122,6 +131,7 @@ impl Connection {
                     return false;
                 };
                 response.budget = Some(budget);
+                response.charged_bytes = bytes;
                 response.request.budget = Some(budget);
                 return true;
             }

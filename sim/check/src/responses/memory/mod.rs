@@ -10,6 +10,7 @@
 //! | All of it returns | After each step, every reservation belongs to a pending request, and every charge to an unsent response. A budget counts nothing else. |
 //! | Requests take turns | One waits only while its budget is spent, and overtakes no other in the queue. |
 //! | Readers are isolated | Followers, consumers at the log end and consumers with a backlog use different budgets. |
+//! | An unread response is spilled | That happens if it has been unread for a second while another connection waits for its budget, and never within that second. |
 //! | Only a stalled reader is closed | It is closed exactly when a response is unread after the timeout and another connection waits for that budget. The idle timeout also applies. |
 //! | A slow reader gets small responses | A response has at most two seconds of its reader's rate, apart from one batch and the bytes that need no memory. |
 //! | No partition starves | With up to `n` partitions in a fetch, at most `2n` short responses in a row omit the same one. |
@@ -47,6 +48,7 @@ pub(super) struct NodeMemory {
     slow_client_timeout: u64,
     /// The same for `connections.max.idle.ms`; 0 for none.
     idle_timeout: u64,
+    may_spill: bool,
     connections: BTreeMap<ConnId, Connection>,
     /// As the node stated them after its last step.
     uses: Vec<(ConnId, Budget, MemoryUse)>,
@@ -67,6 +69,7 @@ impl NodeMemory {
                 .collect(),
             slow_client_timeout: nanos(config.trialog_slow_client_timeout_ms()),
             idle_timeout: nanos(config.connections_max_idle_ms()),
+            may_spill: config.trialog_response_spill_bytes() > 0,
             ..NodeMemory::default()
         }
     }
@@ -104,6 +107,8 @@ impl NodeMemory {
                 connection.on_response(parts, model.now);
             } else if let Effect::Close { conn, why } = effect {
                 self.on_close(*conn, why, model);
+            } else if let Effect::Spill { conn } = effect {
+                self.on_spill(*conn, model);
             }
         }
         self.match_uses(model);

@@ -15,6 +15,8 @@ use super::{NodeMemory, violate};
 
 /// A fetch waits at least this long for memory before it responds without its records.
 const FETCH_WAIT: u64 = 500 * MILLISECOND;
+/// A response may move to a file when it has been unread for this long.
+const SPILL_DELAY: u64 = 1000 * MILLISECOND;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Wait {
@@ -65,6 +67,21 @@ impl NodeMemory {
             self.check_cause(*conn, *wait, model);
         }
         self.check_obstacles(model);
+    }
+
+    /// A response that is being read stays in memory.
+    pub(super) fn on_spill(&mut self, conn: ConnId, model: &mut Model) {
+        let Some(connection) = self.connections.get_mut(&conn) else {
+            return;
+        };
+        let oldest = connection.unsent.front();
+        let is_due = oldest.is_some_and(|it| may_have_passed(SPILL_DELAY, it.ready_at, model.now));
+        if !is_due || !self.may_spill {
+            violate(conn, "is spilled without cause", model);
+        }
+        for response in &mut connection.unsent {
+            response.is_spilled = true;
+        }
     }
 
     /// A connection is closed for its memory only after the deadline, while another one waits.
@@ -157,6 +174,15 @@ impl NodeMemory {
                 let Some(needed_at) = waits.map(|(_, wait)| wait.since).min() else {
                     continue;
                 };
+                let due = (response.ready_at + SPILL_DELAY / 1000 * 1001).max(needed_at);
+                if self.may_spill
+                    && !response.is_spilled
+                    && let Some(overdue) =
+                        model.overdue(Debtor::Wakeup(self.machine).owes_since(due))
+                {
+                    let problem = format!("keeps an unread response in memory: {overdue}");
+                    violate(*conn, &problem, model);
+                }
                 let deadline = response.ready_at + self.slow_client_timeout / 1000 * 1001;
                 let close = Debtor::Wakeup(self.machine).owes_since(deadline.max(needed_at));
                 if let Some(overdue) = model.overdue(close) {

@@ -208,6 +208,7 @@ impl<'a> Fork<'a> {
             | Effect::FrameLimit { .. }
             | Effect::Pause { .. }
             | Effect::Resume { .. }
+            | Effect::Spill { .. }
             | Effect::Object { .. }
             | Effect::Sasl { .. } => None,
         })
