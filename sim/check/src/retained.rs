@@ -37,8 +37,9 @@ struct Expired {
     /// Retention waits for a cleaning pass in its log, as in Kafka
     /// (`LogCleanerManager.deletableLogs`).
     cleaning: Backlog,
-    /// It is below the start of a tiered log, and goes once that start is checkpointed.
-    awaits_checkpoint: bool,
+    /// It goes only after a write: it is below the start of a tiered log, which must be checkpointed,
+    /// or a truncation of its log must be recorded.
+    needs_space: bool,
     /// It goes once its copy is verified or repaired, but the node has lost contact with the metadata
     /// quorum and lacks some of its commits.
     awaits_metadata: bool,
@@ -82,7 +83,7 @@ impl Expired {
             .within(checks.initial_delay)
             .within(checks.every.saturating_mul(3))
             .excused_until(self.cleaning.fell_at(), "a cleaning pass");
-        if self.awaits_checkpoint {
+        if self.needs_space {
             deletion = deletion.needing_space_on(machine);
         }
         // A replica first looks for the segment's copy, and replaces a lost one, which takes
@@ -136,6 +137,7 @@ impl Retention {
             if let Some(known) = before.get(dir).filter(|known| known.base == expired.base) {
                 expired.since = known.since;
                 expired.cleaning = known.cleaning;
+                expired.needs_space |= known.needs_space;
                 expired.metadata_blocked_until = if known.awaits_metadata || expired.awaits_metadata
                 {
                     model.ledger.full_until(node_view.machine)
@@ -196,11 +198,11 @@ impl Retention {
         if replica.is_some_and(|replica| replica.high_watermark().0 < *end) {
             return None;
         }
-        let mut awaits_checkpoint = false;
+        let mut needs_space = replica.is_some_and(|replica| replica.is_truncating());
         let mut awaits_metadata = false;
         if is_tiered {
             let view = node_view.node()?.store().view(replica?.log)?;
-            awaits_checkpoint = *end <= view.log_start.0;
+            needs_space |= *end <= view.log_start.0;
             let brokers = [
                 Resource::broker(node_view.node()?.config().node_id()),
                 Resource::all_brokers(),
@@ -238,7 +240,7 @@ impl Retention {
             base: *base,
             since: model.now,
             cleaning: Backlog::new(CLEANER_OPENS_PER_SEGMENT * segments.len() as u64),
-            awaits_checkpoint,
+            needs_space,
             awaits_metadata,
             metadata_blocked_until: 0,
         })

@@ -108,6 +108,13 @@ impl Peers {
         self.eligible.insert(machine, eligible.collect());
     }
 
+    /// Whether no fetch on another connection has followed the one that `follower` describes. A late
+    /// fetch sets the follower's position back, also in Kafka's `Replica.updateFetchStateOrThrow`.
+    pub(super) fn is_latest(&self, machine: MachineId, node: i32, follower: &Follower) -> bool {
+        let fetcher = self.fetchers.get(&(machine, node));
+        fetcher.is_some_and(|fetcher| fetcher.serial <= follower.serial + 1)
+    }
+
     fn was_eligible(&self, machine: MachineId, fetch: Fetched, time: u64) -> bool {
         let known = self
             .eligible

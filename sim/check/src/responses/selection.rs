@@ -154,7 +154,8 @@ impl Responses {
             let follower = term.followers.get(&node.0);
             start.is_some_and(|start| *start <= offset)
                 && follower.is_some_and(|follower| {
-                    follower.had(offset, request.arrived, state.partition_epoch)
+                    self.peers.is_latest(request.machine, node.0, follower)
+                        && follower.had(offset, request.arrived, state.partition_epoch)
                 })
         };
         let mut near = state
