@@ -3,8 +3,15 @@
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
+use crate::frame_memory::FREE;
+
 /// The receiving half of a connection.
 pub(crate) trait Source: AsyncRead + Unpin {
+    /// A large frame is read no further without a reservation once it has this many bytes.
+    fn unreserved_bytes(&self) -> usize {
+        FREE
+    }
+
     /// Waits, without reading, until the connection is reset.
     fn reset(&mut self) -> impl Future<Output = ()> + Send;
 

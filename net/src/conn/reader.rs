@@ -66,7 +66,11 @@ pub(super) async fn run(
         }
         let has_memory = account.reserved_bytes() > 0;
         let is_stopped = paused && !has_memory;
-        let needs_memory = len > FREE && received >= account.reserved_bytes().max(FREE);
+        let unreserved_bytes = socket.unreserved_bytes();
+        let is_spent = |account: &Account| {
+            len > FREE && received >= account.reserved_bytes().max(unreserved_bytes)
+        };
+        let needs_memory = is_spent(&account);
         // A frame that began just before a pause would hold scarce memory throughout it.
         let awaits_driver = needs_memory && !has_memory && !is_driver_current;
         if is_stopped {
@@ -75,7 +79,8 @@ pub(super) async fn run(
             account.request(len, buffer.received());
         }
         let mut space = buffer.space(account.reserved_bytes());
-        let may_read = space.has_remaining_mut() && !is_stopped;
+        // The request above may have been granted at once.
+        let may_read = space.has_remaining_mut() && !is_stopped && !is_spent(&account);
         let read = tokio::select! {
             biased;
             read = read_or_wait(socket, &mut space, may_read) => read,

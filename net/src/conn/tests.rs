@@ -21,10 +21,26 @@ struct Served {
 
 /// A connection that is paused in the middle of a frame, which fills the memory.
 async fn paused_in_a_frame() -> Served {
+    let mut served = connect(Traffic::Clients).await;
+    served
+        .peer
+        .write_u32(u32::try_from(FRAME).unwrap())
+        .await
+        .unwrap();
+    served.peer.write_all(&[0; 2 * FREE]).await.unwrap();
+    // Wait until it has its reservation.
+    while served.memory.usage(&Clock::start())[0].used_bytes == 0 {
+        tokio::task::yield_now().await;
+    }
+    served.control.send_modify(|control| control.paused = true);
+    served
+}
+
+async fn connect(traffic: Traffic) -> Served {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let peer = TcpStream::connect(listener.local_addr().unwrap());
     let (peer, accepted) = tokio::join!(peer, listener.accept());
-    let (mut peer, (stream, _)) = (peer.unwrap(), accepted.unwrap());
+    let (peer, (stream, _)) = (peer.unwrap(), accepted.unwrap());
     let (control, controlled) = watch::channel(Control {
         limit: u32::try_from(FRAME).unwrap(),
         paused: false,
@@ -42,7 +58,7 @@ async fn paused_in_a_frame() -> Served {
         stream,
         Task {
             conn: ConnId(1),
-            traffic: Traffic::Clients,
+            traffic,
             control: controlled,
             out: sending,
             inbox: sender,
@@ -52,13 +68,6 @@ async fn paused_in_a_frame() -> Served {
         },
     );
     drop(tokio::spawn(serving));
-    peer.write_u32(u32::try_from(FRAME).unwrap()).await.unwrap();
-    peer.write_all(&[0; 2 * FREE]).await.unwrap();
-    // Wait until it has its reservation.
-    while memory.usage(&Clock::start())[0].used_bytes == 0 {
-        tokio::task::yield_now().await;
-    }
-    control.send_modify(|control| control.paused = true);
     Served {
         peer,
         control,
@@ -155,6 +164,24 @@ async fn a_reset_is_seen_while_paused() {
     let message = timeout(SOON, served.inbox.recv()).await;
     assert!(
         matches!(message, Ok(Some(Message::Ended { .. }))),
+        "{message:?}"
+    );
+}
+
+#[tokio::test]
+async fn a_large_response_is_read_to_its_end_when_it_gets_its_memory_at_once() {
+    let mut served = connect(Traffic::Responses).await;
+    let frame = [
+        &u32::try_from(FRAME).unwrap().to_be_bytes()[..],
+        &[0; FRAME],
+    ]
+    .concat();
+    let (_, message) = tokio::join!(
+        timeout(SOON, served.peer.write_all(&frame)),
+        timeout(SOON, served.inbox.recv())
+    );
+    assert!(
+        matches!(message, Ok(Some(Message::Frames { .. }))),
         "{message:?}"
     );
 }

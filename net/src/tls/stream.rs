@@ -17,6 +17,7 @@ use trialog_tls::Session;
 use super::{Endpoint, State, warning_for};
 use crate::conn::{self, Control, Message, Source, Task};
 use crate::events::ConnectionWarning;
+use crate::frame_memory::FREE;
 use crate::pool::lock;
 
 /// An accepted connection must complete its handshake within this time.
@@ -136,11 +137,20 @@ struct Decrypting<'a> {
 impl Decrypting<'_> {
     /// Replaces `ciphertext` with enough input for about `requested` bytes of plaintext. The rest
     /// stays in the socket, because the connection may have to wait for memory.
-    fn poll_refill(&mut self, cx: &mut Context<'_>, requested: usize) -> Poll<io::Result<usize>> {
+    fn poll_refill(
+        &mut self,
+        cx: &mut Context<'_>,
+        session: &Session,
+        requested: usize,
+    ) -> Poll<io::Result<usize>> {
         self.processed = 0;
         self.ciphertext = Vec::new();
         ready!(self.socket.as_ref().poll_read_ready(cx))?;
-        let mut buffer = Vec::with_capacity((requested + OVERHEAD_BYTES).min(BATCH_BYTES));
+        // A short read ends with its record, so that the session need not keep the start of the next.
+        let mut buffer = Vec::with_capacity(match session.missing_bytes() {
+            missing @ 1.. if requested <= FREE => missing,
+            _ => (requested + OVERHEAD_BYTES).min(BATCH_BYTES),
+        });
         let read = ready!(pin!(self.socket.read_buf(&mut buffer)).poll(cx));
         self.ciphertext = buffer;
         Poll::Ready(read)
@@ -175,7 +185,7 @@ impl AsyncRead for Decrypting<'_> {
                 break;
             } else if let Some(failure) = this.failure.take() {
                 return Poll::Ready(Err(failure));
-            } else if ready!(this.poll_refill(cx, space))? == 0 {
+            } else if ready!(this.poll_refill(cx, session, space))? == 0 {
                 // Frames have a length, so a missing close alert cannot hide a truncation.
                 break;
             }
@@ -185,11 +195,25 @@ impl AsyncRead for Decrypting<'_> {
             this.ciphertext = this.ciphertext[this.processed..].to_vec();
             this.processed = 0;
         }
+        if this.ciphertext.is_empty() {
+            session.shrink();
+        }
         Poll::Ready(Ok(()))
     }
 }
 
 impl Source for Decrypting<'_> {
+    /// The session decrypts entire records of 16 KiB. Filling the buffer would take a second one,
+    /// which thousands of waiting connections would then hold.
+    fn unreserved_bytes(&self) -> usize {
+        let session = &mut lock(self.shared).session;
+        if session.plaintext().is_some_and(<[u8]>::is_empty) {
+            FREE / 2
+        } else {
+            FREE
+        }
+    }
+
     fn reset(&mut self) -> impl Future<Output = ()> + Send {
         conn::reset(self.socket.as_ref())
     }

@@ -11,6 +11,7 @@ mod distinguished_name;
 mod failure;
 mod path;
 mod principal;
+mod records;
 mod session;
 mod settings;
 mod store;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use rustls::{Connection, Error, PeerIncompatible, ServerConfig, ServerConnection};
 
 use crate::failure::{Failure, FailureKind, PLAINTEXT_RESPONSE};
+use crate::records::RecordPosition;
 use crate::verifier::{REJECTED, Verifier};
 
 /// The first byte of a connection is the type of a handshake or alert record.
@@ -31,6 +32,7 @@ pub struct Session {
     /// Set if this is a server that requests client certificates.
     clients: Option<Arc<Verifier>>,
     has_received: bool,
+    position: RecordPosition,
     /// [`ServerConfigs::fallback`] and the input so far, until the server has processed the ClientHello.
     fallback: Option<(Arc<ServerConfig>, Vec<u8>)>,
 }
@@ -43,6 +45,7 @@ impl Session {
             connection,
             clients,
             has_received: false,
+            position: RecordPosition::default(),
             fallback: None,
         }
     }
@@ -96,10 +99,33 @@ impl Session {
                     },
                 ));
             }
+            let input = *ciphertext;
             self.process(ciphertext)
                 .map_err(|error| Failure::explain(&error, REJECTED.take().as_deref()))?;
+            self.position
+                .advance(&input[..input.len() - ciphertext.len()]);
         }
         Ok(())
+    }
+
+    /// The input that would complete the current record; 0 if its length is not known yet.
+    #[must_use]
+    pub fn missing_bytes(&self) -> usize {
+        self.position.missing_bytes()
+    }
+
+    /// Frees most of the input buffer, unless it has a part of a record. rustls does that only when
+    /// it begins a read.
+    pub fn shrink(&mut self) {
+        struct NoInput;
+        impl Read for NoInput {
+            fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+                Err(io::ErrorKind::WouldBlock.into())
+            }
+        }
+        if self.missing_bytes() == 0 {
+            let _ = self.connection.read_tls(&mut NoInput);
+        }
     }
 
     fn process(&mut self, ciphertext: &mut &[u8]) -> Result<(), Error> {
