@@ -144,6 +144,9 @@ fn audit_derived(env: &mut Env, machine: MachineId, stopped: bool) {
     let disk = &env.machines[machine].disk;
     let expiration = env.machines[machine].property(broker_key::PRODUCER_ID_EXPIRATION_MS);
     let expired = env.machines[machine].clock.now(env.now).wall.0 - expiration;
+    // The space may return after a write of the stop has failed.
+    let was_full = disk.is_short_of_space()
+        || env.host.checker.ledger.full_until(machine) > env.machines[machine].started_at;
     let healthy = partition_dirs(env, machine).filter(|(root, dir, tp)| {
         !disk.is_marked_failed(*root)
             && !env.host.checker.is_dir_corrupt(machine, dir)
@@ -152,7 +155,7 @@ fn audit_derived(env: &mut Env, machine: MachineId, stopped: bool) {
     let mut differences = healthy.filter_map(|(root, dir, tp)| {
         // A stop on a full disk can leave no marker. The next start then recovers from the
         // recovery point, as Kafka's `LogLoader` does without `hadCleanShutdown`.
-        let needs_recovery = disk.is_short_of_space()
+        let needs_recovery = was_full
             && disk
                 .durable_root_file(root, ".kafka_cleanshutdown")
                 .is_none();
