@@ -73,7 +73,11 @@ mod tests {
         let threads = |cores, properties: &[(&str, &str)]| {
             let config = Config::single(1, &["/data"], properties).unwrap();
             let tuning = Tuning::new(&config, cores, Backend::Threads);
-            assert_eq!(tuning.sockets, SocketOptions::default());
+            let sockets = SocketOptions {
+                all_receive_buffers: Some(1 << 30),
+                ..SocketOptions::default()
+            };
+            assert_eq!(tuning.sockets, sockets);
             [
                 tuning.network_threads,
                 tuning.job_threads.count,
