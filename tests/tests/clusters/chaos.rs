@@ -137,7 +137,13 @@ fn check_examples(language: &str, application: impl Fn(&str) -> Command + Sync) 
             scope.spawn(move || {
                 for seed in 1..=full_or_smoke(20, 1) {
                     let (result, err) = run_example(case, &application(case[1]), seed, true);
-                    assert_eq!(result["verdict"], "passed", "{case:?}\n{result}\n{err}");
+                    let (violation, lacking) =
+                        (&result["violation"]["message"], &result["lacking"]);
+                    assert_eq!(
+                        result["verdict"], "passed",
+                        "{}: {violation} {lacking}\n{result}\n{err}",
+                        case[1]
+                    );
                 }
             });
         }
