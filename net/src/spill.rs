@@ -17,8 +17,8 @@ use tokio::sync::oneshot;
 
 /// A connection holds one block in memory while it sends.
 pub(crate) const BLOCK_BYTES: usize = 64 << 10;
-/// The file leaves its file system's size divided by this to the logs.
-const FREE_DIVISOR: u64 = 10;
+/// The file takes at most the free space of its file system divided by this.
+const FREE_DIVISOR: u64 = 4;
 
 type Job = Box<dyn FnOnce(&mut Store) + Send>;
 
@@ -136,11 +136,14 @@ impl Store {
             ));
         }
         let stat = rustix::fs::statvfs(&self.dir)?;
-        let spare_blocks = stat.f_bavail.saturating_sub(stat.f_blocks / FREE_DIVISOR);
-        if growth > spare_blocks.saturating_mul(stat.f_frsize) {
+        if !fits(
+            self.end,
+            growth,
+            stat.f_bavail.saturating_mul(stat.f_frsize),
+        ) {
             let dir = self.dir.display();
             return Err(io::Error::other(format!(
-                "less than a tenth of the disk of {dir} would be free"
+                "the file would take more than a quarter of the free space in {dir}"
             )));
         }
         Ok(())
@@ -172,9 +175,20 @@ impl Store {
     }
 }
 
+/// Whether a file of `file_bytes` may grow, if its file system has `free_bytes` besides.
+fn fits(file_bytes: u64, growth: u64, free_bytes: u64) -> bool {
+    growth == 0 || file_bytes + growth <= free_bytes.saturating_add(file_bytes) / FREE_DIVISOR
+}
+
 #[cfg(all(test, not(madsim)))]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_file_grows_to_a_quarter_of_the_free_space() {
+        assert!(fits(0, 25, 100) && fits(20, 5, 80) && fits(25, 0, 0));
+        assert!(!fits(0, 26, 100) && !fits(20, 6, 80));
+    }
 
     async fn read_all(blocks: &[Block]) -> Vec<u8> {
         let mut bytes = Vec::new();
