@@ -5,8 +5,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tracing_subscriber::filter::{EnvFilter, LevelFilter};
+use tracing_subscriber::reload::Handle;
 use trialog_core::escape;
 use trialog_net::background_writer::BackgroundWriter;
+use trialog_net::events;
 
 use crate::exit;
 
@@ -18,6 +20,10 @@ const TARGETS: [&str; 3] = ["trialog", "requests", "step_time"];
 
 static WRITER: OnceLock<Arc<BackgroundWriter>> = OnceLock::new();
 static FORMAT: OnceLock<LogFormat> = OnceLock::new();
+static RELOAD: OnceLock<Reload> = OnceLock::new();
+
+/// Replaces the logger's filter. Its argument is a value of `trialog.log.level`.
+type Reload = Box<dyn Fn(Option<&str>) + Send + Sync>;
 
 /// The format of log lines.
 #[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq)]
@@ -42,29 +48,54 @@ pub fn dev_setting() -> String {
 
 /// Installs the logger, with `setting` in place of `TRIALOG_LOG`.
 pub fn init_with(format: LogFormat, setting: &str) {
-    let (filter, error) = match filter(setting) {
-        Ok(filter) => (filter, None),
-        Err(error) => (EnvFilter::new("info"), Some(error)),
-    };
+    let error = filter(setting).err();
+    let setting = if error.is_none() { setting } else { "" };
     if let Ok(writer) = BackgroundWriter::start("log", QUEUED_BYTES_MAX, io::stderr()) {
         WRITER.get_or_init(|| writer);
     }
     let has_colours = format == LogFormat::Text && io::stderr().is_terminal();
     let logger = tracing_subscriber::fmt()
-        .with_env_filter(filter)
+        .with_env_filter(filter_at(setting, None))
         .with_target(false)
         .with_writer(move || LineWriter { has_colours })
         // Reporting a failed write to stderr on stderr would panic.
         .log_internal_errors(false);
     match FORMAT.get_or_init(|| format) {
-        LogFormat::Text => logger.with_ansi(has_colours).init(),
-        LogFormat::Json => logger.json().flatten_event(true).init(),
+        LogFormat::Text => {
+            let logger = logger.with_ansi(has_colours).with_filter_reloading();
+            follow_level(logger.reload_handle(), setting);
+            logger.init();
+        }
+        LogFormat::Json => {
+            let logger = logger.json().flatten_event(true).with_filter_reloading();
+            follow_level(logger.reload_handle(), setting);
+            logger.init();
+        }
     }
     if let Some(error) = error {
         tracing::warn!(
             "Ignoring TRIALOG_LOG: {error}. Set a log level, such as TRIALOG_LOG=debug."
         );
     }
+}
+
+/// Lets `trialog.log.level` replace the filter behind `handle`.
+fn follow_level<S: 'static>(handle: Handle<EnvFilter, S>, setting: &str) {
+    let setting = setting.to_owned();
+    // A reload fails only if the logger has been dropped.
+    let reload = move |level: Option<&str>| _ = handle.reload(filter_at(&setting, level));
+    RELOAD.get_or_init(|| Box::new(reload));
+    events::SET_LEVEL.get_or_init(|| |level| RELOAD.get().expect("it is set first")(level));
+}
+
+/// The filter of a valid `TRIALOG_LOG`, with the value of `trialog.log.level`. The property selects
+/// no library's trace, because that may show secrets.
+fn filter_at(setting: &str, level: Option<&str>) -> EnvFilter {
+    let level = match level {
+        Some("trace") => "debug,requests=trace",
+        level => level.unwrap_or_default(),
+    };
+    EnvFilter::new(format!("info,{setting},{level}"))
 }
 
 /// Escapes the invisible characters in a log line, and writes it. The logger passes each line in one call.

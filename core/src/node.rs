@@ -173,6 +173,7 @@ pub struct Node {
     conns: Connections,
     /// The last [`Input::DriverMemory`].
     driver_memory: Vec<BudgetUsage>,
+    lending: memory::Lending,
     api: Handlers,
     delayed: DelayedOperations,
     /// Requests that wait until the local controller is free.
@@ -220,6 +221,7 @@ impl Clone for Node {
             producer: self.producer.clone(),
             conns: self.conns.clone(),
             driver_memory: self.driver_memory.clone(),
+            lending: self.lending,
             api: self.api.clone(),
             delayed: self.delayed.clone(),
             blocked_writes: self.blocked_writes.clone(),
@@ -286,6 +288,7 @@ impl Node {
             followers: Followers::new(&config),
             conns: Connections::new(&config),
             driver_memory: Vec::new(),
+            lending: memory::Lending::new(&config),
             api: Handlers::new(&config),
             delayed: DelayedOperations::default(),
             blocked_writes: VecDeque::new(),
@@ -338,7 +341,10 @@ impl Node {
     fn route_input(&mut self, cx: &mut Cx, input: Input) {
         let now = cx.now.mono;
         match input {
-            Input::Start => self.store.start(cx),
+            Input::Start => {
+                self.report_log_level(cx, None);
+                self.store.start(cx);
+            }
             Input::Opened {
                 conn,
                 listener,
@@ -462,6 +468,7 @@ impl Node {
             Input::DriverMemory { budgets } => self.driver_memory = budgets,
             Input::Wakeup => {
                 self.store.on_wakeup(cx);
+                self.review_loans(cx);
                 self.fire_timers(cx);
             }
             Input::Shutdown => self.on_stop_request(cx),

@@ -110,6 +110,8 @@ pub enum Event {
         /// The property's name. Its value may be a secret, and is left out.
         property: Str,
     },
+    /// `trialog.log.level` has this value from now on.
+    LogLevel(Option<Str>),
     /// The node serves clients from now on.
     Ready {
         /// Partitions whose logs are open.

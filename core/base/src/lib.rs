@@ -24,8 +24,8 @@ pub mod mutant;
 pub mod object;
 pub mod peer;
 pub mod pending;
+pub mod reservations;
 pub mod rng;
-
 pub mod time;
 pub mod trigger;
 pub mod work;

@@ -5,7 +5,7 @@
 //! has a reserve beyond the budget, so that a stalled partition does not affect the others.
 
 use trialog_base::config::Config;
-use trialog_base::config::limits::Limit;
+use trialog_base::config::limits::{Limit, RESERVE_DIVISOR};
 use trialog_base::config::memory::Budget;
 use trialog_partition::LocalLogs;
 use trialog_wire::ErrorCode;
@@ -17,8 +17,6 @@ use super::{Committed, Coordinator, LimitDecision, Machine, Shard, Waiter};
 const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 /// The size of ready responses above which no further request should start.
 const READY_BYTES_MAX: usize = 8 << 20;
-/// The reserves of all partitions together are a budget divided by this.
-pub(super) const RESERVE_DIVISOR: usize = 4;
 
 impl<M: Machine> Coordinator<M> {
     /// The memory of uncommitted records, and of the responses that wait for them.

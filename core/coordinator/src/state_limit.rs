@@ -9,14 +9,13 @@
 //! A load may take the state far above the limit. The reserve then begins there.
 
 use trialog_base::config::Config;
-use trialog_base::config::limits::Limit;
+use trialog_base::config::limits::{Limit, RESERVE_DIVISOR};
 use trialog_base::config::memory::Budget;
 use trialog_metadata::Image;
 use trialog_partition::LocalLogs;
 use trialog_wire::Str;
 use trialog_wire::ids::PartitionIndex;
 
-use super::budgets::RESERVE_DIVISOR;
 use super::{Coordinator, Machine, Shard, Usage, oversized};
 
 /// One request may take the free reserve divided by this.

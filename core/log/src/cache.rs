@@ -241,7 +241,7 @@ impl BlockCache {
     }
 
     /// Keeps the newest block and the newest index, which a read is about to use. Reserved blocks go last.
-    fn evict(&mut self, budget: u64) {
+    pub fn evict(&mut self, budget: u64) {
         while self.bytes > budget {
             let mut older = self.blocks.range(..self.blocks.len().saturating_sub(1));
             let last_resort = (older.len() > 0 && self.indexes.len() <= 1).then_some(0);

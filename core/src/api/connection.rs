@@ -16,11 +16,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use trialog_base::config::Config;
+use trialog_base::config::loans::Loans;
 use trialog_base::config::memory::Budget;
 use trialog_base::config::quotas::QuotaKind;
 use trialog_base::event::Event;
 use trialog_base::io::{CloseWhy, Cx, Effect, Effects};
 use trialog_base::mutate;
+use trialog_base::reservations::Reservations;
 use trialog_base::time::Instant;
 use trialog_base::work::Received;
 use trialog_wire::ids::{ConnId, ListenerId, RequestId};
@@ -114,11 +116,6 @@ struct Connection {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Limits {
-    /// `queued.max.request.bytes`.
-    request_bytes: u64,
-    /// The size of running Produce requests at which connections stop pipelining. The rest of the
-    /// budget is for those without a pending request, so one stalled partition does not stop them.
-    pipelined_bytes: u64,
     /// `connections.max.idle.ms`.
     idle: Duration,
     /// `socket.request.max.bytes`.
@@ -134,12 +131,13 @@ pub struct Connections {
     limits: Limits,
     connections: BTreeMap<ConnId, Connection>,
     next_request: u64,
-    /// Bytes of queued and running requests.
-    held: u64,
+    /// Queued and running requests, within `queued.max.request.bytes`.
+    requests: Reservations,
     /// Bytes of unsent responses.
     unsent: u64,
-    /// The part of `held` for running Produce requests.
-    produce_bytes: u64,
+    /// The running Produce requests among them. At its limit, connections stop pipelining. The rest
+    /// of the budget is for those without a pending request, so a stalled partition does not stop them.
+    produces: Reservations,
     pub memory: ResponseMemory,
     pub id_reserve: IdReserve,
     /// The number of queued requests.
@@ -161,10 +159,10 @@ pub struct Connections {
 impl Connections {
     pub fn new(config: &Config) -> Connections {
         let positive = |value: i64| u64::try_from(value).ok().filter(|value| *value > 0);
+        let request_bytes = config.budget(Budget::Requests);
+        let pipelined_bytes =
+            positive(config.queued_max_request_bytes()).unwrap_or(request_bytes / 2);
         let limits = Limits {
-            request_bytes: config.budget(Budget::Requests),
-            pipelined_bytes: positive(config.queued_max_request_bytes())
-                .unwrap_or(config.budget(Budget::Requests) / 2),
             idle: positive(config.connections_max_idle_ms())
                 .map_or(Duration::MAX, Duration::from_millis),
             frame_bytes: config.socket_request_max_bytes(),
@@ -175,9 +173,9 @@ impl Connections {
             connections: BTreeMap::new(),
             serving: Serving::Nothing,
             next_request: 0,
-            held: 0,
+            requests: Reservations::new(request_bytes),
             unsent: 0,
-            produce_bytes: 0,
+            produces: Reservations::new(pipelined_bytes),
             memory: ResponseMemory::new(config),
             id_reserve: IdReserve::default(),
             waiting: 0,
@@ -322,7 +320,7 @@ impl Connections {
     pub fn drop_queued(&mut self, conn: ConnId) {
         if let Some(connection) = self.connections.get_mut(&conn) {
             for (request, _) in connection.queued.drain(..) {
-                self.held -= request.frame().len() as u64;
+                self.requests.release(request.frame().len() as u64);
                 self.waiting -= 1;
             }
         }
@@ -337,7 +335,7 @@ impl Connections {
             return;
         }
         connection.active = now;
-        self.held += request.frame().len() as u64;
+        self.requests.reserve(request.frame().len() as u64);
         connection.queued.push_back((request, now));
         self.waiting += 1;
         self.ready.insert(conn);
@@ -401,19 +399,22 @@ impl Connections {
             .is_none_or(|connection| connection.gone)
     }
 
-    /// The bytes of queued and running requests.
-    pub fn request_bytes(&self) -> u64 {
-        self.held
+    /// The memory of queued and running requests.
+    pub fn requests(&self) -> Reservations {
+        self.requests
+    }
+
+    /// Resizes the budgets for requests and responses.
+    pub fn lend(&mut self, config: &Config, loans: Loans) {
+        let share = loans.share(config, Budget::Requests);
+        self.requests.keep(share);
+        self.produces.keep(share);
+        self.memory.lend(config, loans);
     }
 
     /// Only running Produce requests count, because they complete whatever any client does.
     pub fn accepts_large_produce(&self) -> bool {
-        self.produce_bytes <= self.limits.request_bytes
-    }
-
-    /// The bytes left in the budget for requests.
-    pub fn free_request_bytes(&self) -> u64 {
-        self.limits.request_bytes.saturating_sub(self.held)
+        self.produces.used_bytes() <= self.requests.limit_bytes()
     }
 
     /// Charges a request for memory beyond its frame, until it completes.
@@ -421,9 +422,9 @@ impl Connections {
         if let Some(running) = self.running(ctx.conn, ctx.id) {
             running.bytes += bytes;
             if running.produce {
-                self.produce_bytes += bytes;
+                self.produces.reserve(bytes);
             }
-            self.held += bytes;
+            self.requests.reserve(bytes);
         }
     }
 
@@ -499,7 +500,7 @@ impl Connections {
             query: None,
         });
         if produce {
-            self.produce_bytes += frame.len() as u64;
+            self.produces.reserve(frame.len() as u64);
         }
         let (mut body, mut decoded, mut records) = (Reader::new(Bytes::new()), None, None);
         let header = if let Some((header, request, summary)) = prepared {
@@ -604,9 +605,7 @@ impl Connections {
     /// True if requests exceed their budget.
     fn is_full(&self) -> bool {
         let waiting = self.waiting.saturating_sub(self.throttles.queued);
-        self.held > self.limits.request_bytes
-            || self.produce_bytes > self.limits.pipelined_bytes
-            || waiting > self.limits.requests
+        self.requests.is_exceeded() || self.produces.is_exceeded() || waiting > self.limits.requests
     }
 
     /// Resumes starved connections while requests are within their budget.
@@ -730,7 +729,11 @@ impl Connections {
                         .sum::<usize>()
             })
             .sum();
-        assert_eq!(held as u64, self.held, "bytes of pending requests");
+        assert_eq!(
+            held as u64,
+            self.requests.used_bytes(),
+            "bytes of pending requests"
+        );
         let waiting: usize = self.connections.values().map(|c| c.queued.len()).sum();
         assert_eq!(waiting, self.waiting, "requests that have not begun");
         let open = self.connections.values().filter(|c| !c.gone && c.admitted);
@@ -744,7 +747,8 @@ impl Connections {
         let running = self.connections.values().flat_map(|c| &c.running);
         let produce_bytes: u64 = running.filter(|r| r.produce).map(|r| r.bytes).sum();
         assert_eq!(
-            produce_bytes, self.produce_bytes,
+            produce_bytes,
+            self.produces.used_bytes(),
             "bytes of Produce requests"
         );
         self.memory.check(|conn| {

@@ -1,7 +1,13 @@
-//! The node's use of its memory plan: the turns of waiting requests, and the state of each budget.
+//! The node's use of its memory plan: the turns of waiting requests, the loans between budgets, and the state of each.
 
+use std::time::Duration;
+
+use trialog_base::config::Config;
+use trialog_base::config::loans::Loans;
 use trialog_base::config::memory::{Budget, BudgetUsage};
 use trialog_base::io::Cx;
+use trialog_base::time::Instant;
+use trialog_base::trigger::Trigger;
 use trialog_remote::RemoteStorage;
 use trialog_wire::ids::ConnId;
 
@@ -12,14 +18,41 @@ use crate::coordinators::Coordinators;
 
 /// The most waiting requests that resume in one round of a step.
 const TURNS_PER_ROUND: usize = 16;
+/// A review of the loans visits every log, so a node with many reviews less often.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
+const REVIEW_INTERVAL_PER_LOG: Duration = Duration::from_micros(100);
+/// The budgets whose contents can neither wait nor be evicted.
+const BORROWERS: [Budget; 4] = [
+    Budget::ClientIds,
+    Budget::GroupState,
+    Budget::TransactionState,
+    Budget::ShareState,
+];
+
+/// The loans in effect, and the earliest time of their next review.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Lending {
+    loans: Loans,
+    review_at: Instant,
+}
+
+impl Lending {
+    pub fn new(config: &Config) -> Lending {
+        Lending {
+            loans: Loans::new(config, 0, 0),
+            review_at: Instant::default(),
+        }
+    }
+}
 
 impl Node {
     /// The state of each budget that the core enforces.
     #[must_use]
     pub fn memory_usage(&self) -> Vec<BudgetUsage> {
+        let (config, loans) = (&self.config, self.lending.loans);
         let without_queue = [
             (Budget::Cache, self.store.cached_bytes()),
-            (Budget::Requests, self.conns.request_bytes()),
+            (Budget::Requests, self.conns.requests().used_bytes()),
             (Budget::FetchSessions, self.api.fetch.session_bytes()),
         ];
         let without_queue =
@@ -28,7 +61,7 @@ impl Node {
                 .chain(self.state_bytes())
                 .map(|(budget, used_bytes)| BudgetUsage {
                     budget,
-                    limit_bytes: self.config.budget(budget),
+                    limit_bytes: loans.share(config, budget).of(config.budget(budget)),
                     used_bytes,
                     waiting: 0,
                     waiting_since: None,
@@ -47,6 +80,30 @@ impl Node {
     #[must_use]
     pub fn accepts_large_produce(&self) -> bool {
         self.conns.accepts_large_produce()
+    }
+
+    /// Resizes the budgets that lend to the state of clients. This needs no timer of its own, because
+    /// a node whose state grows wakes up for its heartbeats.
+    pub(super) fn review_loans(&mut self, cx: &mut Cx) {
+        if cx.now.mono < self.lending.review_at {
+            return;
+        }
+        let logs = self.store.logs().count() as u32;
+        self.lending.review_at = cx.now.mono + REVIEW_INTERVAL + REVIEW_INTERVAL_PER_LOG * logs;
+
+        let config = &self.config;
+        let state = self.state_bytes().into_iter();
+        let excess_bytes = state
+            .filter(|(budget, _)| BORROWERS.contains(budget))
+            .map(|(budget, bytes)| bytes.saturating_sub(config.budget(budget)))
+            .sum();
+        let loans = Loans::new(config, excess_bytes, self.conns.memory.unplanned_bytes());
+        if loans != self.lending.loans {
+            self.lending.loans = loans;
+            self.store.limit_caches(loans.share(config, Budget::Cache));
+            self.conns.lend(config, loans);
+            cx.wake(Trigger::Requests);
+        }
     }
 
     /// The use of the budgets for the state of clients and for background work.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use trialog_base::event::FailoverReason;
+use trialog_base::event::{Event, FailoverReason};
 use trialog_base::io::{Cx, Halt, Wake};
 use trialog_base::mutate;
 use trialog_base::time::Instant;
@@ -180,12 +180,23 @@ impl Node {
         self.on_changed(cx, delta);
     }
 
+    /// Passes `trialog.log.level` to the driver, which owns the log, if it differs from `previous`.
+    pub(super) fn report_log_level(&self, cx: &mut Cx, previous: Option<&str>) {
+        let level = self.config.trialog_log_level();
+        if level != previous {
+            let level = level.map(|level| level.to_owned().into());
+            cx.out.event(Event::LogLevel(level));
+        }
+    }
+
     fn on_changed(&mut self, cx: &mut Cx, delta: Delta) {
         cx.wake(Trigger::Metadata);
         self.monitor.failovers.on_committed(cx, &self.image);
         self.healer.on_committed(cx.now.mono, &self.image, &delta);
         if delta.configures_brokers() {
-            self.config = self.file.overlaid(self.image.dynamic(self.file.node_id()));
+            let config = self.file.overlaid(self.image.dynamic(self.file.node_id()));
+            let previous = std::mem::replace(&mut self.config, config);
+            self.report_log_level(cx, previous.trialog_log_level());
             self.store
                 .expire_producers_after(self.config.producer_id_expiration_ms());
             self.store

@@ -25,6 +25,7 @@ mod deletion;
 mod limiter;
 
 use std::fmt::Arguments;
+use std::sync::OnceLock;
 
 use cluster::ClusterLog;
 use limiter::{Limiter, Quota};
@@ -53,6 +54,9 @@ const CONNECTIONS: Quota = Quota {
 };
 /// Clients may choose ids of 32 KiB.
 const FIELD_BYTES_MAX: usize = 256;
+
+/// Applies a value of `trialog.log.level`. The program that installs the logger sets it.
+pub static SET_LEVEL: OnceLock<fn(Option<&str>)> = OnceLock::new();
 
 /// Stands for the address of a peer that has already disconnected.
 pub(crate) const UNKNOWN_PEER: &str = "a disconnected peer";
@@ -202,6 +206,17 @@ impl EventLog {
             } => {
                 log!(self.limiter, CHANGES, (kind, property); Level::Warn, "property_ignored", kind, resource = shorten(resource),
                     property = shorten(property), "A dynamic property is stored, but has no effect in this release.");
+            }
+            Event::LogLevel(level) => {
+                let level = level.as_deref();
+                if let Some(set_level) = SET_LEVEL.get() {
+                    set_level(level);
+                }
+                warn!(
+                    event = "log_level_changed",
+                    setting = level,
+                    "The log level has changed."
+                );
             }
             Event::Ready { partitions } => {
                 self.cluster.is_ready = true;

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::task::{Poll, Waker};
 
 use tokio::time::Instant;
+use trialog_core::reservations::Reservations;
 
 /// Identifies a frame. Older frames have lower ones.
 pub(super) type Ticket = u64;
@@ -71,10 +72,8 @@ pub(super) struct Waiters {
 
 #[derive(Debug)]
 pub(super) struct Ledger {
-    express_limit: usize,
-    ordered_limit: usize,
     /// The sum of `grants`, by [`Part`].
-    used: [usize; 3],
+    parts: [Reservations; 3],
     /// Has every open ticket. A waiting frame holds nothing of the ordered part.
     grants: BTreeMap<Ticket, Grant>,
     /// Other frames, then Produce requests.
@@ -102,9 +101,7 @@ impl Ledger {
         #[cfg(madsim)]
         let ordered_limit = super::planted::unbounded(ordered_limit);
         Ledger {
-            express_limit,
-            ordered_limit,
-            used: [0; 3],
+            parts: [express_limit, ordered_limit, 0].map(|bytes| Reservations::new(bytes as u64)),
             grants: BTreeMap::new(),
             queues: Default::default(),
             accepts_produce: true,
@@ -166,7 +163,7 @@ impl Ledger {
 
     /// Whether a frame of any kind may take `bytes` of the express part, and leaves half of it.
     pub fn is_plentiful(&self, bytes: usize) -> bool {
-        self.accepts_produce && self.used[Part::Express as usize] + bytes <= self.express_limit / 2
+        self.accepts_produce && self.used(Part::Express) + bytes <= self.limit(Part::Express) / 2
     }
 
     /// Whether a frame waits for this pool's memory.
@@ -181,7 +178,7 @@ impl Ledger {
     }
 
     pub fn used_bytes(&self) -> usize {
-        self.used.iter().sum()
+        self.parts.iter().map(Reservations::used_bytes).sum::<u64>() as usize
     }
 
     pub fn waiters(&self) -> impl Iterator<Item = Waiters> {
@@ -210,7 +207,7 @@ impl Ledger {
                 .filter_map(|queue| Some((queue.express[rank as usize].first()?, queue)))
                 .min_by_key(|(key, _)| **key)?;
             let (_, bytes) = queue.by_age[&ticket].demand.express?;
-            let others = self.used[Part::Express as usize] - self.grants[&ticket].bytes;
+            let others = self.used(Part::Express) - self.grants[&ticket].bytes;
             let fits = others + bytes <= self.limit_of(rank);
             fits.then_some((ticket, Grant::new(Part::Express, bytes)))
         })
@@ -222,8 +219,8 @@ impl Ledger {
             .filter_map(|queue| queue.by_age.first_key_value())
             .min_by_key(|(ticket, _)| **ticket)?;
         let bytes = waiter.demand.frame_bytes;
-        let used = self.used[Part::Ordered as usize];
-        let fits = used == 0 || used + bytes <= self.ordered_limit;
+        let used = self.used(Part::Ordered);
+        let fits = used == 0 || used + bytes <= self.limit(Part::Ordered);
         fits.then_some((ticket, Grant::new(Part::Ordered, bytes)))
     }
 
@@ -231,15 +228,24 @@ impl Ledger {
         self.queues[..=usize::from(self.accepts_produce)].iter()
     }
 
+    fn used(&self, part: Part) -> usize {
+        self.parts[part as usize].used_bytes() as usize
+    }
+
+    fn limit(&self, part: Part) -> usize {
+        self.parts[part as usize].limit_bytes() as usize
+    }
+
     fn limit_of(&self, rank: Rank) -> usize {
-        self.express_limit - self.express_limit / 8 * rank as usize
+        let limit = self.limit(Part::Express);
+        limit - limit / 8 * rank as usize
     }
 
     fn assign(&mut self, ticket: Ticket, grant: Grant) {
         if let Some(previous) = self.grants.insert(ticket, grant) {
-            self.used[previous.part as usize] -= previous.bytes;
+            self.parts[previous.part as usize].release(previous.bytes as u64);
         }
-        self.used[grant.part as usize] += grant.bytes;
+        self.parts[grant.part as usize].reserve(grant.bytes as u64);
     }
 
     fn dequeue(&mut self, ticket: Ticket) -> Option<Waiter> {

@@ -29,6 +29,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
                 "log_set",
                 "murmur",
                 "object",
+                "reservations",
             ],
             &["work", "acl", "instrumentation"],
             &[

@@ -121,6 +121,19 @@ fn a_filter_without_a_valid_level_keeps_the_default() {
 }
 
 #[test]
+fn a_property_changes_the_level_of_a_running_node() {
+    let log = log_with("warn", |cli| {
+        cli.text("topic create before");
+        cli.text("cluster config -X trialog.log.level=trace");
+        cli.text("topic create during");
+        cli.text("cluster config --delete-config trialog.log.level");
+        cli.text("topic create after");
+    });
+    assert_eq!(log.matches("api=\"CreateTopics\"").count(), 1, "{log}");
+    assert_eq!(log.matches("log_level_changed").count(), 2, "{log}");
+}
+
+#[test]
 fn suppressed_warnings_are_counted_at_their_level() {
     let log = log_with("warn", |cli| {
         // Every change logs the property again.

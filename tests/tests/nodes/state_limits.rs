@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use kafka_protocol::records::Compression;
+use trialog_core::config::memory::Budget;
 use trialog_core::wire::batch::crc32c;
 use trialog_core::wire::join_group_request::JoinGroupRequestProtocol;
 use trialog_core::wire::offset_commit_request::{
@@ -355,6 +356,41 @@ fn transactions_that_fill_the_memory_for_producers_stop_only_their_own_client() 
     until("the higher limit applies", || {
         transaction(&node, 3) == (OK, "produce")
     });
+}
+
+#[test]
+fn the_budgets_still_add_up_when_each_kind_of_id_is_at_its_limit() {
+    const MEMORY_BYTES: u64 = 64 << 20;
+    let mut node = start(&[("trialog.memory.bytes", "67108864")]);
+    node.client().touch("t", 3).unwrap();
+    let data = node.data().to_owned();
+    node.while_stopped(|| {
+        for index in 0..3 {
+            add_idle_producers(&data.join(format!("t-{index}")), 60_000);
+        }
+    });
+    let client = &mut group_client(&node);
+    let long_id = |number| format!("{}-{number}", "x".repeat(30_000));
+    fill(|number| commit(client, &long_id(number), 0));
+    fill(|number| transactional(&node, &long_id(number)).init(4, false));
+
+    let values = |page: &str, metric: &str| {
+        Vec::from_iter(Budget::ALL.iter().map(|budget| {
+            let name = budget.name();
+            let series = format!("trialog_memory_budget_{metric}_bytes{{budget=\"{name}\"}} ");
+            let value = page.lines().find_map(|line| line.strip_prefix(&series));
+            value.map_or(0, |value| value.parse::<u64>().unwrap())
+        }))
+    };
+    until("the buffers make way for the ids", || {
+        let page = node.scrape();
+        let (limits, used) = (values(&page, "limit"), values(&page, "used"));
+        let ids = Budget::ClientIds as usize;
+        let total: u64 = limits.iter().zip(&used).map(|(a, b)| a.max(b)).sum();
+        used[ids] > limits[ids] / 2 * 3 && total <= MEMORY_BYTES / 8 * 7
+    });
+    let records = batch(&[vec![0; 900_000]], PLAIN, Compression::None);
+    assert_eq!(client.produce("t", 0, -1, records).unwrap().0, 0);
 }
 
 /// Adds producers whose transactions have just ended to the last snapshot of a stopped node's log.

@@ -2,6 +2,7 @@
 //!
 //! This module only sizes the budgets. The component that allocates enforces its own. The parts add
 //! up to less than the total, because partitions, connections and the allocator need memory too.
+//! [`loans`](super::loans) keeps that sum true when state exceeds its budget.
 
 use std::time::Duration;
 
@@ -115,9 +116,14 @@ impl Config {
     /// The size of a budget: from its own property if that is set, and otherwise from the plan.
     #[must_use]
     pub fn budget(&self, budget: Budget) -> u64 {
+        let explicit = self.explicit_budget(budget);
+        explicit.unwrap_or_else(|| budget.default_bytes(self.memory_bytes()))
+    }
+
+    pub(super) fn explicit_budget(&self, budget: Budget) -> Option<u64> {
         let positive = |bytes: i64| u64::try_from(bytes).ok().filter(|bytes| *bytes > 0);
         let set = |key| self.explicit(key).and_then(positive);
-        let explicit = match budget {
+        match budget {
             Budget::Cache => self.cache_bytes,
             Budget::Requests => positive(self.queued_max_request_bytes()),
             Budget::GroupState | Budget::TransactionState | Budget::ShareState => {
@@ -128,8 +134,7 @@ impl Config {
             Budget::RemoteUploads => set(broker_key::REMOTE_LOG_MANAGER_COPIER_THREAD_POOL_SIZE)
                 .map(|uploads| uploads * self.trialog_remote_part_bytes().unsigned_abs()),
             _ => None,
-        };
-        explicit.unwrap_or_else(|| budget.default_bytes(self.memory_bytes()))
+        }
     }
 
     /// The memory for the key maps of cleaning passes that start now. Unless their budget has its

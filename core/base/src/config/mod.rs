@@ -15,6 +15,7 @@ pub mod flush;
 mod keys;
 pub mod limits;
 pub mod listeners;
+pub mod loans;
 pub mod log;
 pub mod memory;
 pub mod offset_reset;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
+use trialog_base::config::loans::Share;
 use trialog_base::event::{Event, Level};
 use trialog_base::io::{Boot, Cx, JournalDirBoot, Name};
 use trialog_wire::ids::{FileId, LogId};
@@ -34,6 +35,8 @@ pub struct Io {
     pub schedule: Schedule,
     pub tails: TailBudget,
     pub blocks: BlockCache,
+    /// The part of their configured sizes that both caches may use.
+    pub cache_share: Share,
     pub throttle: Throttle,
     /// The logs whose disk operations wait for the end of a move.
     pub held: BTreeMap<LogId, Held>,
@@ -62,6 +65,7 @@ impl Io {
             schedule: Schedule::default(),
             tails: TailBudget::default(),
             blocks: BlockCache::default(),
+            cache_share: Share::ALL,
             throttle: Throttle::default(),
             held: BTreeMap::new(),
             stopping: false,
@@ -71,6 +75,11 @@ impl Io {
             signals: Vec::new(),
             events: VecDeque::new(),
         }
+    }
+
+    /// The current budget of `blocks`.
+    pub fn cold_bytes(&self) -> u64 {
+        self.cache_share.of(self.config.cold_bytes)
     }
 
     /// Reports to the store's caller.

@@ -171,9 +171,10 @@ impl Logs {
 
     /// Drops the oldest durable batches from memory, until the rest fits the budget.
     pub fn evict_batches(&mut self, io: &mut Io) {
-        let batches_max = (io.config.hot_bytes / BYTES_PER_BATCH).max(BATCHES_MIN);
+        let bytes_max = io.cache_share.of(io.config.hot_bytes);
+        let batches_max = (bytes_max / BYTES_PER_BATCH).max(BATCHES_MIN);
         for _ in 0..EVICTIONS_MAX {
-            if io.tails.bytes <= io.config.hot_bytes && io.tails.batches <= batches_max {
+            if io.tails.bytes <= bytes_max && io.tails.batches <= batches_max {
                 return;
             }
             let Some((_, id)) = io.tails.evictable.pop_first() else {

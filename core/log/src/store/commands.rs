@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use trialog_base::config::loans::Share;
 use trialog_base::event::Level;
 use trialog_base::io::{Component, Cx, Name};
 use trialog_base::mutate;
@@ -76,6 +77,13 @@ impl LogStore {
             |(_, timer): &(_, _)| matches!(timer, Timer::Cleaner | Timer::Throttle(_));
         let outdated: Vec<_> = timers.extract_if(.., is_outdated).collect();
         timers.extend(outdated.into_iter().map(|(_, timer)| (now, timer)));
+    }
+
+    /// Limits the caches to `share` of their configured sizes. Later appends complete the eviction.
+    pub fn limit_caches(&mut self, share: Share) {
+        self.io.cache_share = share;
+        self.io.blocks.evict(self.io.cold_bytes());
+        self.logs.evict_batches(&mut self.io);
     }
 
     /// Sets the memory that the key maps of all passes share, for the passes that start from now on.

@@ -99,7 +99,7 @@ impl Topics {
         ctx: &RequestContext,
         request: &mut MetadataRequest,
     ) -> Option<Topics> {
-        let next = large_selection(request, ctx.version, view, conns.free_request_bytes())?;
+        let next = large_selection(request, ctx.version, view, conns.requests().free_bytes())?;
         if let Next::Named(topics) = &next {
             conns.reserve(ctx, bytes_of(topics.len()));
         }

@@ -46,7 +46,7 @@ impl Configs {
         let mut configs = Configs::new(request);
         // The decoded request is kept until the last chunk, so it counts towards the budget.
         let bytes = configs.bytes();
-        if bytes > BYTES_FREE && bytes > conns.free_request_bytes() {
+        if bytes > BYTES_FREE && bytes > conns.requests().free_bytes() {
             configs.request.resources = Vec::new();
             configs.exceeds_budget = true;
         } else {

@@ -202,9 +202,9 @@ impl Connections {
                 .running
                 .pop_front_if(|first| first.response.is_some())
         {
-            self.held -= first.bytes;
+            self.requests.release(first.bytes);
             if first.produce {
-                self.produce_bytes -= first.bytes;
+                self.produces.release(first.bytes);
             }
             match first.response {
                 Some(Response::Frame(parts, _)) if !connection.gone && !connection.closing => {

@@ -83,7 +83,8 @@ impl Connections {
         if let Some(running) = postponed
             && let Some(query) = running.query
         {
-            self.held -= running.bytes - query.frame.len() as u64;
+            self.requests
+                .release(running.bytes - query.frame.len() as u64);
             self.waiting += 1;
             let request = (Received::Frame(query.frame), query.received_at);
             connection.queued.push_front(request);

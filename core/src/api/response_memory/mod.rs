@@ -23,6 +23,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use trialog_base::config::Config;
+use trialog_base::config::loans::Loans;
 use trialog_base::config::memory::{Budget, BudgetUsage};
 use trialog_base::decision;
 use trialog_base::decision::Subject;
@@ -107,7 +108,7 @@ impl ResponseMemory {
         ResponseMemory {
             pools: BUDGETS.map(|budget| Pool::new(config.budget(budget))),
             accounts: BTreeMap::new(),
-            unplanned_bytes_max: (config.memory_bytes() / 4).min(256 << 20),
+            unplanned_bytes_max: Loans::new(config, 0, 0).unplanned_bytes_max,
             slow_client_timeout: config.slow_client_timeout(),
             may_spill: config.trialog_response_spill_bytes() > 0,
         }
@@ -118,8 +119,20 @@ impl ResponseMemory {
         self.pools = BUDGETS.map(|_| Pool::new(limit_bytes));
     }
 
+    pub fn lend(&mut self, config: &Config, loans: Loans) {
+        for (pool, budget) in self.pools.iter_mut().zip(BUDGETS) {
+            pool.memory.keep(loans.share(config, budget));
+        }
+        self.unplanned_bytes_max = loans.unplanned_bytes_max;
+    }
+
     pub fn limit_bytes(&self, budget: Budget) -> u64 {
-        self.pools[index(budget)].limit_bytes
+        self.pools[index(budget)].memory.limit_bytes()
+    }
+
+    /// The size of the unread responses that could not wait for their budget.
+    pub fn unplanned_bytes(&self) -> u64 {
+        self.pools.iter().map(Pool::unplanned_bytes).sum()
     }
 
     /// The size up to which a response needs no grant.
@@ -159,7 +172,7 @@ impl ResponseMemory {
     /// Sets the reservation of a request that has a grant. It ends with the request.
     pub fn reserve(&mut self, cx: &mut Cx, conn: ConnId, budget: Budget, bytes: u64) {
         self.release(cx, conn);
-        self.pools[index(budget)].reserve(bytes);
+        self.pools[index(budget)].memory.reserve(bytes);
         self.accounts.entry(conn).or_default().claim = Claim::Reserved(budget, bytes);
     }
 
@@ -229,7 +242,7 @@ impl ResponseMemory {
                 .next()
                 .map(|(at, _)| cx.now.mono.since(*at))
         );
-        pool.reserve(bytes);
+        pool.memory.reserve(bytes);
         self.accounts.entry(conn).or_default().claim = Claim::Reserved(budget, bytes);
         Some((conn, id))
     }
@@ -338,8 +351,8 @@ impl ResponseMemory {
         let pools = self.pools.iter().zip(BUDGETS);
         pools.map(|(pool, budget)| BudgetUsage {
             budget,
-            limit_bytes: pool.limit_bytes,
-            used_bytes: pool.used_bytes(),
+            limit_bytes: pool.memory.limit_bytes(),
+            used_bytes: pool.memory.used_bytes(),
             waiting: pool.queue.len(),
             waiting_since: pool.queue.keys().next().map(|(since, _)| *since),
         })
@@ -359,7 +372,7 @@ impl ResponseMemory {
             match account.claim {
                 Claim::None => {}
                 Claim::Waiting(budget, _) => expected[index(budget)].1 += 1,
-                Claim::Reserved(budget, bytes) => expected[index(budget)].0.reserve(bytes),
+                Claim::Reserved(budget, bytes) => expected[index(budget)].0.memory.reserve(bytes),
             }
             for response in &account.unsent {
                 assert!(
@@ -371,7 +384,8 @@ impl ResponseMemory {
             }
         }
         for (pool, (expected, waiting)) in self.pools.iter().zip(expected) {
-            assert_eq!(pool.used_bytes(), expected.used_bytes(), "response bytes");
+            let used_bytes = expected.memory.used_bytes();
+            assert_eq!(pool.memory.used_bytes(), used_bytes, "response bytes");
             assert_eq!(pool.queue.len(), waiting, "requests that wait for memory");
         }
     }
@@ -381,7 +395,7 @@ impl ResponseMemory {
     }
 
     fn is_overflowing(&self) -> bool {
-        self.pools.iter().map(Pool::unplanned_bytes).sum::<u64>() >= self.unplanned_bytes_max
+        self.unplanned_bytes() >= self.unplanned_bytes_max
     }
 
     /// When the next response is to be spilled, and the index of its pool.
@@ -416,7 +430,7 @@ impl Claim {
         match self {
             Claim::None => {}
             Claim::Waiting(budget, since) => _ = pools[index(budget)].queue.remove(&(since, conn)),
-            Claim::Reserved(budget, bytes) => pools[index(budget)].release(bytes),
+            Claim::Reserved(budget, bytes) => pools[index(budget)].memory.release(bytes),
         }
     }
 }

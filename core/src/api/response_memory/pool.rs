@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_base::reservations::Reservations;
 use trialog_base::time::Instant;
 use trialog_log::Buffer;
 use trialog_wire::ids::{ConnId, RequestId};
@@ -15,9 +16,8 @@ pub type Holder = (Instant, ConnId, RequestId);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pool {
-    pub limit_bytes: u64,
-    /// The reservations, the private bytes of the responses, and each of `buffers` once.
-    used_bytes: u64,
+    /// The running requests, the private bytes of the responses, and each of `buffers` once.
+    pub memory: Reservations,
     /// The sum of [`Charge::unplanned_bytes`].
     unplanned_bytes: u64,
     /// The number of references to each shared buffer.
@@ -33,13 +33,9 @@ pub struct Pool {
 impl Pool {
     pub fn new(limit_bytes: u64) -> Pool {
         Pool {
-            limit_bytes,
+            memory: Reservations::new(limit_bytes),
             ..Pool::default()
         }
-    }
-
-    pub fn used_bytes(&self) -> u64 {
-        self.used_bytes
     }
 
     pub fn unplanned_bytes(&self) -> u64 {
@@ -48,47 +44,39 @@ impl Pool {
 
     /// One free byte is enough for a response of any size, so no batch is too large to proceed.
     pub fn has_space(&self) -> bool {
-        self.used_bytes < self.limit_bytes
+        self.memory.free_bytes() > 0
     }
 
     /// A response up to this size needs no memory from the pool.
     pub fn small_bytes(&self) -> u64 {
-        SMALL_BYTES_MAX.min(self.limit_bytes / 64)
+        SMALL_BYTES_MAX.min(self.memory.limit_bytes() / 64)
     }
 
     /// The size of a first response. Below it, waiting is more efficient than shorter responses.
     pub fn unit_bytes(&self) -> u64 {
-        (self.limit_bytes / 16).clamp(1, 1 << 20)
+        (self.memory.limit_bytes() / 16).clamp(1, 1 << 20)
     }
 
     /// The most that one fetch should take. With `n` busy readers, each converges on
     /// `1 / (n + 3)` of the pool.
     pub fn fair_bytes(&self) -> u64 {
-        (self.limit_bytes.saturating_sub(self.used_bytes) / 4).max(self.unit_bytes())
+        (self.memory.free_bytes() / 4).max(self.unit_bytes())
     }
 
     pub fn holds(&self, buffer: Buffer) -> bool {
         self.buffers.contains_key(&buffer)
     }
 
-    pub fn reserve(&mut self, bytes: u64) {
-        self.used_bytes += bytes;
-    }
-
-    pub fn release(&mut self, bytes: u64) {
-        self.used_bytes -= bytes;
-    }
-
     pub fn add(&mut self, holder: Holder, charge: &Charge) {
         self.holders.insert(holder);
         self.unspilled.insert(holder);
-        self.used_bytes += charge.private_bytes;
+        self.memory.reserve(charge.private_bytes);
         self.unplanned_bytes += charge.unplanned_bytes;
         for buffer in &charge.buffers {
             let references = self.buffers.entry(*buffer).or_default();
             *references += 1;
             if *references == 1 {
-                self.used_bytes += buffer.bytes;
+                self.memory.reserve(buffer.bytes);
             }
         }
     }
@@ -96,14 +84,14 @@ impl Pool {
     pub fn remove(&mut self, holder: Holder, charge: &Charge) {
         self.holders.remove(&holder);
         self.unspilled.remove(&holder);
-        self.used_bytes -= charge.private_bytes;
+        self.memory.release(charge.private_bytes);
         self.unplanned_bytes -= charge.unplanned_bytes;
         for buffer in &charge.buffers {
             let references = self.buffers.get_mut(buffer).expect("the buffer is charged");
             *references -= 1;
             if *references == 0 {
                 self.buffers.remove(buffer);
-                self.used_bytes -= buffer.bytes;
+                self.memory.release(buffer.bytes);
             }
         }
     }

@@ -59,7 +59,7 @@ pub fn handle(
     let mut gate = Gate::new(&ctx, env.logs.config, env.logs.image);
     let mut partitions = 0;
     let mut admit = |topics: Vec<Topic>| {
-        let is_spent = partitions * CALL_BYTES >= env.conns.free_request_bytes();
+        let is_spent = partitions * CALL_BYTES >= env.conns.requests().free_bytes();
         partitions += topics
             .iter()
             .map(|topic| topic.partitions.len() as u64)

@@ -117,7 +117,7 @@ impl Log {
             && let Some(index) = data.segment_at(next.from)
             && io
                 .blocks
-                .reserve(data.id(), next.from, cx.now.mono, io.config.cold_bytes)
+                .reserve(data.id(), next.from, cx.now.mono, io.cold_bytes())
         {
             // It stays at its offset, so that the request finds it.
             let read = Read {

@@ -326,7 +326,7 @@ impl Cursor {
                 => segment.evicted_max = Default::default());
         }
         io.blocks
-            .insert_index(data.id(), self.segment, index, io.config.cold_bytes);
+            .insert_index(data.id(), self.segment, index, io.cold_bytes());
         self.seek(cx, io, data)
     }
 
@@ -751,6 +751,6 @@ impl Cursor {
             from,
             position: self.position,
         };
-        io.blocks.insert_block(block, io.config.cold_bytes);
+        io.blocks.insert_block(block, io.cold_bytes());
     }
 }

@@ -123,7 +123,7 @@ impl Rebuild {
         }
         let index = self.segment.index.take().unwrap_or_default();
         io.blocks
-            .insert_index(data.id(), base, index, io.config.cold_bytes);
+            .insert_index(data.id(), base, index, io.cold_bytes());
         self.waiting
     }
 }

@@ -201,7 +201,7 @@ impl PendingFetch {
 
     /// Whether its client is connected, and the budget for requests covers a wait.
     pub(super) fn can_wait(&self, conns: &Connections) -> bool {
-        !conns.is_gone(&self.ctx) && self.waiting_bytes() <= conns.free_request_bytes()
+        !conns.is_gone(&self.ctx) && self.waiting_bytes() <= conns.requests().free_bytes()
     }
 
     pub(super) fn charge_wait(&mut self, conns: &mut Connections) {
