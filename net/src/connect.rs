@@ -36,7 +36,11 @@ pub(crate) async fn connect(
     .await?;
     options.apply_to_outgoing(&stream);
     let Some(endpoint) = endpoint else {
-        return Ok(Socket { stream, tls: None });
+        return Ok(Socket {
+            stream,
+            tls: None,
+            has_small_buffer: false,
+        });
     };
     conn::prepare(&stream);
     let remaining = limit.saturating_sub(started.elapsed());
@@ -44,6 +48,7 @@ pub(crate) async fn connect(
     {
         Ok(Ok(state)) => {
             return Ok(Socket {
+                has_small_buffer: false,
                 stream,
                 tls: Some(state),
             });

@@ -103,6 +103,11 @@ impl FrameMemory {
         self.clients.lock().set_accepts_produce(accepts);
     }
 
+    /// Whether a client's request waits for memory.
+    pub(crate) fn has_waiting_clients(&self) -> bool {
+        self.clients.lock().waiters().next().is_some()
+    }
+
     /// The state of both budgets, and the Produce requests that wait for the core's.
     pub(crate) fn usage(&self, clock: &Clock) -> Vec<BudgetUsage> {
         const CLIENTS: usize = 0;

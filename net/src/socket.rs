@@ -15,7 +15,7 @@ pub struct SocketOptions {
     pub send_buffer: Option<usize>,
     /// `socket.receive.buffer.bytes`.
     pub receive_buffer: Option<usize>,
-    /// The sum of the receive buffers that the kernel tunes, for connections with large requests.
+    /// The budget of the receive buffers that the kernel tunes.
     pub all_receive_buffers: Option<usize>,
     /// `replica.socket.receive.buffer.bytes`.
     pub outgoing_receive_buffer: Option<usize>,

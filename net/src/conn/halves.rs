@@ -1,5 +1,7 @@
 //! The two halves of a plaintext socket, real or simulated.
 
+use std::os::fd::BorrowedFd;
+
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
@@ -15,8 +17,8 @@ pub(crate) trait Source: AsyncRead + Unpin {
     /// Waits, without reading, until the connection is reset.
     fn reset(&mut self) -> impl Future<Output = ()> + Send;
 
-    /// Fixes the kernel's receive buffer at no more than `bytes`, if it has grown beyond that.
-    fn limit_buffer(&self, bytes: usize);
+    /// The descriptor of a real socket.
+    fn descriptor(&self) -> Option<BorrowedFd<'_>>;
 }
 
 #[cfg(not(madsim))]
@@ -30,18 +32,20 @@ impl Source for tokio::net::tcp::OwnedReadHalf {
         reset((*self).as_ref())
     }
 
-    fn limit_buffer(&self, bytes: usize) {
-        limit_buffer(self.as_ref(), bytes);
+    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        descriptor(AsRef::<TcpStream>::as_ref(self))
     }
 }
 
 #[cfg(not(madsim))]
-pub(crate) fn limit_buffer(socket: &TcpStream, bytes: usize) {
-    use rustix::net::sockopt::{set_socket_recv_buffer_size, socket_recv_buffer_size};
-    if socket_recv_buffer_size(socket).is_ok_and(|current| current > bytes) {
-        // Linux doubles the value. The call fails only if the connection has ended.
-        let _ = set_socket_recv_buffer_size(socket, bytes / 2);
-    }
+pub(crate) fn descriptor(socket: &impl std::os::fd::AsFd) -> Option<BorrowedFd<'_>> {
+    Some(socket.as_fd())
+}
+
+/// A simulated socket has no descriptor.
+#[cfg(madsim)]
+pub(crate) fn descriptor<T>(_socket: &T) -> Option<BorrowedFd<'_>> {
+    None
 }
 
 #[cfg(not(madsim))]
@@ -55,12 +59,14 @@ pub(super) fn split(stream: TcpStream) -> (impl Source, impl AsyncWrite + Unpin)
     tokio::io::split(stream)
 }
 
-/// A simulated socket is never reset, and has no buffer.
+/// A simulated socket is never reset.
 #[cfg(madsim)]
 impl Source for tokio::io::ReadHalf<TcpStream> {
     fn reset(&mut self) -> impl Future<Output = ()> + Send {
         std::future::pending()
     }
 
-    fn limit_buffer(&self, _bytes: usize) {}
+    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        None
+    }
 }

@@ -25,11 +25,11 @@ use tokio::time::timeout;
 use trialog_core::ids::ConnId;
 use trialog_core::io::{CloseReason, Parts};
 
-pub(crate) use self::halves::Source;
 #[cfg(not(madsim))]
-pub(crate) use self::halves::{limit_buffer, reset};
+pub(crate) use self::halves::reset;
+pub(crate) use self::halves::{Source, descriptor};
 pub use self::message::{Control, Message};
-pub(crate) use self::receive_buffers::ReceiveBuffers;
+pub(crate) use self::receive_buffers::{FirstBuffer, ReceiveBuffers, Share};
 use crate::events::UNKNOWN_PEER;
 use crate::frame_memory::{FrameMemory, Traffic};
 use crate::spill::Spill;
@@ -42,6 +42,8 @@ const LINGER: Duration = Duration::from_millis(250);
 pub struct Socket {
     pub(crate) stream: TcpStream,
     pub(crate) tls: Option<tls::State>,
+    /// See [`FirstBuffer`].
+    pub(crate) has_small_buffer: bool,
 }
 
 /// Links a connection's task to the driver.
@@ -53,7 +55,7 @@ pub(crate) struct Task {
     pub(crate) inbox: Sender<Message>,
     pub(crate) memory: Arc<FrameMemory>,
     pub(crate) spill: Option<Spill>,
-    pub(crate) receive_buffers: Option<Arc<ReceiveBuffers>>,
+    pub(crate) receive_buffer: Option<Share>,
 }
 
 /// Runs a plaintext connection to its end.
@@ -79,9 +81,9 @@ impl Task {
             inbox,
             memory,
             spill,
-            receive_buffers,
+            receive_buffer,
         } = &mut self;
-        let budgets = (&*memory, receive_buffers.as_deref());
+        let budgets = (&*memory, receive_buffer.as_mut());
         let reason = tokio::select! {
             biased;
             reason = writer::run((*conn, peer), &mut writing, control.clone(), out, inbox, spill.as_ref()) => reason,

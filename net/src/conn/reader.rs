@@ -19,7 +19,7 @@ use trialog_core::work::Received;
 use super::buffer::FrameBuffer;
 use super::halves::Source;
 use super::message::{Control, Message};
-use super::receive_buffers::{ReceiveBuffers, Share};
+use super::receive_buffers::Share;
 use crate::events::ConnectionWarning;
 use crate::frame_memory::{Account, Change, FREE, FrameMemory, Traffic};
 
@@ -35,11 +35,10 @@ pub(super) async fn run(
     socket: &mut impl Source,
     mut control: watch::Receiver<Control>,
     inbox: &Sender<Message>,
-    (memory, receive_buffers): (&Arc<FrameMemory>, Option<&ReceiveBuffers>),
+    (memory, mut receive_buffer): (&Arc<FrameMemory>, Option<&mut Share>),
 ) -> CloseReason {
     let mut buffer = FrameBuffer::new();
     let mut account = Account::new(Arc::clone(memory), traffic);
-    let mut share = Share::default();
     let read_ahead = Arc::new(Semaphore::new(READ_AHEAD_BYTES));
     #[cfg(madsim)]
     let mut unfinished = crate::frame_memory::observed::Unfinished::default();
@@ -106,8 +105,8 @@ pub(super) async fn run(
         match read {
             Ok(0) => return CloseReason::PeerClosed,
             Ok(bytes) => {
-                if let Some(all) = receive_buffers.filter(|_| len > FREE) {
-                    share.on_read(all, bytes, socket);
+                if let (Some(share), Some(socket)) = (&mut receive_buffer, socket.descriptor()) {
+                    share.on_read(socket, bytes, len, memory);
                 }
             }
             Err(error) => match crate::tls::warning_for(&error) {

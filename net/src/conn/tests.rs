@@ -64,7 +64,7 @@ async fn connect(traffic: Traffic) -> Served {
             inbox: sender,
             memory: memory.clone(),
             spill: None,
-            receive_buffers: None,
+            receive_buffer: None,
         },
     );
     drop(tokio::spawn(serving));

@@ -13,7 +13,7 @@ use trialog_core::ids::{ConnId, ListenerId};
 use trialog_core::io::{Component, Parts, Token};
 
 use crate::admission::ACCEPTED_MAX;
-use crate::conn::{self, Control, Message, ReceiveBuffers, Socket, Task};
+use crate::conn::{self, Control, FirstBuffer, Message, ReceiveBuffers, Share, Socket, Task};
 use crate::events::ConnectionWarning;
 use crate::frame_memory::{FrameMemory, Traffic};
 use crate::peer_hosts::PeerHosts;
@@ -53,7 +53,9 @@ impl Network {
         self.sockets.apply_to_listener(&socket);
         let endpoint = self.tls.listener(listener);
         let runtime = self.runtime_for(endpoint.as_ref());
-        let accepting = accept(socket, listener, endpoint, self.inbox.clone());
+        let buffers = self.receive_buffers.clone().zip(conn::descriptor(&socket));
+        let first_buffer = buffers.and_then(|(all, socket)| FirstBuffer::new(all, socket));
+        let accepting = accept(socket, listener, endpoint, first_buffer, self.inbox.clone());
         runtime.spawn(async move {
             tokio::select! {
                 biased;
@@ -101,6 +103,7 @@ impl Network {
     ) -> JoinHandle<()> {
         let inbox = socket.tls.as_ref().map_or(&self.inbox, |_| &self.tls_inbox);
         let (inbox, memory) = (inbox.clone(), self.frame_memory.clone());
+        let buffers = (self.receive_buffers.clone()).filter(|_| traffic.is_inbound());
         let task = Task {
             conn,
             traffic,
@@ -109,7 +112,7 @@ impl Network {
             inbox,
             memory,
             spill: self.spill.clone(),
-            receive_buffers: (self.receive_buffers.clone()).filter(|_| traffic.is_inbound()),
+            receive_buffer: buffers.map(|all| Share::new(all, socket.has_small_buffer)),
         };
         match socket.tls {
             Some(state) => self
@@ -136,6 +139,7 @@ pub(super) async fn accept(
     socket: TcpListener,
     listener: ListenerId,
     endpoint: Option<Endpoint>,
+    mut first_buffer: Option<FirstBuffer>,
     inbox: Sender<Message>,
 ) {
     let permits = Arc::new(Semaphore::new(ACCEPTED_MAX));
@@ -143,7 +147,14 @@ pub(super) async fn accept(
         match socket.accept().await {
             Ok((stream, peer)) => {
                 let (peer, tls) = (peer.to_string(), endpoint.clone().map(State::Accepted));
-                let socket = Socket { stream, tls };
+                let descriptors = conn::descriptor(&socket).zip(conn::descriptor(&stream));
+                let has_small_buffer = (first_buffer.as_mut().zip(descriptors))
+                    .is_some_and(|(first, (listener, stream))| first.on_accepted(listener, stream));
+                let socket = Socket {
+                    stream,
+                    tls,
+                    has_small_buffer,
+                };
                 let _ = inbox
                     .send(Message::Accepted {
                         listener,

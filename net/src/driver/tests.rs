@@ -164,7 +164,7 @@ fn a_listener_leaves_a_crowd_in_the_backlog_until_the_loop_has_counted() {
         let connect = |_| std::net::TcpStream::connect(to).expect("it listens");
         let _crowd: Vec<_> = (0..2 * ACCEPTED_MAX).map(connect).collect();
         let (sender, mut inbox) = mpsc::channel(INBOX_MAX);
-        tokio::spawn(accept(socket, ListenerId(0), None, sender));
+        tokio::spawn(accept(socket, ListenerId(0), None, None, sender));
         let mut all = 0;
         while all < 2 * ACCEPTED_MAX {
             let accepted = inbox.recv_many(&mut Vec::new(), INBOX_MAX).await;
@@ -181,7 +181,7 @@ fn a_peer_is_named_by_address_and_port() {
         let socket = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let to = socket.local_addr().expect("its address");
         let (sender, mut inbox) = mpsc::channel(1);
-        let acceptor = tokio::spawn(accept(socket, ListenerId(0), None, sender));
+        let acceptor = tokio::spawn(accept(socket, ListenerId(0), None, None, sender));
         let client = TcpStream::connect(to).await.expect("it listens");
         let Some(Message::Accepted { peer, .. }) = inbox.recv().await else {
             panic!("a connection was accepted");

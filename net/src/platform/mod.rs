@@ -70,6 +70,15 @@ pub enum FileSystemKind {
     Xfs,
 }
 
+/// Whether the kernel may grow the buffer of a socket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BufferTuning {
+    /// It keeps its size.
+    Fixed,
+    /// It grows with the traffic.
+    Automatic,
+}
+
 /// The CPU priority of a thread. Compaction and the TLS handshakes of clients can wait.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Priority {
@@ -194,6 +203,15 @@ pub trait Platform: Sync {
 
     /// Returns the free pages of the C library's heap to the system.
     fn trim_heap(&self) {}
+
+    /// Switches the tuning of a TCP socket's receive buffer, and keeps its size.
+    fn tune_receive_buffer(
+        &self,
+        _socket: BorrowedFd<'_>,
+        _tuning: BufferTuning,
+    ) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 
     /// Limits the bytes that a TCP socket buffers beyond those in flight. The connections of a
     /// listener inherit the limit.

@@ -2,6 +2,7 @@
 //! no batch buffer.
 
 use std::io::{self, IoSlice, Write};
+use std::os::fd::BorrowedFd;
 use std::pin::{Pin, pin};
 use std::sync::Mutex;
 use std::task::{Context, Poll, ready};
@@ -218,8 +219,8 @@ impl Source for Decrypting<'_> {
         conn::reset(self.socket.as_ref())
     }
 
-    fn limit_buffer(&self, bytes: usize) {
-        conn::limit_buffer(self.socket.as_ref(), bytes);
+    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        conn::descriptor(AsRef::<TcpStream>::as_ref(&self.socket))
     }
 }
 

@@ -93,6 +93,7 @@ const RESTRICTED: &[Restricted] = &[
             "net/src/allocator/thread_cache.rs",
             "net/src/platform/linux/mod.rs",
             "net/src/platform/linux/priority.rs",
+            "net/src/platform/linux/sockets.rs",
             "net/src/platform/linux/uring.rs",
             "net/src/platform/mod.rs",
             "net/src/platform/resolver.rs",

@@ -2,6 +2,7 @@
 
 mod orphans;
 mod priority;
+mod sockets;
 mod uring;
 
 use std::io::{self, IoSlice};
@@ -18,7 +19,7 @@ use rustix::io::{Errno, ReadWriteFlags};
 use rustix::net::sockopt::socket_peercred;
 use rustix::process::{Pid, PidfdFlags, Signal, Uid, geteuid, pidfd_open};
 
-use super::{FileSystemKind, Platform, Priority, Ring};
+use super::{BufferTuning, FileSystemKind, Platform, Priority, Ring};
 
 const EXT4: FsWord = 0xEF53;
 const XFS: FsWord = 0x5846_5342;
@@ -160,22 +161,12 @@ impl Platform for Linux {
         unsafe { libc::malloc_trim(0) };
     }
 
+    fn tune_receive_buffer(&self, socket: BorrowedFd<'_>, tuning: BufferTuning) -> io::Result<()> {
+        sockets::tune_receive_buffer(socket, tuning)
+    }
+
     fn limit_unsent_bytes(&self, socket: BorrowedFd<'_>, bytes: u32) -> io::Result<()> {
-        // SAFETY: the descriptor is open, and the pointer and the length are those of `bytes`.
-        let result = unsafe {
-            libc::setsockopt(
-                socket.as_raw_fd(),
-                libc::IPPROTO_TCP,
-                libc::TCP_NOTSENT_LOWAT,
-                (&raw const bytes).cast(),
-                size_of::<u32>() as libc::socklen_t,
-            )
-        };
-        if result == 0 {
-            Ok(())
-        } else {
-            Err(io::Error::last_os_error())
-        }
+        sockets::limit_unsent_bytes(socket, bytes)
     }
 }
 
