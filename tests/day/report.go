@@ -26,6 +26,8 @@ type report struct {
 	quiet    time.Duration
 	rounds   [][]any
 	failures []string
+	// The resident bytes of each node after each round.
+	resident [][]int64
 }
 
 func newReport(options options) *report {
@@ -99,7 +101,11 @@ func (r *report) addFailure(subject string, err error) {
 
 func (r *report) addRound(elapsed time.Duration, usages []cluster.Usage) {
 	var memory, descriptors []string
-	for _, usage := range usages {
+	for node, usage := range usages {
+		if node == len(r.resident) {
+			r.resident = append(r.resident, nil)
+		}
+		r.resident[node] = append(r.resident[node], usage.ResidentBytes)
 		memory = append(memory, fmt.Sprint(usage.ResidentBytes>>20))
 		descriptors = append(descriptors, fmt.Sprint(usage.Descriptors))
 	}
@@ -108,7 +114,25 @@ func (r *report) addRound(elapsed time.Duration, usages []cluster.Usage) {
 	fmt.Printf("\nAfter round %v, at %v: %v MiB; %v descriptors.\n", row...)
 }
 
+// checkLevelMemory fails if a node stays a tenth above its peak in the first third of the rounds
+// throughout the last third. A single high figure is memory that the allocator has yet to return.
+func (r *report) checkLevelMemory() {
+	const minRounds = 4
+	for node, bytes := range r.resident {
+		if len(bytes) < minRounds {
+			fmt.Printf("\nThe growth of memory is not checked: that needs %d rounds.\n", minRounds)
+			return
+		}
+		third := (len(bytes) + 2) / 3
+		early, late := slices.Max(bytes[:third]), slices.Min(bytes[len(bytes)-third:])
+		if late > early+early/10 {
+			r.addFailure("memory", fmt.Errorf("node %d has grown from %d to %d MiB", node+1, early>>20, late>>20))
+		}
+	}
+}
+
 func (r *report) finish() error {
+	r.checkLevelMemory()
 	if len(r.rounds) > 0 {
 		printHeader("Round", "Time", "Resident MiB by node", "Descriptors by node")
 		for _, row := range r.rounds {
