@@ -11,12 +11,14 @@ use trialog_sim_base::limits;
 use super::Owner;
 
 /// The replication admin and the faults of tiered storage change these, and know the consequences.
-const CHANGED_ELSEWHERE: [&str; 4] = [
+const CHANGED_ELSEWHERE: [&str; 5] = [
     "cordoned.log.dirs",
     "remote.storage.enable",
     "trialog.remote.rebind",
     // Only `trialog cluster delete-strays` knows its values.
     "trialog.stray.delete",
+    // Only the production driver has a log.
+    "trialog.log.level",
 ];
 
 /// The properties of brokers and groups that are only set to the value that they have.
