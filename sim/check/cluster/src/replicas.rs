@@ -43,8 +43,9 @@ struct History {
     loose_flush: bool,
     /// With `loose_flush`, the machines whose replica has not caught up since a power loss.
     unflushed: BTreeSet<MachineId>,
-    /// The leader epoch in the newest metadata.
+    /// The epochs in the newest metadata.
     leader_epoch: i32,
+    partition_epoch: i32,
     assigned: BTreeMap<MachineId, Assigned>,
     /// No replica has had a record at this offset or above.
     end_max: i64,
@@ -98,6 +99,23 @@ impl History {
         self.void.contains(last.0)
             || committed
                 .is_none_or(|epoch| actual == epoch || [actual, epoch].contains(&LeaderEpoch::NONE))
+    }
+
+    /// One image can hold two changes: a cancellation that removes a new replica, which raises the
+    /// leader epoch, and a reassignment that adds it again. Its broker still deletes the log.
+    fn forget_readded(&mut self, partition: &metadata::Partition) {
+        let previous = std::mem::replace(&mut self.partition_epoch, partition.partition_epoch);
+        if partition.partition_epoch > previous + 1 && partition.leader_epoch.0 > self.leader_epoch
+        {
+            let is_electable = |id: &&i32| partition.isr.contains(id) || partition.elr.contains(id);
+            let adding = partition
+                .adding_replicas
+                .iter()
+                .filter(|id| !is_electable(id));
+            for at in adding.filter_map(|id| machine_of(*id)) {
+                self.assigned.remove(&at);
+            }
+        }
     }
 
     fn assign(&mut self, leader_epoch: i32, replicas: impl Iterator<Item = MachineId>) {
@@ -226,6 +244,7 @@ impl Replicas {
             });
             let rules = model.topics.rules_in(image, topic);
             history.loose_flush |= rules.loose_flush;
+            history.forget_readded(partition);
             let assigned = partition.replicas.iter().filter_map(|id| machine_of(*id));
             history.assign(partition.leader_epoch.0, assigned);
             let electable = [partition.isr.as_slice(), &partition.elr].concat();
