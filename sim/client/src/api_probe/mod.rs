@@ -62,7 +62,7 @@ pub struct Probe {
     api: ApiKey,
     /// Completes "a request with …".
     case: &'static str,
-    /// The response's first error must be one of these.
+    /// The response's first error must be one of these, unless there is none.
     codes: Vec<ErrorCode>,
     content: Option<Box<dyn Check<Bytes>>>,
     effect: Option<Box<dyn Check<Node>>>,
@@ -108,6 +108,12 @@ impl Probe {
         self.effect.as_ref().map_or(Ok(()), |check| check(node))
     }
 
+    /// The node has postponed the request, so the response need only be well-formed.
+    pub fn allow_later_state(&mut self) {
+        self.codes.clear();
+        self.content = None;
+    }
+
     /// Checks the response, which has no length prefix.
     ///
     /// # Errors
@@ -116,7 +122,7 @@ impl Probe {
         let codes = error_codes(self.api, self.api.latest_stable_version(), frame)
             .ok_or("the response is malformed")?;
         let code = codes.first().copied().unwrap_or(ErrorCode::NONE);
-        if !self.codes.contains(&code) {
+        if !self.codes.is_empty() && !self.codes.contains(&code) {
             return Err(format!("expected {:?}, got {code}", self.codes));
         }
         self.content.as_ref().map_or(Ok(()), |check| check(frame))

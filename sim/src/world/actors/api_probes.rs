@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use trialog_core::ids::{ConnId, ListenerId};
 use trialog_core::io::{CloseReason, Effect, Input};
+use trialog_core::node::MemoryUse;
 use trialog_core::wire::{Request, request_frame};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::choice::Subsystem;
@@ -155,8 +156,19 @@ impl ApiProbes {
         let frame = probe.frame.clone();
         self.connections.get_mut(&conn)?.probe = Some(probe);
         env.step_for(self, machine, Input::Frame { conn, frame });
-        let probe = self.connections.get(&conn)?.probe.as_ref()?;
-        if let Err(why) = probe.check_effect(env.machines[machine].node()?) {
+        let (connection, node) = (
+            self.connections.get_mut(&conn)?,
+            env.machines[machine].node()?,
+        );
+        // A query that waits for memory runs again later, and describes the state of that time.
+        let is_waiting = |(other, _, usage): &(ConnId, _, MemoryUse)| {
+            *other == conn && *usage == MemoryUse::Waiting
+        };
+        if node.response_memory_uses().iter().any(is_waiting) {
+            connection.probe.as_mut()?.allow_later_state();
+        }
+        let probe = connection.probe.as_ref()?;
+        if let Err(why) = probe.check_effect(node) {
             env.host
                 .checker
                 .violate(Invariant::Protocol, failure(machine, probe, &why));
