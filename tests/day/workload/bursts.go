@@ -25,11 +25,12 @@ const (
 	burstPartitions = 12
 )
 
-// fastProducers keep five requests in flight each, as Java's do.
+// fastProducers keep five requests in flight each, as Java's do. Their topic has one replica: a
+// follower never reaches the end of a saturated log, so it would leave the ISR, as on Kafka 4.4.0.
 func fastProducers(r *run) string {
 	const maxInFlight = 5
 	topic := r.uniqueName(0)
-	r.createTopic(topic, burstPartitions, ledByFirstNode)
+	r.createTopic(topic, burstPartitions, onlyOnFirstNode)
 	defer r.deleteTopics(topic)
 	requests := r.encodeProduces(topic, largeRecordBytes)
 	connections := make([]net.Conn, r.scaled(128))
