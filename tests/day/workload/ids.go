@@ -59,8 +59,7 @@ func randomGroups(r *run) string {
 	r.begin()
 	join := func(index int) error { return r.joinAndCommit(r.Name, groups[index], topic) }
 	_, summary := r.useIDs(len(groups), join, func(index int) error {
-		group := bystanderName(index)
-		// Otherwise the bystander would become an application that never reuses an id, too.
+		group := applicationName(index)
 		defer r.deleteGroups(group)
 		return r.joinAndCommit(bystander, group, topic)
 	})
@@ -150,6 +149,14 @@ func (r *run) joinAndCommit(clientID, group, topic string) error {
 }
 
 func bystanderName(index int) string { return fmt.Sprintf("%s-%d-%d", bystander, os.Getpid(), index) }
+
+// applicationName differs in its letters. Names that differ only in a number belong to one
+// application, which may create only a few groups beyond the limit, even if it deletes them.
+func applicationName(index int) string {
+	const letters = 26
+	suffix := []rune{'a' + rune(index/letters%letters), 'a' + rune(index%letters)}
+	return fmt.Sprintf("%s-%s-%d", bystander, string(suffix), os.Getpid())
+}
 
 func randomUUID() string {
 	var id [16]byte
