@@ -110,7 +110,7 @@ impl Write {
         let api = call.forwarded().map_or(call.api, |inner| inner.api);
         let batch = node.quorum().uncommitted().find(|batch| {
             batch.last >= from
-                && matches!(&batch.content, Content::Records(records) if records.iter().any(|record| writes(api, record) && !is_of_own_broker(record, node)))
+                && matches!(&batch.content, Content::Records(records) if !is_of_healer(records) && records.iter().any(|record| writes(api, record) && !is_of_own_broker(record, node)))
         })?;
         Some(Write {
             call,
@@ -171,6 +171,13 @@ fn writes(api: ApiKey, record: &Record) -> bool {
         _ => &[],
     };
     apis.contains(&api)
+}
+
+/// Self-healing may move a replica in the step of any request. It stores its state in that batch.
+fn is_of_healer(records: &[Record]) -> bool {
+    let is_move = |record: &Record| matches!(record, Record::PartitionChange(_));
+    let is_state = |record: &Record| matches!(record, Record::Config(config) if config.name == "trialog.balance.state");
+    records.iter().any(is_move) && records.iter().any(is_state)
 }
 
 /// The node's own broker sends no frame, and may register in the step of another's request.
