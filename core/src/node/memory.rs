@@ -18,7 +18,7 @@ use crate::coordinators::Coordinators;
 
 /// The most waiting requests that resume in one round of a step.
 const TURNS_PER_ROUND: usize = 16;
-/// A review of the loans visits every log, so a node with many reviews less often.
+/// A review of the loans visits every log, so each log lengthens the interval.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 const REVIEW_INTERVAL_PER_LOG: Duration = Duration::from_micros(100);
 /// The budgets whose contents can neither wait nor be evicted.

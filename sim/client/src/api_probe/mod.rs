@@ -62,7 +62,7 @@ pub struct Probe {
     api: ApiKey,
     /// Completes "a request with …".
     case: &'static str,
-    /// The response's first error must be one of these, unless there is none.
+    /// The response's first error must be one of these. An empty list allows any.
     codes: Vec<ErrorCode>,
     content: Option<Box<dyn Check<Bytes>>>,
     effect: Option<Box<dyn Check<Node>>>,
