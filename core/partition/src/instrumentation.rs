@@ -43,6 +43,7 @@ trialog_base::mutants! {
     KeepDivergedBelowStart = 215,
     ReuseLogOfRemovedReplica = 218,
     RepairWithoutSpace = 770,
+    FreeOnlyOwnCorruptLog = 828,
     KeepStrays = 771,
     DeleteStrayUnread = 772,
     DeleteTailOfStray = 773,

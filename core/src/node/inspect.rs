@@ -54,10 +54,11 @@ impl Node {
         &self.followers.strays
     }
 
-    /// Whether a repair waits for free space.
+    /// The least free space that a waiting repair lacks; `None` if none waits.
     #[must_use]
-    pub fn has_waiting_repair(&self) -> bool {
-        self.followers.repair_queue.waiting().next().is_some()
+    pub fn repair_shortfall_bytes(&self) -> Option<u64> {
+        let waiting = self.followers.repair_queue.waiting();
+        waiting.map(|(_, repair)| repair.missing_bytes).min()
     }
 
     /// Whether an AlterPartition is in flight or waits for its connection.

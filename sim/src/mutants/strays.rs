@@ -5,6 +5,10 @@ bank! {
     RepairWithoutSpace: on 3 [DiskSpace]
         missed "needs a log that is larger than the free space: see repair-on-a-filled-disk.json",
 
+    /// A repair frees segments of its corrupt log only if those alone make it fit. Once other files have taken the margin, all repairs wait for ever.
+    FreeOnlyOwnCorruptLog: on 3 []
+        missed "needs several half-done repairs on one filled disk: see cluster_strays.txt",
+
     /// No stray is ever deleted, as in release 0.6.0. A repair that does not fit beside its corrupt log never ends.
     KeepStrays: on replication [DiskSpace],
 

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use trialog_core::log::DiskUsage;
 use trialog_core::mutant::Mutant;
 use trialog_sim_base::damage::{Cell, Extent};
 use trialog_sim_base::disk::stall::Stall;
@@ -16,6 +17,9 @@ use trialog_sim_trace::Direction;
 
 use crate::plan::DynamicQuorum;
 use crate::world::Runner;
+
+/// The size that `disk reports` gives a volume. It is too large to limit the journal.
+const VOLUME_BYTES: u64 = 100 << 40;
 
 /// The operations that `hold` accepts, besides those that `fail` accepts.
 const HELD: [&str; 3] = ["list", "unlink", CHUNK];
@@ -64,8 +68,10 @@ enum Command {
     Damage(MachineId, Cell, Option<String>, Extent),
     /// Lists the directories of the partition with this name.
     Directories(String),
+    /// Counts the segments in the strays of the partition with this name.
+    StraySegments(String),
     Full(bool),
-    /// Reports this percentage of each log directory as free.
+    /// Reports so many bytes of each log directory as free.
     FreeSpace(u64),
     Contended,
     /// `None` ends the stall.
@@ -187,8 +193,15 @@ impl Statement {
                 runner.damage(machine, cell, log.as_deref(), extent)
             }
             Command::Directories(dir) => runner.directories(machine, &dir),
+            Command::StraySegments(dir) => runner.stray_segments(machine, &dir),
             Command::Full(full) => runner.full(machine, full),
-            Command::FreeSpace(percent) => runner.report_free_space(machine, percent),
+            Command::FreeSpace(usable_bytes) => {
+                let usage = DiskUsage {
+                    total_bytes: VOLUME_BYTES,
+                    usable_bytes,
+                };
+                runner.report_usage(machine, usage)
+            }
             Command::Stall(stall) => runner.stall(machine, stall),
             Command::Contended => runner.contended(machine),
             Command::LogDirs(log_dirs) => {
@@ -247,6 +260,7 @@ impl Command {
             | Command::Transaction
             | Command::Corrupt(..)
             | Command::Directories(_)
+            | Command::StraySegments(_)
             | Command::Full(_)
             | Command::FreeSpace(_)
             | Command::Stall(_)
@@ -383,8 +397,13 @@ fn parse(words: &[&str], nodes: usize) -> Option<Command> {
         }))),
         ["disk", "reports", percent, "free"] => {
             let percent: u64 = percent.strip_suffix('%')?.parse().ok()?;
-            (percent <= 100).then_some(Command::FreeSpace(percent))
+            (percent <= 100).then(|| Command::FreeSpace(percent * (VOLUME_BYTES / 100)))
         }
+        ["disk", "reports", bytes, "bytes", "free"] => {
+            let bytes = bytes.parse().ok()?;
+            (bytes <= VOLUME_BYTES).then_some(Command::FreeSpace(bytes))
+        }
+        ["stray", "segments", dir] => Some(Command::StraySegments((*dir).to_owned())),
         ["disk", "resumes"] => Some(Command::Stall(None)),
         ["log", "directories", count @ ("1" | "2" | "3")] => {
             Some(Command::LogDirs(count.parse().ok()?))

@@ -56,11 +56,12 @@ begin with # before a block are comments. Without `nodes`, it runs on one node.
   relocate TOPIC-N DIR                move the replica to another log directory, such as /data/1
   configure broker default PROPERTY=[VALUE]...
   directories TOPIC-N                 the partition's directories on disk, without their random parts
+  stray segments TOPIC-N              count the segments in its stray and corrupt logs
   send CALL | answer | hang up        a second client sends without waiting, reads the response, disconnects
   sleep 500ms|20s
   crash | power cut [keeps all] | stop | start
   fail KIND [in DIR] | hold KIND [in DIR] | no room for FILE | disk full [to stay] | disk has room
-  disk reports N% free                the free space that the node measures until it restarts; writes still succeed
+  disk reports N%|N bytes free        the free space that the node measures until it restarts; writes still succeed
   disk freezes [in DIR] | disk hangs [in DIR] | disk resumes     writes block; syncs block; both complete again
   rot TOPIC-N byte=AT | slow work | memory BYTES | metadata batches of RECORDS | wait for transaction
   damage NODE KIND [TOPIC-N] HOW [COUNT]

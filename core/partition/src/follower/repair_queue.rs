@@ -10,11 +10,15 @@
 //! 2. `strays` deletes their corrupt logs once they are in sync, so 20 bytes are free again.
 //! 3. Nothing else frees space. So `strays` deletes the oldest segments of the third corrupt log,
 //!    each after other replicas have read its records, until 30 bytes are free.
+//!
+//! Other files can take the margin while several repairs are half done. Each then lacks more than its
+//! own corrupt log has, so `strays` deletes segments of all of them until one fits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use trialog_base::io::Cx;
+use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_log::{DiskUsage, LogStore, StrayId, StrayKind};
@@ -62,8 +66,15 @@ pub struct Repair {
     size_bytes: u64,
     /// The size up to which the new log may grow.
     limit_bytes: u64,
-    /// It would fit without the segments of its corrupt log.
-    fits_in_place: bool,
+    /// The segments of its corrupt log that are on the same disk.
+    old_bytes: u64,
+}
+
+impl Repair {
+    /// Whether it would fit without the segments of its corrupt log.
+    fn fits_in_place(&self) -> bool {
+        self.missing_bytes <= self.old_bytes
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -81,8 +92,6 @@ struct Demand {
     has_started: bool,
     /// The estimate of what is left to copy.
     bytes: u64,
-    /// The segments of the corrupt log.
-    old_bytes: u64,
 }
 
 impl RepairQueue {
@@ -92,15 +101,29 @@ impl RepairQueue {
         all.filter(|(_, repair)| repair.missing_bytes > 0)
     }
 
-    /// The waiting repairs that only the segments of their own corrupt logs can make fit.
-    pub(super) fn stuck(&self, now: Instant) -> impl Iterator<Item = StrayId> {
-        let is_stuck = move |repair: &&Repair| {
-            let disk = self.disks.get(&repair.dir);
-            repair.fits_in_place
-                && disk.is_some_and(|disk| now.since(disk.progress_at) >= STANDSTILL)
-        };
-        let waiting = self.waiting().map(|(_, repair)| repair);
-        waiting.filter(is_stuck).map(|repair| repair.stray)
+    /// The corrupt logs whose segments must be deleted, because nothing else makes a waiting repair
+    /// fit. `is_blocked`: the last attempt to delete a segment of that log has failed.
+    pub(super) fn stuck(
+        &self,
+        now: Instant,
+        mutants: &mut Mutants,
+        is_blocked: impl Fn(StrayId) -> bool,
+    ) -> BTreeSet<StrayId> {
+        let mut stuck = BTreeSet::new();
+        for (dir, disk) in &self.disks {
+            if now.since(disk.progress_at) < STANDSTILL {
+                continue;
+            }
+            let waiting = self.waiting().map(|(_, repair)| repair);
+            let waiting = Vec::from_iter(waiting.filter(|repair| repair.dir == *dir));
+            let needs_all = needs_all_corrupt_logs(&waiting, &is_blocked);
+            mutate!(mutants, Mutant::FreeOnlyOwnCorruptLog if needs_all => let needs_all = false);
+            let chosen = waiting
+                .iter()
+                .filter(|repair| needs_all || repair.fits_in_place());
+            stuck.extend(chosen.map(|repair| repair.stray));
+        }
+        stuck
     }
 
     /// The log directories in which a repair waits, with repetitions.
@@ -163,14 +186,13 @@ impl RepairQueue {
                 dir: view.dir,
                 size_bytes,
                 limit_bytes: 0,
-                fits_in_place: false,
+                old_bytes: size.segment_bytes * u64::from(stray.dir == view.dir),
             };
             self.repairs.insert(log, repair);
             let demand = Demand {
                 log,
                 has_started: size_bytes > 0,
                 bytes: size.initial_segment_bytes.saturating_sub(size_bytes),
-                old_bytes: size.segment_bytes * u64::from(stray.dir == view.dir),
             };
             let has_source = partition.follows().is_some();
             let demands = demands.entry(view.dir).or_default();
@@ -210,6 +232,17 @@ pub(super) fn known_usage(store: &LogStore, dir: usize) -> Option<DiskUsage> {
     store.usage(dir).filter(|usage| usage.total_bytes > 0)
 }
 
+/// Whether none of the waiting repairs of a disk can free enough by itself, but together they can.
+fn needs_all_corrupt_logs(waiting: &[&Repair], is_blocked: impl Fn(StrayId) -> bool) -> bool {
+    let frees_enough = |repair: &&Repair| repair.fits_in_place() && !is_blocked(repair.stray);
+    let old_bytes = waiting.iter().map(|repair| repair.old_bytes);
+    let old_bytes = old_bytes.fold(0, u64::saturating_add);
+    !waiting.iter().any(frees_enough)
+        && waiting
+            .iter()
+            .any(|repair| repair.missing_bytes <= old_bytes)
+}
+
 /// Serves the repairs that have started first, and then the smallest.
 fn share(repairs: &mut BTreeMap<LogId, Repair>, usage: DiskUsage, mut demands: Vec<Demand>) {
     let margin = (usage.total_bytes / MARGIN_DIVISOR).min(MARGIN_BYTES_MAX);
@@ -226,7 +259,6 @@ fn share(repairs: &mut BTreeMap<LogId, Repair>, usage: DiskUsage, mut demands: V
             margin
         };
         repair.missing_bytes = bytes.saturating_add(kept).saturating_sub(usable);
-        repair.fits_in_place = repair.missing_bytes <= demand.old_bytes;
         if repair.missing_bytes == 0 {
             usable -= bytes;
             repair.limit_bytes = repair.size_bytes + bytes;
@@ -296,14 +328,13 @@ mod tests {
                 dir: 0,
                 size_bytes: 0,
                 limit_bytes: 0,
-                fits_in_place: false,
+                old_bytes: bytes,
             };
             repairs.insert(log, repair);
             demands.push(Demand {
                 log,
                 has_started: false,
                 bytes,
-                old_bytes: bytes,
             });
         }
         let usage = DiskUsage {
@@ -320,5 +351,22 @@ mod tests {
         assert_eq!(admitted(900, &[100, 100, 200]), [true, false, false]);
         assert_eq!(admitted(900, &[200]), [false]);
         assert_eq!(admitted(300, &[100]), [false]);
+    }
+
+    #[test]
+    fn repairs_pool_their_corrupt_logs_only_if_that_is_necessary_and_enough() {
+        let repair = |missing_bytes, old_bytes| Repair {
+            stray: StrayId::default(),
+            missing_bytes,
+            dir: 0,
+            size_bytes: 0,
+            limit_bytes: 0,
+            old_bytes,
+        };
+        let (short, hopeless, fitting) = (repair(25, 15), repair(40, 15), repair(10, 15));
+        assert!(needs_all_corrupt_logs(&[&hopeless, &short], |_| false));
+        assert!(!needs_all_corrupt_logs(&[&hopeless, &hopeless], |_| false));
+        assert!(!needs_all_corrupt_logs(&[&short, &fitting], |_| false));
+        assert!(needs_all_corrupt_logs(&[&short, &fitting], |_| true));
     }
 }

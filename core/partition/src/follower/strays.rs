@@ -6,7 +6,7 @@
 //! | Stray | When |
 //! |---|---|
 //! | An unused log, or a corrupt one after its repair | After `trialog.stray.retention.ms`, or when its disk is short of space |
-//! | The corrupt log of an unfinished repair | While the repair cannot fit otherwise |
+//! | The corrupt log of an unfinished repair | While no repair on its disk can fit otherwise |
 //! | The files of `trialog recover`, and the strays of earlier releases | Never |
 //!
 //! A segment without that proof stays, and the check continues with the next.
@@ -269,7 +269,8 @@ impl Followers {
         let grace = Duration::from_millis(logs.config.trialog_stray_retention_ms().unsigned_abs());
         let mut short = short_directories(store);
         short.extend(self.repair_queue.short_directories());
-        let stuck = BTreeSet::from_iter(self.repair_queue.stuck(now));
+        let is_blocked = |id| self.strays.blocked.contains_key(&id);
+        let stuck = self.repair_queue.stuck(now, cx.mutants, is_blocked);
         let mut due = Vec::new();
         for stray in store.strays() {
             let has_segments = stray.size.is_some_and(|size| size.segment_bytes > 0);

@@ -1,11 +1,15 @@
 //! Gives the nodes finite disks if the plan says so, and checks how they use that space.
+//!
+//! A real disk also holds the journal, the reserve and other programs' files, which may grow at the
+//! worst time. So once a repair waits, *other files* take free space until all repairs have ended.
+//! They only lower the reported space, so they make no write fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::ids::NodeId;
 use trialog_core::io::Input;
-use trialog_core::log::DiskUsage;
 use trialog_core::log::format::names::DELETE_SUFFIX;
+use trialog_core::log::{DiskUsage, StrayKind};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::disk::Usage;
@@ -21,6 +25,8 @@ const REPORT_INTERVAL: u64 = 200 * MILLISECOND;
 /// An operator enlarges a disk once its node has reported for so long that a stray keeps a repair or a
 /// move between log directories from fitting.
 const OPERATOR_DELAY: u64 = 10 * SECOND;
+/// The live logs and the other files take this much of a disk together.
+const OTHER_FILES_UP_TO_PERCENT: u8 = 88;
 const ENLARGED: DiskUsage = DiskUsage {
     total_bytes: 1 << 40,
     usable_bytes: 1 << 39,
@@ -34,6 +40,14 @@ pub struct FiniteDisks {
     reported: BTreeMap<(MachineId, usize), DiskUsage>,
     blocked_since: BTreeMap<MachineId, u64>,
     enlarged: BTreeSet<MachineId>,
+    /// The machines that have had other files during their current repairs, and if they still do.
+    other_files: BTreeMap<MachineId, OtherFiles>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum OtherFiles {
+    Present,
+    Removed,
 }
 
 impl Actor<Simulation> for FiniteDisks {
@@ -47,6 +61,7 @@ impl Actor<Simulation> for FiniteDisks {
     fn on_timer(&mut self, env: &mut Env) {
         for machine in 0..env.machines.len() {
             self.enlarge_if_blocked(env, machine);
+            self.update_other_files(env, machine);
             self.report(env, machine);
         }
         env.set_timer::<Self>(env.now + REPORT_INTERVAL);
@@ -84,7 +99,13 @@ impl FiniteDisks {
             if !env.machines[machine].runs() {
                 return;
             }
-            let usage = env.machines[machine].disk.space(root).unwrap_or(ENLARGED);
+            let mut usage = env.machines[machine].disk.space(root).unwrap_or(ENLARGED);
+            if self.other_files.get(&machine) == Some(&OtherFiles::Present) {
+                let live_percent = self.usage_percent.unwrap_or_default();
+                let percent = OTHER_FILES_UP_TO_PERCENT.saturating_sub(live_percent);
+                let bytes = usage.total_bytes * u64::from(percent) / 100;
+                usage.usable_bytes = usage.usable_bytes.saturating_sub(bytes);
+            }
             if self.reported.insert((machine, root), usage) != Some(usage) {
                 let input = Input::DiskUsage {
                     dir: u32::try_from(root).expect("a machine has few log directories"),
@@ -96,14 +117,35 @@ impl FiniteDisks {
         }
     }
 
+    /// An operator removes the other files if a repair lacks more than all corrupt logs can free.
+    fn update_other_files(&mut self, env: &Env, machine: MachineId) {
+        let Some(node) = env.machines[machine].node() else {
+            return;
+        };
+        if !node.store().has_repairs() {
+            self.other_files.remove(&machine);
+        } else if let Some(missing_bytes) = node.repair_shortfall_bytes() {
+            let strays = node.store().strays();
+            let corrupt = strays.filter(|stray| stray.kind == StrayKind::Repairing);
+            let sizes = corrupt.filter_map(|stray| stray.size);
+            let files = self
+                .other_files
+                .entry(machine)
+                .or_insert(OtherFiles::Present);
+            if missing_bytes > sizes.map(|size| size.segment_bytes).sum() {
+                *files = OtherFiles::Removed;
+            }
+        }
+    }
+
     /// Without the proof for a stray, a repair may rightly wait for ever. `trialog status` then
     /// advises a larger disk.
     fn enlarge_if_blocked(&mut self, env: &mut Env, machine: MachineId) {
         let is_blocked = env.machines[machine].node().is_some_and(|node| {
             let mut strays = node.store().strays();
             let mut logs = node.store().logs();
-            let needs_space =
-                node.has_waiting_repair() || logs.any(|log| node.store().move_of(log).is_some());
+            let needs_space = node.repair_shortfall_bytes().is_some()
+                || logs.any(|log| node.store().move_of(log).is_some());
             needs_space && strays.any(|stray| node.stray_deletion().obstacle(stray.id).is_some())
         });
         if !is_blocked {

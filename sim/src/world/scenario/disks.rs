@@ -1,6 +1,8 @@
 //! The scenario commands that list, back up, damage and destroy the disks of a machine.
 
 use trialog_core::io::Input;
+use trialog_core::log::DiskUsage;
+use trialog_core::log::format::names::{LOG, STRAY_SUFFIX};
 use trialog_sim_base::damage::{Cell, Extent, How};
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::machine::path;
@@ -40,19 +42,34 @@ impl Runner {
         }
     }
 
-    /// Reports the free space of all log directories to a node, which forgets it at a restart. The
-    /// volumes are too large to limit the journal, and writes still succeed.
-    pub(crate) fn report_free_space(&mut self, machine: MachineId, percent: u64) -> String {
+    pub(crate) fn stray_segments(&self, machine: MachineId, dir: &str) -> String {
+        let disk = &self.env.machines[machine].disk;
+        let mut count = 0;
+        for root in 0..disk.roots() {
+            for name in disk.list(root, &[]).unwrap_or_default() {
+                let (log, tag) = name.rsplit_once('.').unwrap_or_default();
+                if log == dir && tag.ends_with(STRAY_SUFFIX) {
+                    let files = disk.list(root, &[name.as_str()]).unwrap_or_default();
+                    count += files.iter().filter(|file| file.ends_with(LOG)).count();
+                }
+            }
+        }
+        format!("{count} segments")
+    }
+
+    /// Reports the free space of all log directories to a node, which forgets it at a restart.
+    /// Writes still succeed.
+    pub(crate) fn report_usage(&mut self, machine: MachineId, usage: DiskUsage) -> String {
         if !self.env.machines[machine].runs() {
             return format!("node {} is down", machine + 1);
         }
         for root in 0..self.env.machines[machine].disk.roots() {
-            let usage = Input::DiskUsage {
+            let input = Input::DiskUsage {
                 dir: u32::try_from(root).expect("a machine has few log directories"),
-                total_bytes: 100 << 40,
-                usable_bytes: percent << 40,
+                total_bytes: usage.total_bytes,
+                usable_bytes: usage.usable_bytes,
             };
-            self.env.step_node(machine, usage);
+            self.env.step_node(machine, input);
         }
         "reported".to_owned()
     }
