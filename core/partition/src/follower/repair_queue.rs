@@ -83,6 +83,8 @@ struct Disk {
     unreported_bytes: u64,
     /// When a repair last copied, or a stray without a repair last shrank.
     progress_at: Instant,
+    /// When a segment of an unfinished repair's corrupt log was last deleted.
+    freed_at: Option<Instant>,
 }
 
 /// A repair that has a leader to copy from.
@@ -116,12 +118,14 @@ impl RepairQueue {
             }
             let waiting = self.waiting().map(|(_, repair)| repair);
             let waiting = Vec::from_iter(waiting.filter(|repair| repair.dir == *dir));
-            let needs_all = needs_all_corrupt_logs(&waiting, &is_blocked);
-            mutate!(mutants, Mutant::FreeOnlyOwnCorruptLog if needs_all => let needs_all = false);
-            let chosen = waiting
-                .iter()
-                .filter(|repair| needs_all || repair.fits_in_place());
-            stuck.extend(chosen.map(|repair| repair.stray));
+            let fitting = waiting.iter().filter(|repair| repair.fits_in_place());
+            stuck.extend(fitting.map(|repair| repair.stray));
+            // Until the driver reports a deletion, the repairs seem to lack more than they do.
+            if disk.freed_at.is_none_or(|at| now.since(at) >= REPORT_DELAY) {
+                let pooled = pooled(&waiting, &is_blocked);
+                mutate!(mutants, Mutant::FreeOnlyOwnCorruptLog if !pooled.is_empty() => continue);
+                stuck.extend(pooled);
+            }
         }
         stuck
     }
@@ -134,6 +138,12 @@ impl RepairQueue {
     pub(super) fn note_progress(&mut self, now: Instant, dir: usize) {
         if let Some(disk) = self.disks.get_mut(&dir) {
             disk.progress_at = now;
+        }
+    }
+
+    pub(super) fn note_freed(&mut self, now: Instant, dir: usize) {
+        if let Some(disk) = self.disks.get_mut(&dir) {
+            disk.freed_at = Some(now);
         }
     }
 
@@ -203,6 +213,7 @@ impl RepairQueue {
             let disk = self.disks.entry(dir).or_insert(Disk {
                 unreported_bytes: 0,
                 progress_at: now,
+                freed_at: None,
             });
             if now.since(disk.progress_at) >= REPORT_DELAY {
                 disk.unreported_bytes = 0;
@@ -232,15 +243,30 @@ pub(super) fn known_usage(store: &LogStore, dir: usize) -> Option<DiskUsage> {
     store.usage(dir).filter(|usage| usage.total_bytes > 0)
 }
 
-/// Whether none of the waiting repairs of a disk can free enough by itself, but together they can.
-fn needs_all_corrupt_logs(waiting: &[&Repair], is_blocked: impl Fn(StrayId) -> bool) -> bool {
-    let frees_enough = |repair: &&Repair| repair.fits_in_place() && !is_blocked(repair.stray);
-    let old_bytes = waiting.iter().map(|repair| repair.old_bytes);
-    let old_bytes = old_bytes.fold(0, u64::saturating_add);
-    !waiting.iter().any(frees_enough)
-        && waiting
-            .iter()
-            .any(|repair| repair.missing_bytes <= old_bytes)
+/// The corrupt logs that together make one of a disk's waiting repairs fit, if none can free enough
+/// by itself. Blocked logs are tried again, but the others are spared while it depends on those.
+fn pooled(waiting: &[&Repair], is_blocked: impl Fn(StrayId) -> bool) -> Vec<StrayId> {
+    let with_segments = waiting
+        .iter()
+        .copied()
+        .filter(|repair| repair.old_bytes > 0);
+    let (blocked, unblocked): (Vec<&Repair>, Vec<&Repair>) =
+        with_segments.partition(|repair| is_blocked(repair.stray));
+    let sum = |repairs: &[&Repair]| {
+        let sizes = repairs.iter().map(|repair| repair.old_bytes);
+        sizes.fold(0, u64::saturating_add)
+    };
+    let is_enough = |bytes| waiting.iter().any(|repair| repair.missing_bytes <= bytes);
+    let chosen = if unblocked.iter().any(|repair| repair.fits_in_place()) {
+        Vec::new()
+    } else if is_enough(sum(&unblocked)) {
+        unblocked
+    } else if is_enough(sum(&unblocked).saturating_add(sum(&blocked))) {
+        blocked
+    } else {
+        Vec::new()
+    };
+    chosen.iter().map(|repair| repair.stray).collect()
 }
 
 /// Serves the repairs that have started first, and then the smallest.
@@ -363,10 +389,12 @@ mod tests {
             limit_bytes: 0,
             old_bytes,
         };
+        let count = |waiting: &[&Repair]| pooled(waiting, |_| false).len();
         let (short, hopeless, fitting) = (repair(25, 15), repair(40, 15), repair(10, 15));
-        assert!(needs_all_corrupt_logs(&[&hopeless, &short], |_| false));
-        assert!(!needs_all_corrupt_logs(&[&hopeless, &hopeless], |_| false));
-        assert!(!needs_all_corrupt_logs(&[&short, &fitting], |_| false));
-        assert!(needs_all_corrupt_logs(&[&short, &fitting], |_| true));
+        assert_eq!(count(&[&hopeless, &short, &repair(25, 0)]), 2);
+        assert_eq!(count(&[&hopeless, &hopeless]), 0);
+        assert_eq!(count(&[&short, &fitting]), 0);
+        assert_eq!(pooled(&[&short, &short], |_| true).len(), 2);
+        assert_eq!(pooled(&[&fitting], |_| true).len(), 1);
     }
 }

@@ -347,8 +347,10 @@ impl Followers {
             Ending::Deleted => {
                 strays.blocked.remove(&stray.id);
                 if stray.kind != StrayKind::Repairing {
-                    self.repair_queue.note_progress(now, stray.dir);
-                } else if stray.size.is_none_or(|size| size.segment_bytes == 0) {
+                    return self.repair_queue.note_progress(now, stray.dir);
+                }
+                self.repair_queue.note_freed(now, stray.dir);
+                if stray.size.is_none_or(|size| size.segment_bytes == 0) {
                     strays.due.retain(|id| *id != stray.id);
                 }
             }

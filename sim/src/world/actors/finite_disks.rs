@@ -122,7 +122,8 @@ impl FiniteDisks {
         let Some(node) = env.machines[machine].node() else {
             return;
         };
-        if !node.store().has_repairs() {
+        // The rule below takes all repairs of a machine for those of one disk.
+        if !node.store().has_repairs() || env.machines[machine].disk.roots() > 1 {
             self.other_files.remove(&machine);
         } else if let Some(missing_bytes) = node.repair_shortfall_bytes() {
             let strays = node.store().strays();
