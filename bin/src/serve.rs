@@ -257,8 +257,10 @@ async fn node(serve: Serve) -> Result<(), Failure> {
         }
         std::future::pending().await
     };
+    // The runtime calls `epoll_wait` before each poll of its main future, but not between tasks.
+    let driver = tokio::spawn(driver::run(node, world));
     let (ended, disk) = tokio::select! {
-        ended = driver::run(node, world) => ended,
+        ended = driver => ended.expect("a panic ends the process"),
         never = announce => never,
     };
     // Do not wait for a stalled device: its threads, and the locks on the directories, end with the process.
