@@ -66,12 +66,12 @@ pub struct Repair {
     size_bytes: u64,
     /// The size up to which the new log may grow.
     limit_bytes: u64,
-    /// The segments of its corrupt log that are on the same disk.
+    /// The size of its corrupt log's segments; 0 if they are on another disk.
     old_bytes: u64,
 }
 
 impl Repair {
-    /// Whether it would fit without the segments of its corrupt log.
+    /// Whether deleting the segments of its own corrupt log would make it fit.
     fn fits_in_place(&self) -> bool {
         self.missing_bytes <= self.old_bytes
     }
@@ -244,7 +244,8 @@ pub(super) fn known_usage(store: &LogStore, dir: usize) -> Option<DiskUsage> {
 }
 
 /// The corrupt logs that together make one of a disk's waiting repairs fit, if none can free enough
-/// by itself. Blocked logs are tried again, but the others are spared while it depends on those.
+/// by itself. If the unblocked logs are too small, only the blocked ones are returned, for a retry:
+/// until that succeeds, deleting the other logs would help no repair.
 fn pooled(waiting: &[&Repair], is_blocked: impl Fn(StrayId) -> bool) -> Vec<StrayId> {
     let with_segments = waiting
         .iter()
