@@ -24,6 +24,8 @@ const FILE_SYSTEM_SYNC_MIN: usize = 12;
 
 /// A sync in the background first writes out the dirty files, in passes of this many paced steps.
 const PASS_STEPS: [usize; 2] = [400, 100];
+/// Each step costs the thread two waits, so it takes at least this many files.
+const STEP_FILES_MIN: usize = 3;
 /// If more than this is dirty afterwards, files are synced one by one.
 const REMAINING_WINDOWS_MAX: usize = 16;
 /// The passes end after this time, because a sync without an end would look like a stall.
@@ -134,7 +136,8 @@ impl Syncer {
             if keys.len() <= files_max {
                 return true;
             }
-            let chunks = keys.chunks(keys.len().div_ceil(steps).min(files_max));
+            let step_files = keys.len().div_ceil(steps).max(STEP_FILES_MIN);
+            let chunks = keys.chunks(step_files.min(files_max));
             for keys in chunks.take_while(|_| Instant::now() < deadline) {
                 let extents = Vec::from_iter(keys.iter().filter_map(|key| self.dirty.take(*key)));
                 if !extents.is_empty() {
