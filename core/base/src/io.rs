@@ -25,6 +25,7 @@
 //! - A `Sync` does not cover the files' directory entries, blocks no other operation, and is not atomic.
 //! - [`DiskOp::WriteSynced`] covers only its own bytes and the file length that they need. It waits for no write or sync of another file.
 //! - [`DiskOp::SyncDir`] makes the directory's entries durable as of its issue: creations, renames, removals.
+//! - [`DiskOp::SyncFileSystem`] covers a log directory, except what is [on another device](Entry::is_on_other_device) or a failed sync has dropped.
 //! - Overwriting synced bytes leaves each 512-byte sector either old or new after power loss.
 //! - Neither side ever retries a failed sync.
 //! - An operation may wait for those of a higher [`DiskPriority`], and a write for the device to take earlier ones. All make progress.
@@ -647,6 +648,14 @@ pub enum DiskOp {
         /// The files, without duplicates.
         files: Vec<FileId>,
     },
+    /// Sync all files and directories of a log directory, also those that an earlier process has changed. [`DiskDone::Synced`], or
+    /// [`DiskDone::Done`] if the driver cannot or will not: that guarantees nothing.
+    SyncFileSystem {
+        /// An id of [`Boot::log_dirs`].
+        root: DirId,
+        /// The number of logs that would otherwise be synced one by one. Only speed depends on it.
+        logs: u32,
+    },
 }
 
 /// What waits for a disk operation, the most urgent first. Only speed depends on it.
@@ -702,6 +711,8 @@ pub struct Entry {
     pub len: u64,
     /// When a file was last written; `None` for a directory, and on a disk that keeps no times.
     pub modified: Option<WallMs>,
+    /// A symbolic link or a mount has put it on another file system than its log directory.
+    pub is_on_other_device: bool,
 }
 
 /// Why a disk operation failed.

@@ -261,6 +261,8 @@ pub struct StoreConfig {
     pub cold_files: usize,
     /// Logs that are opened or closed at a time.
     pub concurrency: usize,
+    /// After a crash, a log directory with so many logs syncs its file system instead of each log.
+    pub shared_sync_logs: usize,
     /// A journal file is full when it has so many bytes.
     pub journal_file_bytes: u64,
     /// A log with so many bytes to commit syncs its segment instead, because the journal writes each byte twice. With 0, all logs do.
@@ -328,6 +330,7 @@ impl Default for StoreConfig {
             cold_bytes: 32 << 20,
             cold_files: 256,
             concurrency: 32,
+            shared_sync_logs: 64,
             journal_file_bytes: 4 << 20,
             journal_bypass_bytes: 256 << 10,
             writeback_delay_ms: 5_000,

@@ -187,6 +187,9 @@ trialog_base::mutants! {
     BlameLogDirectoryForJournal = 810,
     ChargeEntireRemoteBlock = 697,
     ForgetPackedProducer = 825,
+    SkipBarrierWithoutSharedSync = 829,
+    SkipBarrierOfChangedLog = 830,
+    SkipBarrierOfLinkedLog = 831,
 }
 
 trialog_base::marks! {
@@ -258,4 +261,6 @@ trialog_base::marks! {
     OmittedIndexEntriesRead = 123,
     /// A read found that its block was already being read ahead.
     ReadAheadJoined = 124,
+    /// After a crash, the sync of the file system was a log's only barrier.
+    BarrierShared = 125,
 }

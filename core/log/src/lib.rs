@@ -18,7 +18,8 @@
 //! A disk operation that is issued, or even complete, may still be undone by a power loss. Three
 //! rules keep a log from acting on one:
 //!
-//! - **A.** Recovery ends with a sync barrier (`partition/recovery/barrier`).
+//! - **A.** Recovery ends with a sync barrier (`partition/recovery/barrier`). Unchanged logs share one
+//!   (`disk/unchanged`).
 //! - **B.** A log makes one structural change at a time, and each ends synced
 //!   (`partition/log/changes`). A segment is created only after its predecessor is synced.
 //! - **C.** Code that destroys data sees only durable state (`partition/durable`).

@@ -74,6 +74,7 @@ impl Disk {
                         name: Name::new(name.clone()).expect("a name"),
                         dir: matches!(node, Node::Dir(_)),
                         modified: self.modified.get(name).copied(),
+                        is_on_other_device: false,
                         len: match node {
                             Node::File(file) => self.files[file].now.len() as u64,
                             Node::Dir(_) => 0,
@@ -173,6 +174,11 @@ impl Disk {
                 dir.synced = dir.synced.max(count);
                 Ok(DiskDone::Synced)
             }
+            DiskOp::SyncFileSystem { root, .. } => {
+                self.syncs += 1;
+                self.sync_tree(Node::Dir(self.open_dirs[root]));
+                Ok(DiskDone::Synced)
+            }
             DiskOp::Write { file, at, data } => {
                 let inode = self.open_files[file];
                 let data = data.to_bytes();
@@ -236,6 +242,22 @@ impl Disk {
                     file.synced = file.synced.max(*count);
                 }
                 Ok(DiskDone::Synced)
+            }
+        }
+    }
+
+    fn sync_tree(&mut self, node: Node) {
+        match node {
+            Node::Dir(inode) => {
+                let dir = self.dirs.get_mut(&inode).expect("there");
+                dir.synced = dir.changes.len();
+                for child in Vec::from_iter(dir.now.values().copied()) {
+                    self.sync_tree(child);
+                }
+            }
+            Node::File(inode) => {
+                let file = self.files.get_mut(&inode).expect("there");
+                file.synced = file.changes.len();
             }
         }
     }

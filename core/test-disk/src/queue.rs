@@ -150,6 +150,7 @@ fn touched(op: &DiskOp) -> Vec<DirId> {
         | DiskOp::Truncate { .. }
         | DiskOp::Allocate { .. }
         | DiskOp::SetModified { .. }
-        | DiskOp::Sync { .. } => Vec::new(),
+        | DiskOp::Sync { .. }
+        | DiskOp::SyncFileSystem { .. } => Vec::new(),
     }
 }

@@ -218,6 +218,11 @@ impl Handle {
         self.device
     }
 
+    /// The file system of its log directory.
+    pub(super) fn log_dir_device(&self) -> Dev {
+        (self.parent.as_ref()).map_or(self.device, |parent| parent.log_dir_device())
+    }
+
     pub(super) fn is_directory(&self) -> bool {
         self.flags.contains(OFlags::DIRECTORY)
     }
@@ -268,17 +273,18 @@ impl Handle {
         self.mark_synced(0, result.map_err(|_| Errno::IO))
     }
 
-    /// Opens an entry of this directory. One thread makes all calls of this, [`Handle::rename`] and [`Handle::unlink`].
+    /// Opens an entry of this directory, and also returns its length. One thread makes all calls of this, [`Handle::rename`] and [`Handle::unlink`].
     pub(super) fn open(
         self: &Arc<Handle>,
         name: Name,
         flags: OFlags,
-    ) -> Result<Arc<Handle>, Errno> {
+    ) -> Result<(Arc<Handle>, u64), Errno> {
         let dir = self.descriptor()?;
         let open = || rustix::fs::openat(&dir, name.as_str(), flags, FILE_MODE);
         let descriptor = self.log_dir.cache.with_slot(|| retry_on_intr(open))?;
         let stat = rustix::fs::fstat(&descriptor)?;
         let device = stat.st_dev;
+        let len = u64::try_from(stat.st_size).map_err(|_| Errno::IO)?;
         // Another process may have replaced the file. The earlier ids then keep the old one.
         let known = self.child(&name).filter(|known| {
             let old = known.cached().and_then(|old| rustix::fs::fstat(&old).ok());
@@ -292,7 +298,7 @@ impl Handle {
             child
         });
         child.cache(descriptor);
-        Ok(child)
+        Ok((child, len))
     }
 
     /// Renames an entry of this directory.

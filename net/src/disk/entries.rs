@@ -13,6 +13,7 @@ use trialog_core::time::WallMs;
 
 use super::descriptors::{DIRECTORY, FILE, Handle, NEW};
 use super::dirty_pages::DirtyPages;
+use super::file_system::FileSystem;
 use super::outcome::{Opened, Outcome, Outcomes};
 use super::syncs::SyncTask;
 use super::{reclaim, symlinks};
@@ -20,8 +21,9 @@ use crate::platform;
 use crate::pool::{Queue, Worker};
 
 const DIR_MODE: Mode = Mode::from_raw_mode(0o755);
-/// Results are passed on in batches: when the tasks run out, or after this time.
-const BATCH_TIME: Duration = Duration::from_millis(1);
+/// Results are passed on in batches: when the tasks run out, or after this time. With a longer one,
+/// this thread and the stepping thread would take turns while they open many logs.
+const BATCH_TIME: Duration = Duration::from_micros(250);
 
 pub(super) struct EntryTask {
     pub(super) token: Token,
@@ -43,6 +45,8 @@ pub(super) enum Action {
     Unlink(Name),
     /// With the queue of the sync threads for its priority.
     SyncDir(Arc<Queue<SyncTask>>),
+    /// With its number of logs. It precedes the recovery of all logs, so it delays no commit.
+    SyncFileSystem(Arc<FileSystem>, u32),
     Truncate(u64),
     Allocate(u64),
     SetModified(WallMs),
@@ -133,20 +137,18 @@ fn perform(
                 // A failed operation must leave nothing behind, so that it can be retried.
                 _ = rustix::fs::unlinkat(&parent, name.as_str(), AtFlags::REMOVEDIR);
             });
-            *opened = Some(Opened::Dir(id, dir?));
+            *opened = Some(Opened::Dir(id, dir?.0));
         }
         Action::OpenDir(name, id) => {
-            *opened = Some(Opened::Dir(id, symlinks::open(handle, &name, DIRECTORY)?))
+            *opened = Some(Opened::Dir(id, symlinks::open(handle, &name, DIRECTORY)?.0))
         }
         Action::RemoveDir(name) => symlinks::remove_dir(handle, &name)?,
         Action::List(after, limit) => return list(handle, after.as_ref(), limit, listing),
         Action::Create(name, id) => {
-            *opened = Some(Opened::File(id, handle.open(name, FILE | NEW)?))
+            *opened = Some(Opened::File(id, handle.open(name, FILE | NEW)?.0))
         }
         Action::Open(name, id) => {
-            let file = symlinks::open(handle, &name, FILE)?;
-            let len = rustix::fs::fstat(file.descriptor()?)?.st_size;
-            let len = u64::try_from(len).map_err(|_| Errno::IO)?;
+            let (file, len) = symlinks::open(handle, &name, FILE)?;
             *opened = Some(Opened::File(id, file));
             return Ok(DiskDone::Opened { len });
         }
@@ -155,6 +157,11 @@ fn perform(
         Action::Rename(from, to) => handle.rename(&from, to)?,
         Action::Unlink(name) => handle.unlink(&name, AtFlags::empty())?,
         Action::SyncDir(_) => unreachable!("the sync threads handle it"),
+        Action::SyncFileSystem(file_system, logs) => {
+            if file_system.sync_for_logs(logs) {
+                return Ok(DiskDone::Synced);
+            }
+        }
         Action::Truncate(len) => {
             let file = handle.descriptor()?;
             let result = retry_on_intr(|| rustix::fs::ftruncate(&file, len));
@@ -223,6 +230,7 @@ fn list(
         });
     }
     let mut entries = Vec::with_capacity(names.len());
+    let device = handle.log_dir_device();
     for name in names {
         let stat = match rustix::fs::statat(dir, name.as_str(), AtFlags::empty()) {
             Ok(stat) => stat,
@@ -232,6 +240,7 @@ fn list(
                     name,
                     len: 0,
                     modified: None,
+                    is_on_other_device: true,
                 });
                 continue;
             }
@@ -251,6 +260,7 @@ fn list(
             dir: is_dir,
             len,
             modified: i64::try_from(ms).ok().filter(|_| !is_dir).map(WallMs),
+            is_on_other_device: stat.st_dev != device,
         });
     }
     Ok(DiskDone::Listed { entries, more })

@@ -17,6 +17,8 @@ use crate::pool::lock;
 const KERNEL_MIN: (u32, u32) = (5, 17);
 /// With more dirty data on the machine, files are synced one by one for [`DIRTY_PAUSE`].
 const DIRTY_KIB_MAX: u64 = 128 << 10;
+/// At a start, the limit is at least so much for each log, which would otherwise take two flushes.
+const DIRTY_KIB_PER_LOG: u64 = 256;
 const DIRTY_PAUSE: Duration = Duration::from_millis(200);
 /// After a slower `syncfs`, files are synced one by one for ten times as long as it took.
 const SLOW: Duration = Duration::from_millis(500);
@@ -70,19 +72,34 @@ impl FileSystem {
 
     /// Makes all earlier changes on the file system durable. If it returns false, the caller must sync each file.
     pub(super) fn sync(&self) -> bool {
+        let duration = self.sync_unless_dirty(DIRTY_KIB_MAX);
+        if let Some(slow) = duration.filter(|duration| *duration > SLOW) {
+            self.pause(10 * slow);
+        }
+        duration.is_some()
+    }
+
+    /// As [`FileSystem::sync`], in place of the barriers of so many logs. It may well be slow.
+    pub(super) fn sync_for_logs(&self, logs: u32) -> bool {
+        let dirty_kib_max = DIRTY_KIB_MAX.max(u64::from(logs) * DIRTY_KIB_PER_LOG);
+        self.sync_unless_dirty(dirty_kib_max).is_some()
+    }
+
+    /// Returns the duration of a successful sync.
+    fn sync_unless_dirty(&self, dirty_kib_max: u64) -> Option<Duration> {
         let file = lock(&self.lock_file);
         if !self.may_sync() {
-            return false;
+            return None;
         }
-        if crate::machine::meminfo_kib("Dirty").is_none_or(|dirty| dirty > DIRTY_KIB_MAX) {
+        if crate::machine::meminfo_kib("Dirty").is_none_or(|dirty| dirty > dirty_kib_max) {
             self.pause(DIRTY_PAUSE);
-            return false;
+            return None;
         }
-        self.sync_through(&file)
+        let started = Instant::now();
+        self.sync_through(&file).then(|| started.elapsed())
     }
 
     fn sync_through(&self, file: &OwnedFd) -> bool {
-        let started = Instant::now();
         let result = retry_on_intr(|| platform::current().sync_file_system(file));
         if let Err(error) = result {
             // The error may belong to another program's file. As after background writeback, each file's own sync still reports its errors.
@@ -94,8 +111,6 @@ impl FileSystem {
             tracing::warn!(
                 "syncfs failed on device {major}:{minor}: {error}. Until the node restarts, it syncs files there one by one, which is slower. Check the kernel log for disk errors."
             );
-        } else if started.elapsed() > SLOW {
-            self.pause(10 * started.elapsed());
         }
         result.is_ok()
     }

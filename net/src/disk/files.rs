@@ -167,6 +167,11 @@ impl FileDisk {
                 let queue = self.threads(&dir).syncs.of(priority).queue();
                 (dir, Action::SyncDir(queue))
             }
+            DiskOp::SyncFileSystem { root, logs } => {
+                let root = self.dir(root)?;
+                let file_system = Arc::clone(&self.threads(&root).file_system);
+                (root, Action::SyncFileSystem(file_system, logs))
+            }
             DiskOp::Truncate { file, len } => (self.file(file)?, Action::Truncate(len)),
             DiskOp::Allocate { file, len } => (self.file(file)?, Action::Allocate(len)),
             DiskOp::SetModified { file, time } => (self.file(file)?, Action::SetModified(time)),

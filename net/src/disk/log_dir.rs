@@ -75,8 +75,9 @@ pub(super) struct LogDirThreads {
     pub(super) reads: ByPriority<Staged<Read>>,
     writes: ByPriority<Vec<Staged<Write>>>,
     _reclaims: Pool<Arc<Handle>>,
-    /// Dropped last, because it owns the directory's lock.
     pub(super) syncs: ByPriority<Staged<SyncTask>>,
+    /// Dropped last, because it owns the directory's lock.
+    pub(super) file_system: Arc<FileSystem>,
 }
 
 /// What the threads of a log directory have in common.
@@ -120,6 +121,7 @@ impl LogDirThreads {
             syncs: shared.start(&[Metadata, Commit, Writeback, Background], Shared::syncs)?,
             _reclaims: reclaims,
             scheduler: shared.scheduler,
+            file_system: shared.file_system,
         })
     }
 

@@ -26,7 +26,7 @@ const WAITING_MAX: usize = 8;
 pub(super) fn hold(dir: &Arc<Handle>, name: &Name) -> Option<Arc<Handle>> {
     let flags = AtFlags::SYMLINK_NOFOLLOW;
     let stat = rustix::fs::statat(dir.descriptor().ok()?, name.as_str(), flags).ok()?;
-    is_large_file(&stat).then(|| dir.open(name.clone(), FILE).ok())?
+    is_large_file(&stat).then(|| Some(dir.open(name.clone(), FILE).ok()?.0))?
 }
 
 /// Drops a reference to a handle. If that would free a large file, passes it to the thread instead. A file with another hard link is never changed.

@@ -17,8 +17,12 @@ pub(super) fn is_link(dir: &OwnedFd, name: &Name) -> bool {
         .is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode).is_symlink())
 }
 
-/// Opens an existing entry of `dir`.
-pub(super) fn open(dir: &Arc<Handle>, name: &Name, flags: OFlags) -> Result<Arc<Handle>, Errno> {
+/// Opens an existing entry of `dir`. Also returns its length.
+pub(super) fn open(
+    dir: &Arc<Handle>,
+    name: &Name,
+    flags: OFlags,
+) -> Result<(Arc<Handle>, u64), Errno> {
     match dir.open(name.clone(), flags) {
         Err(Errno::NOENT) if is_link(&*dir.descriptor()?, name) => Err(Errno::IO),
         result => result,

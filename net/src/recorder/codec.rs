@@ -419,6 +419,36 @@ impl Item for Boot {
     }
 }
 
+/// The flags share a number, which was `dir` alone before release 0.7.0.
+impl Item for Entry {
+    fn put(&self, to: &mut Writer) {
+        let Entry {
+            name,
+            dir,
+            len,
+            modified,
+            is_on_other_device,
+        } = self;
+        name.put(to);
+        to.number(u64::from(*dir) | u64::from(*is_on_other_device) << 1);
+        len.put(to);
+        modified.put(to);
+    }
+    fn take(from: &mut Reader<'_>) -> Result<Entry, Torn> {
+        let name = Item::take(from)?;
+        let flags @ 0..=3 = from.number()? else {
+            return Err(Torn);
+        };
+        Ok(Entry {
+            name,
+            dir: flags & 1 != 0,
+            is_on_other_device: flags & 2 != 0,
+            len: Item::take(from)?,
+            modified: Item::take(from)?,
+        })
+    }
+}
+
 /// Structures, field by field.
 macro_rules! structures {
     ($($type:ident { $($field:ident),* $(,)? })*) => { $(impl Item for $type {
@@ -466,7 +496,6 @@ structures! {
     ListenerBoot { name, host, port }
     BudgetUsage { budget, limit_bytes, used_bytes, waiting, waiting_since }
     Token { component, slot, generation }
-    Entry { name, dir, len, modified }
     ValidBatch { header, body, log_append_time, marker }
     RecordsSummary { min_timestamp, has_keys }
     EndMarker { commit, coordinator_epoch }

@@ -91,6 +91,7 @@ outlines! {
     33 => ScanEach { token, blocks, len }
     34 => PlanMoves { token, partitions, conditions_digest }
     35 => Spill { conn }
+    36 => SyncFileSystem { token, root, logs }
     40 => Sasl { conn, role_digest, len }
     41 => Object { token, key_digest, operation_digest, len }
 }
@@ -265,6 +266,11 @@ fn of_disk(token: u64, op: &DiskOp, redactor: &Redactor) -> Kind {
             name_digest: digest(name),
         },
         DiskOp::SyncDir { dir } => Kind::SyncDir { token, dir: dir.0 },
+        DiskOp::SyncFileSystem { root, logs } => Kind::SyncFileSystem {
+            token,
+            root: root.0,
+            logs: u64::from(*logs),
+        },
         DiskOp::Write { file, at, data } => Kind::Write {
             token,
             file: file.0,

@@ -502,8 +502,10 @@ fn inputs() -> Vec<Input> {
         dir: true,
         len: u64::MAX,
         modified: None,
+        is_on_other_device: false,
     };
     let file = Entry {
+        is_on_other_device: true,
         dir: false,
         modified: Some(WallMs(1 << 40)),
         ..entry.clone()

@@ -409,6 +409,7 @@ impl RollingHash {
             }
             DiskOp::Unlink { dir, name } => self.entry(10, dir.0, name.as_str(), 0),
             DiskOp::SyncDir { dir } => self.entry(11, dir.0, "", 0),
+            DiskOp::SyncFileSystem { root, logs } => self.entry(19, root.0, "", u64::from(*logs)),
             DiskOp::Write { file, at, data } => {
                 self.entry(12, file.0, "", *at);
                 self.parts(data);

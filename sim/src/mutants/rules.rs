@@ -5,6 +5,16 @@ bank! {
     /// A recovered log accepts batches and rolls while its barrier is still syncing its files.
     ServeBeforeBarrier: on storage [Boundary, Lost, Damaged],
 
+    /// After a crash, unchanged logs skip their barrier although the driver has not synced the file
+    /// system.
+    SkipBarrierWithoutSharedSync: on storage [Boundary, Lost, Damaged],
+
+    /// A log skips its barrier although recovery has changed it since the sync of the file system.
+    SkipBarrierOfChangedLog: on storage [Boundary, Lost, Damaged],
+
+    /// A log skips its barrier although it is on another file system than the one that was synced.
+    SkipBarrierOfLinkedLog: on storage [Boundary, Lost, Damaged],
+
     /// Recovery does not sync the removal of torn segments. After a power loss they come back among
     /// new records.
     TrustRemovalOfTornSegments: on storage [Boundary, Lost, Damaged],

@@ -51,7 +51,10 @@ impl Setup {
             topics: Vec::from_iter(names.iter().map(|name| (*name, topic(draws, log.clone())))),
             hold_one_in: draws.pick(&[15, 60, 300]),
             slow_kind: draws.pick(&["none", "sync", "sync-dir", "write", "read", "rename"]),
-            store: store(draws, log, cleaner_bytes_per_second),
+            store: StoreConfig {
+                shared_sync_logs: Draws::new(seed, "storage barrier", 0).pick(&[1, 1, 64]),
+                ..store(draws, log, cleaner_bytes_per_second)
+            },
             page_entries: if limits.one_in(6) {
                 limits.pick(&[3, 7])
             } else {

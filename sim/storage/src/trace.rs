@@ -65,9 +65,10 @@ impl Trace {
             | DiskOp::Create { dir, name, .. }
             | DiskOp::Open { dir, name, .. }
             | DiskOp::Unlink { dir, name } => format!("{}/{name}", path(dir)),
-            DiskOp::CloseDir { dir } | DiskOp::List { dir, .. } | DiskOp::SyncDir { dir } => {
-                path(dir)
-            }
+            DiskOp::CloseDir { dir }
+            | DiskOp::List { dir, .. }
+            | DiskOp::SyncDir { dir }
+            | DiskOp::SyncFileSystem { root: dir, .. } => path(dir),
             DiskOp::Rename { dir, from, to } => format!("{}/{from} to {to}", path(dir)),
             DiskOp::Write { file, at, data } | DiskOp::WriteSynced { file, at, data } => {
                 format!("{} at {at}, {} bytes", path_of(file), data.len())

@@ -132,8 +132,20 @@ impl Directory {
         }
         match after {
             Some(_) => self.list(cx, io, after),
-            None => startup.read_files(cx, io, dir),
+            None => {
+                startup.read_files(cx, io, dir);
+                startup.sync_file_system(cx, io, dir);
+            }
         }
+    }
+
+    pub fn on_file_system_synced(&mut self, cx: &mut Cx<'_>, io: &mut Io, result: &DiskResult) {
+        if let Some(startup) = &mut self.startup {
+            startup.is_synced = *result == Ok(DiskDone::Synced);
+            mutate!(cx.mutants, Mutant::SkipBarrierWithoutSharedSync if !startup.is_synced
+                => startup.is_synced = true);
+        }
+        self.on_file_loaded(cx, io);
     }
 
     /// Loads a file at startup. The store has already validated `meta.properties`.
@@ -197,7 +209,7 @@ impl Directory {
         startup.pending_files -= 1;
         match (startup.pending_files, startup.is_formatted) {
             (1.., _) => {}
-(0, true) if startup.search.is_none() => self.find_journal(cx, io),
+            (0, true) if startup.search.is_none() => self.find_journal(cx, io),
             (0, true) => self.replay_frontier(cx, io),
             (0, false) => io.notify(LogEvent::Fatal(format!(
                 "log directory {} is not formatted: it has no meta.properties. Run `trialog format` first",
@@ -321,6 +333,9 @@ impl Directory {
             partition,
             folder: io.new_folder(self.root.dir),
         };
+        if startup.is_synced && !identity.is_metadata() {
+            io.ops.unchanged.insert(identity.id);
+        }
         let mut config = if identity.is_metadata() {
             &io.config.metadata_config
         } else {

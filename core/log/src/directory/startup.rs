@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use trialog_base::collect::set_of;
 use trialog_base::event::Level;
-use trialog_base::io::{Cx, Entry, Name};
+use trialog_base::io::{Cx, DiskOp, Entry, Name};
 use trialog_base::mutate;
 use trialog_wire::ids::LogId;
 
@@ -14,7 +14,7 @@ use super::journal_files::file_name;
 use super::journal_search::{JournalSearch, Previous};
 use super::markers::marker_name;
 use super::reserve;
-use crate::disk::{FileUse, Folder, Io, Stage, StartFile, Step, Task};
+use crate::disk::{DirectoryOp, FileUse, Folder, Io, Stage, StartFile, Step, Task, Waiter};
 use crate::format::checkpoint::{self, CheckpointKind, OffsetsReader};
 use crate::format::frontier::{self, LogKey, Prover};
 use crate::format::index_intervals;
@@ -69,7 +69,10 @@ pub struct Startup {
     pub(super) was_clean: bool,
     /// Trialog, and not Apache Kafka, used the directory last and crashed.
     pub(super) had_frontier: bool,
+    /// The sync of the file system has succeeded.
+    pub(super) is_synced: bool,
     pub(super) is_formatted: bool,
+    /// The files that are being read, and the sync of the file system.
     pub(super) pending_files: usize,
     pub(super) frontier_files: Vec<frontier::File>,
     has_index_intervals: bool,
@@ -148,6 +151,22 @@ impl Startup {
                 FileUse::Startup(file),
             );
         }
+    }
+
+    /// After a crash, starts the barrier that the unchanged logs share. For a few logs, it would
+    /// cost more than their own, because it also writes the files of other programs.
+    pub(super) fn sync_file_system(&mut self, cx: &mut Cx<'_>, io: &mut Io, dir: usize) {
+        let logs = self.unopened.len();
+        if self.was_clean || logs < cx.chunks.items(io.config.shared_sync_logs) {
+            return;
+        }
+        self.pending_files += 1;
+        let sync = DiskOp::SyncFileSystem {
+            root: io.volumes[dir].root.root,
+            logs: u32::try_from(logs).unwrap_or(u32::MAX),
+        };
+        let waiter = Waiter::Directory(dir, DirectoryOp::SyncFileSystem);
+        io.ops.issue(cx, waiter, sync);
     }
 
     pub(super) fn add_link(&mut self, cx: &mut Cx<'_>, io: &Io, dir: usize, content: &[u8]) {

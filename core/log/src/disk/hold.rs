@@ -40,7 +40,8 @@ impl Held {
                 | DiskOp::WriteSynced { .. }
                 | DiskOp::Read { .. }
                 | DiskOp::Allocate { .. }
-                | DiskOp::SetModified { .. } => {
+                | DiskOp::SetModified { .. }
+                | DiskOp::SyncFileSystem { .. } => {
                     unreachable!("a held log has no maintenance in progress: {op:?}")
                 }
             }

@@ -12,6 +12,7 @@ mod schedule;
 mod space;
 mod step;
 mod throttle;
+mod unchanged;
 mod volume;
 mod waiter;
 mod waits;

@@ -7,6 +7,7 @@ use trialog_base::time::Instant;
 use trialog_base::work::Job;
 use trialog_wire::ids::{DirId, FileId, LogId, Offset};
 
+use super::unchanged::UnchangedLogs;
 use super::waiter::{LogOp, Waiter};
 use crate::instrumentation::Mark;
 
@@ -46,6 +47,7 @@ pub struct Operations {
     users: LogCounts,
     /// All its operations have [`DiskPriority::Metadata`].
     pub metadata_log: Option<LogId>,
+    pub unchanged: UnchangedLogs,
     last_id: u64,
     last_handle: u64,
 }
@@ -59,6 +61,7 @@ impl Operations {
             changes: (0, Instant(0)),
             users: LogCounts::default(),
             metadata_log: None,
+            unchanged: UnchangedLogs::default(),
             last_id: 0,
             last_handle: handles.max().unwrap_or(0),
         }
@@ -147,8 +150,12 @@ impl Operations {
             priority = DiskPriority::Metadata;
         }
         self.acquire(in_flight.log);
+        let change = Change::of(&op);
+        if let (Some(id), Some(_)) = (in_flight.log, change) {
+            self.unchanged.on_change(cx.mutants, id);
+        }
         // A busy machine may starve the threads of background work, which is no stall of the disk.
-        in_flight.change = Change::of(&op).filter(|_| priority != DiskPriority::Background);
+        in_flight.change = change.filter(|_| priority != DiskPriority::Background);
         if in_flight.change.is_some() {
             let (count, since) = self.changes;
             self.changes = (count + 1, if count == 0 { cx.now.mono } else { since });
@@ -247,9 +254,10 @@ impl Change {
             | DiskOp::Create { .. }
             | DiskOp::Rename { .. }
             | DiskOp::Unlink { .. } => Some(Change::Write),
-            DiskOp::Sync { .. } | DiskOp::WriteSynced { .. } | DiskOp::SyncDir { .. } => {
-                Some(Change::Sync)
-            }
+            DiskOp::Sync { .. }
+            | DiskOp::WriteSynced { .. }
+            | DiskOp::SyncDir { .. }
+            | DiskOp::SyncFileSystem { .. } => Some(Change::Sync),
             DiskOp::OpenDir { .. }
             | DiskOp::CloseDir { .. }
             | DiskOp::List { .. }
@@ -275,6 +283,7 @@ fn is_on_background_file(op: &DiskOp) -> bool {
         | DiskOp::CloseDir { .. }
         | DiskOp::RemoveDir { .. }
         | DiskOp::SyncDir { .. }
+        | DiskOp::SyncFileSystem { .. }
         | DiskOp::List { .. }
         | DiskOp::Create { .. }
         | DiskOp::Open { .. }

@@ -56,6 +56,7 @@ pub enum DirectoryOp {
     List,
     /// Opens or lists the folder in `trialog.journal.dir`.
     FindJournal,
+    SyncFileSystem,
     JournalRound,
     JournalWatch,
     SyncRound(Lane),

@@ -21,8 +21,8 @@ const STATE_BYTES_PER_INTERVAL: usize = 8 << 10;
 /// For this long after a snapshot, the interval is [`BUSY_FACTOR`] times as large. Few logs can grow so fast at once.
 const BUSY_PERIOD: Duration = Duration::from_millis(100);
 const BUSY_FACTOR: u64 = 4;
-/// An idle log needs this fraction of the interval. A shorter scan costs no more than a snapshot.
-const IDLE_DIVISOR: u64 = 32;
+/// An idle log needs this fraction of the interval. That is 4 KiB, which a clean start reads too.
+const IDLE_DIVISOR: u64 = 256;
 /// The file keeps up to this many bytes of earlier snapshots, because a change of its length is not atomic with the write.
 const SLACK_BYTES: u64 = 64 << 10;
 

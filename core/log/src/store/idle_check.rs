@@ -12,11 +12,10 @@ use crate::partition::Logs;
 const SNAPSHOTS_MAX: usize = 16;
 const CHUNK_INTERVAL_MS: u64 = 20;
 
-/// Sets the timer of the next check.
-pub fn schedule(cx: &Cx<'_>, io: &mut Io) {
+/// All logs are open. The first check covers those that changed shortly before the last stop.
+pub fn start(cx: &Cx<'_>, io: &mut Io) {
     let timer = Timer::IdleLogs(LogId(0));
-    io.schedule
-        .after(cx, io.config.checkpoint_interval_ms, timer);
+    io.schedule.after(cx, CHUNK_INTERVAL_MS, timer);
 }
 
 /// Checks the chunk of logs that begins at `from`.
@@ -34,5 +33,7 @@ pub fn resume(cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs, from: LogId) {
             snapshots += usize::from(log.snapshot_if_idle(cx, io));
         }
     }
-    schedule(cx, io);
+    let timer = Timer::IdleLogs(LogId(0));
+    io.schedule
+        .after(cx, io.config.checkpoint_interval_ms, timer);
 }

@@ -97,7 +97,6 @@ impl Opener {
         io.schedule
             .after(cx, io.config.retention_delay_ms(), Timer::Retention);
         super::producer_check::schedule(cx, io);
-        super::idle_check::schedule(cx, io);
         super::scrubber::Scrubber::schedule(cx, io);
         io.schedule
             .after(cx, io.config.cleaner.backoff_ms, Timer::Cleaner);
@@ -118,6 +117,7 @@ impl Opener {
             *count -= 1;
             scanning.remove(&id);
         }
+        io.ops.unchanged.take(id);
         io.schedule.resume(Task::OpenLogs);
     }
 
@@ -145,6 +145,7 @@ impl Opener {
             for directory in dirs {
                 directory.reserve.acquire(cx, io);
             }
+            super::idle_check::start(cx, io);
             io.notify(LogEvent::AllOpened);
         }
     }

@@ -159,10 +159,12 @@ impl LogStore {
                     .map(|startup| startup.take_journaled(id, key));
                 if !is_rejected {
                     let mut journaled = journaled.unwrap_or_default();
-                    if !journaled.entries.is_empty()
-                        && has_outdated_entries(io, &dirs[log.dir()], log)
-                    {
-                        journaled.entries.clear();
+                    if !journaled.entries.is_empty() {
+                        // Its sync round writes the journal mark that voids these entries.
+                        io.ops.unchanged.take(id);
+                        if has_outdated_entries(io, &dirs[log.dir()], log) {
+                            journaled.entries.clear();
+                        }
                     }
                     log.recover(cx, io, RecoveryInput::Journal(journaled));
                 }
@@ -306,6 +308,9 @@ impl LogStore {
             (DirectoryOp::ReleaseReserve, _) => directory.reserve.on_released(cx, io, logs),
             _ if io.has_failed(dir) => {}
             (DirectoryOp::FindJournal, result) => directory.on_journal_searched(cx, io, result),
+            (DirectoryOp::SyncFileSystem, result) => {
+                directory.on_file_system_synced(cx, io, &result)
+            }
             (DirectoryOp::JournalRound, result) => {
                 directory.on_journal_round(cx, io, logs, &result);
                 self.end_sync_rounds(cx, dir);

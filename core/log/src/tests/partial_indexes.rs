@@ -325,6 +325,8 @@ fn a_recovery_snapshot_of_version_1_is_used_and_replaced() {
     // With this interval the first snapshot has a complete index.
     world.config.recovery_snapshot_bytes = 400_000;
     assert_eq!(world.restart(false), id);
+    // The first check for idle logs would take an earlier one.
+    world.sleep(100);
     for timestamp in 0..100 {
         world.put(id, &batch(&["x".repeat(4000)], timestamp, None));
         world.settle();

@@ -49,6 +49,39 @@ fn after_a_kill_the_logs_of_a_directory_open_after_shared_syncs() {
 }
 
 #[test]
+fn after_a_kill_only_the_changed_one_of_many_logs_waits_for_its_own_barrier() {
+    const LOGS: usize = 70;
+    let mut world = World::new(1, small());
+    world.start();
+    let ids = Vec::from_iter((0..LOGS).map(|n| world.create(&format!("t{n}"), small_log())));
+    for id in ids.iter().step_by(2) {
+        world.put(*id, &batch(&values(0, 2), 1000, None));
+    }
+    world.settle();
+    world.write_back();
+    world.put(ids[0], &batch(&values(2, 2), 1000, None));
+    world.settle();
+    world.crash(false);
+    world.call(crate::LogStore::start);
+    while world.reported.is_empty() {
+        assert!(world.step(), "the metadata log opens");
+    }
+    world.disk.hung_root = Some(ROOT);
+    world.settle();
+    let is_open = |world: &World, topic: &str| {
+        (world.reported).contains(&LogEvent::Opened(world.find(topic)))
+    };
+    assert!((1..LOGS).all(|n| is_open(&world, &format!("t{n}"))));
+    assert!(!is_open(&world, "t0"));
+
+    world.disk.hung_root = None;
+    world.settle();
+    assert!(world.reported.contains(&LogEvent::AllOpened));
+    assert_eq!(world.acknowledged(world.find("t0")), 4);
+    assert_eq!(world.values(world.find("t2")), values(0, 2));
+}
+
+#[test]
 fn a_segment_is_created_only_when_its_predecessor_is_synced() {
     fn scenario(mutants: Mutants) {
         let (mut world, id) = with_log(1);

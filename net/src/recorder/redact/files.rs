@@ -76,7 +76,8 @@ impl Files {
             | DiskOp::Truncate { .. }
             | DiskOp::Allocate { .. }
             | DiskOp::SetModified { .. }
-            | DiskOp::Sync { .. } => {}
+            | DiskOp::Sync { .. }
+            | DiskOp::SyncFileSystem { .. } => {}
         }
     }
 

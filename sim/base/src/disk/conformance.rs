@@ -202,6 +202,7 @@ fn created_is_listed(disk: &mut dyn Device, root: DirId) {
         len: 4,
         // Not every disk keeps times.
         modified: entries.first().and_then(|entry| entry.modified),
+        is_on_other_device: false,
     };
     assert_eq!((entries, more), (vec![entry], false));
 }

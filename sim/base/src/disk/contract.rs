@@ -47,6 +47,7 @@ impl Disk {
             | DiskOp::Rename { dir, .. }
             | DiskOp::Unlink { dir, .. }
             | DiskOp::SyncDir { dir }
+            | DiskOp::SyncFileSystem { root: dir, .. }
             | DiskOp::Sync { root: dir, .. } => self.dirs.get(dir),
             DiskOp::Close { file }
             | DiskOp::Write { file, .. }
@@ -102,6 +103,7 @@ impl Disk {
             | DiskOp::List { dir, .. }
             | DiskOp::Rename { dir, .. }
             | DiskOp::Unlink { dir, .. }
+            | DiskOp::SyncFileSystem { root: dir, .. }
             | DiskOp::SyncDir { dir } => need_dir(dir),
             DiskOp::Close { file }
             | DiskOp::Write { file, .. }
@@ -139,6 +141,7 @@ fn changes(op: &DiskOp) -> bool {
         | DiskOp::Allocate { .. }
         | DiskOp::SetModified { .. }
         | DiskOp::SyncDir { .. }
+        | DiskOp::SyncFileSystem { .. }
         | DiskOp::Sync { .. } => true,
         DiskOp::OpenDir { .. }
         | DiskOp::CloseDir { .. }

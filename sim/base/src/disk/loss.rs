@@ -108,7 +108,10 @@ impl Disk {
             let Some(flight) = self.flight.get(&id) else {
                 continue;
             };
-            let sync = matches!(flight.op, DiskOp::Sync { .. } | DiskOp::SyncDir { .. });
+            let sync = matches!(
+                flight.op,
+                DiskOp::Sync { .. } | DiskOp::SyncDir { .. } | DiskOp::SyncFileSystem { .. }
+            );
             match choices.below(3, subsystem, key) {
                 // A sync whose completion was not reported guarantees nothing: its writes count as unsynced.
                 0 if !sync => {

@@ -10,6 +10,7 @@ pub mod conformance;
 mod contract;
 mod decay;
 mod edits;
+mod file_system;
 mod inodes;
 pub mod journal;
 mod journal_volume;
@@ -346,6 +347,7 @@ impl Disk {
                 let inode = self.dirs[dir];
                 coverage.push((inode, self.dir(inode).map_or(0, Directory::version)));
             }
+            DiskOp::SyncFileSystem { root, .. } => coverage = self.file_system_coverage(id, *root),
             DiskOp::Sync { files, .. } => {
                 for file in files {
                     let inode = self.files[file];
@@ -400,6 +402,7 @@ impl Disk {
             | DiskOp::Rename { .. }
             | DiskOp::Unlink { .. }
             | DiskOp::SyncDir { .. }
+            | DiskOp::SyncFileSystem { .. }
             | DiskOp::Read { .. }
             | DiskOp::Truncate { .. }
             | DiskOp::Allocate { .. }
@@ -436,6 +439,7 @@ impl Disk {
             DiskOp::Rename { to, .. } => ("rename", role(to), 0),
             DiskOp::Unlink { name, .. } => ("unlink", role(name), 0),
             DiskOp::SyncDir { .. } => ("sync-dir", String::new(), 0),
+            DiskOp::SyncFileSystem { .. } => ("sync-file-system", String::new(), 0),
             DiskOp::Write { file, data, .. } => ("write", of_file(file), data.len() as u64),
             DiskOp::WriteSynced { file, data, .. } => ("sync", of_file(file), data.len() as u64),
             DiskOp::Read { file, len, .. } => ("read", of_file(file), u64::from(*len)),
@@ -648,7 +652,8 @@ impl Disk {
                 self.open_dir(*dir)?.set(name, None);
                 Ok(DiskDone::Done)
             }
-            DiskOp::SyncDir { .. } | DiskOp::Sync { .. } => {
+            DiskOp::SyncFileSystem { .. } if coverage.is_empty() => Ok(DiskDone::Done),
+            DiskOp::SyncDir { .. } | DiskOp::Sync { .. } | DiskOp::SyncFileSystem { .. } => {
                 for (inode, upto) in coverage {
                     match self.inodes.get_mut(inode) {
                         Some(Inode::Dir(dir)) => dir.settle(*upto),
@@ -738,6 +743,7 @@ impl Disk {
     ) -> Result<DiskDone, DiskError> {
         let inode = *self.dirs.get(&dir).ok_or(DiskError::Failed)?;
         let directory = self.dir(inode).ok_or(DiskError::Failed)?;
+        let is_in_link = self.is_linked(inode);
         let mut remaining = directory
             .now
             .iter()
@@ -751,6 +757,7 @@ impl Disk {
                     name: name.clone(),
                     dir: file.is_none(),
                     modified: None,
+                    is_on_other_device: is_in_link || self.is_linked(*inode),
                     len: file.map_or(0, |file| file.cache.len() as u64),
                 }
             })

@@ -159,6 +159,7 @@ impl Disk {
             | DiskOp::Rename { .. }
             | DiskOp::Unlink { .. }
             | DiskOp::SyncDir { .. }
+            | DiskOp::SyncFileSystem { .. }
             | DiskOp::Write { .. }
             | DiskOp::WriteSynced { .. }
             | DiskOp::Read { .. }
@@ -200,6 +201,7 @@ impl Disk {
             | DiskOp::Rename { .. }
             | DiskOp::Unlink { .. }
             | DiskOp::SyncDir { .. }
+            | DiskOp::SyncFileSystem { .. }
             | DiskOp::Write { .. }
             | DiskOp::WriteSynced { .. }
             | DiskOp::Read { .. }

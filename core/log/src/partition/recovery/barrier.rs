@@ -2,7 +2,8 @@
 //!
 //! After a kill, what recovery has read may exist only in the page cache: a renamed file, a removed
 //! segment, a shorter length. So the barrier runs after every crash, even if recovery has changed
-//! nothing. Only the clean shutdown marker proves that there is nothing to sync.
+//! nothing. Only the clean shutdown marker or a sync of the entire file system (`disk/unchanged`)
+//! proves that there is nothing to sync.
 //!
 //! 1. The directory is synced. It comes first, because a round records in the journal how far the
 //!    log is synced, and that must not rest on a name which could still vanish.
@@ -23,14 +24,14 @@ use crate::disk::{Io, LogPlan, Stage};
 use crate::format::names::{PRODUCER_SNAPSHOT, file_name, name};
 use crate::format::truncation::Target;
 use crate::format::{compacted, frontier, recovery_snapshot};
-use crate::instrumentation::Mutant;
+use crate::instrumentation::{Mark, Mutant};
 use crate::partition::contents::Contents;
 use crate::partition::durable::DurableLog;
 use crate::partition::rolling;
 use crate::partition::segment::Segment;
 use crate::partition::sync::SyncState;
 use crate::partition::tier::Tier;
-use crate::verdict::Evidence;
+use crate::verdict::{Evidence, Shutdown};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Barrier {
@@ -38,6 +39,8 @@ pub(super) struct Barrier {
     /// The epoch file may name epochs beyond the log end. New batches at their offsets would look
     /// corrupt, so the log waits for that file even if the disk is full.
     file_has_lost_epochs: bool,
+    /// The sync of the file system has covered all of the log, so steps 1 and 2 are done.
+    is_shared: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +67,7 @@ impl Barrier {
             step: Step::SyncingDirectory,
             file_has_lost_epochs: evidence.truncation().is_some()
                 || last_epoch.is_some_and(|(_, start)| *start > end),
+            is_shared: false,
         };
         data.epochs.truncate_end(end);
         let mut unlink = lengths.reconcile(data);
@@ -86,7 +90,13 @@ impl Barrier {
             rolling::create_file(cx, io, data, base, preparation);
             return barrier;
         }
-        if is_settled {
+        barrier.is_shared =
+            io.ops.unchanged.take(data.id()) && unlink.is_empty() && is_complete(data, evidence);
+        if barrier.is_shared {
+            cx.out.mark(Mark::BarrierShared);
+            data.confirm_first_segment();
+            barrier.step = Step::DirectorySynced;
+        } else if is_settled {
             // These snapshots are only superseded, so it does no harm if they come back.
             for step in unlink {
                 io.ops.detach(cx, step.op);
@@ -140,7 +150,7 @@ impl Barrier {
         if self.step == Step::DirectorySynced {
             self.write_epochs(cx, io, data, evidence);
             self.step = Step::WritingDerivedFiles;
-            let must_sync = needs_round(data, evidence);
+            let must_sync = !self.is_shared && needs_round(data, evidence);
             mutate!(cx.mutants, Mutant::RollPastTornTail if found.removed_bytes > 0
                 => let must_sync = data.offsets.synced < data.offsets.end);
             mutate!(cx.mutants, Mutant::TrustReplayedPageCache if evidence.durable() > Offset(0)
@@ -186,6 +196,20 @@ impl Barrier {
         }
         data.write_epochs(cx, io);
     }
+}
+
+/// Whether a log that recovery has only read can do without a sync round.
+///
+/// That round also writes a journal mark, and closes the older segments. The mark shows that Trialog
+/// has taken over from Apache Kafka, and how far the log is synced. An earlier mark is no substitute:
+/// it may be only in the page cache, on the journal's volume or after a failed sync. The recovery
+/// point is one, because its file was synced before it got its name.
+fn is_complete(data: &Contents, evidence: &Evidence) -> bool {
+    let mut older_segments = data.segments.iter().rev().skip(1);
+    evidence.shutdown() == Shutdown::Crash
+        && evidence.truncation().is_none()
+        && evidence.recovery_point() == data.offsets.end
+        && older_segments.all(|segment| segment.file.is_none())
 }
 
 fn needs_round(data: &Contents, evidence: &Evidence) -> bool {

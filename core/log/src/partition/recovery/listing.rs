@@ -28,6 +28,9 @@ pub(super) struct Listing {
     pub(super) length_markers: Vec<LengthMarker>,
     checksums: Vec<ChecksumMarker>,
     pub(super) recovery_snapshot_len: Option<u64>,
+    /// The recovery snapshot is newer than the active segment, so it probably covers all of it. Only
+    /// speed depends on this estimate.
+    pub(super) is_snapshot_current: bool,
     /// The entries in the index files of the last segment.
     pub(super) active_entries: EntryCounts,
     /// The small files that a log need not have, if it has them.
@@ -103,6 +106,11 @@ impl Listing {
                 _ => {}
             }
         }
+        let written = files
+            .get(recovery_snapshot::FILE)
+            .and_then(|file| file.modified);
+        listing.is_snapshot_current =
+            (listing.segments.last()).is_some_and(|active| Some(active.modified) <= written);
         for marker in std::mem::take(&mut listing.checksums) {
             let segments = &mut listing.segments;
             match segments.binary_search_by_key(&marker.base, |segment| segment.base) {

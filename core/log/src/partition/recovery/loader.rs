@@ -77,6 +77,9 @@ impl Loader {
             self.entries.extend(entries);
             if after.is_none() {
                 let entries = std::mem::take(&mut self.entries);
+                if entries.iter().any(|entry| entry.is_on_other_device) {
+                    io.ops.unchanged.on_link_found(cx.mutants, data.id());
+                }
                 self.swap = InterruptedSwap::start(cx, io, data, &entries);
                 if self.swap.is_none() {
                     let listing = Listing::new(&entries, cx.now.wall);
@@ -110,6 +113,10 @@ impl Loader {
         data.segments.shrink_to_fit();
         self.expects_snapshot = listing.topic_marker.is_some() && data.size_bytes() > 0;
         data.recovery_snapshot_len = listing.recovery_snapshot_len;
+        if evidence.is_clean() && listing.is_snapshot_current {
+            let active = data.active();
+            active.snapshot_size = active.size;
+        }
         self.active_entries = listing.active_entries;
         data.snapshots = listing.producer_snapshots;
         data.metadata_snapshots = listing.metadata_snapshots;
@@ -339,6 +346,7 @@ impl Loader {
             "producer snapshot {path}/{file} is damaged or too large: rebuilding producer state from an earlier snapshot and the log"
         );
         io.report(cx, Level::Warn, message);
+        io.ops.unchanged.take(data.id());
         io.ops.detach(cx, data.folder().unlink(file).op);
         false
     }
