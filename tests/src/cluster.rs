@@ -70,8 +70,18 @@ impl Cluster {
         properties: &[(&str, &str)],
         adjust: impl Fn(Setup) -> Setup,
     ) -> Cluster {
+        Cluster::start_kind_on(Kind::Trialog, disk, properties, adjust)
+    }
+
+    /// The same for either broker.
+    pub fn start_kind_on(
+        kind: Kind,
+        disk: &Path,
+        properties: &[(&str, &str)],
+        adjust: impl Fn(Setup) -> Setup,
+    ) -> Cluster {
         let home = tempfile::tempdir().expect("a home");
-        let setups = setups(Kind::Trialog, home.path(), disk, properties);
+        let setups = setups(kind, home.path(), disk, properties);
         Cluster::linked(setups.into_iter().map(adjust).collect(), home)
     }
 

@@ -1,104 +1,120 @@
-//! Draws the README's chart from the manual's copy of the table "Like with like", so the two agree.
+//! Draws the README's chart from the manual's copy of the table, so the two agree.
 
 use trialog_tests::broker::root;
 
-use crate::datapath::COMPARISON_COLUMNS;
+use crate::datapath::{COLD, HEADER};
 
-/// The title of each panel, and the columns of Trialog and of Kafka that it compares.
-const PANELS: [(&str, usize, usize); 3] = [
-    ("Both sync", 0, 1),
-    ("Neither syncs", 2, 3),
-    ("Defaults: only Trialog syncs", 0, 3),
+/// The figure and the title of each panel.
+const PANELS: [(&str, &str); 2] = [
+    ("MB/s", "Throughput in MB/s: longer is better"),
+    ("p99 ms", "p99 latency in ms: shorter is better"),
 ];
-const LABEL_WIDTH: f64 = 370.0;
-const PANEL_WIDTH: f64 = 190.0;
-const ROW_HEIGHT: f64 = 22.0;
-const TOP: f64 = 62.0;
-/// The length of a bar for each factor of two.
-const DOUBLING_WIDTH: f64 = 20.0;
-/// A larger factor comes from an overload, and grows with the length of the run.
-const FACTOR_MAX: f64 = 20.0;
+/// The name and the colour of each column of figures.
+const COLUMNS: [(&str, &str); 4] = [
+    ("Trialog, which syncs", "#0072b2"),
+    ("Kafka, which does not", "#d55e00"),
+    ("Kafka with syncs", "#f0b88c"),
+    ("Trialog without", "#9ccbea"),
+];
+const MARGIN: f64 = 10.0;
+const PANEL_WIDTH: f64 = 440.0;
+/// The length of the longest bar of a panel.
+const BAR_WIDTH: f64 = 370.0;
+const LINE_HEIGHT: f64 = 15.0;
+
+/// A line of the table that has a figure of each broker.
+struct Comparison<'a> {
+    title: String,
+    figure: &'a str,
+    /// The median of each column as it is printed, or an empty text.
+    medians: Vec<&'a str>,
+}
 
 pub fn draw() {
     let page = std::fs::read_to_string(root().join("docs/performance.md")).expect("the manual");
-    let table = page
-        .lines()
-        .skip_while(|line| !line.contains(COMPARISON_COLUMNS));
-    let rows = Vec::from_iter(table.skip(2).take_while(|line| line.starts_with('|')));
-    assert!(
-        !rows.is_empty(),
-        "the manual has no table {COMPARISON_COLUMNS}"
-    );
-    let (width, height) = (
-        LABEL_WIDTH + 3.0 * PANEL_WIDTH,
-        TOP + ROW_HEIGHT * rows.len() as f64 + 10.0,
-    );
-    let mut lines = vec![
-        format!(
-            r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" font-family="sans-serif" font-size="12">"#
-        ),
-        format!(r#"<rect width="{width}" height="{height}" fill="white"/>"#),
-        text(
-            10.0,
-            20.0,
-            "start",
-            "How many times better Trialog (blue, right) or Apache Kafka (orange, left) is. The scale is logarithmic.",
-        ),
-    ];
-    for (panel, (title, ..)) in PANELS.iter().enumerate() {
-        let x = axis(panel);
-        lines.push(text(x, TOP - 12.0, "middle", title));
-        lines.push(format!(r#"<path d="M{x} {TOP}V{height}" stroke="gray"/>"#));
+    let comparisons = parse(&page);
+    assert!(!comparisons.is_empty(), "the manual has no table {HEADER}");
+    let mut elements = Vec::new();
+    for ((name, colour), index) in COLUMNS.into_iter().zip(0..) {
+        let x = MARGIN + 165.0 * f64::from(index);
+        elements.extend([bar(x, MARGIN, 12.0, colour), text(x + 17.0, MARGIN, name)]);
     }
-    for (index, row) in rows.iter().enumerate() {
-        draw_row(&mut lines, TOP + ROW_HEIGHT * index as f64, row);
+    let note = format!("{COLD} Its JVM was still compiling.");
+    elements.push(text(MARGIN + 660.0, MARGIN, &note));
+    let mut height = 0.0_f64;
+    for ((figure, title), index) in PANELS.into_iter().zip(0..) {
+        let rows = Vec::from_iter(comparisons.iter().filter(|row| row.figure == figure));
+        let x = MARGIN + PANEL_WIDTH * f64::from(index);
+        height = height.max(draw_panel(&mut elements, x, title, &rows));
     }
-    let svg = lines.join("\n") + "\n</svg>\n";
+    let width = 2.0 * PANEL_WIDTH;
+    let svg = format!(
+        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" font-family=\"sans-serif\" font-size=\"12\">\n\
+        <rect width=\"{width}\" height=\"{height}\" fill=\"white\"/>\n{}\n</svg>\n",
+        elements.join("\n")
+    );
     std::fs::write(root().join("docs/performance.svg"), svg).expect("a writable manual");
 }
 
-fn draw_row(lines: &mut Vec<String>, y: f64, row: &str) {
-    let cells = Vec::from_iter(row.trim_matches('|').split('|').map(str::trim));
-    let [disk, load, unit, figures @ ..] = &cells[..] else {
-        panic!("too few cells: {row}");
-    };
-    lines.push(text(
-        10.0,
-        y + 13.0,
-        "start",
-        &format!("{disk} disk, {unit}: {load}"),
-    ));
-    for (panel, (_, ours, kafka)) in PANELS.into_iter().enumerate() {
-        let [ours, kafka] =
-            [ours, kafka].map(|column| figures[column].parse::<f64>().expect("a figure"));
-        let gain = if unit.ends_with("ms") {
-            kafka / ours
-        } else {
-            ours / kafka
+fn parse(page: &str) -> Vec<Comparison<'_>> {
+    let table = page.lines().skip_while(|line| *line != HEADER).skip(2);
+    let (mut comparisons, mut title) = (Vec::new(), String::new());
+    for line in table.take_while(|line| line.starts_with('|')) {
+        let cells = Vec::from_iter(line.split('|').map(str::trim));
+        let [_, group, load, figure, figures @ .., _] = &cells[..] else {
+            panic!("too few cells: {line}");
         };
-        let (x, factor) = (axis(panel), gain.max(1.0 / gain));
-        let width = factor.min(FACTOR_MAX).log2() * DOUBLING_WIDTH;
-        let (left, color, label_x, anchor) = if gain >= 1.0 {
-            (x, "#0072b2", x - 5.0, "end")
-        } else {
-            (x - width, "#d55e00", x + 5.0, "start")
-        };
-        lines.push(format!(
-            r#"<rect x="{left:.1}" y="{y}" width="{width:.1}" height="16" fill="{color}"/>"#
-        ));
-        let label = if factor > FACTOR_MAX {
-            format!("over {FACTOR_MAX}")
-        } else {
-            format!("{factor:.1}")
-        };
-        lines.push(text(label_x, y + 13.0, anchor, &label));
+        // The further lines of a row leave its first cells empty.
+        if let Some((nodes, disk)) = group.split_once(", ") {
+            let unit = if nodes == "1" { "node" } else { "nodes" };
+            title = format!("{nodes} {unit}, {disk} disk: {load}");
+        }
+        let medians = figures.iter().map(|it| it.split(' ').next().unwrap_or(""));
+        let medians = Vec::from_iter(medians);
+        if !medians[1].is_empty() {
+            let title = title.clone();
+            comparisons.push(Comparison {
+                title,
+                figure,
+                medians,
+            });
+        }
     }
+    comparisons
 }
 
-fn axis(panel: usize) -> f64 {
-    LABEL_WIDTH + PANEL_WIDTH * (panel as f64 + 0.5)
+/// Returns where the panel ends. All its bars have one linear scale.
+fn draw_panel(elements: &mut Vec<String>, x: f64, title: &str, rows: &[&Comparison]) -> f64 {
+    let value = |median: &str| median.trim_end_matches(COLD).parse::<f64>().ok();
+    let values = rows.iter().flat_map(|row| &row.medians);
+    let largest = values.filter_map(|it| value(it)).fold(0.0, f64::max);
+    let mut y = MARGIN + 2.0 * LINE_HEIGHT;
+    elements.push(text(
+        x,
+        y,
+        &format!("<tspan font-weight=\"bold\">{title}</tspan>"),
+    ));
+    y += LINE_HEIGHT;
+    for row in rows {
+        y += LINE_HEIGHT / 2.0;
+        elements.push(text(x, y, &row.title));
+        y += LINE_HEIGHT;
+        for (median, (_, colour)) in row.medians.iter().zip(COLUMNS) {
+            if let Some(value) = value(median) {
+                let width = BAR_WIDTH * value / largest;
+                elements.extend([bar(x, y, width, colour), text(x + width + 5.0, y, median)]);
+                y += LINE_HEIGHT;
+            }
+        }
+    }
+    y + MARGIN
 }
 
-fn text(x: f64, y: f64, anchor: &str, content: &str) -> String {
-    format!(r#"<text x="{x}" y="{y}" text-anchor="{anchor}">{content}</text>"#)
+fn bar(x: f64, y: f64, width: f64, colour: &str) -> String {
+    format!(r#"<rect x="{x}" y="{y}" width="{width:.1}" height="12" fill="{colour}"/>"#)
+}
+
+/// `y` is the top of the line.
+fn text(x: f64, y: f64, content: &str) -> String {
+    format!(r#"<text x="{x:.1}" y="{}">{content}</text>"#, y + 10.0)
 }

@@ -9,22 +9,24 @@ use trialog_tests::broker::{self, Kind, Setup};
 use trialog_tests::cluster::{Cluster, NODES};
 
 use super::perf::Run;
-use super::settings::Settings;
-use super::table::Tables;
+use super::settings::{Presence, Settings};
+use super::table::{Column, Sample, Table};
 use super::target::configure;
 
 /// Both loads fill the cache. Their difference leaves out the start, the topic's creation and the
 /// shutdown.
 const MEGABYTES: [u64; 2] = [70, 170];
 
-pub fn table(settings: &Settings, tables: &mut Tables) {
-    tables.begin(
-        "Instructions",
-        "Partitions | Replicas | For a batch of 1 KiB, on one node",
-    );
+pub fn add_rows(settings: &Settings, table: &mut Table) {
     let partitions = settings.scaled(1_000);
     for replicas in [1, NODES] {
-        tables.row(&format!("{partitions} | {replicas}"), || {
+        let label = format!(
+            "{replicas}, local | The instructions of a 1 KiB batch, {partitions} partitions"
+        );
+        if !settings.selects(&label, Presence::OnRequest) {
+            continue;
+        }
+        table.add(&label, &[Column::Trialog], |_| {
             let [short, long] = MEGABYTES.map(|megabytes| {
                 let home = tempfile::tempdir().expect("a temporary directory");
                 let flags = format!(
@@ -35,7 +37,7 @@ pub fn table(settings: &Settings, tables: &mut Tables) {
                 let batches = record(settings, home.path(), replicas, &flags).records();
                 (count(settings, home.path()), batches)
             });
-            vec![(long.0 - short.0) / (long.1 - short.1)]
+            Sample::of([("On one node", (long.0 - short.0) / (long.1 - short.1))])
         });
     }
 }

@@ -1,82 +1,59 @@
-//! The data path beside a warmed Apache Kafka. docs/performance.md describes the tables and the method.
+//! The data path beside a warmed Apache Kafka, in one table. docs/performance.md describes the method.
 //!
-//! All load comes from `trialog perf`, so the figures do not depend on how this program was compiled.
+//! All load comes from other programs, so the figures do not depend on how this one was compiled.
 
-mod comparison;
+mod clients;
+mod cold_reads;
+mod day;
+mod delayed_file;
 mod device;
 mod instructions;
-mod journal_volume;
-mod latency;
+mod loads;
 mod perf;
-mod scale;
+mod restart;
+mod rows;
 mod settings;
-mod sustained;
 mod table;
 mod target;
+mod volume;
 
-use trialog_tests::cluster::NODES;
-
-pub use self::comparison::COLUMNS as COMPARISON_COLUMNS;
+use self::rows::{Group, Row};
 pub use self::settings::Settings;
-use self::settings::Subject;
-use self::table::Tables;
-use self::target::{Placement, Target};
+pub use self::table::{COLD, HEADER};
+use self::table::{Column, Table};
+use self::target::Target;
 
-/// Prints the tables. Returns false if a row failed or was skipped.
+/// Prints the table. Returns false if a row has failed.
 pub fn run(settings: &Settings) -> bool {
-    let tables = &mut Tables::new(settings);
-    if settings.selects(Subject::Disk) {
-        sustained::disk(settings, tables);
+    let table = &mut Table::begin(settings);
+    for group in rows::GROUPS {
+        measure_group(settings, table, group);
     }
-    if let Some(limited) = settings.limited_dir.clone().map(Placement::new) {
-        if settings.selects(Subject::Limited) {
-            comparison::on_limited_disk(settings, tables, &limited);
-        }
-        if let Some(volume) = &settings.journal_dir
-            && settings.selects(Subject::JournalVolume)
-        {
-            journal_volume::table(settings, tables, &limited, volume);
-        }
-    }
-    let local = Placement::new(std::env::temp_dir());
-    let mut targets = Target::both(settings, 1, &local);
-    if settings.selects(Subject::Local) {
-        comparison::on_machine(settings, tables, &mut targets);
-    }
-    if settings.selects(Subject::Sustained) {
-        sustained::table(
-            settings,
-            tables,
-            &mut targets,
-            "Sustained load",
-            sustained::ONE_REPLICA,
-        );
-    }
-    if settings.selects(Subject::Latency) {
-        latency::table(settings, tables, &mut targets);
-    }
-    drop(targets);
-    if settings.selects(Subject::Instructions) {
-        instructions::table(settings, tables);
-    }
-    if settings.selects(Subject::Recovery) {
-        scale::recovery(settings, tables);
-    }
-    if settings.selects(Subject::Idle) {
-        scale::idle_partitions(settings, tables);
-    }
-    let mut targets = Target::both(settings, NODES, &local);
-    if settings.selects(Subject::SustainedReplicas) {
-        let title = "Sustained load on three replicas";
-        sustained::table(
-            settings,
-            tables,
-            &mut targets,
-            title,
-            sustained::THREE_REPLICAS,
-        );
-    }
-    drop(targets);
+    restart::add_rows(settings, table);
+    day::add_rows(settings, table);
+    instructions::add_rows(settings, table);
     eprintln!("It took {} s.", settings.elapsed().as_secs());
-    tables.is_complete()
+    table.is_complete()
+}
+
+/// The rows of a group share their nodes, so the JVMs stay warm.
+fn measure_group(settings: &Settings, table: &mut Table, group: &Group) {
+    let label = |row: &Row| format!("{} | {}", group.name, row.label(settings));
+    let rows = group.rows.iter();
+    let rows = Vec::from_iter(rows.filter(|row| settings.selects(&label(row), row.presence)));
+    if rows.is_empty() {
+        return;
+    }
+    let volumes = group.disk.mount(group.nodes);
+    let mut targets = Target::both(settings, group, &volumes);
+    for row in rows {
+        table.add(&label(row), row.columns, |column: Column| {
+            let all_pids = Vec::from_iter(targets.iter().flat_map(Target::pids));
+            let target = targets.iter_mut().find(|it| it.kind() == column.kind());
+            let target = target.expect("a target of each kind");
+            target.prepare(all_pids);
+            let partitions = settings.scaled(row.partitions);
+            row.load.sample(target, partitions, column)
+        });
+    }
 }

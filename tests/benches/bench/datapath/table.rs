@@ -1,88 +1,116 @@
-//! Prints a Markdown table row by row, so that an interrupted run loses nothing.
+//! Repeats the runs of a row, and prints it as Markdown at once, so that an interrupted benchmark loses nothing.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::time::Duration;
+
+use trialog_tests::broker::Kind;
 
 use super::settings::Settings;
-use super::target::Target;
+use crate::generator::quantile;
 
-/// No row starts with less time left.
-const ROW_TIME_MIN: Duration = Duration::from_secs(8);
+pub const HEADER: &str =
+    "| Nodes, disk | Load | Figure | Trialog | Kafka | Kafka with syncs | Trialog without |";
+/// Follows a figure of a JVM that was still compiling.
+pub const COLD: &str = "†";
 
-/// The tables of a run.
-pub struct Tables<'a> {
+/// The first two have their default durability.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Column {
+    Trialog,
+    Kafka,
+    KafkaWithSyncs,
+    TrialogWithoutSyncs,
+}
+
+/// The result of one run.
+#[derive(Default)]
+pub struct Sample {
+    /// Each with the text of its line. NaN if it does not apply to this broker.
+    pub figures: Vec<(String, f64)>,
+    pub is_cold: bool,
+}
+
+pub struct Table<'a> {
     settings: &'a Settings,
     is_complete: bool,
 }
 
-impl Tables<'_> {
-    pub fn new(settings: &Settings) -> Tables<'_> {
-        Tables {
+impl Column {
+    const ALL: [Column; 4] = [
+        Column::Trialog,
+        Column::Kafka,
+        Column::KafkaWithSyncs,
+        Column::TrialogWithoutSyncs,
+    ];
+
+    pub fn kind(self) -> Kind {
+        match self {
+            Column::Trialog | Column::TrialogWithoutSyncs => Kind::Trialog,
+            Column::Kafka | Column::KafkaWithSyncs => Kind::Kafka,
+        }
+    }
+}
+
+impl Sample {
+    pub fn of<'a>(figures: impl IntoIterator<Item = (&'a str, f64)>) -> Sample {
+        let figures = figures.into_iter();
+        Sample {
+            figures: figures.map(|(name, it)| (name.to_owned(), it)).collect(),
+            is_cold: false,
+        }
+    }
+}
+
+impl Table<'_> {
+    pub fn begin(settings: &Settings) -> Table<'_> {
+        println!("{HEADER}\n|{}", "---|".repeat(3 + Column::ALL.len()));
+        Table {
             settings,
             is_complete: true,
         }
     }
 
-    /// Whether no row has failed or was skipped.
+    /// Whether no row has failed.
     pub fn is_complete(&self) -> bool {
         self.is_complete
     }
 
-    /// Starts a table whose `columns` are separated by `|`.
-    pub fn begin(&self, title: &str, columns: &str) {
-        let rule = "---|".repeat(columns.split('|').count());
-        println!("\n## {title}\n\n| {columns} |\n|{rule}");
-    }
-
-    /// Measures and prints one row. A panic fails only this row.
-    pub fn row(&mut self, label: &str, measure: impl FnOnce() -> Vec<f64>) -> Option<Vec<f64>> {
-        eprintln!("{:4} s: {label}", self.settings.elapsed().as_secs());
-        let figures = match self.settings.remaining() < ROW_TIME_MIN {
-            true => Err("skipped at the time limit"),
-            false => catch_unwind(AssertUnwindSafe(measure)).map_err(|_| "failed"),
-        };
-        match &figures {
-            Ok(figures) => print_row(label, figures.iter().copied()),
-            Err(cause) => println!("| {label} | {cause} |"),
+    /// Measures a row, whose `label` has its first two cells, and prints a line for each figure.
+    /// The columns take turns, because a virtual machine's speed drifts. A panic fails only this row.
+    pub fn add(&mut self, label: &str, columns: &[Column], mut run: impl FnMut(Column) -> Sample) {
+        let settings = self.settings;
+        let mut samples = Column::ALL.map(|_| Vec::new());
+        let result = catch_unwind(AssertUnwindSafe(|| {
+            for _ in 0..settings.runs() {
+                for &column in columns.iter().filter(|it| settings.has_column(**it)) {
+                    eprintln!("{:4} s: {label}: {column:?}", settings.elapsed().as_secs());
+                    samples[column as usize].push(run(column));
+                }
+            }
+        }));
+        if result.is_err() {
+            self.is_complete = false;
+            return println!("| {label} | failed |");
         }
-        self.is_complete &= figures.is_ok();
-        figures.ok()
-    }
-
-    /// Prints the quotients of two rows, if both were measured.
-    pub fn ratio(&self, label: &str, rows: &[Option<Vec<f64>>]) {
-        if let [Some(dividends), Some(divisors)] = rows {
-            print_row(label, dividends.iter().zip(divisors).map(|(a, b)| a / b));
+        let mut label = label;
+        for (name, _) in &samples[Column::Trialog as usize][0].figures {
+            let cells = samples.each_ref().map(|samples| cell(samples, name));
+            println!("| {label} | {name} | {} |", cells.join(" | "));
+            label = "|";
         }
-    }
-
-    /// A row for each broker, and their ratio. One follows the other at once, because a virtual machine's speed drifts.
-    pub fn compare(
-        &mut self,
-        label: &str,
-        targets: &mut [Target],
-        measure: impl Fn(&mut Target) -> Vec<f64>,
-    ) {
-        let mut rows = Vec::new();
-        for index in 0..targets.len() {
-            let pids = Vec::from_iter(targets.iter().flat_map(Target::pids));
-            let target = &mut targets[index];
-            rows.push(self.row(&format!("{label} | {:?}", target.kind()), || {
-                target.prepare(pids);
-                measure(target)
-            }));
-        }
-        self.ratio(&format!("{label} | ratio"), &rows);
     }
 }
 
-fn print_row(label: &str, figures: impl Iterator<Item = f64>) {
-    let cells = Vec::from_iter(figures.map(|figure| {
-        let digits = usize::from(figure < 100.0) + usize::from(figure < 10.0);
-        match figure.is_finite() {
-            true => format!("{figure:.digits$}"),
-            false => "-".to_owned(),
-        }
-    }));
-    println!("| {label} | {} |", cells.join(" | "));
+/// The median of a figure, and its range.
+fn cell(samples: &[Sample], name: &str) -> String {
+    let figures = samples.iter().flat_map(|sample| &sample.figures);
+    let figures = figures.filter(|(other, figure)| other == name && figure.is_finite());
+    let figures = Vec::from_iter(figures.map(|(_, figure)| *figure));
+    if figures.is_empty() {
+        return String::new();
+    }
+    let [min, median, max] = [0.0, 0.5, 1.0].map(|part| quantile(&figures, part));
+    let digits = usize::from(median < 10.0) + usize::from(median < 2.0);
+    let is_cold = samples.iter().any(|sample| sample.is_cold);
+    let cold = if is_cold { COLD } else { "" };
+    format!("{median:.digits$}{cold} ({min:.digits$}–{max:.digits$})")
 }

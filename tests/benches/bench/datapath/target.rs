@@ -1,9 +1,9 @@
 //! One or three warmed nodes of Trialog or Kafka. The rows share them, so the JVMs stay warm.
 
-use std::collections::BTreeMap;
 use std::fs::{self, DirEntry, File};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use tempfile::TempDir;
 use trialog_tests::broker::{Broker, Kind, Setup, free_address};
 use trialog_tests::cli::Cli;
 use trialog_tests::client::Client;
@@ -12,42 +12,28 @@ use trialog_tests::tls;
 use trialog_tests::wait::Wait;
 
 use super::perf::{Run, TOUCH};
+use super::rows::Group;
 use super::settings::Settings;
+use super::volume::{self, Disk, Volume, Volumes};
 use crate::generator::{self, GIB};
-use crate::meter;
+use crate::meter::{self, Meter};
 use crate::replicas::DEFAULTS;
 
 /// Smaller segments stay cached, or the next append to each would first read its last page.
 const EVICTED_BYTES_MIN: u64 = 256 << 10;
 
 pub struct Target<'a> {
-    settings: &'a Settings,
+    pub settings: &'a Settings,
     kind: Kind,
-    replicas: usize,
-    placement: Placement,
+    group: &'a Group,
+    volumes: &'a Volumes,
     nodes: Nodes,
-    /// By partition count. None is deleted, because that would run in the background of later rows.
-    topics: BTreeMap<u64, String>,
+    /// The nodes' directories. Declared after them, because the processes must end first.
+    directories: Vec<TempDir>,
     /// The nodes of the other target.
     idle_pids: Vec<u32>,
     /// Only a single node listens there.
     tls_address: String,
-}
-
-/// Where a single node has its files, and its further properties.
-#[derive(Clone)]
-pub struct Placement {
-    parent: PathBuf,
-    pub properties: Vec<(&'static str, String)>,
-}
-
-impl Placement {
-    pub fn new(parent: PathBuf) -> Placement {
-        Placement {
-            parent,
-            properties: Vec::new(),
-        }
-    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -58,15 +44,8 @@ pub enum Listener {
 
 enum Nodes {
     Stopped,
-    One(Box<Broker>, tempfile::TempDir),
+    One(Box<Broker>),
     Three(Cluster),
-}
-
-/// A formatted single node with its files in `home`.
-fn format_node(kind: Kind, home: &tempfile::TempDir) -> Setup {
-    let setup = configure(Setup::new(kind, home.path(), &home.path().join("data")));
-    setup.format();
-    setup
 }
 
 pub fn configure(setup: Setup) -> Setup {
@@ -82,23 +61,19 @@ impl Target<'_> {
     /// Trialog and Kafka. Each starts with its first row.
     pub fn both<'a>(
         settings: &'a Settings,
-        replicas: usize,
-        placement: &Placement,
-    ) -> Vec<Target<'a>> {
-        let kinds = [
-            Some(Kind::Trialog),
-            (!settings.without_kafka).then_some(Kind::Kafka),
-        ];
-        Vec::from_iter(kinds.into_iter().flatten().map(|kind| Target {
+        group: &'a Group,
+        volumes: &'a Volumes,
+    ) -> [Target<'a>; 2] {
+        [Kind::Trialog, Kind::Kafka].map(|kind| Target {
             settings,
             kind,
-            replicas,
-            placement: placement.clone(),
+            group,
+            volumes,
             nodes: Nodes::Stopped,
-            topics: BTreeMap::new(),
+            directories: Vec::new(),
             idle_pids: Vec::new(),
             tls_address: free_address(),
-        }))
+        })
     }
 
     pub fn kind(&self) -> Kind {
@@ -113,11 +88,30 @@ impl Target<'_> {
         self.brokers()[0].bootstrap()
     }
 
-    pub fn prepare_all(targets: &mut [Target]) {
-        for index in 0..targets.len() {
-            let pids = Vec::from_iter(targets.iter().flat_map(Target::pids));
-            targets[index].prepare(pids);
-        }
+    /// The volume of the first node's logs.
+    pub fn volume(&self) -> &Path {
+        self.volumes.logs[0].path()
+    }
+
+    pub fn is_local(&self) -> bool {
+        self.group.disk == Disk::Local
+    }
+
+    pub fn meter(&self) -> Meter<'_> {
+        Meter::start(&self.brokers(), &self.idle_pids)
+    }
+
+    /// A run writes at most what a limited disk takes in its time, or Kafka's final sync would take minutes.
+    pub fn bytes_max(&self, seconds: f64) -> u64 {
+        let seconds = self.settings.duration(seconds).as_secs_f64();
+        let limit = (seconds * 1e6) as u64 * volume::MB_PER_SECOND;
+        if self.is_local() { 1 << 40 } else { limit }
+    }
+
+    /// The flags of `trialog perf` that end a saturating run.
+    pub fn saturation_flags(&self, seconds: f64) -> String {
+        let durations = self.settings.durations(0.0, seconds);
+        format!("{durations} --size {}", self.bytes_max(seconds))
     }
 
     /// Starts the nodes, also if an earlier row has crashed one. `all_pids` are those of both targets.
@@ -129,26 +123,17 @@ impl Target<'_> {
                 .inspect_err(|_| eprintln!("{}", broker.log_tail()))
                 .is_ok()
         });
-        if listening.count() < self.replicas {
+        if listening.count() < self.group.nodes {
             self.start();
             self.warm_up();
         }
     }
 
     /// A topic with this many partitions, each of which has been written.
-    pub fn topic(&mut self, partitions: u64) -> String {
-        if !self.topics.contains_key(&partitions) {
-            self.topics
-                .insert(partitions, self.create_topic(partitions));
-        }
-        self.topics[&partitions].clone()
-    }
-
-    /// The same for a single run.
     pub fn create_topic(&self, partitions: u64) -> String {
         let flags = format!(
             "--keep-topic -p {partitions} -r {} --batch-size 1KiB --fetchers 0 {TOUCH}",
-            self.replicas
+            self.group.nodes
         );
         Run::new(&self.brokers(), &[], &flags, self.settings.timeout(90.0)).topic()
     }
@@ -216,7 +201,7 @@ impl Target<'_> {
     fn brokers(&self) -> Vec<&Broker> {
         match &self.nodes {
             Nodes::Stopped => Vec::new(),
-            Nodes::One(broker, _) => vec![broker],
+            Nodes::One(broker) => vec![broker],
             Nodes::Three(cluster) => cluster.all_running(),
         }
     }
@@ -224,37 +209,53 @@ impl Target<'_> {
     fn log_directories(&self) -> Vec<PathBuf> {
         match &self.nodes {
             Nodes::Stopped => Vec::new(),
-            Nodes::One(_, home) => vec![home.path().join("data")],
+            Nodes::One(broker) => vec![broker.setup().data().to_owned()],
             Nodes::Three(cluster) => (0..NODES).map(|at| cluster.data(at).to_owned()).collect(),
         }
     }
 
     fn start(&mut self) {
         self.nodes = Nodes::Stopped;
-        self.topics.clear();
-        self.nodes = if self.replicas == NODES {
-            Nodes::Three(Cluster::start_with(self.kind, &[], configure))
+        let new_directory =
+            |volume: &Volume| tempfile::tempdir_in(volume.path()).expect("a temporary directory");
+        self.directories = self.volumes.logs.iter().map(new_directory).collect();
+        let home = tempfile::tempdir().expect("a temporary directory");
+        self.nodes = if self.group.nodes == NODES {
+            for (directory, id) in self.directories.iter().zip(1..) {
+                let link = home.path().join(format!("{id}"));
+                std::os::unix::fs::symlink(directory, link).expect("a link");
+            }
+            Nodes::Three(Cluster::start_kind_on(
+                self.kind,
+                home.path(),
+                &[],
+                configure,
+            ))
         } else {
-            let home = tempfile::tempdir_in(&self.placement.parent).expect("a temporary directory");
-            let setup = tls::with_stores(format_node(self.kind, &home)).with_listener(
-                "SECURE",
-                "SSL",
-                &self.tls_address,
-            );
-            let properties = self.placement.properties.iter();
-            let setup = properties.fold(setup, |setup, (name, value)| setup.with(name, value));
-            Nodes::One(Box::new(setup.start()), home)
+            let mut setup = configure(Setup::new(
+                self.kind,
+                home.path(),
+                self.directories[0].path(),
+            ));
+            setup.format();
+            if let Some(journal) = self.volumes.journal.as_ref().map(new_directory) {
+                setup = setup.with("trialog.journal.dir", &journal.path().to_string_lossy());
+                self.directories.push(journal);
+            }
+            let setup = tls::with_stores(setup).with_listener("SECURE", "SSL", &self.tls_address);
+            Nodes::One(Box::new(setup.start()))
         };
+        self.directories.push(home);
     }
 
     /// Small requests reach the JIT compiler's thresholds soonest. A fixed rate adds the waiting fetches, and leaves the compiler a core.
     fn warm_up(&mut self) {
-        let seconds = match (self.kind, self.replicas) {
+        let seconds = match (self.kind, self.group.nodes) {
             (Kind::Trialog, _) => 0.5,
             (Kind::Kafka, 1) => 15.0,
             (Kind::Kafka, _) => 22.0,
         };
-        let topic = self.topic(self.settings.scaled(100));
+        let topic = self.create_topic(self.settings.scaled(100));
         let durations = format!("--warm-up 0s --duration {}ms", seconds * 1e3);
         for flags in [
             "--batches-per-request 2",
@@ -268,6 +269,7 @@ impl Target<'_> {
                 &format!("--batch-size 1KiB --record-size 250 {flags} {durations}"),
             );
         }
+        self.delete_topic(&topic);
     }
 }
 

@@ -1,0 +1,112 @@
+//! The rows of the table that put a load on running nodes.
+
+use super::loads::{Batches, Load};
+use super::settings::{Presence, Settings};
+use super::table::Column::{self, Kafka, KafkaWithSyncs, Trialog, TrialogWithoutSyncs};
+use super::volume::Disk;
+
+/// Rows that share their nodes.
+pub struct Group {
+    pub name: &'static str,
+    pub nodes: usize,
+    pub disk: Disk,
+    pub rows: &'static [Row],
+}
+
+pub struct Row {
+    pub partitions: u64,
+    pub load: Load,
+    pub columns: &'static [Column],
+    pub presence: Presence,
+}
+
+const ALONE: &[Column] = &[Trialog];
+const BOTH: &[Column] = &[Trialog, Kafka];
+/// Kafka with syncs is far too slow for a fixed rate, so only saturating loads have these.
+const ALL: &[Column] = &[Trialog, Kafka, KafkaWithSyncs, TrialogWithoutSyncs];
+
+const LARGE: Load = Load::Saturating(Batches::Large);
+
+pub const GROUPS: &[Group] = &[
+    Group {
+        name: "1, local",
+        nodes: 1,
+        disk: Disk::Local,
+        rows: &[
+            row(100, LARGE, ALL),
+            row(1_000, Load::Saturating(Batches::Small), BOTH),
+            row(100, Load::Saturating(Batches::Tls), ALONE),
+            row(100, Load::Saturating(Batches::Zstd), ALONE),
+            row(100, Load::JavaProducer, BOTH),
+            row(100, Load::Kcat, BOTH),
+            row(100, Load::Megabytes(30), BOTH),
+            Row {
+                presence: Presence::OnRequest,
+                ..row(1, Load::BesideColdReads, BOTH)
+            },
+        ],
+    },
+    Group {
+        name: "1, limited",
+        nodes: 1,
+        disk: Disk::Limited,
+        rows: &[
+            row(1_000, LARGE, ALL),
+            row(100, Load::IdempotentKcat, BOTH),
+            row(1_000, Load::Megabytes(30), BOTH),
+            row(1, Load::BesideBurst, BOTH),
+        ],
+    },
+    Group {
+        name: "1, two limited",
+        nodes: 1,
+        disk: Disk::LimitedWithJournal,
+        rows: &[row(1_000, LARGE, ALONE)],
+    },
+    Group {
+        name: "1, slow",
+        nodes: 1,
+        disk: Disk::Slow,
+        rows: &[
+            row(1_000, LARGE, ALONE),
+            Row {
+                presence: Presence::OnRequest,
+                ..row(1_000, Load::Megabytes(30), ALONE)
+            },
+        ],
+    },
+    Group {
+        name: "3, local",
+        nodes: 3,
+        disk: Disk::Local,
+        rows: &[
+            row(100, LARGE, BOTH),
+            row(100, Load::Records(190), BOTH),
+            row(100, Load::Records(1_900), BOTH),
+        ],
+    },
+    Group {
+        name: "3, slow",
+        nodes: 3,
+        disk: Disk::Slow,
+        rows: &[row(100, Load::Records(190), ALONE)],
+    },
+];
+
+const fn row(partitions: u64, load: Load, columns: &'static [Column]) -> Row {
+    Row {
+        partitions,
+        load,
+        columns,
+        presence: Presence::Always,
+    }
+}
+
+impl Row {
+    pub fn label(&self, settings: &Settings) -> String {
+        match settings.scaled(self.partitions) {
+            1 => self.load.label(),
+            partitions => format!("{}, {partitions} partitions", self.load.label()),
+        }
+    }
+}
