@@ -24,6 +24,7 @@ trialog_base::mutants! {
     ForgetCopyAtRestart = 819,
     LeaveRestoredBrokerHeld = 820,
     FinishUploadsInAnyOrder = 525,
+    SkipPendingStamp = 526,
     RestoreWithoutFindingCopies = 529,
     TrustNewLeadersHighWatermark = 554,
     FloodRemoteMetadata = 582,

@@ -125,7 +125,7 @@ pub struct Machine {
     pub pace: Pace,
     /// Its disk.
     pub disk: Disk,
-    /// The fingerprint of its log directories, which changes when they are restored from a file copy.
+    /// The fingerprint of its log directories, which changes when they are replaced, or restored from a file copy.
     pub fingerprint: u64,
     /// Its clocks.
     pub clock: Clock,
@@ -468,6 +468,7 @@ impl Machine {
             });
         }
         self.disks_replaced += 1;
+        self.fingerprint += 1;
         self.format(self.features);
         self.disk.note_fault();
     }

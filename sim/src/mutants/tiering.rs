@@ -62,6 +62,9 @@ bank! {
     /// A restored broker that has rejoined its cluster holds its deletions until a rebind.
     LeaveRestoredBrokerHeld: on 3 []
         missed "the stamps that follow its claim of the store usually confirm the broker too",
+    /// A new broker signs no stamp during the wait of its claim, so it cannot confirm a replaced disk.
+    SkipPendingStamp: on 3 [Progress]
+        missed "a disk must be replaced within that wait of all other brokers; the scenario tiered_early_disk_swap covers it",
     /// A lone broker writes the marker to the directory below a missing mount, because it finds a known copy there.
     RestoreMarkerAlone: on 1 [Tiered]
         missed "a mount must vanish twice, first during a write that fails; a unit test covers the rule",

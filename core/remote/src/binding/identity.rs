@@ -56,7 +56,7 @@ impl Identity {
     }
 
     pub fn has_bound(&self, stamps: &Stamps) -> bool {
-        self.binding.is_some() && self.binding == stamps.latest()
+        self.binding.is_some_and(|stamp| stamps.contain(stamp))
     }
 
     pub fn obstacle(&self) -> Option<Obstacle> {

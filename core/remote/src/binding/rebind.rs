@@ -126,7 +126,7 @@ pub struct Rebind {
 
 impl Rebind {
     pub fn has_bound(&self, stamps: &Stamps) -> bool {
-        self.binding.is_some() && self.binding == stamps.latest()
+        self.binding.is_some_and(|stamp| stamps.contain(stamp))
     }
 
     /// The last sample for `request`.

@@ -23,6 +23,7 @@ const TOPIC_PREFIX: &str = "__trialog_store:";
 
 const VERSION: u8 = 1;
 const ENCODED_BYTES: usize = 37;
+/// With more than half as many brokers, a store outage can make them sign stamps continuously.
 const RECENT_MAX: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -150,10 +151,15 @@ impl Stamps {
         self.store() == Some(store) || self.former.iter().any(|stamp| stamp.store == store)
     }
 
+    /// Whether `stamp` is among the last stamps of the current store.
+    pub(super) fn contain(&self, stamp: Stamp) -> bool {
+        self.recent.contains(&stamp)
+    }
+
     /// Whether this replay lacks `stamp`, although it is not too old to be remembered.
     pub(super) fn lack(&self, stamp: Stamp) -> bool {
         let oldest = self.recent.front().map_or(0, |oldest| oldest.sequence);
-        stamp.sequence >= oldest && !self.recent.contains(&stamp)
+        stamp.sequence >= oldest && !self.contain(stamp)
     }
 
     pub fn encode(&self, file: &mut Vec<u8>) {
