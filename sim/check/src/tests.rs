@@ -128,6 +128,21 @@ fn a_rollback_may_reuse_its_offsets_and_reports_them() {
 }
 
 #[test]
+fn a_topic_without_readers_loses_only_the_copied_records_that_were_not_flushed() {
+    let after_losing = |unflushed| {
+        let (mut checker, ids) = with_records(false, 2);
+        checker.rollbacks.set_unobserved(T.topic);
+        checker.learn_compacted(T, 0, ids[0]);
+        checker.roll_back("orders-0", Cause::Flush, unflushed);
+        checker.learn_compacted(T, 0, ids[1]);
+        (violated(&checker), checker.rollbacks.includes(T))
+    };
+    assert_eq!(after_losing(0..2), (None, true));
+    let replaced = Some(Invariant::InconsistentOffset);
+    assert_eq!(after_losing(1..2), (replaced, false));
+}
+
+#[test]
 fn a_rollback_excuses_nothing_below_or_above_its_offsets() {
     let after = |history: fn(&mut Checker, &[RecordId])| {
         let (mut checker, ids) = rolled_back();

@@ -102,7 +102,7 @@ impl Model {
         let Subject::Partition(tp, _) = self.topics.subject_of_dir(name, None) else {
             return;
         };
-        if cause == Cause::Flush && self.rollbacks.unobserved.contains(&tp.topic) {
+        if cause == Cause::Flush && !self.is_observed(tp, &offsets) {
             return;
         }
         self.rollbacks.partitions.entry(tp).or_insert(cause);
@@ -119,6 +119,15 @@ impl Model {
                 .retain(|offset, _| !offsets.contains(offset));
             history.complete_from = history.complete_from.max(offsets.end);
         }
+    }
+
+    /// Whether a reader may have seen these offsets. The checker of compaction is one: it copies
+    /// committed records from the disks, even of a topic that no client reads.
+    fn is_observed(&self, tp: TopicPartition, offsets: &Range<i64>) -> bool {
+        let history = self.compacted.get(&tp).into_iter();
+        let mut copied = history.flat_map(|history| history.records.keys());
+        !self.rollbacks.unobserved.contains(&tp.topic)
+            || copied.any(|offset| offsets.contains(offset))
     }
 
     /// Whether a rollback may have taken the last batch that was acknowledged to a producer, and
