@@ -28,10 +28,11 @@ const AUTHORIZER: (&str, &str) = (
 const NAME: &str = "test";
 const MIB: u64 = 1 << 20;
 /// Lists that a stricter limit rejects first: that of the config handlers, and that on the decoded size of tiny elements.
-const STRICTER: [(ApiKey, &str); 3] = [
+const STRICTER: [(ApiKey, &str); 4] = [
     (ApiKey::AlterConfigs, "resources"),
     (ApiKey::IncrementalAlterConfigs, "resources"),
     (ApiKey::AlterClientQuotas, "entries"),
+    (ApiKey::StreamsGroupHeartbeat, "copartition_groups"),
 ];
 
 /// One list of a request, to be filled up to a limit.
@@ -187,7 +188,8 @@ impl Case<'_> {
             }
             Type::Struct(name) => {
                 out.extend(field.nullable.filter(|_| field.ty == *ty).map(|_| 1));
-                self.structure(name, count, out)
+                // Two fields may have the same struct type. Only the one on the path gets the list.
+                self.structure(name, self.depth(field).map_or(0, |_| count), out)
             }
             Type::Array(element) => {
                 let is_list = self.depth(field).map(|depth| depth + 1 == self.path.len());
