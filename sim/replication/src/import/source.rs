@@ -43,6 +43,14 @@ pub struct Batch {
     pub bytes: Bytes,
 }
 
+impl Batch {
+    /// The source's compaction removes only the last records of a batch.
+    fn has_record_from(&self, offset: i64) -> bool {
+        let base = self.header.base_offset.0;
+        base.max(offset) < base + i64::from(self.header.count)
+    }
+}
+
 #[derive(Debug)]
 pub struct Transaction {
     producer_id: i64,
@@ -103,11 +111,14 @@ impl Source {
         Bytes::from(slices.concat())
     }
 
-    /// The first batch that has one of these offsets, and that an import must keep.
+    /// The first batch that has a record at one of these offsets, so that an import must keep it.
+    ///
+    /// A batch keeps its last offset when compaction removes its last records. Suppose that one covers
+    /// offsets 7 to 10, with records at 7 and 8. An import that continues at 10 needs nothing of it.
     pub fn batch_within(&self, offsets: Range<i64>) -> Option<&Batch> {
         self.batches_from(offsets.start)
             .iter()
-            .find(|batch| batch.header.count > 0)
+            .find(|batch| batch.has_record_from(offsets.start))
             .filter(|batch| !offsets.is_empty() && batch.header.base_offset.0 < offsets.end)
     }
 
@@ -214,5 +225,32 @@ impl Source {
         self.end = header.next_offset().0;
         self.batches.push(Batch { header, bytes });
         header.base_offset.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use trialog_core::wire::batch::batches;
+    use trialog_core::work::decoded;
+
+    use super::*;
+
+    #[test]
+    fn an_import_must_keep_exactly_the_offsets_that_have_a_record() {
+        let mut source = Source::new(1);
+        (0..50).for_each(|_| source.grow());
+        let mut removed = 0;
+        for batch in &source.batches {
+            let view = batches(&batch.bytes).next().expect("a batch");
+            let view = view.expect("intact");
+            let opened = decoded::Batch::open(&view).expect("uncompressed");
+            let kept = Vec::from_iter(opened.records().map(|one| one.expect("intact").offset));
+            for offset in batch.header.base_offset.0..batch.header.next_offset().0 {
+                let is_needed = source.batch_within(offset..offset + 1).is_some();
+                assert_eq!(is_needed, kept.contains(&offset), "offset {offset}");
+                removed += usize::from(!is_needed && !kept.is_empty());
+            }
+        }
+        assert!(removed > 0, "some batch has lost only its last records");
     }
 }
