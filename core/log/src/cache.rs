@@ -262,6 +262,15 @@ impl BlockCache {
         }
     }
 
+    /// Drops the blocks of a segment, and keeps its index and its open file.
+    pub fn remove_blocks(&mut self, log: LogId, segment: Offset) {
+        self.blocks.retain(|block| {
+            let stays = (block.log, block.segment) != (log, segment);
+            self.bytes -= if stays { 0 } else { block.data.len() as u64 };
+            stays
+        });
+    }
+
     /// Drops everything cached for the segments of `log` whose base offsets are in `bases`.
     pub fn invalidate(&mut self, log: LogId, bases: impl std::ops::RangeBounds<Offset>) {
         let stays = |id: LogId, base: Offset| id != log || !bases.contains(&base);

@@ -190,6 +190,7 @@ trialog_base::mutants! {
     SkipBarrierWithoutSharedSync = 829,
     SkipBarrierOfChangedLog = 830,
     SkipBarrierOfLinkedLog = 831,
+    ServeCachedCorruptBatch = 528,
 }
 
 trialog_base::marks! {

@@ -258,10 +258,31 @@ impl Contents {
 
     /// Segment `base` cannot be read from about `offset` on. Returns the offset within the segment,
     /// if the finding is news for the operator.
-    pub fn add_corruption(&mut self, base: Offset, offset: Offset) -> Option<Offset> {
+    pub fn add_corruption(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        base: Offset,
+        offset: Offset,
+    ) -> Option<Offset> {
+        self.uncache_corrupt_segment(cx, io, base);
         let offset = offset.min(self.end_of(base).previous()).max(base);
         let (segment, start) = (self.span_of(base), self.offsets.start);
         (self.corruption.insert(segment, offset, start)).then_some(offset)
+    }
+
+    /// Drops a corrupt segment's batches from memory, because any of them may be lost on the disk.
+    ///
+    /// A response is evidence that this replica stores its batches. For example, a broker deletes a
+    /// stray's segment once the in-sync replicas have returned its records. If they came from a
+    /// cache, that segment may be their last intact copy on any disk.
+    fn uncache_corrupt_segment(&mut self, cx: &mut Cx<'_>, io: &mut Io, base: Offset) {
+        mutate!(cx.mutants, Mutant::ServeCachedCorruptBatch => return);
+        io.blocks.remove_blocks(self.id(), base);
+        let end = self.end_of(base).min(self.offsets.evictable_end());
+        while self.tail.exceeds(0, end) {
+            self.evict_oldest(io);
+        }
     }
 
     /// The contents of `trialog-compacted`.

@@ -2,7 +2,7 @@
 
 use trialog_base::mutant::Mutants;
 use trialog_base::work::TimestampTarget;
-use trialog_wire::ids::{LogId, NodeId};
+use trialog_wire::ids::{LogId, NodeId, Offset};
 
 use super::world::World;
 use super::{batch, small_log, values};
@@ -154,6 +154,38 @@ fn corruption_in_an_old_segment_is_not_served() {
     let id = world.find("t");
     assert!(world.read(id, 99).is_ok());
     assert!(matches!(world.read(id, 0), Err(ReadError::Damaged(_))));
+}
+
+#[test]
+fn no_cache_serves_a_batch_that_the_scrubber_has_found_corrupt() {
+    fn scenario(mutants: Mutants, is_in_tail: bool) {
+        let config = StoreConfig {
+            scrub_period_ms: 100,
+            ..super::small()
+        };
+        let mut world = World::new(3, config);
+        world.mutants = mutants;
+        world.start();
+        let id = world.create("t", small_log());
+        let count = if is_in_tail { 20 } else { 200 };
+        for n in (0..count).step_by(2) {
+            world.put(id, &batch(&values(n, 2), 1000, None));
+            world.settle();
+        }
+        world.write_back();
+        assert!(world.read(id, 0).is_ok());
+        assert_eq!(world.contents(id).tail.covers(Offset(0)), is_in_tail);
+        (world.disk).corrupt("t-0/00000000000000000000.log", |bytes| bytes[70] ^= 1);
+        (0..300).for_each(|_| world.sleep(10));
+        assert!(world.marked(Mark::RotDetected));
+        assert!(matches!(world.read(id, 0), Err(ReadError::Damaged(_))));
+        assert!(world.read(id, count as i64 - 1).is_ok());
+    }
+    let scenarios: [fn(Mutants); 2] = [|with| scenario(with, false), |with| scenario(with, true)];
+    for scenario in scenarios {
+        scenario(Mutants::NONE);
+        assert!(super::fails_with(Mutant::ServeCachedCorruptBatch, scenario));
+    }
 }
 
 #[test]

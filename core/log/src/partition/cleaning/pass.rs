@@ -189,7 +189,7 @@ impl Pass {
             None => {
                 let outcome = self.on_input(cx, io, data, input).err()?;
                 if let (Outcome::Corrupt(_), Some(input)) = (&outcome, &self.input) {
-                    data.add_corruption(self.source, input.reader.end);
+                    data.add_corruption(cx, io, self.source, input.reader.end);
                 }
                 self.outcome = Some(outcome);
             }

@@ -373,7 +373,7 @@ impl Reads {
             self.fail(io, id, &error);
             return Progress::Corrupt(message);
         }
-        if let Some(offset) = data.add_corruption(base, offset) {
+        if let Some(offset) = data.add_corruption(cx, io, base, offset) {
             let segment_end = data.end_of(base);
             let end = (cursor.corrupt_end).filter(|end| offset < *end && *end < segment_end);
             let mut message =
