@@ -9,6 +9,7 @@ trialog_base::mutants! {
     ImportLocalProducerId = 720,
     CloseOnProduceError = 687,
     AcceptRejectedFetchOnReread = 698,
+    AwaitFollowerThatSkipped = 527,
     KeepRelaxedReplicasElectable = 665,
     WithdrawReplicaWithoutLog = 699,
     LeadWithUnreadableBatch = 811,

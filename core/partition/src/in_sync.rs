@@ -126,6 +126,15 @@ impl InSync {
         }
     }
 
+    /// A follower skips deleted records, so its next fetch does not show that it keeps up.
+    ///
+    /// Suppose that it fetches at 0 while the log ends at 132, and retention then moves the log start
+    /// to 142. Its next fetch is beyond 132, but it has seen no high watermark. So its throttle still
+    /// applies, and the high watermark must not wait for it.
+    pub(super) fn on_skip(&mut self, follower: NodeId) {
+        self.on_response(follower, Offset(i64::MAX));
+    }
+
     /// Decides which followers the high watermark waits for besides the ISR. `may_join` takes a follower and its broker epoch.
     pub(super) fn update_joining(
         &mut self,
@@ -414,6 +423,18 @@ mod tests {
         assert!(joins(20, 30, 30));
         assert!(joins(21, 35, 30), "it may be slower than the ISR");
         assert!(!joins(0, 35, 35), "its log was emptied");
+    }
+
+    #[test]
+    fn a_follower_does_not_catch_up_by_skipping_deleted_records() {
+        let mut followers = InSync::default();
+        followers.on_fetch(NodeId(2), state(0), Offset(132), at(1));
+        followers.on_skip(NodeId(2));
+        for (offset, joins) in [(142, false), (155, true)] {
+            followers.on_fetch(NodeId(2), state(offset), Offset(offset + 13), at(1));
+            followers.update_joining(at(1), LAG, |_, _| true);
+            assert_eq!(followers.has_joining(), joins, "at offset {offset}");
+        }
     }
 
     #[test]

@@ -580,6 +580,11 @@ impl Partition {
         self.in_sync.on_response(follower, high_watermark);
     }
 
+    /// A response tells `follower` to skip the records that this log no longer has.
+    pub fn on_skip(&mut self, follower: NodeId) {
+        self.in_sync.on_skip(follower);
+    }
+
     /// True if a fetch with this `state` would set the recorded progress of `follower` back.
     #[must_use]
     pub fn regresses(&self, follower: NodeId, state: FollowerState) -> bool {

@@ -31,6 +31,9 @@ bank! {
     /// A follower holds a replica that has caught up and fallen behind again, while the leader's high watermark waits for it.
     HoldJoiningFollower: on 3 [Throttle],
 
+    /// The high watermark waits for a throttled follower that has only skipped to the leader's log start.
+    AwaitFollowerThatSkipped: on 3 [Throttle],
+
     /// A leader does not throttle the first fetch of a restarted follower whose previous incarnation was joining the ISR.
     ExemptRestartedFollower: on 3 [Throttle]
         missed "it takes over a hundred seeds, because the fetch must arrive within 500 ms of the registration; a unit test covers the rule",

@@ -8,10 +8,12 @@ use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_metadata::{Delta, Image};
+use trialog_partition::fetch::TopicRef;
 use trialog_partition::fetch::session::PARTITIONS_PER_FETCH;
 use trialog_partition::in_sync::FollowerState;
 use trialog_partition::throttle::{Side, Throttle, ThrottleStatus, WaitQueue};
 use trialog_partition::{LocalLogs, Partitions};
+use trialog_wire::ErrorCode;
 use trialog_wire::ids::{LogId, NodeId, RequestId};
 
 use super::Fetches;
@@ -114,6 +116,18 @@ impl LeaderThrottle {
             return;
         };
         for slot in &mut fetch.slots {
+            let will_skip = matches!(
+                slot.result.error,
+                ErrorCode::OFFSET_OUT_OF_RANGE | ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE
+            );
+            mutate!(cx.mutants, Mutant::AwaitFollowerThatSkipped => let will_skip = false);
+            // A slot with an error may have no log any more.
+            if will_skip
+                && let TopicRef::Id(id) = slot.result.key.topic
+                && let Some(partition) = logs.partitions.find_mut(id, slot.result.key.partition)
+            {
+                partition.on_skip(follower);
+            }
             if let Some(log) = slot.log
                 && slot.result.position.offset < slot.result.high_watermark
                 && let Some(partition) = logs.partitions.of_mut(log)
