@@ -18,7 +18,8 @@ bank! {
     /// An object is written before COPY_SEGMENT_STARTED is committed.
     PutBeforeIntent: on 1 [Tiered],
     /// Objects are deleted while a write that has timed out may still land.
-    DeleteBeforeLateWrites: on 1 [Tiered],
+    DeleteBeforeLateWrites: on 1 [Tiered]
+        missed "few seeds have tiered storage and late writes; with tiering, `--faults store-errors` finds it",
     /// A remote read lists only the transactions that were aborted in its own segment.
     SearchOneTransactionIndex: on 1 [Tiered, Atomicity],
     /// A lookup by timestamp ignores the remote records.
