@@ -368,6 +368,17 @@ impl Replicas {
         if before.map(committed) == Some(committed(after)) {
             return;
         }
+        // A tiered follower that diverges below its local log empties that log, as in Kafka's
+        // `UnifiedLog.truncateTo`. If it wins an unclean election meanwhile, it leads with nothing.
+        if before.is_some_and(|before| before.is_truncating)
+            && replica.leads()
+            && view.config.tiering.is_some()
+            && view.start == view.end
+            && epoch.0 == history.leader_epoch
+            && let Some((cause @ Cause::UncleanElection, _)) = history.rollbacks.get(&epoch.0)
+        {
+            history.roll_back(*cause, &[machine], model);
+        }
         // An isolated leader that is alone in its ISR still commits.
         if replica.leads()
             && let Some((cause, from)) = history.missed_rollback(epoch)

@@ -174,6 +174,7 @@ impl Responses {
         let mut served_logs = BTreeSet::new();
         let mut rejected = BTreeSet::new();
         let mut totals = Totals::default();
+        let mut has_unknown_topic = false;
         for topic in &response.responses {
             let named = (topic.topic.clone(), topic.topic_id);
             for data in &topic.partitions {
@@ -223,7 +224,7 @@ impl Responses {
                             known.stable.advance(model.now, data.last_stable_offset);
                         }
                     }
-                    None => {}
+                    None => has_unknown_topic = true,
                 }
                 let records = data.records.as_ref().filter(|records| !records.is_empty());
                 let is_served = has_failed || records.is_some();
@@ -280,6 +281,7 @@ impl Responses {
             request,
             params,
             partitions: &all,
+            has_unknown_topic,
             batches: &totals.batches,
             node_view,
         };

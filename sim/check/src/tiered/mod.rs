@@ -275,6 +275,14 @@ impl TieredModel {
                 .first_missing(key, remote.clone(), has_epoch)
                 .filter(|_| exists(machines, key.0))
             {
+                // A fault may have removed a follower's oldest segment. Its start is checked again
+                // until the repair has ended.
+                let dir = format!("{}-{}", view.topic, view.partition);
+                if !replica.leads() && model.corruption.is_damaged(at, &dir) {
+                    self.replicas
+                        .remove(&(at, machine.incarnation, replica.log));
+                    continue;
+                }
                 return Err(format!(
                     "{name} starts locally at {}, but offset {offset} has no committed copy",
                     view.start

@@ -57,6 +57,8 @@ pub(super) struct Exchange<'a> {
     pub request: &'a InFlight,
     pub params: &'a FetchParams,
     pub partitions: &'a BTreeMap<Log, PartitionParams>,
+    /// `partitions` lacks a topic of the response, which may have been deleted during the fetch.
+    pub has_unknown_topic: bool,
     pub batches: &'a [Batch],
     pub node_view: &'a NodeView<'a>,
 }
@@ -354,6 +356,7 @@ impl Responses {
         let start = Debtor::Wakeup(request.machine).owes_since(request.arrived);
         let start = self.once_unblocked(request, start);
         !fetch.batches.is_empty()
+            && !fetch.has_unknown_topic
             && fetch.partitions.iter().all(|(log, partition)| {
                 self.term(request, *log, fetch.node_view)
                     .is_some_and(|term| {
