@@ -19,6 +19,9 @@
 
 mod command;
 
+use std::collections::BTreeSet;
+
+use trialog_core::mark::Mark;
 use trialog_core::mutant::Mutant;
 use trialog_sim_base::clock::SECOND;
 
@@ -137,6 +140,8 @@ pub struct Outcome {
     pub text: String,
     /// The differences from the expected output.
     pub differences: Vec<Difference>,
+    /// The rare branches that the nodes took.
+    pub marks: BTreeSet<Mark>,
 }
 
 /// A difference between the expected and the actual output. A block has at most one.
@@ -229,6 +234,7 @@ impl Scenario {
         let mut outcome = Outcome {
             text: String::new(),
             differences: Vec::new(),
+            marks: BTreeSet::new(),
         };
         let mut emit = |line: &str| {
             outcome.text.push_str(line);
@@ -250,6 +256,7 @@ impl Scenario {
                     passed += runner.now();
                 }
                 let text = statement.execute(&mut runner, mutant).map_err(error_at)?;
+                outcome.marks.extend(runner.marks());
                 if passed + runner.now() > TIME_MAX {
                     let hours = TIME_MAX / SECOND / 3600;
                     let message =

@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 
 use serde_json::Value;
 use trialog_core::mark::{self, Mark};
-use trialog_sim::Options;
+use trialog_sim::{Options, script};
 use trialog_tests::broker::{binary, full_or_smoke, root};
 
 /// The kinds of fault that are injected in some seed.
@@ -16,6 +16,14 @@ const FAULTS: usize = 21;
 const COMMIT_PERCENT_MIN: [(usize, u64); 2] = [(30, 50), (10, 35)];
 /// A smaller sweep may miss the rarest branches.
 const SEEDS_FOR_ALL_MARKS: usize = 420;
+/// A full sweep adds these three-node seeds. Few default seeds damage files, and fewer remove a closed segment.
+const DAMAGE_SEEDS: [&str; 4] = ["--faults", "files-damaged", "--seeds", "1..20"];
+/// The marks that a scenario must reach in place of a seed. A hole is accepted when no replica has its records, but a seed removes
+/// segments only where another replica keeps them.
+const MARKS_OF_SCENARIOS: [(&str, &str); 2] = [
+    ("HoleAccepted", "removed_segment.txt"),
+    ("HoleAccepted", "cluster_removed_deleted_segment.txt"),
+];
 
 fn trialog(arguments: &[&str]) -> Output {
     Command::new(binary())
@@ -119,12 +127,19 @@ fn seeds_violate_no_invariant() {
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     assert_eq!(objects.len(), total);
+    if total >= SEEDS_FOR_ALL_MARKS {
+        objects.extend(run_damage_seeds());
+    }
     let reached: BTreeSet<&str> = objects
         .iter()
         .filter_map(|object| object["marks"].as_object())
         .flat_map(|marks| marks.keys().map(String::as_str))
         .collect();
-    let never = |mark: &Mark| !reached.contains(format!("{mark:?}").as_str());
+    let never = |mark: &Mark| {
+        let name = format!("{mark:?}");
+        !reached.contains(name.as_str())
+            && MARKS_OF_SCENARIOS.iter().all(|(other, _)| *other != name)
+    };
     let never: Vec<Mark> = mark::ALL.into_iter().filter(never).collect();
     println!("no seed reached {never:?}");
     let never_max = match total >= SEEDS_FOR_ALL_MARKS {
@@ -139,6 +154,32 @@ fn seeds_violate_no_invariant() {
         .collect();
     assert!(faults.len() >= FAULTS, "{faults:?}");
     assert_properties_change(&objects);
+}
+
+fn run_damage_seeds() -> Vec<Value> {
+    let arguments = [&["sim", "run", "--nodes", "3"], &DAMAGE_SEEDS[..]].concat();
+    let ran = logged("seeds-damage.jsonl", &arguments);
+    let reports = objects(&ran);
+    for report in &reports {
+        let (seed, violation) = (&report["seed"], &report["violation"]);
+        assert_eq!(
+            report["verdict"], "passed",
+            "seed {seed} of {arguments:?}: {violation}"
+        );
+    }
+    let stderr = String::from_utf8_lossy(&ran.stderr);
+    assert!(ran.status.success(), "{arguments:?}: {stderr}");
+    reports
+}
+
+#[test]
+fn scenarios_reach_the_marks_that_seeds_do_not() {
+    for (mark, file) in MARKS_OF_SCENARIOS {
+        let text = fs::read_to_string(root().join("tests/scenarios").join(file));
+        let outcome = script::run(&text.expect("a scenario"), None).expect("it runs");
+        let mut reached = outcome.marks.iter().map(|mark| format!("{mark:?}"));
+        assert!(reached.any(|name| name == mark), "{file} misses {mark}");
+    }
 }
 
 /// Every property gets another value in a full sweep. A small one has only a few property admins.

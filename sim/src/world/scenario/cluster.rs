@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use trialog_core::config::broker_key;
 use trialog_core::ids::PartitionIndex;
+use trialog_core::mark::Mark;
 use trialog_core::metadata::{Image, Partition};
 use trialog_core::mutant::Mutant;
 use trialog_core::partition::Watch;
@@ -106,6 +107,11 @@ impl Runner {
     /// Simulated time.
     pub(crate) fn now(&self) -> u64 {
         self.env.now
+    }
+
+    /// The rare branches that the nodes have taken.
+    pub(crate) fn marks(&self) -> impl Iterator<Item = Mark> {
+        self.env.marks.keys().copied()
     }
 
     /// How many nodes there are.
