@@ -47,6 +47,17 @@ fn overlapping_replacements_of_disks_do_not_wait_for_each_other() {
     assert_eq!(runs[0]["faults"]["disks-replaced"], 1);
 }
 
+#[test]
+fn the_admin_recovers_a_topic_that_is_created_on_lost_disks() {
+    let home = Home::new();
+    home.write(
+        "plan.json",
+        include_str!("../../plans/topic-on-lost-disks.json"),
+    );
+    let (trace, _) = home.run(0, "trialog sim replay plan.json");
+    assert!(trace.contains("give up its records with an unclean leader election"));
+}
+
 fn draw(plan: &str) -> Plan {
     let template = Template {
         document: plan.parse().expect("a plan"),

@@ -54,6 +54,7 @@ pub fn all() -> Vec<Box<dyn Actor<Simulation>>> {
         actor::<property_changes::PropertyChanges>(),
         actor::<finite_disks::FiniteDisks>(),
         actor::<StrayDeletions>(),
+        actor::<inject::LatePartitions>(),
     ]
 }
 

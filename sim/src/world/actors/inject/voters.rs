@@ -12,6 +12,7 @@ use trialog_sim_model::image::METADATA_LOG;
 use trialog_sim_model::voters::Change;
 use trialog_sim_trace::Injection;
 
+use super::LatePartitions;
 use crate::world::actors::operator::{Operator, Task};
 use crate::world::host::Env;
 
@@ -131,6 +132,7 @@ pub(super) fn replace_disks(env: &mut Env, fault: &mut Active, machine: MachineI
         env.host.checker.voters().committed().is_dynamic(),
     );
     env.host.checker.metadata_log_lost(machine, &env.machines);
+    env.with(|late: &mut LatePartitions, env| late.note_lost_disks(env, machine));
     env.machines[machine].replace_disks(is_dynamic);
     if is_dynamic && env.host.checker.voters().committed().contains(old) {
         let changes = [

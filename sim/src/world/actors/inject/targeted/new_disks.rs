@@ -12,18 +12,17 @@ use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::machine::{machine_of, node_id};
 use trialog_sim_base::net::MachineId;
-use trialog_sim_client::admin::{Admin, Topics};
 use trialog_sim_env::inject::inject;
 use trialog_sim_env::{Signal, newest};
 use trialog_sim_trace::Injection;
 
 use super::{Active, Done, Targeted, TargetedFaults};
-use crate::plan::ADMIN;
+use crate::world::actors::inject::late_partitions::elect_uncleanly;
 use crate::world::actors::inject::voters::{
     can_lose_metadata, has_majority_without, replace_disks,
 };
 use crate::world::actors::operator::Operator;
-use crate::world::host::{Env, clients};
+use crate::world::host::Env;
 
 /// How long the machine waits for the others to take over. Its session ends sooner.
 const WAIT_SECONDS: u64 = 15;
@@ -74,10 +73,7 @@ impl Targeted for NewDisks {
         {
             env.emit_fault(machine, || Injection::DisksReplaced);
             for (topic, index) in lose_partitions(env, fault) {
-                if let Some(admin) = env.host.clients[ADMIN].downcast_mut::<Admin<Topics>>() {
-                    admin.elect_uncleanly(env.now, topic, index);
-                }
-                clients::wake(env, ADMIN, 0);
+                elect_uncleanly(env, topic, index);
             }
             replace_disks(env, fault, machine);
             env.count(fault.name());
