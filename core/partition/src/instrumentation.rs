@@ -83,6 +83,7 @@ trialog_base::mutants! {
     TrustLastKnownLeader = 663,
     SpreadRemovedHead = 664,
     IgnoreLateWitness = 666,
+    TruncateSuccessorAfterWrite = 531,
     CountIncompleteReplica = 790,
     TrustEmptiedWitness = 791,
     RejectEpochEndWhileReadOnly = 792,

@@ -496,6 +496,7 @@ impl Partition {
     ) {
         mutate!(mutants, Mutant::CommitWithoutFollowers
             => let state = FollowerState { end: self.written, ..state });
+        self.verification.on_matching_fetch(from);
         self.in_sync.on_fetch(from, state, self.written, now);
     }
 

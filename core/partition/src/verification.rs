@@ -166,6 +166,14 @@ impl Verification {
         }
     }
 
+    /// The log of `follower` matches the leader's, so it has no records to take over with. As a
+    /// successor it would keep the ISR from growing.
+    pub fn on_matching_fetch(&mut self, follower: NodeId) {
+        if let Verification::Provisional { successor, .. } = self {
+            successor.take_if(|id| *id == follower);
+        }
+    }
+
     pub fn comparison(&self) -> Option<&Comparison> {
         match self {
             Verification::Comparing(comparison) => Some(comparison),

@@ -112,6 +112,10 @@ bank! {
     IgnoreLateWitness: on 3 [Lost]
         missed "a lagging replica must return in time, and yet fail to catch up; a scenario uses two replicas",
 
+    /// The leader of a pair takes a write while it hands over to a late witness, and then makes that witness truncate.
+    TruncateSuccessorAfterWrite: on 3 [Lost]
+        missed "a damaged leader's first write must come while its returning witness is fenced; a scenario covers it",
+
     /// The last known leader leads without a comparison.
     TrustLastKnownLeader: on 3 [Lost]
         missed "every broker must register as unclean, which excuses a loss; a scenario does it",

@@ -115,7 +115,8 @@ impl LocalLogs<'_> {
     /// Whether the leader of `log` hands over to `follower`, instead of having it truncate.
     ///
     /// With two replicas, a leader can be alone for days. It keeps the records that it has taken with
-    /// `acks=1`, because the witness's tail is most likely uncommitted.
+    /// `acks=1`, because the witness's tail is most likely uncommitted. But a write does not undo a
+    /// handover that has begun: the successor would truncate its tail, and could still be elected.
     pub fn yields_to(
         &mut self,
         cx: &mut Cx,
@@ -133,10 +134,15 @@ impl LocalLogs<'_> {
             epoch: position.last_fetched_epoch,
             offset: position.offset,
         };
+        let is_successor = partition.successor() == Some(follower);
+        mutate!(cx.mutants, Mutant::TruncateSuccessorAfterWrite if is_successor
+            => let is_successor = false);
         let yields = partition.assignment().elr.contains(&follower)
             && other.exceeds(end)
             && other.epoch < Some(partition.assignment().leader_epoch)
-            && (followers_min(cx, self.image, partition) > 0 || partition.written() == end.offset);
+            && (is_successor
+                || followers_min(cx, self.image, partition) > 0
+                || partition.written() == end.offset);
         mutate!(cx.mutants, Mutant::IgnoreLateWitness => let yields = false);
         if yields {
             if partition.successor().is_none() {

@@ -8,6 +8,7 @@ use trialog_wire::ids::LeaderEpoch;
 
 use super::*;
 use crate::Partitions;
+use crate::in_sync::FollowerState;
 use crate::testing::{in_step, replica};
 
 const WITNESS: NodeId = NodeId(2);
@@ -73,5 +74,34 @@ fn only_the_leader_of_a_pair_keeps_its_uncommitted_writes() {
         leader.on_written(Offset(written));
         let has_yielded = yields(&leader, WITNESS, LeaderEpoch(3), Offset(11));
         assert_eq!(has_yielded, expected, "{replicas} replicas, end {written}");
+    }
+}
+
+fn hand_over(leader: &mut Partition) {
+    if let Verification::Provisional { successor, .. } = &mut leader.verification {
+        *successor = Some(WITNESS);
+    }
+}
+
+#[test]
+fn a_write_does_not_undo_a_handover() {
+    let mut leader = provisional_leader(2);
+    hand_over(&mut leader);
+    leader.on_written(Offset(12));
+    assert!(yields(&leader, WITNESS, LeaderEpoch(3), Offset(11)));
+}
+
+#[test]
+fn a_handover_ends_when_the_log_of_the_successor_matches() {
+    let mut leader = provisional_leader(3);
+    hand_over(&mut leader);
+    let state = FollowerState {
+        end: Offset(10),
+        start: Offset(0),
+        broker_epoch: 7,
+    };
+    for (follower, successor) in [(NodeId(3), Some(WITNESS)), (WITNESS, None)] {
+        in_step(|cx| leader.on_fetched(follower, state, cx.now.mono, cx.mutants));
+        assert_eq!(leader.successor(), successor);
     }
 }
