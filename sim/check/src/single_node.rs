@@ -12,6 +12,7 @@ use trialog_core::group::Groups;
 use trialog_core::ids::{PartitionIndex, Uuid};
 use trialog_core::io::Effect;
 use trialog_sim_base::Invariant;
+use trialog_sim_base::ids::TopicNo;
 use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_model::Model;
@@ -33,6 +34,8 @@ pub(crate) struct SingleNode {
 #[derive(Clone, Debug, Default)]
 struct Progress {
     name: String,
+    /// The topic that had this name at the log's last change, if the admin has created it.
+    topic: Option<TopicNo>,
     has_relaxed_flush: bool,
     /// The log must not end below this offset.
     committed: i64,
@@ -78,6 +81,7 @@ impl Check for SingleNode {
             log.has_relaxed_flush |= view.config.has_relaxed_flush()
                 && (model.topics.rules_in(node.image(), replica.topic_id)).loose_flush;
             log.committed = log.committed.max(change.after.high_watermark.0);
+            log.topic = model.topics.named(&replica.topic);
             log.durable = view.durable.0;
             log.end = view.end.0;
             // A deleted topic must not void the offsets of the next one with its name.
@@ -94,6 +98,11 @@ impl Check for SingleNode {
     }
 
     fn on_power_loss(&mut self, _: MachineId, _: &[Machine], model: &mut Model) {
+        // The model gives a name to its next topic before the node has created that one's logs.
+        self.logs.retain(|_, log| {
+            let name = log.name.rsplit_once('-').map(|(name, _)| name);
+            log.topic.is_none() || log.topic == name.and_then(|name| model.topics.named(name))
+        });
         for log in self.logs.values_mut().filter(|log| log.has_relaxed_flush) {
             log.committed = log.committed.min(log.durable);
             model.roll_back(&log.name, Cause::Flush, log.durable..log.end);
