@@ -19,7 +19,7 @@ const SEEDS_FOR_ALL_MARKS: usize = 420;
 /// A full sweep adds these three-node seeds. Few default seeds damage files, and fewer remove a closed segment.
 const DAMAGE_SEEDS: [&str; 4] = ["--faults", "files-damaged", "--seeds", "1..20"];
 /// The marks that a scenario must reach in place of a seed. A hole is accepted when no replica has its records, but a seed removes
-/// segments only where another replica keeps them.
+/// segments only where another replica has them, and that replica rarely deletes them before the repair.
 const MARKS_OF_SCENARIOS: [(&str, &str); 2] = [
     ("HoleAccepted", "removed_segment.txt"),
     ("HoleAccepted", "cluster_removed_deleted_segment.txt"),
