@@ -6,6 +6,7 @@
 
 mod brokers;
 mod deadlines;
+mod discards;
 mod epoch_ends;
 mod fetch;
 mod followers;
@@ -98,6 +99,7 @@ pub(crate) struct Responses {
     fetches: fetch::FetchHistory,
     selection: selection::Selection,
     acks: produce::LeaderAcks,
+    discards: discards::Discards,
     /// The greatest log start offset that each follower has reported in a fetch.
     follower_starts: BTreeMap<(Log, i32), i64>,
     /// Connections on which a node fetches the metadata log.
@@ -246,6 +248,7 @@ impl Responses {
             self.peers.image_changed(machine, image, now);
             self.selection.image_changed(machine, image, now);
             self.quotas.image_changed(machine, image, now);
+            self.discards.image_changed(machine, image, now);
             for topic in image.topics.iter() {
                 self.first_seen.entry((machine, topic.id)).or_insert(now);
                 if topic
@@ -404,6 +407,7 @@ impl Responses {
         self.memory.remove(&machine);
         self.terms.retain(|(leader, _), _| *leader != machine);
         self.acks.process_ended(machine);
+        self.discards.process_ended(machine);
     }
 
     /// Checks a response that the node sends.
@@ -528,15 +532,13 @@ impl Responses {
     /// A response reports that a log is committed up to `end`. Checks that it is synced that far.
     fn check_committed(
         &mut self,
+        request: &InFlight,
         what: &str,
-        log: Option<Log>,
+        log: Log,
         end: i64,
         node_view: &NodeView<'_>,
         model: &mut Model,
     ) {
-        let Some(log) = log else {
-            return;
-        };
         let now = model.now;
         let known = self.logs.entry(log).or_default();
         if known.ends.last() >= end {
@@ -564,6 +566,9 @@ impl Responses {
         }
         if let Err(why) = reached
             && !model.is_dir_corrupt(node_view.machine, &dir)
+            && !self
+                .discards
+                .has_discarded(node_view.machine, log, end, request.arrived)
         {
             model.violate_of(
                 model.topics.subject_of_dir(&dir, Some(end - 1)),

@@ -214,8 +214,9 @@ impl Responses {
                         );
                         if params.follower.is_none() {
                             self.check_committed(
+                                request,
                                 "a high watermark",
-                                Some(log),
+                                log,
                                 data.high_watermark,
                                 node_view,
                                 model,

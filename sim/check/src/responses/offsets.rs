@@ -63,8 +63,9 @@ impl Responses {
                 let is_record =
                     matches!(requested.timestamp, MAX_TIMESTAMP | 0..) && result.offset >= 0;
                 self.check_committed(
+                    request,
                     "a lookup",
-                    Some(log),
+                    log,
                     result.offset + i64::from(is_record),
                     node_view,
                     model,

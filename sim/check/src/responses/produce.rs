@@ -110,9 +110,14 @@ impl Responses {
                 last = Some((log, base));
                 match result.error_code {
                     ErrorCode::NONE if base < 0 => {}
-                    ErrorCode::NONE if produce.awaits_commit => {
-                        self.check_committed("an acknowledgement", Some(log), end, node_view, model)
-                    }
+                    ErrorCode::NONE if produce.awaits_commit => self.check_committed(
+                        request,
+                        "an acknowledgement",
+                        log,
+                        end,
+                        node_view,
+                        model,
+                    ),
                     ErrorCode::NONE => {
                         self.leader_acknowledged(request, log, batch, (base, end), node_view, model)
                     }

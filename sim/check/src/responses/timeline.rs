@@ -70,6 +70,8 @@ impl Responses {
             topic: replica.topic_id,
             index: replica.index.0,
         };
+        self.discards
+            .replica_changed(machine, log, replica, model.now);
 
         let terms = &mut self.terms;
         if !replica.leads() {
