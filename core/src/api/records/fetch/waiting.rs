@@ -240,6 +240,9 @@ impl Fetches {
         log: LogId,
     ) {
         self.mark_sessions(logs, log, Watch::Commits);
+        for id in self.awaiting_deleted_copies(logs, delayed, log) {
+            self.end_wait_of(cx, conns, logs, delayed, id);
+        }
         self.mark_sessions(logs, log, Watch::Writes);
         for (session, key) in std::mem::take(&mut self.marked) {
             self.wake_in_session(cx, conns, logs, delayed, session, log, key);
@@ -247,6 +250,34 @@ impl Fetches {
                 self.end_wait_of(cx, conns, logs, delayed, id);
             }
         }
+    }
+
+    /// The consumers' long polls below the start of a tiered log, whose sessions are marked. No
+    /// block from the object store will wake them any more.
+    fn awaiting_deleted_copies(
+        &self,
+        logs: &LocalLogs,
+        delayed: &DelayedOperations,
+        log: LogId,
+    ) -> Vec<RequestId> {
+        let tiered = logs
+            .store
+            .view(log)
+            .filter(|view| view.config.tiering.is_some());
+        let Some((view, partition)) = tiered.zip(logs.partitions.of(log)) else {
+            return Vec::new();
+        };
+        let is_deleted =
+            |slot: &Slot| slot.log == Some(log) && slot.result.position.offset < view.log_start;
+        let sessions = self.marked.iter();
+        let in_sessions = sessions.filter_map(|(id, _)| self.session_waits.get(id).copied());
+        let sessionless = partition.watchers.requests(Watch::Commits).into_iter();
+        let awaiting = sessionless.chain(in_sessions).filter(|id| {
+            delayed.get::<PendingFetch>(*id).is_some_and(|fetch| {
+                fetch.long_poll.is_some() && fetch.slots.iter().any(is_deleted)
+            })
+        });
+        awaiting.collect()
     }
 
     /// Adds the changed partition `key` to the fetch that waits in `session`, and wakes it.

@@ -316,7 +316,13 @@ impl Responses {
             .rules_in(fetch.node_view.image, log.topic)
             .compact
             || model.topics.was_compacted(&name);
-        if is_compacted || from < model.tiers.copied_end(&name) {
+        // A tiered log that has lost its start seeks even records without a copy in the object
+        // store. Kafka's `ReplicaManager.handleOffsetOutOfRangeError` also reads remotely whatever
+        // lies between the log start and the local start.
+        let view = fetch.node_view.view(log);
+        let is_remote = from < model.tiers.copied_end(&name)
+            || view.is_some_and(|view| view.config.tiering.is_some() && from < view.start.0);
+        if is_compacted || is_remote {
             return 0;
         }
         let unread = self.known_batches(fetch, log);
