@@ -83,6 +83,7 @@ pub struct Partitions {
     logs: BTreeMap<TopicPartition, PartitionModel>,
     /// The leaders' log end offsets at the start of the final read; empty until then.
     final_ends: BTreeMap<TopicPartition, i64>,
+    start_corruptions: u32,
 }
 
 impl Partitions {
@@ -160,9 +161,17 @@ impl Partitions {
 
     /// A fault corrupted a checkpoint of log start offsets, so deleted records may reappear.
     pub fn start_offsets_corrupted(&mut self) {
+        self.start_corruptions += 1;
         for partition in self.logs.values_mut() {
             partition.deleted_end = 0;
         }
+    }
+
+    /// The number of corrupted checkpoints of log start offsets so far. Such a fault also undoes a
+    /// deletion whose response is still in the network.
+    #[must_use]
+    pub fn start_corruptions(&self) -> u32 {
+        self.start_corruptions
     }
 
     /// Whether the final read of `tp` has begun.

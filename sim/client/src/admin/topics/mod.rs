@@ -81,6 +81,8 @@ pub enum Aim {
 pub struct SentTask {
     task: Task,
     expected: Vec<(TopicNo, bool, i32)>,
+    /// The number of corrupted checkpoints of log start offsets when the request was sent.
+    start_corruptions: u32,
 }
 
 /// The workload that manages topics.

@@ -33,6 +33,7 @@ impl Topics {
         let sent = SentTask {
             task: task.clone(),
             expected: cx.checker.topics.expected(),
+            start_corruptions: cx.checker.partitions.start_corruptions(),
         };
         match task {
             Task::Configure(topic, name, value) => {

@@ -153,7 +153,9 @@ impl Topics {
                             );
                         }
                         // The deletion in a replicated partition was recorded when the response left its leader.
-                        if !cx.checker.topics.is_replicated(*tp) {
+                        if !cx.checker.topics.is_replicated(*tp)
+                            && sent.start_corruptions == cx.checker.partitions.start_corruptions()
+                        {
                             cx.checker
                                 .partitions
                                 .records_deleted(*tp, result.low_watermark);
