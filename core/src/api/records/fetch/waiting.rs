@@ -252,8 +252,8 @@ impl Fetches {
         }
     }
 
-    /// The consumers' long polls below the start of a tiered log, whose sessions are marked. No
-    /// block from the object store will wake them any more.
+    /// The consumers' long polls below the start of a log that is or was tiered, whose sessions are
+    /// marked. No block from the object store will wake them any more.
     fn awaiting_deleted_copies(
         &self,
         logs: &LocalLogs,
@@ -263,7 +263,7 @@ impl Fetches {
         let tiered = logs
             .store
             .view(log)
-            .filter(|view| view.config.tiering.is_some());
+            .filter(|view| view.config.may_be_tiered);
         let Some((view, partition)) = tiered.zip(logs.partitions.of(log)) else {
             return Vec::new();
         };
