@@ -177,12 +177,17 @@ impl BlockCache {
         Some(extent.positions.end)
     }
 
-    /// The file position of a recent block that had `offset`.
-    pub fn position_before(&self, log: LogId, segment: Offset, offset: Offset) -> Option<u64> {
+    /// The first offset and the file position of a recent block that had `offset`.
+    pub fn position_before(
+        &self,
+        log: LogId,
+        segment: Offset,
+        offset: Offset,
+    ) -> Option<(Offset, u64)> {
         let mut extents = self.extents.get(&log)?.iter();
         let extent =
             extents.find(|extent| extent.segment == segment && extent.offsets.contains(&offset))?;
-        Some(extent.positions.start)
+        Some((extent.offsets.start, extent.positions.start))
     }
 
     pub fn index(&self, log: LogId, segment: Offset) -> Option<&SegmentIndex> {

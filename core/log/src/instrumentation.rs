@@ -171,6 +171,8 @@ trialog_base::mutants! {
     TrustTransactionIndex = 512,
     TrustShiftedBatch = 540,
     SkipShiftedBatch = 541,
+    TrustLastBatchOfBlock = 532,
+    ForgetPrecedingBlock = 533,
     RecreateLostOnlySegment = 542,
     TrustOutdatedStartOffsets = 543,
     KeepEntryOverMovedLog = 544,

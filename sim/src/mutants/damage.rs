@@ -64,6 +64,12 @@ bank! {
     /// A read that starts at an index entry skips a batch whose base offset is too low.
     SkipShiftedBatch: on storage [Lost, Altered],
 
+    /// A read takes a raised base offset for a hole, or serves it, if the next batch is in another block.
+    TrustLastBatchOfBlock: on storage [Lost, Altered],
+
+    /// A read does not notice that the first batch of a block overlaps the last one of the preceding block.
+    ForgetPrecedingBlock: on storage [Lost, Altered],
+
     /// A log that has lost its only segment before any checkpoint named it starts again at offset 0.
     RecreateLostOnlySegment: on storage [Undeleted]
         missed "one seed in a thousand loses that segment so early; a unit test does it",

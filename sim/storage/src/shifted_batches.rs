@@ -1,7 +1,8 @@
 //! Shifts the base offset of a stored batch, which its CRC does not cover, and starts a read in it.
 //!
 //! A read from the log start sees the batch overlap a neighbour. A read from an index entry never
-//! sees the predecessor, so it must compare the batch with the entry.
+//! sees the predecessor, so it must compare the batch with the entry. A read in small blocks sees
+//! each neighbour in another block.
 
 use bytes::Bytes;
 use trialog_core::ids::Offset;
@@ -17,6 +18,7 @@ struct StoredBatch {
     segment: String,
     position: usize,
     header: BatchHeader,
+    predecessor: BatchHeader,
 }
 
 impl World {
@@ -34,20 +36,25 @@ impl World {
             return Ok(());
         };
         self.shift_batch(index, &stored);
+        let (header, draws) = (stored.header, &mut self.process.draws);
         // An index entry has the last offset of its batch.
-        let from = stored.header.last_offset();
-        let read = Read {
-            from,
-            max_bytes: 1 << 20,
-            below: stored.header.next_offset(),
-            at_least_one: true,
-            skips_empty: false,
-            component: Component::Api,
-            // Only a block that includes the successor shows the overlap with it.
-            block_bytes_max: u32::MAX,
-        };
-        self.start_read(index, read)?;
-        self.wait_for("the read", |world| world.requests.is_empty())?;
+        let from = draws.pick(&[
+            header.last_offset(),
+            header.last_offset(),
+            header.base_offset,
+        ]);
+        let block_bytes_max = draws.pick(&[u32::MAX, header.size() as u32]);
+        // A sequential reader continues where its last block ended, without the index.
+        if draws.one_in(3) {
+            let predecessor = stored.predecessor;
+            self.read_batch(
+                index,
+                &predecessor,
+                predecessor.base_offset,
+                predecessor.size() as u32,
+            )?;
+        }
+        self.read_batch(index, &header, from, block_bytes_max)?;
         let partition = &self.partitions[index];
         let view = partition.id.and_then(|id| self.process.store.view(id));
         require!(
@@ -56,6 +63,26 @@ impl World {
             "a read of {partition} from offset {from} skips a corrupt batch, and reports a hole"
         );
         Ok(())
+    }
+
+    fn read_batch(
+        &mut self,
+        index: usize,
+        header: &BatchHeader,
+        from: Offset,
+        block_bytes_max: u32,
+    ) -> Checked {
+        let read = Read {
+            from,
+            max_bytes: 1 << 20,
+            below: header.next_offset(),
+            at_least_one: true,
+            skips_empty: false,
+            component: Component::Api,
+            block_bytes_max,
+        };
+        self.start_read(index, read)?;
+        self.wait_for("the read", |world| world.requests.is_empty())
     }
 
     /// The readable batches that adjoin two others in their segment. Beside a gap, a shift could
@@ -77,13 +104,14 @@ impl World {
                 position += previous.size();
                 if previous.next_offset() == header.base_offset
                     && header.next_offset() == next.base_offset
-                    && header.base_offset >= view.start
+                    && previous.base_offset >= view.start
                     && next.next_offset() <= view.acknowledged
                 {
                     enclosed.push(StoredBatch {
                         segment: name.clone(),
                         position,
                         header,
+                        predecessor: previous,
                     });
                 }
             }

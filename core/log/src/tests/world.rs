@@ -281,16 +281,41 @@ impl World {
         from: i64,
         skips_empty: bool,
     ) -> Result<Records, ReadError> {
-        let end = self.store.view(id).expect("there").end;
         let read = Read {
+            skips_empty,
+            ..self.read_of(id, from)
+        };
+        self.complete(id, read)
+    }
+
+    /// Reads two offsets, and loads at most `size` bytes from the disk at once.
+    pub(super) fn read_in_blocks(
+        &mut self,
+        id: LogId,
+        from: i64,
+        size: usize,
+    ) -> Result<Records, ReadError> {
+        let read = Read {
+            below: Offset(from + 2),
+            block_bytes_max: size as u32,
+            ..self.read_of(id, from)
+        };
+        self.complete(id, read)
+    }
+
+    fn read_of(&self, id: LogId, from: i64) -> Read {
+        Read {
             from: Offset(from),
             max_bytes: 1 << 20,
-            below: end,
+            below: self.store.view(id).expect("there").end,
             at_least_one: true,
-            skips_empty,
+            skips_empty: false,
             component: trialog_base::io::Component::Api,
             block_bytes_max: u32::MAX,
-        };
+        }
+    }
+
+    fn complete(&mut self, id: LogId, read: Read) -> Result<Records, ReadError> {
         match self.call(|store, cx| store.read(cx, id, read))? {
             ReadOutcome::Ready(records) => Ok(records),
             ReadOutcome::Later(pending) => {

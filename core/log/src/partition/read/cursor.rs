@@ -11,6 +11,7 @@ use trialog_wire::ids::{LeaderEpoch, Offset};
 
 use super::goal::Goal;
 use super::lookup::Search;
+use super::offset_check::{LastBatch, OffsetCheck};
 use crate::cache::{Block, BlockBatch, part_of};
 use crate::config::BATCH_MAX;
 use crate::disk::{FileUse, Io, LogOp, Waiter};
@@ -59,16 +60,10 @@ pub(super) struct Cursor {
     loading: Option<EntryCounts>,
     /// Such entries have led to `position`.
     pub(super) used_omitted_entries: bool,
-    /// The offset for which the index returned `position`. The batch there must not start above it.
-    indexed_offset: Option<Offset>,
-    /// The offset in that index entry. It is in a batch, and never in a gap between two.
-    entry_offset: Option<Offset>,
-    /// The offset after the last batch that was verified since then, possibly in an earlier block.
-    verified_end: Option<Offset>,
+    check: OffsetCheck,
+    confirmation: Option<Confirmation>,
     /// The end offset that the last batch of the block claims, if its CRC is wrong.
     pub(super) corrupt_end: Option<Offset>,
-    /// The same for a corrupt batch that the cursor has just passed.
-    passed_end: Option<Offset>,
     /// No request waits for the records yet: the read only fills the cache.
     pub(super) is_ahead: bool,
     pub(super) job: Option<Token>,
@@ -76,6 +71,15 @@ pub(super) struct Cursor {
     pub(super) parked: bool,
     /// The segments that the cleaner is about to replace, as of the current input.
     pub(super) swap: Option<Range<Offset>>,
+}
+
+/// The progress of the second look at a block whose last batch is [unconfirmed](LastBatch::Unconfirmed).
+#[derive(Clone, Debug)]
+enum Confirmation {
+    /// The cursor reads the successor, and then returns to this position with this state.
+    ReadingSuccessor(u64, OffsetCheck),
+    /// The cursor reads the block again. The batches that end at or before this position are confirmed.
+    Reached(u64),
 }
 
 impl Cursor {
@@ -91,11 +95,9 @@ impl Cursor {
             index_files: IndexFiles::default(),
             loading: None,
             used_omitted_entries: false,
-            indexed_offset: None,
-            entry_offset: None,
-            verified_end: None,
+            check: OffsetCheck::default(),
+            confirmation: None,
             corrupt_end: None,
-            passed_end: None,
             is_ahead: false,
             job: None,
             parked,
@@ -149,22 +151,36 @@ impl Cursor {
 
     /// Finds the position to read. It is called again whenever an index has been loaded.
     pub(super) fn seek(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) -> Status {
-        (self.indexed_offset, self.used_omitted_entries) = (None, false);
-        self.entry_offset = None;
-        self.verified_end = None;
-        self.passed_end = None;
+        self.used_omitted_entries = false;
+        self.check = OffsetCheck::default();
+        self.confirmation = None;
         match self.goal {
             Goal::Records(read) => {
                 match io.blocks.position_after(data.id(), self.segment, read.from) {
-                    Some(position) => self.read_block(cx, io, data, position, 0),
+                    Some(position) => self.read_after(cx, io, data, read.from, position),
                     None => self.seek_offset(cx, io, data, read.from),
                 }
             }
             Goal::Timestamp(search) => self.seek_timestamp(cx, io, data, search),
             Goal::MaxTimestamp => Status::MaxTimestampLoaded,
             Goal::Rebuild(_) => self.read_block(cx, io, data, 0, 0),
-            Goal::Scrub(scrub) => self.read_block(cx, io, data, scrub.position.into(), 0),
+            Goal::Scrub(scrub) => {
+                self.read_after(cx, io, data, scrub.next_offset, scrub.position.into())
+            }
         }
+    }
+
+    /// Reads at `position`, where the preceding batch ends at offset `end`.
+    fn read_after(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &Contents,
+        end: Offset,
+        position: u64,
+    ) -> Status {
+        self.check = OffsetCheck::after(end);
+        self.read_block(cx, io, data, position, 0)
     }
 
     fn seek_offset(
@@ -177,7 +193,7 @@ impl Cursor {
         let key = IndexKey::Offset(offset.0.saturating_sub(self.segment.0));
         let Some(index) = self.index(io, data, key) else {
             return match io.blocks.position_before(data.id(), self.segment, offset) {
-                Some(position) => self.read_block(cx, io, data, position, 0),
+                Some((start, position)) => self.read_after(cx, io, data, start, position),
                 None => self.load_index(cx, io, data),
             };
         };
@@ -185,11 +201,8 @@ impl Cursor {
             .partial_index(self.segment)
             .is_some_and(|index| index.omits(key));
         let entry = index.entry(self.segment, offset);
-        self.entry_offset = entry.map(|(offset, _)| offset);
+        self.check = OffsetCheck::at_entry(entry, offset);
         let position = entry.map_or(0, |(_, position)| u64::from(position));
-        if position > 0 {
-            self.indexed_offset = Some(offset);
-        }
         self.read_block(cx, io, data, position, 0)
     }
 
@@ -390,6 +403,15 @@ impl Cursor {
         })
     }
 
+    /// The offset at which the batches in the segment's file must end.
+    fn end_offset(&self, data: &Contents) -> Offset {
+        let end = data.end_of(self.segment);
+        match data.segment(self.segment) {
+            Some(segment) if segment.unwritten > 0 => end.min(data.offsets.filled),
+            Some(_) | None => end,
+        }
+    }
+
     fn next_segment(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) -> Status {
         let mut next = data.next_base(self.segment);
         let gap = self.goal.next_offset().zip(next);
@@ -427,7 +449,8 @@ impl Cursor {
                 return Status::Waiting;
             }
             (self.segment, self.used_omitted_entries) = (next, false);
-            self.verified_end = None;
+            self.check.enter_segment();
+            self.confirmation = None;
             self.read_block(cx, io, data, 0, 0)
         })
     }
@@ -501,8 +524,8 @@ impl Cursor {
         let block = std::mem::take(&mut self.block);
         let corrupt = scanned.batches.last().filter(|batch| !batch.crc_holds);
         self.corrupt_end = corrupt.map(|batch| batch.header.next_offset());
-        if let Err((position, defect)) = self.verify(cx, data, scanned) {
-            return Status::Invalid(position, defect);
+        if let Some(status) = self.verify(cx, io, data, &block, scanned) {
+            return status;
         }
         let hole = self.goal.hole_in(data, scanned);
         mutate!(cx.mutants, Mutant::ReadAcrossHole => let hole = None);
@@ -607,11 +630,7 @@ impl Cursor {
             scrub.next_offset = scrub.next_offset.max(end);
             return Some(Status::Scrubbed(Some(scrub)));
         }
-        self.indexed_offset = Some(needed);
-        mutate!(cx.mutants, Mutant::TrustHeaderOfCorruptBatch => self.indexed_offset = None);
-        self.entry_offset = None;
-        self.verified_end = None;
-        self.passed_end = Some(end);
+        self.check = OffsetCheck::after_corrupt(end, needed, cx.mutants);
         Some(self.read_block(cx, io, data, position, 0))
     }
 
@@ -623,7 +642,7 @@ impl Cursor {
             Goal::Records(read) if self.position > 0 => read.from,
             Goal::Records(_) | Goal::Timestamp(_) | Goal::MaxTimestamp => self.segment,
         };
-        let offset = self.verified_end.or(self.entry_offset).unwrap_or(needed);
+        let offset = self.check.known_end().unwrap_or(needed);
         offset.max(self.segment).max(data.offsets.start)
     }
 
@@ -662,58 +681,53 @@ impl Cursor {
         self.is_ahead && matches!(self.goal, Goal::Records(ahead) if ahead.from == from)
     }
 
-    /// The CRC does not cover a batch's base offset and leader epoch. This checks them against the index, the segment, the neighbouring
-    /// batches and the epoch cache.
+    /// Verifies the offsets of a block's intact batches. Returns `None` if the cursor may use them.
     fn verify(
         &mut self,
         cx: &mut Cx<'_>,
+        io: &mut Io,
         data: &Contents,
+        block: &[u8],
         scanned: &Scanned,
-    ) -> Result<(), (u64, &'static str)> {
-        let mut allowed = self.segment..data.end_of(self.segment);
-        if let Goal::Scrub(scrub) = self.goal {
-            allowed.start = scrub.next_offset;
+    ) -> Option<Status> {
+        let (before, position) = (self.check.clone(), self.position);
+        let segment = self.segment..self.end_offset(data);
+        let last_batch = match self.check.verify(data, segment, scanned, cx.mutants) {
+            Ok(last_batch) => last_batch,
+            Err((at, defect)) => return Some(Status::Invalid(position + u64::from(at), defect)),
+        };
+        mutate!(cx.mutants, Mutant::TrustLastBatchOfBlock => let last_batch = LastBatch::Confirmed);
+        if let Goal::Rebuild(rebuild) = &mut self.goal {
+            let added = rebuild.add_block(cx, data, position, scanned);
+            return added.err().map(|(at, defect)| Status::Invalid(at, defect));
         }
-        for batch in scanned.batches.iter().filter(|batch| batch.crc_holds) {
-            // One of the two headers is wrong. If it is this batch's offset, the gap after it is no hole.
-            let passed_end = self.passed_end.take();
-            if passed_end.is_some_and(|end| batch.header.base_offset < end) {
-                self.entry_offset = self.indexed_offset;
+        if let Some(Confirmation::ReadingSuccessor(start, check)) = &self.confirmation {
+            // An intact successor has passed the check above, and a corrupt one proves nothing.
+            let is_incomplete =
+                scanned.batches.is_empty() && matches!(scanned.rest, ScanRest::Short { .. });
+            if is_incomplete && !before.fits_successor(block) {
+                return None;
             }
-            if self
-                .indexed_offset
-                .take()
-                .is_some_and(|offset| batch.header.base_offset > offset)
-            {
-                return Err((
-                    self.position,
-                    "the batch is not at the position in the index",
-                ));
-            }
-            if !data.is_plausible(&batch.header, &allowed) {
-                return Err((
-                    self.position + u64::from(batch.at),
-                    "the batch does not have the expected offset",
-                ));
-            }
-            // No predecessor shows that the offset of the first batch is too low.
-            let base = batch.header.base_offset;
-            let previous_end = self.verified_end.replace(batch.header.next_offset());
-            let gap = previous_end.unwrap_or(base)..base;
-            let is_shifted = self.entry_offset.is_some_and(|entry| gap.contains(&entry));
-            mutate!(cx.mutants, Mutant::SkipShiftedBatch => let is_shifted = false);
-            if is_shifted {
-                return Err((
-                    self.position,
-                    "the batch does not have the offset in the index",
-                ));
-            }
-            allowed.start = batch.header.next_offset();
+            let start = *start;
+            self.check = check.clone();
+            self.confirmation = Some(Confirmation::Reached(position));
+            return Some(self.read_block(cx, io, data, start, 0));
         }
-        match &mut self.goal {
-            Goal::Rebuild(rebuild) => rebuild.add_block(cx, data, self.position, scanned),
-            Goal::Records(_) | Goal::Timestamp(_) | Goal::MaxTimestamp | Goal::Scrub(_) => Ok(()),
+        let last = scanned.batches.iter().rfind(|batch| batch.crc_holds)?;
+        let len = last.at as usize + last.header.size();
+        let end = position + len as u64;
+        if last_batch == LastBatch::Confirmed || self.check.fits_successor(&block[len..]) {
+            return None;
         }
+        if matches!(self.confirmation, Some(Confirmation::Reached(confirmed)) if end <= confirmed) {
+            return None;
+        }
+        // The end of the segment has the role of the successor for its last batch.
+        if end >= self.end_position(data, cx.mutants) {
+            return None;
+        }
+        self.confirmation = Some(Confirmation::ReadingSuccessor(position, before));
+        Some(self.read_block(cx, io, data, end, 0))
     }
 
     /// Caches the first `len` bytes of the block, which hold at least one valid batch.

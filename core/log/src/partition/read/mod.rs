@@ -5,6 +5,7 @@
 mod cursor;
 mod goal;
 mod lookup;
+mod offset_check;
 mod reads;
 mod rebuild;
 
