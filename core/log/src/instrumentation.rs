@@ -173,6 +173,7 @@ trialog_base::mutants! {
     SkipShiftedBatch = 541,
     TrustLastBatchOfBlock = 532,
     ForgetPrecedingBlock = 533,
+    TakeLostBatchesForTruncated = 534,
     RecreateLostOnlySegment = 542,
     TrustOutdatedStartOffsets = 543,
     KeepEntryOverMovedLog = 544,

@@ -4,6 +4,10 @@ bank! {
     /// A closed segment that is missing, or has lost its last batches, passes for a compacted one.
     TakeLostBatchesForCompacted: on storage [Lost],
 
+    /// A closed segment that has lost its last batches passes for one that a pending truncation has shortened.
+    TakeLostBatchesForTruncated: on storage [Lost]
+        missed "one seed in thousands damages that segment while a truncation is pending; a unit test does it",
+
     /// Recovery takes a corrupt batch in a closed segment for a torn write.
     TruncateClosedSegmentAsTorn: on storage [Lost]
         missed "the journal or the recovery point must be damaged together with the segment; a unit test covers it",

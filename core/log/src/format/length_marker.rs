@@ -74,7 +74,8 @@ impl LengthMarker {
             Some(Target::All(_)) => true,
             // It keeps the segment in which the log will end.
             Some(Target::To(end)) if found_bytes.is_none() => self.base > end,
-            Some(Target::To(end)) => next.is_none_or(|(next, _)| *next > end),
+            // It shortens that one only after the removal of the later ones is durable.
+            Some(Target::To(_)) => next.is_none(),
         };
         (!is_truncated && found_bytes != Some(self.bytes)).then_some(Mismatch {
             marker: self,
@@ -130,7 +131,8 @@ mod tests {
         assert!(differs(marker(5, 100), None));
         assert!(differs(marker(10, 100), None));
         assert!(differs(marker(10, 100), Some(Target::To(Offset(20)))));
-        assert!(!differs(marker(10, 100), Some(Target::To(Offset(19)))));
+        assert!(differs(marker(10, 100), Some(Target::To(Offset(19)))));
+        assert!(!differs(marker(20, 100), Some(Target::To(Offset(20)))));
         assert!(differs(marker(5, 100), Some(Target::To(Offset(7)))));
         assert!(!differs(marker(5, 100), Some(Target::To(Offset(4)))));
         assert!(!differs(marker(5, 100), Some(Target::All(Offset(30)))));

@@ -735,3 +735,39 @@ fn a_corrupt_offset_is_not_taken_for_the_truncation_point() {
         "{offline:?}"
     );
 }
+
+#[test]
+fn a_pending_truncation_does_not_excuse_the_loss_of_records_that_it_keeps() {
+    fn scenario(mutants: Mutants, has_marker: bool) {
+        let mut world = world_with(1, 100);
+        let id = world.find("t");
+        let kept = batch(&values(0, 2), 1000, None).len();
+        start_truncation(&mut world, id, Truncation::To(8));
+        while !world.disk.tree().contains_key("t-0/trialog-truncation") {
+            world.step();
+        }
+        world.crash(false);
+        world
+            .disk
+            .corrupt(FIRST_SEGMENT, |bytes| bytes.truncate(kept));
+        let mut names = world.disk.tree().into_keys();
+        let marker = names
+            .find(|name| name.starts_with("t-0/trialog-length-0-"))
+            .expect("a marker");
+        if !has_marker {
+            world.disk.remove("t-0", &marker["t-0/".len()..]);
+        }
+        world.mutants = mutants;
+        world.start();
+        let offline = world.store.view(world.find("t")).expect("there").offline;
+        assert!(
+            offline.is_some_and(|why| why.contains("records were lost")),
+            "{offline:?}"
+        );
+    }
+    scenario(Mutants::NONE, true);
+    scenario(Mutants::NONE, false);
+    assert!(fails_with(Mutant::TakeLostBatchesForTruncated, |mutants| {
+        scenario(mutants, true)
+    }));
+}

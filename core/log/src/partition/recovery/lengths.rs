@@ -71,6 +71,9 @@ impl Lengths {
             let is_oldest = base < data.oldest_base();
             mutate!(cx.mutants, Mutant::TakeLostSegmentForDeleted if is_oldest => continue);
             mutate!(cx.mutants, Mutant::TakeLostBatchesForCompacted if !is_oldest => continue);
+            mutate!(cx.mutants, Mutant::TakeLostBatchesForTruncated
+                if mismatch.next_base.is_some_and(|next| evidence.truncates(next))
+                => continue);
             let verdict = Verdict::of_mismatch(&mismatch, self.orphan_indexes.contains(&base));
             match mismatch.next_base.filter(|_| verdict == Verdict::Hole) {
                 // The quorum checks that a snapshot has the records before the first segment.

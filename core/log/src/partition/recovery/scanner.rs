@@ -237,6 +237,11 @@ impl Scanner {
         };
         let base = task.base;
         let placement = self.walker.check_segment(base);
+        let lost = self.lost_before_truncation(data, evidence, base);
+        mutate!(cx.mutants, Mutant::TakeLostBatchesForTruncated => let lost = None);
+        if let Some(lost) = lost {
+            return ScanStatus::Corrupt(describe_gap(io, data, &lost));
+        }
         if self.scan.is_some()
             && (matches!(placement, Placement::AfterInvalidGap(_)) || evidence.truncates(base))
         {
@@ -280,6 +285,24 @@ impl Scanner {
             segment.file = Some(file);
         }
         issue(cx, io, data, data.folder().open(file_name(base, LOG), file))
+    }
+
+    /// The synced offsets that a truncation keeps and the log lacks, if that truncation removes the
+    /// next segment, `base`. Afterwards nothing would show that they are missing.
+    fn lost_before_truncation(
+        &self,
+        data: &Contents,
+        evidence: &Evidence,
+        base: Offset,
+    ) -> Option<Range<Offset>> {
+        let gap = self.walker.end()..base;
+        let is_known = data.holes.overlap(&gap) || data.holes.of_crash().is_some();
+        let is_lost = self.scan.is_some()
+            && evidence.truncates(base)
+            && gap.start < evidence.synced()
+            && data.is_hole(&gap)
+            && !is_known;
+        is_lost.then(|| gap.start..evidence.synced())
     }
 
     /// The offsets that are missing between the segment just scanned and its successor, unless they
