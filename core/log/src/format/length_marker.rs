@@ -75,7 +75,7 @@ impl LengthMarker {
             // It keeps the segment in which the log will end.
             Some(Target::To(end)) if found_bytes.is_none() => self.base > end,
             // It shortens that one only after the removal of the later ones is durable.
-            Some(Target::To(_)) => next.is_none(),
+            Some(Target::To(end)) => next.is_none() || self.base >= end,
         };
         (!is_truncated && found_bytes != Some(self.bytes)).then_some(Mismatch {
             marker: self,
@@ -132,7 +132,8 @@ mod tests {
         assert!(differs(marker(10, 100), None));
         assert!(differs(marker(10, 100), Some(Target::To(Offset(20)))));
         assert!(differs(marker(10, 100), Some(Target::To(Offset(19)))));
-        assert!(!differs(marker(20, 100), Some(Target::To(Offset(20)))));
+        assert!(!differs(marker(20, 100), Some(Target::To(Offset(21)))));
+        assert!(!differs(marker(10, 100), Some(Target::To(Offset(8)))));
         assert!(differs(marker(5, 100), Some(Target::To(Offset(7)))));
         assert!(!differs(marker(5, 100), Some(Target::To(Offset(4)))));
         assert!(!differs(marker(5, 100), Some(Target::All(Offset(30)))));
