@@ -367,18 +367,20 @@ impl Cursor {
                 .issue_for_log(cx, data.id(), LogOp::OpenSegment(self.id, new_file), open);
             return Status::Waiting;
         };
+        // A large batch comes with its successor's base offset, which may be needed to confirm it.
+        let with_successor = len_min + size_of::<Offset>() as u64;
         let block_bytes = match self.goal {
             Goal::Records(read) if len_min > read.block_bytes_max.into() => {
                 return Status::Records(Err(ReadError::LargeBatch(len_min as u32)));
             }
-            Goal::Records(read) => {
-                Read::block_bytes(read.max_bytes).min(read.block_bytes_max.into())
-            }
+            Goal::Records(read) => Read::block_bytes(read.max_bytes)
+                .max(with_successor)
+                .min(read.block_bytes_max.into()),
             Goal::Timestamp(_) | Goal::MaxTimestamp | Goal::Rebuild(_) | Goal::Scrub(_) => {
-                BLOCK_BYTES_MIN
+                BLOCK_BYTES_MIN.max(with_successor)
             }
         };
-        self.requested = remaining.min(block_bytes.max(len_min));
+        self.requested = remaining.min(block_bytes);
         let op = DiskOp::Read {
             file,
             at: position,
