@@ -327,6 +327,8 @@ impl LogStore {
                     .reserve
                     .on_not_acquired(cx, io, &mut self.logs, true)
             }
+            // A shutdown has ended the start's wait for space. The next start repeats the plan.
+            DirectoryPlan::DirectoryReady if io.stopping => {}
             DirectoryPlan::DirectoryReady => {
                 self.fail_with_plan(cx, dir, Purpose::Directory(plan), DiskError::Full)
             }

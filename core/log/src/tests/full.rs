@@ -198,6 +198,35 @@ fn a_full_disk_can_be_stopped_and_started() {
 }
 
 #[test]
+fn a_start_that_waits_for_space_can_be_stopped() {
+    for seed in 0..6 {
+        let mut world = world_with(seed, 40);
+        if seed % 2 == 0 {
+            world.crash(true);
+        } else {
+            world.stop();
+        }
+        world.disk.remove("", RESERVE);
+        world.disk.free_bytes = Some(0);
+        world.call(LogStore::start);
+        world.settle();
+        assert!(
+            !world.reported.contains(&LogEvent::AllOpened),
+            "seed {seed}"
+        );
+        world.call(|store, cx| store.shutdown(cx, 5));
+        world.settle();
+        let is_fatal = |event: &LogEvent| matches!(event, LogEvent::Fatal(_));
+        assert!(!world.reported.iter().any(is_fatal), "seed {seed}");
+        assert!(world.reported.contains(&LogEvent::Stopped), "seed {seed}");
+        world.crash(true);
+        world.disk.free_bytes = None;
+        world.start();
+        assert_eq!(world.values(world.find("t")), values(0, 40));
+    }
+}
+
+#[test]
 fn logs_may_be_deleted_and_the_node_stopped_while_plans_wait_for_space() {
     for seed in 0..40 {
         let mut world = world_with(seed, 40);
