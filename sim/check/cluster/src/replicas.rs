@@ -53,6 +53,10 @@ struct History {
     void: Offsets,
     /// The cause and the first offset of the rollbacks, by leader epoch.
     rollbacks: BTreeMap<i32, (Cause, i64)>,
+    /// Its topic has permitted unclean elections.
+    may_elect_uncleanly: bool,
+    /// The epoch and the log end of each leader that is alone in its ISR, after its last step.
+    lone_leaders: BTreeMap<MachineId, (LeaderEpoch, i64)>,
 }
 
 /// A replica in the newest metadata.
@@ -172,6 +176,15 @@ impl History {
         later.min_by_key(|(_, from)| *from)
     }
 
+    /// A leader that is alone in its ISR can write and commit its last batches in the step that
+    /// removes its replica, and that step reports no [`ReplicaChange`]. If the leader has missed a
+    /// rollback, the offsets of those batches are void too. Returns them.
+    fn on_removed(&mut self, machine: MachineId) -> Option<(Cause, Range<i64>)> {
+        let (epoch, end) = self.lone_leaders.remove(&machine)?;
+        let (cause, from) = self.missed_rollback(epoch)?;
+        Some((cause, from..end))
+    }
+
     fn check_electable(&mut self, key: Key, machines: &[Machine], model: &mut Model) {
         let mut electable = self.electable.iter().filter_map(|id| machine_of(*id));
         if self.loose_flush && electable.all(|at| self.unflushed.contains(&at)) {
@@ -214,6 +227,16 @@ impl Check for Replicas {
         self.replica_changed(change, model);
     }
 
+    fn on_step_end(&mut self, machine: MachineId, node: &Node, model: &mut Model) {
+        self.observe_lone_leaders(machine, node, model);
+    }
+
+    fn on_process_end(&mut self, machine: MachineId, _: &mut Model) {
+        for history in self.histories.values_mut() {
+            history.lone_leaders.remove(&machine);
+        }
+    }
+
     fn on_power_loss(&mut self, machine: MachineId, machines: &[Machine], model: &mut Model) {
         self.power_failed(machine, machines, model);
     }
@@ -244,6 +267,7 @@ impl Replicas {
             });
             let rules = model.topics.rules_in(image, topic);
             history.loose_flush |= rules.loose_flush;
+            history.may_elect_uncleanly |= rules.unclean;
             history.forget_readded(partition);
             let assigned = partition.replicas.iter().filter_map(|id| machine_of(*id));
             history.assign(partition.leader_epoch.0, assigned);
@@ -258,6 +282,27 @@ impl Replicas {
             }
             history.electable = electable;
             history.check_electable(key, machines, model);
+        }
+    }
+
+    /// See [`History::on_removed`].
+    fn observe_lone_leaders(&mut self, machine: MachineId, node: &Node, model: &mut Model) {
+        let histories = self.histories.iter_mut();
+        for (key, history) in histories.filter(|(_, history)| history.may_elect_uncleanly) {
+            let Some(replica) = node.partitions().find(key.0, key.1) else {
+                if let Some((cause, offsets)) = history.on_removed(machine) {
+                    history.make_void(cause, offsets, model);
+                }
+                continue;
+            };
+            let assignment = replica.assignment();
+            let is_alone = replica.leads() && assignment.isr.len() == 1;
+            if let Some(view) = log(node, replica).filter(|_| is_alone) {
+                let state = (assignment.leader_epoch, view.end.0);
+                history.lone_leaders.insert(machine, state);
+            } else {
+                history.lone_leaders.remove(&machine);
+            }
         }
     }
 
@@ -500,5 +545,18 @@ mod tests {
         assert_eq!(history.assigned[&1].synced, 0);
         history.on_synced(1, LeaderEpoch(7), 2);
         assert_eq!(history.assigned[&1].synced, 2);
+    }
+
+    #[test]
+    fn a_removed_leader_voids_its_tail_only_after_a_rollback_that_it_missed() {
+        let cause = Cause::UncleanElection;
+        let mut history = History::default();
+        history.rollbacks.insert(6, (cause, 19));
+        history.lone_leaders.insert(0, (LeaderEpoch(5), 21));
+        history.lone_leaders.insert(1, (LeaderEpoch(6), 30));
+        assert_eq!(history.on_removed(0), Some((cause, 19..21)));
+        assert_eq!(history.on_removed(0), None);
+        assert_eq!(history.on_removed(1), None);
+        assert_eq!(history.on_removed(2), None);
     }
 }
