@@ -94,6 +94,10 @@ impl Expired {
                 "a falling backlog of remote metadata",
             );
             deletion = deletion.excused_until(
+                model.tiers.metadata_stalled_at,
+                "a dropped connection of a follower of the remote metadata",
+            );
+            deletion = deletion.excused_until(
                 self.metadata_blocked_until,
                 "a full disk that stopped the node's metadata",
             );

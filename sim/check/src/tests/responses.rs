@@ -486,6 +486,18 @@ fn only_a_copied_segment_may_wait_for_a_backlog_of_remote_metadata() {
 }
 
 #[test]
+fn only_a_copied_segment_may_wait_for_a_stalled_commit_of_remote_metadata() {
+    for (copied_end, alarm) in [(2, 38), (0, 8)] {
+        let stall = |checker: &mut Checker, seconds: u64| {
+            let tiers = &mut checker.tiers;
+            tiers.copied_ends.insert("topic-0-0".to_owned(), copied_end);
+            tiers.metadata_stalled_at = seconds.min(30) * SECOND;
+        };
+        assert_eq!(retention_alarm("1000", stall), Some(alarm));
+    }
+}
+
+#[test]
 fn a_segment_respects_the_size_limit_of_its_topic() {
     for (limit, good) in [("100", false), ("999999", true)] {
         let mut node = configured("internal.segment.bytes", limit);

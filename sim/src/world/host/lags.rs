@@ -1,7 +1,8 @@
 //! Finds the followers that have a backlog, and measures whether it falls.
 //!
 //! A follower trails if it has fetched records since the previous sample, but still lacks some that
-//! its leader had then. One that is stuck does not trail, so it excuses nothing.
+//! its leader had then. One that is stuck does not trail, so it excuses nothing, unless the network
+//! has silently dropped its connection.
 
 use std::collections::BTreeMap;
 
@@ -9,6 +10,7 @@ use trialog_core::config::tiering::METADATA_TOPIC;
 use trialog_core::ids::{PartitionIndex, Uuid};
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::machine::{Machine, machine_of};
+use trialog_sim_base::net::Net;
 use trialog_sim_env::newest;
 use trialog_sim_model::Model;
 use trialog_sim_model::ledger::{Backlog, Obligation};
@@ -34,7 +36,7 @@ pub struct Lags {
 
 impl Lags {
     /// Takes a sample if one is due.
-    pub fn sample(&mut self, machines: &[Machine], model: &mut Model) {
+    pub fn sample(&mut self, machines: &[Machine], net: &Net, model: &mut Model) {
         if model.now < self.next_sample_at || machines.len() == 1 {
             return;
         }
@@ -67,6 +69,9 @@ impl Lags {
             }
         }
         self.trailing_samples += u32::from(any_trails);
+        if is_remote_metadata_stalled(machines, net) {
+            model.tiers.metadata_stalled_at = model.now;
+        }
     }
 
     /// Forgets the backlogs, because the load changes.
@@ -85,6 +90,29 @@ impl Lags {
         let fell_at = self.backlogs.values().map(Backlog::fell_at).max();
         obligation.excused_until(fell_at.unwrap_or(0), "a follower's falling backlog")
     }
+}
+
+/// Whether a commit of the remote metadata waits for a follower whose connection was silently
+/// dropped. As in Kafka, that lasts until the follower's `replica.socket.timeout.ms`, or until the
+/// leader removes the follower from the ISR.
+fn is_remote_metadata_stalled(machines: &[Machine], net: &Net) -> bool {
+    let Some(image) = newest(machines) else {
+        return false;
+    };
+    let remote_metadata = image.topics.id(METADATA_TOPIC);
+    let partitions = image.topics.partitions_after(None);
+    partitions
+        .filter(|(topic, ..)| Some(*topic) == remote_metadata)
+        .filter_map(|(topic, index, partition)| {
+            let leader = machine_of(partition.leader.0)?;
+            let node = machines.get(leader)?.node()?;
+            let replica = node.partitions().find(topic, PartitionIndex(index))?;
+            (replica.high_watermark() < replica.written()).then_some((leader, &partition.isr))
+        })
+        .any(|(leader, isr)| {
+            let mut followers = isr.iter().filter_map(|id| machine_of(*id));
+            followers.any(|follower| net.uses_lost(follower, leader))
+        })
 }
 
 fn log_ends(machines: &[Machine]) -> BTreeMap<Follower, (i64, i64)> {

@@ -79,7 +79,7 @@ impl Host for Simulation {
         let Simulation { checker, lags, .. } = &mut env.host;
         checker.ledger.advance(&env.machines, env.now, next);
         checker.at(next);
-        lags.sample(&env.machines, checker);
+        lags.sample(&env.machines, &env.net, checker);
     }
 
     fn on_operation(&mut self, machine: MachineId, duration: u64, speed: Speed) {
