@@ -55,7 +55,7 @@ struct History {
     rollbacks: BTreeMap<i32, (Cause, i64)>,
     /// Its topic has permitted unclean elections.
     may_elect_uncleanly: bool,
-    /// The epoch and the log end of each leader that is alone in its ISR, after its last step.
+    /// The epoch and the log end of each leader that can commit alone, after its last step.
     lone_leaders: BTreeMap<MachineId, (LeaderEpoch, i64)>,
 }
 
@@ -176,7 +176,7 @@ impl History {
         later.min_by_key(|(_, from)| *from)
     }
 
-    /// A leader that is alone in its ISR can write and commit its last batches in the step that
+    /// A leader that needs no follower can write and commit its last batches in the step that
     /// removes its replica, and that step reports no [`ReplicaChange`]. If the leader has missed a
     /// rollback, the offsets of those batches are void too. Returns them.
     fn on_removed(&mut self, machine: MachineId) -> Option<(Cause, Range<i64>)> {
@@ -296,7 +296,8 @@ impl Replicas {
                 continue;
             };
             let assignment = replica.assignment();
-            let is_alone = replica.leads() && assignment.isr.len() == 1;
+            let is_alone =
+                replica.leads() && assignment.isr.len() == 1 && replica.has_enough_replicas();
             if let Some(view) = log(node, replica).filter(|_| is_alone) {
                 let state = (assignment.leader_epoch, view.end.0);
                 history.lone_leaders.insert(machine, state);

@@ -64,14 +64,20 @@ impl Lags {
             } else if lag == 0 {
                 self.of_remote_metadata.remove(follower);
             }
+            let is_stuck = before
+                .get(follower)
+                .is_some_and(|(from, target)| from == end && end < target);
+            if is_stuck
+                && Some(follower.0) == remote_metadata
+                && holds_commits(*follower, machines, net)
+            {
+                model.tiers.metadata_stalled_at = model.now;
+            }
             if let Some(backlog) = self.backlogs.get_mut(follower) {
                 backlog.observe(lag, model.now);
             }
         }
         self.trailing_samples += u32::from(any_trails);
-        if is_remote_metadata_stalled(machines, net) {
-            model.tiers.metadata_stalled_at = model.now;
-        }
     }
 
     /// Forgets the backlogs, because the load changes.
@@ -92,27 +98,14 @@ impl Lags {
     }
 }
 
-/// Whether a commit of the remote metadata waits for a follower whose connection was silently
-/// dropped. As in Kafka, that lasts until the follower's `replica.socket.timeout.ms`, or until the
-/// leader removes the follower from the ISR.
-fn is_remote_metadata_stalled(machines: &[Machine], net: &Net) -> bool {
-    let Some(image) = newest(machines) else {
-        return false;
-    };
-    let remote_metadata = image.topics.id(METADATA_TOPIC);
-    let partitions = image.topics.partitions_after(None);
-    partitions
-        .filter(|(topic, ..)| Some(*topic) == remote_metadata)
-        .filter_map(|(topic, index, partition)| {
-            let leader = machine_of(partition.leader.0)?;
-            let node = machines.get(leader)?.node()?;
-            let replica = node.partitions().find(topic, PartitionIndex(index))?;
-            (replica.high_watermark() < replica.written()).then_some((leader, &partition.isr))
-        })
-        .any(|(leader, isr)| {
-            let mut followers = isr.iter().filter_map(|id| machine_of(*id));
-            followers.any(|follower| net.uses_lost(follower, leader))
-        })
+/// Whether a stuck follower is in the ISR, and has a silently dropped connection to its leader. As
+/// in Kafka, it then holds the high watermark until its fetch times out or the ISR shrinks.
+fn holds_commits((topic, index, node): Follower, machines: &[Machine], net: &Net) -> bool {
+    newest(machines)
+        .and_then(|image| image.topics.partition(topic, index))
+        .filter(|partition| partition.isr.contains(&node))
+        .and_then(|partition| machine_of(node).zip(machine_of(partition.leader.0)))
+        .is_some_and(|(follower, leader)| net.uses_lost(follower, leader))
 }
 
 fn log_ends(machines: &[Machine]) -> BTreeMap<Follower, (i64, i64)> {
