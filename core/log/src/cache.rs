@@ -267,10 +267,10 @@ impl BlockCache {
         }
     }
 
-    /// Drops the blocks of a segment, and keeps its index and its open file.
-    pub fn remove_blocks(&mut self, log: LogId, segment: Offset) {
+    /// Drops the blocks of the segments with these `bases`, and keeps their indexes and open files.
+    pub fn remove_blocks(&mut self, log: LogId, bases: impl std::ops::RangeBounds<Offset>) {
         self.blocks.retain(|block| {
-            let stays = (block.log, block.segment) != (log, segment);
+            let stays = block.log != log || !bases.contains(&block.segment);
             self.bytes -= if stays { 0 } else { block.data.len() as u64 };
             stays
         });

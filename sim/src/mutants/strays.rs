@@ -32,7 +32,7 @@ bank! {
     SkipBatchesAfterCorruption: on 3 [Lost]
         missed "needs the loss of a later batch of that segment on the other replicas: see cluster_strays.txt",
 
-    /// A witness serves a batch from memory, although it has found the batch corrupt on its disk.
+    /// A witness serves a batch from memory, although the batch is corrupt on its disk.
     ServeCachedCorruptBatch: on 3 [Lost],
 
     /// The leader alone vouches for the records of a stray.

@@ -1,7 +1,7 @@
 //! The contents of a log: its segments, and the state that is derived from their batches.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::ops::Range;
+use std::ops::{Range, RangeBounds};
 
 use bytes::Bytes;
 use trialog_base::decision::Subject;
@@ -265,21 +265,42 @@ impl Contents {
         base: Offset,
         offset: Offset,
     ) -> Option<Offset> {
-        self.uncache_corrupt_segment(cx, io, base);
+        // Any batch of the segment may be lost on the disk, so no cache may vouch for it.
+        self.uncache(cx, io, base..=base, self.end_of(base));
         let offset = offset.min(self.end_of(base).previous()).max(base);
         let (segment, start) = (self.span_of(base), self.offsets.start);
         (self.corruption.insert(segment, offset, start)).then_some(offset)
     }
 
-    /// Drops a corrupt segment's batches from memory, because any of them may be lost on the disk.
-    ///
-    /// A response is evidence that this replica stores its batches. For example, a broker deletes a
-    /// stray's segment once the in-sync replicas have returned its records. If they came from a
-    /// cache, that segment may be their last intact copy on any disk.
-    fn uncache_corrupt_segment(&mut self, cx: &mut Cx<'_>, io: &mut Io, base: Offset) {
+    /// See [`LogStore::uncache_from`](crate::LogStore::uncache_from).
+    pub fn uncache_from(&mut self, cx: &mut Cx<'_>, io: &mut Io, from: Offset) {
+        if let Some(index) = self.segment_at(from) {
+            // A read enters the tail only at its own start, or at the start of a later segment.
+            let last_entry = self
+                .segments
+                .last()
+                .map_or(from, |last| last.base.max(from));
+            let tail_end = if self.tail.covers(last_entry) {
+                self.offsets.end
+            } else {
+                from
+            };
+            self.uncache(cx, io, self.segments[index].base.., tail_end);
+        }
+    }
+
+    /// Drops the blocks of the segments with these `bases`, and the tail below `tail_end`. A batch
+    /// that its segment still lacks stays in the tail.
+    fn uncache(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        bases: impl RangeBounds<Offset>,
+        tail_end: Offset,
+    ) {
         mutate!(cx.mutants, Mutant::ServeCachedCorruptBatch => return);
-        io.blocks.remove_blocks(self.id(), base);
-        let end = self.end_of(base).min(self.offsets.evictable_end());
+        io.blocks.remove_blocks(self.id(), bases);
+        let end = tail_end.min(self.offsets.evictable_end());
         while self.tail.exceeds(0, end) {
             self.evict_oldest(io);
         }

@@ -385,6 +385,12 @@ impl LogStore {
             .ok_or_else(deleted)?
     }
 
+    /// Makes the next [`read`](LogStore::read) at `from` use the segment files, so that it shows
+    /// what they store. Only batches that are yet to be written there still come from memory.
+    pub fn uncache_from(&mut self, cx: &mut Cx<'_>, id: LogId, from: Offset) {
+        self.with_log(cx, id, |log, cx, io| log.uncache_from(cx, io, from));
+    }
+
     /// Finds a record by its timestamp.
     ///
     /// # Errors

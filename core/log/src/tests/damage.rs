@@ -189,6 +189,33 @@ fn no_cache_serves_a_batch_that_the_scrubber_has_found_corrupt() {
 }
 
 #[test]
+fn a_read_after_uncaching_finds_corruption_that_a_cache_had_hidden() {
+    fn scenario(mutants: Mutants, is_in_tail: bool) {
+        let mut world = World::new(3, super::small());
+        world.mutants = mutants;
+        world.start();
+        let id = world.create("t", small_log());
+        let count = if is_in_tail { 20 } else { 200 };
+        for n in (0..count).step_by(2) {
+            world.put(id, &batch(&values(n, 2), 1000, None));
+            world.settle();
+        }
+        world.write_back();
+        assert!(world.read(id, 0).is_ok());
+        assert_eq!(world.contents(id).tail.covers(Offset(0)), is_in_tail);
+        (world.disk).corrupt("t-0/00000000000000000000.log", |bytes| bytes[70] ^= 1);
+        assert!(world.read(id, 0).is_ok());
+        world.call(|store, cx| store.uncache_from(cx, id, Offset(0)));
+        assert!(matches!(world.read(id, 0), Err(ReadError::Damaged(_))));
+    }
+    let scenarios: [fn(Mutants); 2] = [|with| scenario(with, false), |with| scenario(with, true)];
+    for scenario in scenarios {
+        scenario(Mutants::NONE);
+        assert!(super::fails_with(Mutant::ServeCachedCorruptBatch, scenario));
+    }
+}
+
+#[test]
 fn a_segment_that_lost_its_end_or_its_file_fails_its_reads() {
     for gone in [false, true] {
         let mut world = world_with(3, RECORDS);

@@ -182,6 +182,13 @@ impl Log {
         )))
     }
 
+    /// See [`LogStore::uncache_from`](crate::LogStore::uncache_from).
+    pub fn uncache_from(&mut self, cx: &mut Cx<'_>, io: &mut Io, from: Offset) {
+        if self.is_serving() && from < self.data.offsets.end {
+            self.data.uncache_from(cx, io, from);
+        }
+    }
+
     pub fn is_in_memory(&self, io: &Io, offset: Offset) -> bool {
         !self.is_recovering()
             && (self.data.tail.covers(offset)

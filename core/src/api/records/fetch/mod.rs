@@ -151,6 +151,7 @@ impl Fetches {
             &mut self.acl_cache,
             reader,
         );
+        let checks_stray = reader.checks_stray(&fetch.ctx);
         let mut previous_topic = None;
         for (key, position) in positions {
             let name = || self.sessions.name_of(session, &key);
@@ -166,6 +167,9 @@ impl Fetches {
                     if let (Some(id), Some(partition)) = (session.session(), partition) {
                         let watch = Watch::of_reader(reader.is_follower());
                         partition.watchers.insert(watch, Waiter::Session(id));
+                    }
+                    if checks_stray {
+                        logs.store.uncache_from(cx, log, position.offset);
                     }
                     fetch.slots.push(Slot::new(key, position, Ok(log)));
                 }

@@ -53,6 +53,16 @@ impl Reader {
         matches!(self, Reader::Follower(..))
     }
 
+    /// Whether a broker's fetcher reads as a consumer, which it does only to check a stray.
+    ///
+    /// That broker deletes the stray's segment once the in-sync replicas have returned its records.
+    /// A cache would hide a corrupt segment file here, and the stray may have the last intact copy.
+    pub(super) fn checks_stray(self, ctx: &RequestContext) -> bool {
+        let node = ctx.client.id.strip_prefix("broker-");
+        let node = node.and_then(|rest| rest.strip_suffix("-fetcher"));
+        !self.is_follower() && node.is_some_and(|node| node.parse::<i32>().is_ok())
+    }
+
     /// The most bytes that it accepts for `log`. Before KAFKA-17375, Kafka's follower rejects more
     /// than a segment, and then stops replicating the partition.
     pub(super) fn bytes_max(self, logs: &LocalLogs, log: LogId) -> i64 {
