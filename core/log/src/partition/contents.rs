@@ -275,17 +275,8 @@ impl Contents {
     /// See [`LogStore::uncache_from`](crate::LogStore::uncache_from).
     pub fn uncache_from(&mut self, cx: &mut Cx<'_>, io: &mut Io, from: Offset) {
         if let Some(index) = self.segment_at(from) {
-            // A read enters the tail only at its own start, or at the start of a later segment.
-            let last_entry = self
-                .segments
-                .last()
-                .map_or(from, |last| last.base.max(from));
-            let tail_end = if self.tail.covers(last_entry) {
-                self.offsets.end
-            } else {
-                from
-            };
-            self.uncache(cx, io, self.segments[index].base.., tail_end);
+            // The whole tail goes, because a read from the disk may continue into it.
+            self.uncache(cx, io, self.segments[index].base.., self.offsets.end);
         }
     }
 

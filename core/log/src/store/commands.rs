@@ -385,8 +385,9 @@ impl LogStore {
             .ok_or_else(deleted)?
     }
 
-    /// Makes the next [`read`](LogStore::read) at `from` use the segment files, so that it shows
-    /// what they store. Only batches that are yet to be written there still come from memory.
+    /// Makes the next [`read`](LogStore::read) at `from` use the segment files. Batches that
+    /// are yet to be written there still come from memory. This does not drop the kernel's page
+    /// cache, or the blocks of remote segments.
     pub fn uncache_from(&mut self, cx: &mut Cx<'_>, id: LogId, from: Offset) {
         self.with_log(cx, id, |log, cx, io| log.uncache_from(cx, io, from));
     }
