@@ -8,6 +8,10 @@ bank! {
     TakeLostBatchesForTruncated: on storage [Lost]
         missed "one seed in thousands damages that segment while a truncation is pending; a unit test does it",
 
+    /// A start removes the old journal before the manifest lists the logs in it. The next start misses the removal of such a log.
+    RetireJournalOfUnlistedLog: on storage [Lost]
+        missed "needs crashes before two writes of the manifest, and then a removed directory; a unit test does it",
+
     /// Recovery takes a corrupt batch in a closed segment for a torn write.
     TruncateClosedSegmentAsTorn: on storage [Lost]
         missed "the journal or the recovery point must be damaged together with the segment; a unit test covers it",

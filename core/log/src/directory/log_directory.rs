@@ -489,12 +489,20 @@ impl Directory {
         (self.evidence, self.inherited) =
             startup.inherited_files(|journal| needs_all || needed.contains(&journal));
         if !self.incarnations.is_doubted() {
-            self.retire_inherited(io);
+            self.retire_inherited(mutants, io);
         }
     }
 
     /// The logs have passed their barriers, so their recovery points can replace these files.
-    fn retire_inherited(&mut self, io: &mut Io) {
+    ///
+    /// A log that the manifest lacks still needs them. After a crash its name in a checkpoint proves
+    /// nothing, so the next start would not notice if its directory were missing.
+    fn retire_inherited(&mut self, mutants: &mut Mutants, io: &mut Io) {
+        let is_listed = self.manifest.lists_found_logs();
+        mutate!(mutants, Mutant::RetireJournalOfUnlistedLog if !is_listed => let is_listed = true);
+        if !is_listed {
+            return;
+        }
         self.checkpoints.retire(self.inherited.drain(..));
         if !io.stopping {
             self.checkpoints
@@ -506,7 +514,7 @@ impl Directory {
     pub fn on_incarnations_written(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         cx.wake(Trigger::Storage);
         if self.incarnations.on_written() {
-            self.retire_inherited(io);
+            self.retire_inherited(cx.mutants, io);
         }
         self.incarnations.write(cx, io);
     }
@@ -677,7 +685,11 @@ impl Directory {
 
     pub fn on_manifest_written(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         let had_damage = self.journal.files.has_damage();
-        let listed = self.manifest.on_write_ended();
+        let was_incomplete = !self.manifest.lists_found_logs();
+        let listed = self.manifest.on_written();
+        if was_incomplete && !self.incarnations.is_doubted() {
+            self.retire_inherited(cx.mutants, io);
+        }
         self.journal.files.on_listed(cx, io, &listed);
         if !io.stopping {
             self.journal.request_switch();
@@ -890,6 +902,7 @@ impl Directory {
         let inherited = self
             .evidence
             .drain(..)
+            .chain(self.inherited.drain(..))
             .chain(self.checkpoints.take_retired());
         unlink.extend(inherited.map(|file| volume.unlink_inherited(file)));
         unlink.push(self.reserve.unlink());

@@ -24,6 +24,16 @@ pub struct ManifestWriter {
     is_outdated: bool,
     /// The journal files in the write in flight.
     writing: Option<Vec<ListedFile>>,
+    found_logs: Listing,
+}
+
+/// Whether the file lists all logs that startup has found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Listing {
+    Incomplete,
+    /// The write in flight does.
+    Writing,
+    Durable,
 }
 
 impl ManifestWriter {
@@ -34,6 +44,7 @@ impl ManifestWriter {
             vanished: BTreeSet::new(),
             is_outdated: true,
             writing: None,
+            found_logs: Listing::Durable,
         }
     }
 
@@ -52,16 +63,25 @@ impl ManifestWriter {
     /// Every log is open or offline: lists those of this directory, and keeps the vanished ones.
     pub(super) fn reconcile(&mut self, logs: &Logs) {
         let listed = &mut self.manifest.logs;
-        listed.retain(|key, _| logs.find(*key).is_none());
+        let present = listed.extract_if(.., |key, _| logs.find(*key).is_some());
+        let present: BTreeSet<LogKey> = present.map(|(key, _)| key).collect();
         self.vanished = listed.keys().copied().collect();
         let found = logs.in_directory(self.root.dir).iter();
         for log in found.filter_map(|id| logs.get(*id)) {
             let identity = log.identity();
             if !identity.is_metadata() && logs.find(identity.key()).is_some() {
                 listed.insert(identity.key(), identity.topic.clone());
+                if !present.contains(&identity.key()) {
+                    self.found_logs = Listing::Incomplete;
+                }
             }
         }
         self.is_outdated = true;
+    }
+
+    /// False after a crash between the creation of a log and the next write, until that is repeated.
+    pub(super) fn lists_found_logs(&self) -> bool {
+        self.found_logs == Listing::Durable
     }
 
     /// Lists a log whose directory is durable. The quorum detects a missing metadata log itself.
@@ -99,6 +119,9 @@ impl ManifestWriter {
             return;
         }
         self.is_outdated = false;
+        if self.found_logs == Listing::Incomplete {
+            self.found_logs = Listing::Writing;
+        }
         let current = journal.start_listing();
         self.writing = Some(current.files.clone());
         self.manifest.journals.push(current);
@@ -108,8 +131,19 @@ impl ManifestWriter {
     }
 
     /// Returns the journal files that the write has listed.
-    pub fn on_write_ended(&mut self) -> Vec<ListedFile> {
+    pub(super) fn on_written(&mut self) -> Vec<ListedFile> {
+        if self.found_logs == Listing::Writing {
+            self.found_logs = Listing::Durable;
+        }
         self.writing.take().unwrap_or_default()
+    }
+
+    /// The disk was full.
+    pub fn on_not_written(&mut self) {
+        if self.found_logs == Listing::Writing {
+            self.found_logs = Listing::Incomplete;
+        }
+        self.writing = None;
     }
 
     /// The stages that write a manifest without journals. Their files must be durably removed first.

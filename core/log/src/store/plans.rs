@@ -336,7 +336,7 @@ impl LogStore {
                 directory.journal.files.on_prepared(number, false)
             }
             DirectoryPlan::FormatLocked => directory.format_lock.on_write_ended(false),
-            DirectoryPlan::ManifestWritten => _ = directory.manifest.on_write_ended(),
+            DirectoryPlan::ManifestWritten => directory.manifest.on_not_written(),
             DirectoryPlan::Checkpointed(kind) => {
                 let message = format!(
                     "{}: {} could not be written",
