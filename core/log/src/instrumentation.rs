@@ -174,7 +174,7 @@ trialog_base::mutants! {
     TrustLastBatchOfBlock = 532,
     ForgetPrecedingBlock = 533,
     TakeLostBatchesForTruncated = 534,
-    RetireJournalOfUnlistedLog = 535,
+    ForgetUnlistedLog = 535,
     RecreateLostOnlySegment = 542,
     TrustOutdatedStartOffsets = 543,
     KeepEntryOverMovedLog = 544,

@@ -20,7 +20,7 @@ use super::journal_files::{JournalFiles, file_name};
 use super::journal_search::JournalSearch;
 use super::journal_shortage::JournalShortage;
 use super::journal_watch::JournalWatch;
-use super::manifest::ManifestWriter;
+use super::manifest::{Additions, ManifestWriter};
 use super::markers::Markers;
 use super::reserve::Reserve;
 use super::rounds::Rounds;
@@ -35,7 +35,7 @@ use crate::format::frontier;
 use crate::format::journal::Entry;
 use crate::format::journal_link;
 use crate::format::journal_marker::JournalId;
-use crate::format::names::{name, parse_log_name};
+use crate::format::names::{METADATA_LOG, name, parse_log_name};
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::{Identity, Log, Logs};
 use crate::types::{LogEvent, NewLog};
@@ -63,6 +63,8 @@ pub struct Directory {
     pub index_intervals: IndexIntervals,
     /// The journal and frontier files that were found at startup. They are retired once all their logs are open.
     inherited: Vec<Name>,
+    /// The additions to the manifest that include those logs.
+    found_logs: Additions,
     /// Those that stay until a clean shutdown instead, for a log that went offline at startup.
     evidence: Vec<Name>,
     /// A file that a clean shutdown needs did not fit on the disk, or the journal must stay.
@@ -89,6 +91,7 @@ impl Directory {
             incarnations: Incarnations::new(root, boot.boot_id, &boot.log_dirs[root.dir]),
             index_intervals: IndexIntervals::default(),
             inherited: Vec::new(),
+            found_logs: Additions::default(),
             evidence: Vec::new(),
 
             needs_recovery: false,
@@ -271,6 +274,9 @@ impl Directory {
         let journals = startup.check_journal(cx, io, self.root.dir, self.format_lock.may_be_set());
         let listed_logs = std::mem::take(&mut startup.check.manifest.logs);
         self.manifest.load(journals, listed_logs);
+        if !startup.has_manifest && startup.unopened.iter().any(|log| log != METADATA_LOG) {
+            self.manifest.await_logs(cx.mutants);
+        }
         let mut stages = startup.remove_obsolete_journal(cx, self.root);
         stages.extend(startup.mark_logs(cx, io, self.root.dir));
         if is_foreign {
@@ -437,7 +443,8 @@ impl Directory {
         let Some(startup) = self.startup.take() else {
             return;
         };
-        self.manifest.reconcile(logs);
+        self.manifest.reconcile(mutants, logs);
+        self.found_logs = self.manifest.additions();
         let vanished = self.manifest.vanished();
         let mut missing = Vec::from_iter(vanished.iter().map(|key| Missing::OfTopic(key.0, key.1)));
         // The markers of a log that was not listed are unknown, and a vanished log may be put back.
@@ -489,18 +496,14 @@ impl Directory {
         (self.evidence, self.inherited) =
             startup.inherited_files(|journal| needs_all || needed.contains(&journal));
         if !self.incarnations.is_doubted() {
-            self.retire_inherited(mutants, io);
+            self.retire_inherited(io);
         }
     }
 
-    /// The logs have passed their barriers, so their recovery points can replace these files.
-    ///
-    /// A log that the manifest lacks still needs them. After a crash its name in a checkpoint proves
-    /// nothing, so the next start would not notice if its directory were missing.
-    fn retire_inherited(&mut self, mutants: &mut Mutants, io: &mut Io) {
-        let is_listed = self.manifest.lists_found_logs();
-        mutate!(mutants, Mutant::RetireJournalOfUnlistedLog if !is_listed => let is_listed = true);
-        if !is_listed {
+    /// The logs have passed their barriers, so their recovery points and the manifest can replace
+    /// these files.
+    fn retire_inherited(&mut self, io: &mut Io) {
+        if !self.manifest.has_listed(self.found_logs) {
             return;
         }
         self.checkpoints.retire(self.inherited.drain(..));
@@ -514,7 +517,7 @@ impl Directory {
     pub fn on_incarnations_written(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         cx.wake(Trigger::Storage);
         if self.incarnations.on_written() {
-            self.retire_inherited(cx.mutants, io);
+            self.retire_inherited(io);
         }
         self.incarnations.write(cx, io);
     }
@@ -577,8 +580,9 @@ impl Directory {
             => let is_locked = true);
         loop {
             if self.startup.is_none() && !io.stopping {
+                let proofs = (&mut self.checkpoints, &self.manifest);
                 self.writeback
-                    .advance(cx, io, logs, dir, &mut self.journal, &mut self.checkpoints);
+                    .advance(cx, io, logs, dir, &mut self.journal, proofs);
             }
             for lane in Lane::ALL {
                 while io.volumes[dir].needs_round(lane) {
@@ -685,10 +689,10 @@ impl Directory {
 
     pub fn on_manifest_written(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         let had_damage = self.journal.files.has_damage();
-        let was_incomplete = !self.manifest.lists_found_logs();
+        let was_incomplete = !self.manifest.has_listed(self.found_logs);
         let listed = self.manifest.on_written();
         if was_incomplete && !self.incarnations.is_doubted() {
-            self.retire_inherited(cx.mutants, io);
+            self.retire_inherited(io);
         }
         self.journal.files.on_listed(cx, io, &listed);
         if !io.stopping {
@@ -873,7 +877,8 @@ impl Directory {
         let is_clean = is_running
             && !self.needs_recovery
             && !self.incarnations.is_doubted()
-            && self.checkpoints.are_up_to_date();
+            && self.checkpoints.are_up_to_date()
+            && self.manifest.lists_all_logs();
         if is_clean {
             let here = logs.in_directory(self.root.dir).iter();
             for log in here.filter_map(|id| logs.get(*id)) {

@@ -2,16 +2,25 @@
 //!
 //! One write is in flight, and the changes that arrive meanwhile share the next. A journal file
 //! takes batches only once a durable manifest lists it, and is removed only once none does.
+//!
+//! A new log serves before it is listed. Until then the journal, or the manifest of the directory
+//! from which the log has moved, is the only evidence that it exists: after a crash, a name in a
+//! checkpoint may be that of a deleted topic. So whatever discards that evidence waits for the
+//! [`Additions`] so far. Otherwise a start would not notice if the log's directory were removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_base::collect::set_of;
 use trialog_base::io::Cx;
+use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 
 use super::journal_files::JournalFiles;
 use crate::disk::{DirectoryPlan, Folder, Io, Stage, files};
 use crate::format::checkpoint::Key;
 use crate::format::frontier::LogKey;
 use crate::format::manifest::{FILE, ListedFile, ListedJournal, Manifest};
+use crate::instrumentation::Mutant;
 use crate::partition::{Log, Logs};
 
 #[derive(Clone, Debug)]
@@ -24,17 +33,19 @@ pub struct ManifestWriter {
     is_outdated: bool,
     /// The journal files in the write in flight.
     writing: Option<Vec<ListedFile>>,
-    found_logs: Listing,
+    /// The additions so far, and those that the write in flight and the durable file have.
+    added: Additions,
+    added_in_write: Additions,
+    added_durably: Additions,
+    /// The logs that stay listed until the log directory with this index lists them.
+    moved_out: BTreeMap<LogKey, usize>,
+    /// The directory has logs but no manifest, and startup does not know their topic ids yet.
+    awaits_logs: bool,
 }
 
-/// Whether the file lists all logs that startup has found.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Listing {
-    Incomplete,
-    /// The write in flight does.
-    Writing,
-    Durable,
-}
+/// Counts the logs that were added to the manifest.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Additions(u64);
 
 impl ManifestWriter {
     pub(super) fn new(root: Folder) -> ManifestWriter {
@@ -44,7 +55,11 @@ impl ManifestWriter {
             vanished: BTreeSet::new(),
             is_outdated: true,
             writing: None,
-            found_logs: Listing::Durable,
+            added: Additions::default(),
+            added_in_write: Additions::default(),
+            added_durably: Additions::default(),
+            moved_out: BTreeMap::new(),
+            awaits_logs: false,
         }
     }
 
@@ -60,39 +75,74 @@ impl ManifestWriter {
         self.manifest.start_generation = generation;
     }
 
+    /// Postpones the first write until [`ManifestWriter::reconcile`]. Without a manifest, the names
+    /// in the checkpoints are evidence. A manifest without the logs would overrule them.
+    pub(super) fn await_logs(&mut self, mutants: &mut Mutants) {
+        mutate!(mutants, Mutant::ForgetUnlistedLog => return);
+        self.awaits_logs = true;
+    }
+
     /// Every log is open or offline: lists those of this directory, and keeps the vanished ones.
-    pub(super) fn reconcile(&mut self, logs: &Logs) {
-        let listed = &mut self.manifest.logs;
-        let present = listed.extract_if(.., |key, _| logs.find(*key).is_some());
-        let present: BTreeSet<LogKey> = present.map(|(key, _)| key).collect();
-        self.vanished = listed.keys().copied().collect();
-        let found = logs.in_directory(self.root.dir).iter();
-        for log in found.filter_map(|id| logs.get(*id)) {
-            let identity = log.identity();
-            if !identity.is_metadata() && logs.find(identity.key()).is_some() {
-                listed.insert(identity.key(), identity.topic.clone());
-                if !present.contains(&identity.key()) {
-                    self.found_logs = Listing::Incomplete;
-                }
+    pub(super) fn reconcile(&mut self, mutants: &mut Mutants, logs: &Logs) {
+        for key in Vec::from_iter(self.manifest.logs.keys().copied()) {
+            match logs.find(key).and_then(|id| logs.get(id)).map(Log::dir) {
+                None => _ = self.vanished.insert(key),
+                Some(dir) if dir != self.root.dir => self.on_moved_out(key, dir),
+                Some(_) => {}
             }
         }
+        let found = logs.in_directory(self.root.dir).iter();
+        for log in found.filter_map(|id| logs.get(*id)) {
+            if logs.find(log.identity().key()).is_some() {
+                self.add_log(mutants, log);
+            }
+        }
+        self.awaits_logs = false;
         self.is_outdated = true;
     }
 
-    /// False after a crash between the creation of a log and the next write, until that is repeated.
-    pub(super) fn lists_found_logs(&self) -> bool {
-        self.found_logs == Listing::Durable
-    }
-
     /// Lists a log whose directory is durable. The quorum detects a missing metadata log itself.
-    pub fn add_log(&mut self, log: &Log) {
+    pub fn add_log(&mut self, mutants: &mut Mutants, log: &Log) {
         let identity = log.identity();
         if !identity.is_metadata() {
-            let topic = identity.topic.clone();
-            self.manifest.logs.insert(identity.key(), topic);
-            self.vanished.remove(&identity.key());
+            let (key, topic) = (identity.key(), identity.topic.clone());
+            let is_new = self.manifest.logs.insert(key, topic).is_none();
+            mutate!(mutants, Mutant::ForgetUnlistedLog if is_new => let is_new = false);
+            self.added.0 += u64::from(is_new);
+            self.vanished.remove(&key);
+            self.moved_out.remove(&key);
             self.is_outdated = true;
         }
+    }
+
+    /// The log stays listed until [`ManifestWriter::on_listed_in`] that directory.
+    pub fn on_moved_out(&mut self, key: LogKey, dir: usize) {
+        self.moved_out.insert(key, dir);
+    }
+
+    /// The log directories that are yet to list a log that has moved there.
+    pub fn move_targets(&self) -> BTreeSet<usize> {
+        set_of(self.moved_out.values().copied())
+    }
+
+    pub fn on_listed_in(&mut self, dir: usize) {
+        let listed = self.moved_out.extract_if(.., |_, target| *target == dir);
+        for (key, _) in Vec::from_iter(listed) {
+            self.remove_log(key);
+        }
+    }
+
+    pub(super) fn additions(&self) -> Additions {
+        self.added
+    }
+
+    /// Whether the durable file has these additions.
+    pub(super) fn has_listed(&self, additions: Additions) -> bool {
+        self.added_durably >= additions
+    }
+
+    pub fn lists_all_logs(&self) -> bool {
+        self.has_listed(self.added)
     }
 
     pub fn remove_log(&mut self, key: LogKey) {
@@ -109,19 +159,28 @@ impl ManifestWriter {
         Some((self.manifest.logs.get(&key)?.clone(), key.1))
     }
 
+    /// Whether a write is in flight, or one that adds logs is about to start.
     pub(super) fn is_busy(&self) -> bool {
-        self.writing.is_some()
+        self.writing.is_some() || self.owes_additions()
     }
 
-    /// Starts a write if something has changed. A clean shutdown writes its own manifest.
+    fn owes_additions(&self) -> bool {
+        self.is_outdated && !self.awaits_logs && !self.lists_all_logs()
+    }
+
+    /// Starts a write if something has changed. A clean shutdown writes its own manifest, but only
+    /// after it has removed the journal, so it needs this write for new logs.
     pub(super) fn advance(&mut self, cx: &mut Cx<'_>, io: &mut Io, journal: &mut JournalFiles) {
-        if self.is_busy() || io.stopping || !(self.is_outdated || journal.has_changed()) {
+        let is_due = if io.stopping {
+            self.owes_additions()
+        } else {
+            self.is_outdated || journal.has_changed()
+        };
+        if !is_due || self.writing.is_some() || self.awaits_logs {
             return;
         }
         self.is_outdated = false;
-        if self.found_logs == Listing::Incomplete {
-            self.found_logs = Listing::Writing;
-        }
+        self.added_in_write = self.added;
         let current = journal.start_listing();
         self.writing = Some(current.files.clone());
         self.manifest.journals.push(current);
@@ -132,17 +191,12 @@ impl ManifestWriter {
 
     /// Returns the journal files that the write has listed.
     pub(super) fn on_written(&mut self) -> Vec<ListedFile> {
-        if self.found_logs == Listing::Writing {
-            self.found_logs = Listing::Durable;
-        }
+        self.added_durably = self.added_in_write;
         self.writing.take().unwrap_or_default()
     }
 
     /// The disk was full.
     pub fn on_not_written(&mut self) {
-        if self.found_logs == Listing::Writing {
-            self.found_logs = Listing::Incomplete;
-        }
         self.writing = None;
     }
 

@@ -11,6 +11,7 @@ use trialog_wire::ids::{LogId, Lsn, Offset};
 
 use super::checkpoints::Checkpoints;
 use super::journal::{Journal, Ticket};
+use super::manifest::{Additions, ManifestWriter};
 use super::sweep::{Position, Sweep};
 use crate::disk::{Io, Task, Timer};
 use crate::format::checkpoint::CheckpointKind;
@@ -43,6 +44,8 @@ pub struct Writeback {
     round: Lsn,
     /// The version of the recovery points that the cycle has requested.
     checkpoint: u64,
+    /// The logs that existed when the cycle began.
+    additions: Additions,
     unsynced: UnsyncedRounds,
 }
 
@@ -84,7 +87,7 @@ enum Phase {
     Syncing {
         group: Vec<(LogId, LogEnd)>,
     },
-    /// Waits for the recovery points, which replace the marks in the files.
+    /// Waits for the recovery points and the manifest, which replace the marks in the files.
     Checkpointing,
     /// Waits until the journal has repeated the marks that are above their recovery points.
     Marking(Ticket),
@@ -138,7 +141,7 @@ impl Writeback {
         logs: &mut Logs,
         dir: usize,
         journal: &mut Journal,
-        checkpoints: &mut Checkpoints,
+        (checkpoints, manifest): (&mut Checkpoints, &ManifestWriter),
     ) {
         const KIND: CheckpointKind = CheckpointKind::RecoveryPoints;
         loop {
@@ -149,6 +152,7 @@ impl Writeback {
                     }
                     self.files = journal.files.full_files();
                     self.round = journal.last_round();
+                    self.additions = manifest.additions();
                     let dirty = std::mem::take(&mut self.dirty);
                     self.remaining = dirty.iter().map(|(id, end)| (*id, *end)).collect();
                     self.remaining.reverse();
@@ -197,7 +201,7 @@ impl Writeback {
                 Phase::Checkpointing => {
                     let is_durable = checkpoints.is_durable(KIND, self.checkpoint);
                     mutate!(cx.mutants, Mutant::RetireFrontierTooSoon => let is_durable = true);
-                    if !is_durable {
+                    if !is_durable || !manifest.has_listed(self.additions) {
                         return;
                     }
                     Phase::Marking(journal.flush_marks(io))

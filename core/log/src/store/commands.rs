@@ -313,8 +313,13 @@ impl LogStore {
     /// Starts the journal and sync rounds that earlier calls have requested. Call it at the end of each step, so that all its appends share
     /// a round. It reports no event.
     pub fn submit(&mut self, cx: &mut Cx<'_>) {
-        for directory in &mut self.dirs {
-            directory.submit(cx, &mut self.io, &mut self.logs);
+        for dir in 0..self.dirs.len() {
+            for target in self.dirs[dir].manifest.move_targets() {
+                if self.dirs[target].manifest.lists_all_logs() || self.io.has_failed(target) {
+                    self.dirs[dir].manifest.on_listed_in(target);
+                }
+            }
+            self.dirs[dir].submit(cx, &mut self.io, &mut self.logs);
         }
     }
 

@@ -148,7 +148,7 @@ impl LogStore {
             LogPlan::Created => {
                 log.on_created(io);
                 if !log.is_deleted() {
-                    self.dirs[log.dir()].manifest.add_log(log);
+                    self.dirs[log.dir()].manifest.add_log(cx.mutants, log);
                 }
             }
             LogPlan::SegmentCreated(base, file) => log.on_segment_created(cx, io, base, file),

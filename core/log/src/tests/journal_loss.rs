@@ -2,14 +2,13 @@
 
 use trialog_base::event::Event;
 use trialog_base::mutant::Mutants;
-use trialog_test_disk::Draws;
 use trialog_wire::ids::PartitionIndex;
 
 use super::journal::{append, journaled};
 use super::world::{World, batch, topic_id};
 use super::{fails_with, small, values};
 use crate::format::{journal, journal_marker, manifest};
-use crate::{DiskUsage, LogConfig, LogStore, Mutant, NewLog, StoreConfig};
+use crate::{DiskUsage, LogConfig, Mutant, NewLog, StoreConfig};
 
 /// Damages the first journal file. It gets an earlier version of the file.
 type Damage = fn(&mut World, Vec<u8>);
@@ -193,33 +192,6 @@ fn a_log_that_was_moved_away_from_its_journal_is_offline() {
     world.disk.remove("t-0", marker);
     world.start();
     assert_eq!(world.values(world.find("t")), values(0, 1));
-}
-
-#[test]
-fn the_journal_of_a_log_stays_until_the_manifest_lists_it() {
-    fn scenario(mutants: Mutants) {
-        for seed in 0..40 {
-            let (mut world, _) = journaled(config());
-            world.crash(false);
-            world.disk.corrupt(manifest::FILE, |bytes| {
-                let mut listed = manifest::Manifest::decode(bytes).expect("valid");
-                listed.logs.clear();
-                *bytes = listed.encode().to_vec();
-            });
-            (world.mutants, world.draws) = (mutants, Draws(seed));
-            world.call(LogStore::start);
-            while world.disk.tree().contains_key(&journal::name(1)) {
-                assert!(world.step(), "seed {seed}: the old journal stays");
-            }
-            world.crash(false);
-            world.disk.remove("", "t-0");
-            world.start();
-            let is_complete = world.store.found_all_synced_records(|_| true);
-            assert!(!is_complete, "seed {seed}");
-        }
-    }
-    scenario(Mutants::NONE);
-    assert!(fails_with(Mutant::RetireJournalOfUnlistedLog, scenario));
 }
 
 #[test]

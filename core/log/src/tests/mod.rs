@@ -28,6 +28,7 @@ mod rules;
 mod start_offset;
 mod transactions;
 mod truncation;
+mod unlisted_logs;
 mod world;
 mod writeback;
 

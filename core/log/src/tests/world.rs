@@ -33,6 +33,8 @@ pub(super) struct World {
     pub(super) config: StoreConfig,
     /// The operations of this priority collect in `starved`, and do not reach the disk.
     pub(super) starved_priority: Option<DiskPriority>,
+    /// So do the renames of this root's manifest.
+    pub(super) starved_manifest: Option<DirId>,
     pub(super) starved: Vec<(Token, DiskOp)>,
     jobs: Vec<(Token, Job)>,
     out: Effects,
@@ -70,6 +72,7 @@ impl World {
             mutants: Mutants::NONE,
             config,
             starved_priority: None,
+            starved_manifest: None,
             starved: Vec::new(),
             jobs: Vec::new(),
             out: Effects::default(),
@@ -91,6 +94,9 @@ impl World {
                     op,
                     priority,
                 } if Some(priority) == self.starved_priority => self.starved.push((token, op)),
+                Effect::Disk { token, op, .. } if self.is_starved_manifest(&op) => {
+                    self.starved.push((token, op))
+                }
                 Effect::Disk { token, op, .. } => self.disk.issue(token, op),
                 Effect::Work { token, job } => self.jobs.push((token, job)),
                 other => panic!("the store asked for {other:?}"),
@@ -101,6 +107,11 @@ impl World {
             self.reported.push(event);
         }
         result
+    }
+
+    fn is_starved_manifest(&self, op: &DiskOp) -> bool {
+        matches!(op, DiskOp::Rename { dir, to, .. }
+            if Some(*dir) == self.starved_manifest && to.as_str() == crate::format::manifest::FILE)
     }
 
     /// One completion or wakeup; false if nothing is under way.

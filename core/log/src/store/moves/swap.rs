@@ -161,8 +161,10 @@ impl LogStore {
         if succeeded {
             if let Some(moved) = self.logs.get(id).filter(|log| !log.is_deleted()) {
                 let key = moved.identity().key();
-                self.dirs[current.source].manifest.remove_log(key);
-                self.dirs[moved.dir()].manifest.add_log(moved);
+                self.dirs[current.source]
+                    .manifest
+                    .on_moved_out(key, moved.dir());
+                self.dirs[moved.dir()].manifest.add_log(cx.mutants, moved);
             }
             cx.out.mark(Mark::LogMoved);
             cx.out
