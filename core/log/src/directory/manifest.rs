@@ -7,6 +7,7 @@
 //! from which the log has moved, is the only evidence that it exists: after a crash, a name in a
 //! checkpoint may be that of a deleted topic. So whatever discards that evidence waits for the
 //! [`Additions`] so far. Otherwise a start would not notice if the log's directory were removed.
+//! The source of a move does not wait for a target directory that has failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -125,6 +126,7 @@ impl ManifestWriter {
         set_of(self.moved_out.values().copied())
     }
 
+    /// Drops the logs that have moved to `dir`, which now lists them or has failed.
     pub fn on_listed_in(&mut self, dir: usize) {
         let listed = self.moved_out.extract_if(.., |_, target| *target == dir);
         for (key, _) in Vec::from_iter(listed) {

@@ -179,6 +179,8 @@ impl History {
     /// A leader that needs no follower can write and commit its last batches in the step that
     /// removes its replica, and that step reports no [`ReplicaChange`]. If the leader has missed a
     /// rollback, the offsets of those batches are void too. Returns them.
+    ///
+    /// Kafka commits them as well: `Partition.maybeIncrementLeaderHW` uses the leader's own ISR.
     fn on_removed(&mut self, machine: MachineId) -> Option<(Cause, Range<i64>)> {
         let (epoch, end) = self.lone_leaders.remove(&machine)?;
         let (cause, from) = self.missed_rollback(epoch)?;
