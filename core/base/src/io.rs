@@ -618,6 +618,8 @@ pub enum DiskOp {
         at: u64,
         /// The maximum number of bytes.
         len: u32,
+        /// The bytes come from the medium, where the page cache may hide their corruption. A file system without direct I/O ignores this.
+        is_direct: bool,
     },
     /// Set the file's length; a longer one is filled with zeros. [`DiskDone::Done`].
     Truncate {

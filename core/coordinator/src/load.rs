@@ -118,6 +118,7 @@ impl<M: Machine> Coordinator<M> {
             isolation: Isolation::HighWatermark,
             any_replica: shard.is_read_only,
             block_bytes_max: u32::MAX,
+            is_direct: false,
         };
         let found = read(cx, world.store, world.partitions, shard.log, request);
         match found.map(|found| (found.outcome, found.high_watermark)) {

@@ -195,6 +195,7 @@ trialog_base::mutants! {
     SkipBarrierOfChangedLog = 830,
     SkipBarrierOfLinkedLog = 831,
     ServeCachedCorruptBatch = 528,
+    VerifyPageCache = 536,
 }
 
 trialog_base::marks! {

@@ -188,6 +188,8 @@ pub struct Read {
     /// The most bytes to load from disk at once. A larger batch is a [`ReadError::LargeBatch`].
     /// With zero, records that are not cached are left out.
     pub block_bytes_max: u32,
+    /// A read from disk bypasses the page cache. See [`LogStore::uncache_from`](crate::LogStore::uncache_from).
+    pub is_direct: bool,
     /// The module that waits for the result.
     pub component: Component,
 }

@@ -37,6 +37,8 @@ pub struct ReadRequest {
     pub at_least_one: bool,
     /// See [`Read::block_bytes_max`].
     pub block_bytes_max: u32,
+    /// See [`Read::is_direct`].
+    pub is_direct: bool,
     /// The reader's current leader epoch. KIP-320.
     pub current_epoch: Option<LeaderEpoch>,
     /// The epoch of the reader's last record, used to detect that its log has diverged. KIP-595.
@@ -151,6 +153,7 @@ pub fn read(
         below,
         at_least_one: request.at_least_one,
         block_bytes_max: request.block_bytes_max,
+        is_direct: request.is_direct,
         skips_empty,
         component: request.component,
     };

@@ -222,5 +222,6 @@ pub(super) fn chunk_read(from: Offset, below: Offset, max_bytes: u32) -> Read {
         skips_empty: false,
         component: Component::Quorum,
         block_bytes_max: u32::MAX,
+        is_direct: false,
     }
 }

@@ -137,6 +137,7 @@ impl Quorum {
             skips_empty: false,
             component: Component::Api,
             block_bytes_max: u32::MAX,
+            is_direct: false,
         };
         match store.read(cx, log, read) {
             Ok(ReadOutcome::Ready(records)) if records.parts.is_empty() => {

@@ -315,6 +315,7 @@ impl Context<'_, '_, '_> {
             skips_empty: false,
             component: Component::Remote,
             block_bytes_max: u32::MAX,
+            is_direct: false,
         };
         if self.logs.store.is_remote(log, read.from) {
             return self.completed(Completion::Records(None));

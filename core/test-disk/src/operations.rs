@@ -196,7 +196,7 @@ impl Disk {
                 self.write_synced(self.open_files[file], *at as usize, data.to_bytes())
             }
             DiskOp::Read { .. } if std::mem::take(&mut self.fail_read) => Err(DiskError::Failed),
-            DiskOp::Read { file, at, len } => {
+            DiskOp::Read { file, at, len, .. } => {
                 let bytes = &self.files[&self.open_files[file]].now;
                 let from = (*at as usize).min(bytes.len());
                 let to = (from + *len as usize).min(bytes.len());

@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::os::fd::OwnedFd;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock, Weak};
 
@@ -180,13 +180,24 @@ impl Handle {
         let _paths = log_dir.paths.read();
         let flags = self.flags | platform::current().direct_flag().ok_or(Errno::INVAL)?;
         let path = self.path().ok_or(Errno::NOENT)?;
-        let open = || rustix::fs::openat(&log_dir.descriptor, &path, flags, Mode::empty());
-        let descriptor = Arc::new(retry_on_intr(open)?);
+        let descriptor = Arc::new(self.open_at(&path, flags)?);
         let mut direct = lock(&log_dir.direct);
         let _closed_after_unlock = (direct.len() >= DIRECT_MAX).then(|| direct.remove(0));
         direct.push((self.key, Arc::clone(&descriptor)));
         drop(direct);
         Ok(descriptor)
+    }
+
+    /// A descriptor for one direct read, which displaces none of the journal. `None` if this process has removed the file.
+    pub(super) fn open_for_direct_read(&self) -> Result<Option<OwnedFd>, Errno> {
+        let direct = platform::current().direct_flag().ok_or(Errno::INVAL)?;
+        let flags = self.flags.difference(OFlags::RDWR) | direct;
+        self.log_dir.cache.with_slot(|| {
+            let _paths = self.log_dir.paths.read();
+            self.path()
+                .map(|path| self.open_at(&path, flags))
+                .transpose()
+        })
     }
 
     /// The descriptor, if the handle's entry has been removed.
@@ -353,12 +364,17 @@ impl Handle {
         if let Some(descriptor) = self.cached() {
             return Ok(descriptor);
         }
-        let (root, path) = (&self.log_dir.descriptor, self.path().ok_or(Errno::IO)?);
-        match retry_on_intr(|| rustix::fs::openat(root, &path, self.flags, Mode::empty())) {
-            Ok(descriptor) => Ok(self.cache(descriptor)),
+        let path = self.path().ok_or(Errno::IO)?;
+        Ok(self.cache(self.open_at(&path, self.flags)?))
+    }
+
+    /// Opens the handle's own `path`. The caller holds the lock on the paths.
+    fn open_at(&self, path: &Path, flags: OFlags) -> Result<OwnedFd, Errno> {
+        let root = &self.log_dir.descriptor;
+        match retry_on_intr(|| rustix::fs::openat(root, path, flags, Mode::empty())) {
             // Another process has removed it. That is damage, whereas the core often expects an entry to be missing.
             Err(Errno::NOENT) => Err(Errno::IO),
-            Err(errno) => Err(errno),
+            result => result,
         }
     }
 

@@ -203,7 +203,12 @@ impl FileDisk {
                 });
                 return Some(());
             }
-            DiskOp::Read { file, at, len } => {
+            DiskOp::Read {
+                file,
+                at,
+                len,
+                is_direct,
+            } => {
                 let file = self.file(file)?;
                 let reads = self.threads(&file).reads.of(priority);
                 reads.tasks.push(Read {
@@ -211,6 +216,7 @@ impl FileDisk {
                     file,
                     at,
                     len,
+                    is_direct,
                     priority,
                 });
                 return Some(());

@@ -11,6 +11,7 @@ pub use engine::Backend;
 pub use log_dir::DiskOptions;
 
 mod descriptors;
+mod direct_reads;
 mod dirty_pages;
 mod engine;
 mod entries;

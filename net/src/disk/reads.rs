@@ -9,6 +9,7 @@ use rustix::io::Errno;
 use trialog_core::io::{DiskDone, DiskPriority, Token};
 
 use super::descriptors::Handle;
+use super::direct_reads::read_direct;
 use super::engine::{Engine, system_call};
 use super::outcome::{Outcome, Outcomes};
 use super::scheduler::{Direction, Scheduler};
@@ -23,6 +24,7 @@ pub(super) struct Read {
     pub(super) file: Arc<Handle>,
     pub(super) at: u64,
     pub(super) len: u32,
+    pub(super) is_direct: bool,
     pub(super) priority: DiskPriority,
 }
 
@@ -38,8 +40,9 @@ struct ActiveRead {
     at: u64,
     /// Its capacity is the length to read. It is never zeroed.
     buffer: Vec<u8>,
-    /// Keeps a closed file from being reclaimed during the read.
-    _file: Arc<Handle>,
+    is_direct: bool,
+    /// It also keeps a closed file from being reclaimed during the read.
+    file: Arc<Handle>,
 }
 
 impl Worker<Read> for Reader {
@@ -79,6 +82,16 @@ impl Worker<Read> for Reader {
 }
 
 fn read_together(engine: &mut Engine, mut reads: Vec<ActiveRead>, done: &mut Vec<Outcome>) {
+    reads.retain(|read| {
+        let direct = read
+            .is_direct
+            .then(|| read_direct(&read.file, read.at, read.buffer.capacity()));
+        let Some(result) = direct.flatten() else {
+            return true;
+        };
+        done.push(Outcome::new(read.token, result.map(DiskDone::Read)));
+        false
+    });
     let mut operations: Vec<_> = reads.iter_mut().map(ActiveRead::operation).collect();
     let results = engine.run(&mut operations);
     for (read, result) in reads.into_iter().zip(results) {
@@ -96,7 +109,8 @@ impl ActiveRead {
             descriptor,
             at: read.at.min(size),
             buffer: Vec::with_capacity(len as usize),
-            _file: Arc::clone(&read.file),
+            is_direct: read.is_direct,
+            file: Arc::clone(&read.file),
         })
     }
 

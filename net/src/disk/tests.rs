@@ -42,6 +42,7 @@ with_both_backends! {
     many_open_files_share_a_few_descriptors,
     an_id_without_a_descriptor_keeps_its_file_when_names_change,
     a_write_error_outlives_the_descriptor,
+    a_direct_read_fails_if_another_process_has_removed_the_file,
     a_listing_has_modification_times,
     preallocation_changes_neither_size_nor_content,
     a_batch_may_exceed_the_limits_of_the_kernel,
@@ -166,7 +167,12 @@ fn write(file: FileId, at: u64, slices: &[&[u8]]) -> DiskOp {
 }
 
 fn read(file: FileId, at: u64, len: u32) -> DiskOp {
-    DiskOp::Read { file, at, len }
+    DiskOp::Read {
+        file,
+        at,
+        len,
+        is_direct: false,
+    }
 }
 
 fn bytes(content: &[u8]) -> Result<DiskDone, DiskError> {
@@ -423,6 +429,25 @@ async fn a_write_error_outlives_the_descriptor(backend: Backend) {
             files: vec![file],
         };
         assert_eq!(bench.one(sync).await, synced);
+    }
+}
+
+async fn a_direct_read_fails_if_another_process_has_removed_the_file(backend: Backend) {
+    let home = tempfile::tempdir().unwrap();
+    let mut bench = Bench::over(backend, &[(ROOT, home.path().into())]);
+    let file = bench.create(ROOT, "segment", 1).await;
+    bench.must(write(file, 0, &[b"abcd"])).await;
+    let direct = || DiskOp::Read {
+        file,
+        at: 1,
+        len: 2,
+        is_direct: true,
+    };
+    assert_eq!(bench.one(direct()).await, bytes(b"bc"));
+    std::fs::remove_file(home.path().join("segment")).unwrap();
+    assert_eq!(bench.one(read(file, 1, 2)).await, bytes(b"bc"));
+    if crate::platform::current().direct_flag().is_some() {
+        assert_eq!(bench.one(direct()).await, Err(DiskError::Failed));
     }
 }
 

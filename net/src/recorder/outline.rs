@@ -285,7 +285,7 @@ fn of_disk(token: u64, op: &DiskOp, redactor: &Redactor) -> Kind {
             len: data.len() as u64,
             digest: Digest::of(redactor.written(*file, data)),
         },
-        DiskOp::Read { file, at, len } => Kind::Read {
+        DiskOp::Read { file, at, len, .. } => Kind::Read {
             token,
             file: file.0,
             at: *at,

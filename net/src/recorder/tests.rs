@@ -160,6 +160,7 @@ impl Machine for Store {
                     file: FileId(1),
                     at: 0,
                     len: 1 << 20,
+                    is_direct: false,
                 };
                 out.disk(token(4), read);
             }

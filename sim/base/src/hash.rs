@@ -418,9 +418,14 @@ impl RollingHash {
                 self.entry(18, file.0, "", *at);
                 self.parts(data);
             }
-            DiskOp::Read { file, at, len } => {
+            DiskOp::Read {
+                file,
+                at,
+                len,
+                is_direct,
+            } => {
                 self.entry(13, file.0, "", *at);
-                self.word(u64::from(*len));
+                self.word(u64::from(*len) | u64::from(*is_direct) << 32);
             }
             DiskOp::Truncate { file, len } => self.entry(14, file.0, "", *len),
             DiskOp::Allocate { file, len } => self.entry(15, file.0, "", *len),

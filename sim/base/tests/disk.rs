@@ -279,6 +279,7 @@ fn a_full_disk_rejects_only_growth() {
         file: FileId(1),
         at: 0,
         len: 1,
+        is_direct: false,
     };
     assert_eq!(
         device.run(read),
@@ -331,7 +332,12 @@ fn corruption_affects_only_its_sectors_and_outlives_the_process() {
         (1023, 1, false),
         (1024, 9000, true),
     ] {
-        let read = device.run(DiskOp::Read { file, at, len });
+        let read = device.run(DiskOp::Read {
+            file,
+            at,
+            len,
+            is_direct: false,
+        });
         assert_eq!(read.is_ok(), readable, "{len} bytes at {at}");
     }
 }

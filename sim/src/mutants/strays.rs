@@ -35,6 +35,10 @@ bank! {
     /// A witness serves a batch from memory, although the batch is corrupt on its disk.
     ServeCachedCorruptBatch: on 3 [Lost],
 
+    /// A witness and the scrubber read through the page cache, which hides a corrupt medium.
+    VerifyPageCache: on 3 [Lost]
+        missed "needs hidden corruption of a stray's batch on every witness: see cluster_strays.txt",
+
     /// The leader alone vouches for the records of a stray.
     DeleteStrayWithShortIsr: on replication [Lost],
 

@@ -63,7 +63,11 @@ enum Command {
     BypassJournal,
     Batches(usize),
     Transaction,
-    Corrupt(String, usize),
+    Corrupt {
+        dir: String,
+        at: usize,
+        is_cached: bool,
+    },
     /// Damages a file of a machine, optionally one of the partition with this name.
     Damage(MachineId, Cell, Option<String>, Extent),
     /// Lists the directories of the partition with this name.
@@ -188,7 +192,7 @@ impl Statement {
             Command::Batches(records) => runner.batches(machine, records),
             Command::BypassJournal => runner.bypass_journal(machine),
             Command::Memory(hot_bytes) => runner.memory(machine, hot_bytes),
-            Command::Corrupt(dir, at) => runner.corrupt(machine, &dir, at),
+            Command::Corrupt { dir, at, is_cached } => runner.corrupt(machine, &dir, at, is_cached),
             Command::Damage(machine, cell, log, extent) => {
                 runner.damage(machine, cell, log.as_deref(), extent)
             }
@@ -258,7 +262,7 @@ impl Command {
             | Command::BypassJournal
             | Command::Batches(_)
             | Command::Transaction
-            | Command::Corrupt(..)
+            | Command::Corrupt { .. }
             | Command::Directories(_)
             | Command::StraySegments(_)
             | Command::Full(_)
@@ -381,10 +385,14 @@ fn parse(words: &[&str], nodes: usize) -> Option<Command> {
         ["boot", machines @ ..] if nodes > 1 => Some(Command::Boot(machine_list(machines, nodes)?)),
         ["start", machines @ ..] => Some(Command::Start(machine_list(machines, nodes)?)),
         ["sleep", length] => Some(Command::Sleep(span(length)?)),
-        ["rot", tp, at] => {
+        ["rot", tp, at, rest @ ..] if matches!(rest, [] | ["cached"]) => {
             let (topic, index) = partition(tp)?;
             let at = at.strip_prefix("byte=")?.parse().ok()?;
-            Some(Command::Corrupt(format!("{topic}-{index}"), at))
+            Some(Command::Corrupt {
+                dir: format!("{topic}-{index}"),
+                at,
+                is_cached: !rest.is_empty(),
+            })
         }
         ["damage", node, kind, rest @ ..] => damage(machine(node, nodes)?, kind, rest),
         ["back", "up", node] => Some(Command::BackUp(machine(node, nodes)?)),

@@ -352,15 +352,24 @@ impl Runner {
         "from the next start on".to_owned()
     }
 
-    /// Flips a bit of the byte at `at` in the first sealed segment of a log.
-    pub(crate) fn corrupt(&mut self, machine: MachineId, dir: &str, at: usize) -> String {
+    /// Flips a bit of the byte at `at` in the first sealed segment of a log. With `is_cached`, the page cache hides that.
+    pub(crate) fn corrupt(
+        &mut self,
+        machine: MachineId,
+        dir: &str,
+        at: usize,
+        is_cached: bool,
+    ) -> String {
         let disk = &mut self.env.machines[machine].disk;
         let mut logs = disk.list(0, &[dir]).unwrap_or_default();
         logs.retain(|name| name.ends_with(".log"));
         if logs.len() < 2 {
             return "no segment is sealed".to_owned();
         }
-        disk.corrupt(0, &[dir], &logs[0], at);
+        match is_cached {
+            true => disk.corrupt_behind_cache(0, &[dir], &logs[0], at),
+            false => disk.corrupt(0, &[dir], &logs[0], at),
+        }
         format!("{} has rotted", logs[0])
     }
 

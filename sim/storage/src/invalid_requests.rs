@@ -98,6 +98,7 @@ impl World {
             skips_empty: false,
             component: Component::Api,
             block_bytes_max: u32::MAX,
+            is_direct: false,
         };
         let result = self.process.call(|store, cx| store.read(cx, id, read))?;
         require!(

@@ -149,6 +149,7 @@ impl World {
             skips_empty: false,
             component: Component::Api,
             block_bytes_max: draws.pick(&BLOCK_BYTES),
+            is_direct: false,
         };
         self.start_read(index, read)
     }

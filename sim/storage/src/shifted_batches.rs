@@ -80,6 +80,7 @@ impl World {
             skips_empty: false,
             component: Component::Api,
             block_bytes_max,
+            is_direct: false,
         };
         self.start_read(index, read)?;
         self.wait_for("the read", |world| world.requests.is_empty())

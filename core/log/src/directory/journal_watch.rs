@@ -116,7 +116,16 @@ impl JournalWatch {
     fn read(&mut self, cx: &mut Cx<'_>, io: &mut Io, file: FileId, at: u64) {
         self.step = Step::Reading(file, at);
         let len = PROBE_LEN as u32;
-        self.issue(cx, io, DiskOp::Read { file, at, len });
+        self.issue(
+            cx,
+            io,
+            DiskOp::Read {
+                file,
+                at,
+                len,
+                is_direct: false,
+            },
+        );
     }
 
     fn issue(&self, cx: &mut Cx<'_>, io: &mut Io, op: DiskOp) {

@@ -86,6 +86,7 @@ impl FileReads {
                 file: read.file,
                 at,
                 len: (read.part.end - at).min(CHUNK.into()) as u32,
+                is_direct: false,
             };
             ops.issue_using(cx, read.purpose.log(), Waiter::File(id), op);
             return None;

@@ -70,6 +70,7 @@ impl SegmentReader {
             file: self.file,
             at: self.position,
             len: len as u32,
+            is_direct: false,
         };
         io.ops.issue_for_log(cx, data.id(), self.waiter, read);
         len as usize

@@ -390,10 +390,11 @@ impl LogStore {
             .ok_or_else(deleted)?
     }
 
-    /// Makes the next [`read`](LogStore::read) at `from` use the segment files. Batches that
-    /// are yet to be written there still come from memory. This does not drop the kernel's page
-    /// cache, or the blocks of remote segments.
+    /// Makes the next [`read`](LogStore::read) at `from` use the segment files, or a recent
+    /// download of a remote segment. With [`Read::is_direct`], that read shows what the medium
+    /// stores. Batches that are yet to be written to their segment still come from memory.
     pub fn uncache_from(&mut self, cx: &mut Cx<'_>, id: LogId, from: Offset) {
+        self.remote.drop_old_block(cx.now.mono, id, from);
         self.with_log(cx, id, |log, cx, io| log.uncache_from(cx, io, from));
     }
 

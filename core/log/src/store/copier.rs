@@ -230,6 +230,7 @@ impl Copier {
                 file: transfer.original,
                 at: transfer.position,
                 len,
+                is_direct: false,
             },
             (Action::Write(data), Some(transfer)) => {
                 Step::write(transfer.copy, transfer.position, data.clone()).op

@@ -20,6 +20,9 @@ use crate::types::{Buffer, Read, ReadId, Records, Source, TimestampQuery};
 
 /// An unused block is dropped after this time.
 const IDLE_MAX: Duration = Duration::from_secs(30);
+/// For so long after its download, a block is evidence that its object is intact. A reader that
+/// misses must find the block when it returns, also after a slow download and a backoff.
+const EVIDENCE_AGE_MAX: Duration = IDLE_MAX;
 
 /// Work for tiered storage.
 #[derive(Clone, Copy, Debug)]
@@ -62,6 +65,7 @@ impl RemoteBlock {
 #[derive(Clone, Debug)]
 struct Cached {
     block: RemoteBlock,
+    loaded: Instant,
     used: Instant,
     /// No reader has reached its end yet.
     is_unread: bool,
@@ -125,6 +129,7 @@ impl RemoteCache {
             (log, end),
             Cached {
                 block,
+                loaded: now,
                 used: now,
                 is_unread: true,
             },
@@ -178,6 +183,17 @@ impl RemoteCache {
     pub fn expire(&mut self, now: Instant) {
         self.blocks
             .retain(|_, cached| now.since(cached.used) < IDLE_MAX);
+    }
+
+    /// Drops the block that a read at `from` would use, unless it was downloaded recently.
+    /// Consumers may keep a block in the cache long after its object was corrupted.
+    pub(super) fn drop_old_block(&mut self, now: Instant, log: LogId, from: Offset) {
+        if let Some(block) = self.block(log, self.skip_gaps(log, from))
+            && let key = (log, block.offsets.end)
+            && now.since(self.blocks[&key].loaded) > EVIDENCE_AGE_MAX
+        {
+            self.blocks.remove(&key);
+        }
     }
 
     pub(super) fn forget(&mut self, log: LogId) {
@@ -248,17 +264,34 @@ impl RemoteCache {
 mod tests {
     use super::*;
 
+    fn block(start: i64, end: i64) -> RemoteBlock {
+        let offsets = Offset(start)..Offset(end);
+        RemoteBlock {
+            batches: vec![(offsets.clone(), 0..0)],
+            offsets,
+            bytes: Bytes::new(),
+            aborted: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn only_a_recent_download_is_evidence() {
+        let (mut cache, log) = (RemoteCache::default(), LogId(0));
+        cache.insert(Instant(0), log, block(0, 10), u64::MAX);
+        cache.insert(Instant(0), log, block(10, 20), u64::MAX);
+        let mut cached_after = |age| {
+            cache.drop_old_block(Instant(0) + age, log, Offset(3));
+            [3, 13].map(|offset| cache.block(log, Offset(offset)).is_some())
+        };
+        assert_eq!(cached_after(EVIDENCE_AGE_MAX), [true, true]);
+        assert_eq!(cached_after(2 * EVIDENCE_AGE_MAX), [false, true]);
+    }
+
     #[test]
     fn an_overlapping_read_ahead_keeps_the_block_of_its_reader() {
         let (mut cache, log) = (RemoteCache::default(), LogId(0));
         for (start, end) in [(0, 45), (28, 60), (30, 50)] {
-            let block = RemoteBlock {
-                offsets: Offset(start)..Offset(end),
-                bytes: Bytes::new(),
-                batches: Vec::new(),
-                aborted: Vec::new(),
-            };
-            cache.insert(Instant(0), log, block, u64::MAX);
+            cache.insert(Instant(0), log, block(start, end), u64::MAX);
         }
         let end_at = |offset| Some(cache.block(log, Offset(offset))?.offsets.end.0);
         assert_eq!(

@@ -22,6 +22,7 @@ fn nothing_is_read_for_a_fetch_that_is_full() {
         skips_empty: false,
         component: trialog_base::io::Component::Api,
         block_bytes_max: u32::MAX,
+        is_direct: false,
     };
     let outcome = world.call(|store, cx| store.read(cx, id, read));
     let Ok(ReadOutcome::Ready(records)) = outcome else {

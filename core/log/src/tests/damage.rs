@@ -280,6 +280,7 @@ fn a_stop_or_a_deletion_cancels_a_rebuild() {
                 skips_empty: false,
                 component: trialog_base::io::Component::Api,
                 block_bytes_max: u32::MAX,
+                is_direct: false,
             };
             let _ = world.call(|store, cx| store.read(cx, id, read));
         }

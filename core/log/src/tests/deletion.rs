@@ -205,6 +205,7 @@ fn a_log_may_be_deleted_at_any_moment() {
                     skips_empty: false,
                     component: trialog_base::io::Component::Api,
                     block_bytes_max: u32::MAX,
+                    is_direct: false,
                 };
                 let _ = world.call(|store, cx| store.read(cx, id, read));
             }

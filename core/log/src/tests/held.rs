@@ -133,6 +133,7 @@ fn retention_comes_back_when_the_oldest_segment_is_read_no_more() {
                 skips_empty: false,
                 component: trialog_base::io::Component::Api,
                 block_bytes_max: u32::MAX,
+                is_direct: false,
             };
             world.call(|store, cx| store.read(cx, id, read))
         };

@@ -351,6 +351,7 @@ fn nothing_is_read_from_disk_once_a_stop_has_begun() {
         skips_empty: false,
         component: trialog_base::io::Component::Api,
         block_bytes_max: u32::MAX,
+        is_direct: false,
     };
     let query = TimestampQuery {
         target: TimestampTarget::AtLeast(0),

@@ -170,6 +170,7 @@ fn reads_wait_for_the_end_of_a_truncation() {
             skips_empty: false,
             component: trialog_base::io::Component::Api,
             block_bytes_max: u32::MAX,
+            is_direct: false,
         };
         let mut reads = Vec::new();
         start_truncation(&mut world, id, Truncation::To(40));

@@ -323,6 +323,7 @@ impl World {
             skips_empty: false,
             component: trialog_base::io::Component::Api,
             block_bytes_max: u32::MAX,
+            is_direct: false,
         }
     }
 

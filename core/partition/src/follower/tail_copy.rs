@@ -76,6 +76,7 @@ impl TailCopies {
             skips_empty: false,
             component: Component::Follow,
             block_bytes_max: u32::MAX,
+            is_direct: false,
         };
         match store.read(cx, tail.log, read) {
             Ok(ReadOutcome::Ready(records)) => self.write(cx, store, tail, from, &records),

@@ -145,6 +145,7 @@ impl SharePartition {
     ) {
         let request = ReadRequest {
             block_bytes_max: u32::MAX,
+            is_direct: false,
             component: Component::Share,
             from: Offset(from),
             max_bytes: bytes as i64,

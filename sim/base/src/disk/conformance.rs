@@ -148,14 +148,20 @@ fn write(disk: &mut dyn Device, file: u64, at: u64, bytes: &[u8]) {
 }
 
 fn read(disk: &mut dyn Device, file: u64, at: u64, len: u32) -> Bytes {
-    match disk.run(DiskOp::Read {
-        file: FileId(file),
-        at,
-        len,
-    }) {
-        Ok(DiskDone::Read(bytes)) => bytes,
-        other => panic!("read at {at}: {other:?}"),
-    }
+    let [direct, cached] = [true, false].map(|is_direct| {
+        let file = FileId(file);
+        match disk.run(DiskOp::Read {
+            file,
+            at,
+            len,
+            is_direct,
+        }) {
+            Ok(DiskDone::Read(bytes)) => bytes,
+            other => panic!("read at {at}: {other:?}"),
+        }
+    });
+    assert!(direct == cached, "a direct read at {at} differs");
+    cached
 }
 
 fn open(disk: &mut dyn Device, dir: DirId, at: &str, file: u64) -> Result<u64, DiskError> {

@@ -57,11 +57,21 @@ impl Disk {
         self.flip(root, path, name, at, 0x10);
     }
 
-    /// The same for a chosen `bit`, given as a mask.
+    /// The same on the medium alone. The page cache keeps the intact byte until the file changes or the power fails.
+    pub fn corrupt_behind_cache(&mut self, root: usize, path: &[&str], name: &str, at: usize) {
+        self.corrupt(root, path, name, at);
+        let inode = self.inode(root, path, name);
+        if let Some(Inode::File(file)) = inode.and_then(|inode| self.inodes.get_mut(&inode)) {
+            file.hidden_flip = Some(at as u64);
+        }
+    }
+
+    /// As [`corrupt`](Disk::corrupt), for a chosen `bit`, given as a mask.
     pub fn flip(&mut self, root: usize, path: &[&str], name: &str, at: usize, bit: u8) {
         self.was_faulty = true;
         let inode = self.inode(root, path, name);
         if let Some(Inode::File(file)) = inode.and_then(|inode| self.inodes.get_mut(&inode)) {
+            file.hidden_flip = None;
             for content in [&mut file.cache, &mut file.durable] {
                 if let Some(byte) = content.get_mut(at) {
                     *byte ^= bit;

@@ -73,6 +73,8 @@ pub(super) struct File {
     pub(super) unreadable: BTreeSet<u64>,
     /// The process reads this byte with a flipped bit. The checker sees the copy that an operator will put back.
     pub(super) flipped: Option<u64>,
+    /// The page cache still has this byte as it was before its bit flipped. Only a direct read, and the checker, see the medium.
+    pub(super) hidden_flip: Option<u64>,
     /// The length of `durable` before each of its last two changes, the older first.
     pub(super) former_lens: [usize; 2],
     pub(super) journaled: journal::Journaled,
@@ -135,6 +137,7 @@ impl File {
         if let (Change::Write { at, data }, Some(hole)) = (&change, &mut self.hole) {
             *hole = (*hole).max(at + data.len() as u64);
         }
+        self.hidden_flip = None;
         change.apply(&mut self.cache);
         self.dirty.push_back(change);
     }
@@ -173,7 +176,7 @@ impl File {
         }
     }
 
-    pub(super) fn read(&self, at: u64, len: u64) -> Result<Bytes, DiskError> {
+    pub(super) fn read(&self, at: u64, len: u64, is_direct: bool) -> Result<Bytes, DiskError> {
         let from = at.min(self.cache.len() as u64);
         let to = at.saturating_add(len).min(self.cache.len() as u64);
         let mut bad = self.unreadable.range(from / SECTOR..to.div_ceil(SECTOR));
@@ -181,7 +184,12 @@ impl File {
             return Err(DiskError::Failed);
         }
         let mut read = self.cache[index(from)..index(to)].to_vec();
-        if let Some(at) = self.flipped.filter(|at| (from..to).contains(at)) {
+        let flips = [self.flipped, self.hidden_flip.filter(|_| !is_direct)];
+        for at in flips
+            .into_iter()
+            .flatten()
+            .filter(|at| (from..to).contains(at))
+        {
             read[index(at - from)] ^= 0x10;
         }
         Ok(read.into())

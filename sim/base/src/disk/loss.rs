@@ -172,6 +172,7 @@ impl File {
         severity: PowerLoss,
         loss: &mut Loss,
     ) {
+        self.hidden_flip = None;
         if std::mem::take(&mut self.has_dropped_writes) && self.dirty.is_empty() {
             self.cache.clone_from(&self.durable);
             loss.lost += 1;

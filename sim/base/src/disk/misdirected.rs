@@ -42,6 +42,7 @@ impl Disk {
     fn overwrite(&mut self, position: &FilePosition<'_>, range: Range<usize>, bytes: &[u8]) {
         let inode = self.inode(position.root, &[position.dir], position.name);
         if let Some(Inode::File(file)) = inode.and_then(|inode| self.inodes.get_mut(&inode)) {
+            file.hidden_flip = None;
             for content in [&mut file.cache, &mut file.durable] {
                 for (old, new) in content[range.clone()].iter_mut().zip(bytes) {
                     *old = *new;

@@ -665,8 +665,15 @@ impl Disk {
             }
             DiskOp::Write { file, at, data } => self.write(*file, *at, data),
             DiskOp::WriteSynced { file, at, data } => self.write_synced(*file, *at, data),
-            DiskOp::Read { file, at, len } => {
-                let read = self.open_file(*file)?.read(*at, u64::from(*len))?;
+            DiskOp::Read {
+                file,
+                at,
+                len,
+                is_direct,
+            } => {
+                let read = self
+                    .open_file(*file)?
+                    .read(*at, u64::from(*len), *is_direct)?;
                 Ok(DiskDone::Read(read))
             }
             DiskOp::Truncate { file, len } => {

@@ -85,6 +85,7 @@ impl Log {
             return Err(ReadError::Stopping);
         }
         if !self.parks_reads()
+            && !read.is_direct
             && let Some(id) = self.reads.join_ahead(read)
         {
             cx.out.mark(Mark::ReadAheadJoined);
@@ -109,6 +110,7 @@ impl Log {
     fn read_ahead(&mut self, cx: &mut Cx<'_>, io: &mut Io, next: Read) {
         let data = &self.data;
         if self.check_readable(io).is_ok()
+            && !next.is_direct
             && !io.stopping
             && !self.parks_reads()
             && (data.offsets.start..data.offsets.end).contains(&next.from)
@@ -151,6 +153,7 @@ impl Log {
                 skips_empty: false,
                 component: Component::Log,
                 block_bytes_max: u32::MAX,
+                is_direct: true,
             };
             let id = self.reads.add_ahead(io, &self.data, read, segment);
             self.advance_read(cx, io, id, ReadInput::Start);

@@ -381,10 +381,13 @@ impl Cursor {
             }
         };
         self.requested = remaining.min(block_bytes);
+        let is_direct = self.goal.is_direct();
+        mutate!(cx.mutants, Mutant::VerifyPageCache if is_direct => let is_direct = false);
         let op = DiskOp::Read {
             file,
             at: position,
             len: u32::try_from(self.requested).unwrap_or(u32::MAX),
+            is_direct,
         };
         let waiter = Waiter::Log(data.id(), LogOp::Read(self.id));
         io.ops

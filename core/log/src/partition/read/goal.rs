@@ -33,6 +33,15 @@ impl Goal {
         }
     }
 
+    /// Whether the cursor verifies the medium, so that it must not read the page cache.
+    pub(super) fn is_direct(&self) -> bool {
+        match self {
+            Goal::Scrub(_) => true,
+            Goal::Records(read) => read.is_direct,
+            Goal::Timestamp(_) | Goal::MaxTimestamp | Goal::Rebuild(_) => false,
+        }
+    }
+
     /// Whether a cursor that is in `segment` must not run while the segments in `swap` are replaced. A read of records in an earlier
     /// segment may, because it is parked if it reaches them.
     pub fn conflicts_with(&self, segment: Offset, swap: &Range<Offset>) -> bool {

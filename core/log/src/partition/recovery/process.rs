@@ -523,6 +523,7 @@ impl Recovery {
                 file,
                 at: 0,
                 len: HEADER_LEN as u32,
+                is_direct: false,
             };
             io.ops.issue_for_log(cx, data.id(), LogOp::Recovery, read);
             return Ok(());

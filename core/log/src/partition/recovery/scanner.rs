@@ -394,6 +394,7 @@ impl Scanner {
                     file,
                     at: position,
                     len,
+                    is_direct: false,
                 },
             ),
         }

@@ -252,6 +252,7 @@ impl Examination {
             file: self.open_files[0],
             at: self.reader.position,
             len: u32::try_from(bytes).expect("batches and tails have limits"),
+            is_direct: false,
         };
         self.issue(cx, io, read, phase);
     }

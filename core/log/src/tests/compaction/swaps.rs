@@ -91,6 +91,7 @@ fn a_swap_waits_for_a_slow_read_of_its_segments() {
                 skips_empty: true,
                 component: Component::Api,
                 block_bytes_max: u32::MAX,
+                is_direct: false,
             };
             let started = log.world.call(|store, cx| store.read(cx, id, read));
             started.expect("the log is readable");

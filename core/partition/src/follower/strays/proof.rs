@@ -3,7 +3,7 @@
 //! Each witness serves the excerpt's offsets to this broker as it would to a consumer. So it returns
 //! only committed records, and any release of Trialog or Apache Kafka can be a witness. This broker
 //! checks their checksums. From release 0.7.0, a witness recognizes the client id of a fetcher, and
-//! reads its segment files instead of its own caches. A batch of the stray is *held* by a witness if:
+//! bypasses its caches: see `LogStore::uncache_from`. A batch of the stray is *held* by a witness if:
 //!
 //! - the witness returns the same batch at the same offset, or
 //! - it has no records, and the witness omits it as it does for any consumer, or

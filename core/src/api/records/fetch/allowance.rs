@@ -69,6 +69,9 @@ impl<'a> Allowance<'a> {
         log: LogId,
         requested: Limits,
     ) {
+        if self.reader.checks_stray() {
+            (logs.store).uncache_from(cx, log, slot.result.position.offset);
+        }
         let requested = requested.at_most(slot.result.position.max_bytes.into());
         if self.remote_misses >= REMOTE_LOADS_MAX
             && logs.store.awaits_remote(log, slot.result.position.offset)

@@ -92,13 +92,13 @@ impl Fetches {
         request: &FetchRequest,
     ) -> Option<PendingFetch> {
         cx.wake(Trigger::Fetches);
-        let reader = Reader::of(&ctx, request);
         // Replicas are exempt from quotas and take precedence for sessions, so a replica id alone must not count.
         let is_node = || {
             ctx.client
                 .access(logs.config, Some(&logs.image.acls))
                 .allows_on_cluster(Operation::ClusterAction)
         };
+        let reader = Reader::of(&ctx, request, is_node);
         ctx.from_replica = reader.is_follower() && is_node();
         let has_precedence = ctx.from_replica;
         mutate!(cx.mutants, Mutant::NoFollowerPrecedence => let has_precedence = false);
@@ -151,7 +151,6 @@ impl Fetches {
             &mut self.acl_cache,
             reader,
         );
-        let checks_stray = reader.checks_stray(&fetch.ctx);
         let mut previous_topic = None;
         for (key, position) in positions {
             let name = || self.sessions.name_of(session, &key);
@@ -167,9 +166,6 @@ impl Fetches {
                     if let (Some(id), Some(partition)) = (session.session(), partition) {
                         let watch = Watch::of_reader(reader.is_follower());
                         partition.watchers.insert(watch, Waiter::Session(id));
-                    }
-                    if checks_stray {
-                        logs.store.uncache_from(cx, log, position.offset);
                     }
                     fetch.slots.push(Slot::new(key, position, Ok(log)));
                 }

@@ -19,6 +19,8 @@ pub(super) enum Reader {
         committed_only: bool,
         /// It may read from a follower, up to the high watermark known there.
         anywhere: bool,
+        /// See [`Reader::checks_stray`].
+        checks_stray: bool,
     },
     /// A broker and its broker epoch, which is -1 in old versions.
     Follower(NodeId, i64, Software),
@@ -31,7 +33,12 @@ pub(super) enum Software {
 }
 
 impl Reader {
-    pub(super) fn of(ctx: &RequestContext, request: &FetchRequest) -> Reader {
+    /// `is_node`: whether the client may act as a broker.
+    pub(super) fn of(
+        ctx: &RequestContext,
+        request: &FetchRequest,
+        is_node: impl Fn() -> bool,
+    ) -> Reader {
         let state = &request.replica_state;
         let id = request.replica_id.max(state.replica_id);
         // The client id of Kafka's fetcher ends with its number.
@@ -45,6 +52,7 @@ impl Reader {
             _ => Reader::Consumer {
                 committed_only: request.isolation_level == READ_COMMITTED,
                 anywhere: ctx.version >= ANY_REPLICA_SINCE,
+                checks_stray: is_fetcher(&ctx.client.id) && is_node(),
             },
         }
     }
@@ -57,10 +65,8 @@ impl Reader {
     ///
     /// That broker deletes the stray's segment once the in-sync replicas have returned its records.
     /// A cache would hide a corrupt segment file here, and the stray may have the last intact copy.
-    pub(super) fn checks_stray(self, ctx: &RequestContext) -> bool {
-        let node = ctx.client.id.strip_prefix("broker-");
-        let node = node.and_then(|rest| rest.strip_suffix("-fetcher"));
-        !self.is_follower() && node.is_some_and(|node| node.parse::<i32>().is_ok())
+    pub(super) fn checks_stray(self) -> bool {
+        matches!(self, Reader::Consumer { checks_stray, .. } if checks_stray)
     }
 
     /// The most bytes that it accepts for `log`. Before KAFKA-17375, Kafka's follower rejects more
@@ -129,4 +135,11 @@ impl Reader {
             false => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
         }
     }
+}
+
+/// Whether `client_id` is that of Trialog's replica fetcher.
+fn is_fetcher(client_id: &str) -> bool {
+    let node = client_id.strip_prefix("broker-");
+    let node = node.and_then(|rest| rest.strip_suffix("-fetcher"));
+    node.is_some_and(|node| node.parse::<i32>().is_ok())
 }

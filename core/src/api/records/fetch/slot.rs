@@ -217,6 +217,7 @@ impl Slot {
             max_bytes: max_bytes.min(reader.bytes_max(logs, log)),
             at_least_one: limits.at_least_one,
             block_bytes_max: limits.block_bytes,
+            is_direct: reader.checks_stray(),
             current_epoch: position.current_leader_epoch,
             last_epoch: position.last_fetched_epoch,
             isolation,

@@ -125,6 +125,9 @@ fn damage(env: &mut Env, mut fault: Active, files: &[LogFile]) {
         return;
     };
     match fault.planned.kind {
+        Fault::Rot if fault.draws.one_in(4) => {
+            disk.corrupt_behind_cache(byte.root, &[byte.dir], byte.name, byte.at)
+        }
         Fault::Rot | Fault::RotBeside | Fault::CorruptReplica => {
             disk.corrupt(byte.root, &[byte.dir], byte.name, byte.at)
         }
