@@ -28,6 +28,8 @@ pub struct Markers {
     markers: IndexedMap<LogId, Marker>,
     /// The markers of earlier journals, for each log whose directory startup has listed.
     pub inherited: BTreeMap<LogId, Vec<JournalId>>,
+    /// The logs that went offline during the startup after a crash, until their directories are being synced.
+    pub offline: Vec<LogId>,
     /// The logs whose marker is to be created or removed.
     queue: VecDeque<LogId>,
     /// The plans in flight.
@@ -181,7 +183,27 @@ impl Markers {
         }
         drop(recovered);
         self.inherited = inherited;
+        self.sync_offline_logs(cx, io, logs);
         self.changes == 0
+    }
+
+    /// Makes the listed markers of offline logs durable, because those logs pass no barrier.
+    ///
+    /// For example, a process removes a marker and is killed before its sync. The next one lists no
+    /// marker, fails to read the log, and retires the journal. A power loss would bring the marker
+    /// back, and the intact log would stay offline for lack of that journal.
+    fn sync_offline_logs(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &Logs) {
+        mutate!(cx.mutants, Mutant::RetireJournalBeforeMarker => return);
+        while self.changes < cx.chunks.items(CHANGES_MAX)
+            && let Some(id) = self.offline.pop()
+        {
+            let is_listed = self.inherited.contains_key(&id);
+            let may_run = is_listed && !io.held.contains_key(&id);
+            if let Some(log) = logs.get(id).filter(|log| may_run && !log.is_deleted()) {
+                let sync = log.identity().folder.sync(cx.mutants);
+                self.run(cx, io, log, [Vec::new(), sync], LogPlan::MarkerRemoved);
+            }
+        }
     }
 
     /// A plan with [`LogPlan::MarkerCreated`] or [`LogPlan::MarkerRemoved`] has ended.

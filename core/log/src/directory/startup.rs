@@ -66,7 +66,7 @@ pub struct Startup {
     /// The directories of deleted logs.
     pub(super) deleted: Vec<Name>,
     /// The clean shutdown marker exists.
-    pub(super) was_clean: bool,
+    pub was_clean: bool,
     /// Trialog, and not Apache Kafka, used the directory last and crashed.
     pub(super) had_frontier: bool,
     /// The sync of the file system has succeeded.

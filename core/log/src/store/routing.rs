@@ -141,6 +141,9 @@ impl LogStore {
             Signal::LogFailed(dir, id) => {
                 if let Some(startup) = &mut dirs[dir].startup {
                     startup.offline_logs.push(id);
+                    if !startup.was_clean {
+                        dirs[dir].markers.offline.push(id);
+                    }
                 }
                 self.shutdown.note_unclosable_log(dir);
             }

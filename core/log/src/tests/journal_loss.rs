@@ -2,13 +2,14 @@
 
 use trialog_base::event::Event;
 use trialog_base::mutant::Mutants;
+use trialog_test_disk::Draws;
 use trialog_wire::ids::PartitionIndex;
 
 use super::journal::{append, journaled};
 use super::world::{World, batch, topic_id};
 use super::{fails_with, small, values};
 use crate::format::{journal, journal_marker, manifest};
-use crate::{DiskUsage, LogConfig, Mutant, NewLog, StoreConfig};
+use crate::{DiskUsage, LogConfig, LogStore, Mutant, NewLog, StoreConfig};
 
 /// Damages the first journal file. It gets an earlier version of the file.
 type Damage = fn(&mut World, Vec<u8>);
@@ -136,6 +137,45 @@ fn a_log_keeps_its_marker_until_it_is_synced() {
     };
     check(Mutants::NONE);
     assert!(fails_with(Mutant::UnmarkJournaledLog, check));
+}
+
+#[test]
+fn the_removed_marker_of_an_offline_log_does_not_come_back() {
+    fn scenario(mutants: Mutants) {
+        const SEGMENT: &str = "t-0/00000000000000000000.log";
+        for seed in 0..20 {
+            let (mut world, _) = journaled(config());
+            world.crash(false);
+            world.draws = Draws(seed);
+            world.call(LogStore::start);
+            while !paths(&world, "t-0/trialog-unsynced").is_empty() {
+                assert!(world.step(), "seed {seed}: the marker stays");
+            }
+            let id = world.find("t");
+            let folder = world.contents(id).folder().handle;
+            assert!(world.disk.delay_sync_of(folder), "seed {seed}");
+            // The new journal records that the log is synced.
+            let other = world.create("other", LogConfig::default());
+            append(&mut world, other, 0);
+            world.sleep(1000);
+            world.crash(false);
+            let intact = world.disk.tree()[SEGMENT].clone();
+            world.disk.corrupt(SEGMENT, Vec::clear);
+            world.mutants = mutants;
+            world.start();
+            assert!(why_offline(&world, "t").is_some());
+            // A start with an offline log retires journals only once the broker has registered.
+            world.call(|store, cx| store.add_incarnation(cx, topic_id("incarnation"), None));
+            world.sleep(1000);
+            assert!(!world.disk.tree().contains_key(&journal::name(1)));
+            world.crash(true);
+            world.disk.corrupt(SEGMENT, |bytes| *bytes = intact);
+            world.start();
+            assert_eq!(why_offline(&world, "t"), None, "seed {seed}");
+        }
+    }
+    scenario(Mutants::NONE);
+    assert!(fails_with(Mutant::RetireJournalBeforeMarker, scenario));
 }
 
 #[test]
