@@ -12,6 +12,7 @@ use trialog_core::io::{DiskOp, Effect, Name};
 use trialog_core::metadata::Resource;
 use trialog_core::wire::batch::BatchHeader;
 use trialog_sim_base::Invariant;
+use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_model::ledger::{Backlog, Debtor, Obligation};
 use trialog_sim_model::observation::{Check, Checks, NodeAudit, Step};
@@ -28,6 +29,8 @@ pub(crate) struct Retention {
     segments: BTreeMap<MachineId, BTreeMap<String, Expired>>,
     /// The names with which each process has opened its directories.
     dirs: BTreeMap<MachineId, BTreeMap<DirId, Name>>,
+    /// When each process has last listed the files of each log.
+    listed: BTreeMap<MachineId, BTreeMap<String, u64>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -45,6 +48,12 @@ struct Expired {
     awaits_metadata: bool,
     /// A full disk has caused that until this time. Kafka exits if it cannot write its metadata log.
     metadata_blocked_until: u64,
+    /// When the file is as old as `retention.ms`, if it is corrupt and only its age expires it.
+    ///
+    /// A node believes a time index only if the segment's batches or its file time agree. With a
+    /// corrupt batch, only the file time can. The simulated disk keeps none, so every file is as
+    /// new as its listing. A real disk keeps that time, so a restart adds no delay there.
+    file_expires_at: u64,
 }
 
 impl Check for Retention {
@@ -65,6 +74,7 @@ impl Check for Retention {
     fn on_process_end(&mut self, machine: MachineId, _: &mut Model) {
         self.segments.remove(&machine);
         self.dirs.remove(&machine);
+        self.listed.remove(&machine);
     }
 
     fn on_clock_jump(&mut self, _: &mut Model) {
@@ -82,7 +92,8 @@ impl Expired {
             .owes_since(self.since)
             .within(checks.initial_delay)
             .within(checks.every.saturating_mul(3))
-            .excused_until(self.cleaning.fell_at(), "a cleaning pass");
+            .excused_until(self.cleaning.fell_at(), "a cleaning pass")
+            .excused_until(self.file_expires_at, "the file time of a corrupt segment");
         if self.needs_space {
             deletion = deletion.needing_space_on(machine);
         }
@@ -107,13 +118,18 @@ impl Expired {
 }
 
 impl Retention {
-    /// Follows the cleaner, which alone opens files in the background.
+    /// Follows the listings of logs, and the cleaner, which alone opens files in the background.
     pub(crate) fn disk_op_issued(&mut self, machine: MachineId, op: &DiskOp, now: u64) {
         if let DiskOp::MakeDir { name, dir, .. } | DiskOp::OpenDir { name, dir, .. } = op {
             self.dirs
                 .entry(machine)
                 .or_default()
                 .insert(*dir, name.clone());
+        } else if let DiskOp::List { dir, .. } = op
+            && let Some(name) = self.dirs.get(&machine).and_then(|dirs| dirs.get(dir))
+        {
+            let log = log_of(name.as_str()).to_owned();
+            self.listed.entry(machine).or_default().insert(log, now);
         } else if let DiskOp::Open { dir, file, .. } = op
             && file.is_background()
             && let Some(name) = self.dirs.get(&machine).and_then(|dirs| dirs.get(dir))
@@ -240,6 +256,10 @@ impl Retention {
             let newest = newest(first);
             age >= 0 && newest.is_some_and(|newest| checks.wall_ms - newest > age)
         });
+        let (machine, file) = (node_view.machine, format!("{base:020}.log"));
+        let file_expires_at = age
+            .filter(|_| !is_too_large && model.corruption.was_file_corrupted(machine, dir, &file))
+            .and_then(|age| self.file_expiry(machine, dir, age));
         (is_too_large || is_old).then(|| Expired {
             base: *base,
             since: model.now,
@@ -247,7 +267,15 @@ impl Retention {
             needs_space,
             awaits_metadata,
             metadata_blocked_until: 0,
+            file_expires_at: file_expires_at.unwrap_or(0),
         })
+    }
+
+    /// See [`Expired::file_expires_at`].
+    fn file_expiry(&self, machine: MachineId, dir: &str, age_ms: i64) -> Option<u64> {
+        let listed = self.listed.get(&machine)?.get(dir)?;
+        let age = u64::try_from(age_ms).ok()?.saturating_mul(MILLISECOND);
+        Some(listed.saturating_add(age))
     }
 }
 

@@ -472,6 +472,27 @@ fn retention_may_wait_for_two_cleaning_passes_of_its_own_log() {
 }
 
 #[test]
+fn only_a_corrupt_segment_may_wait_until_its_listed_file_is_old() {
+    for (corrupt_base, alarm) in [(0, 14), (2, 8)] {
+        let list = |checker: &mut Checker, seconds: u64| {
+            let file = format!("{corrupt_base:020}.log");
+            checker.corruption.file_corrupted(0, "topic-0-0", &file);
+            let (parent, dir) = (DirId(0), DirId(9));
+            let name = Name::new("topic-0-0").expect("a name");
+            let (after, limit) = (None, 100);
+            let ops = [
+                DiskOp::OpenDir { parent, name, dir },
+                DiskOp::List { dir, after, limit },
+            ];
+            for op in ops.iter().filter(|_| seconds == 5) {
+                checker.retention.disk_op_issued(0, op, seconds * SECOND);
+            }
+        };
+        assert_eq!(retention_alarm("1000", list), Some(alarm));
+    }
+}
+
+#[test]
 fn only_a_copied_segment_may_wait_for_a_backlog_of_remote_metadata() {
     for (copied_end, alarm) in [(2, 38), (0, 8)] {
         let backlog = |checker: &mut Checker, seconds: u64| {

@@ -17,6 +17,8 @@ use crate::image::METADATA_LOG;
 pub struct Corruption {
     /// The machines on which a partition has a corrupt record or auxiliary file. Their records may be unavailable, but never wrong.
     corrupt: BTreeMap<TopicPartition, BTreeSet<MachineId>>,
+    /// The files that a fault has corrupted, as `LOG/FILE`.
+    files: BTreeSet<(MachineId, String)>,
     /// The logs, by name, that the table of damage has hit and that have not caught up since.
     damaged: BTreeSet<(MachineId, String)>,
     /// Replicas whose corrupt files are set aside, and whose new log no fault has touched.
@@ -30,6 +32,17 @@ impl Corruption {
     pub fn replica_corrupted(&mut self, machine: MachineId, tp: TopicPartition) {
         self.corrupt.entry(tp).or_default().insert(machine);
         self.replaced.remove(&(machine, tp));
+    }
+
+    /// A fault corrupted this file of a log.
+    pub fn file_corrupted(&mut self, machine: MachineId, log: &str, file: &str) {
+        self.files.insert((machine, format!("{log}/{file}")));
+    }
+
+    /// Whether a fault has ever corrupted a file with this name.
+    #[must_use]
+    pub fn was_file_corrupted(&self, machine: MachineId, log: &str, file: &str) -> bool {
+        self.files.contains(&(machine, format!("{log}/{file}")))
     }
 
     /// Whether the log with this name is damaged on the machine, and has not caught up since. The metadata log counts until it is replaced.
@@ -117,6 +130,7 @@ impl Model {
         let kind = damage.cell.kind;
         if kind.scope() == Scope::Partition && !kind.is_folder() {
             self.corruption.replica_corrupted(machine, tp);
+            self.corruption.files.insert((machine, damage.path.clone()));
         }
         match damage.outcome {
             Outcome::WrongLookups => self.corruption.time_index_corrupted(tp),

@@ -161,10 +161,9 @@ fn record(env: &mut Env, fault: &Active, damaged: &[(FilePosition<'_>, TopicPart
             path: format!("{dir}/{name}"),
             byte: Some(*at),
         });
-        env.host
-            .checker
-            .corruption
-            .replica_corrupted(fault.machine, *tp);
+        let corruption = &mut env.host.checker.corruption;
+        corruption.replica_corrupted(fault.machine, *tp);
+        corruption.file_corrupted(fault.machine, dir, name);
     }
     env.count(fault.name());
 }
