@@ -65,6 +65,8 @@ pub struct Link<P> {
     session: Session<Tag>,
     topic_ids: BTreeMap<Str, Uuid>,
     leaders: Leaders<Partition>,
+    /// The highest leader epoch that it has learned for each partition, and its leader.
+    newest: BTreeMap<Partition, (i32, i32)>,
     coordinators: BTreeMap<Coordinator, i32>,
     /// No request is sent before this time.
     resume_at: u64,
@@ -77,6 +79,7 @@ impl<P: Routing> Link<P> {
             session: Session::on(line, profile),
             topic_ids: BTreeMap::new(),
             leaders: Leaders::default(),
+            newest: BTreeMap::new(),
             coordinators: BTreeMap::new(),
             resume_at: 0,
         }
@@ -148,6 +151,12 @@ impl<P: Routing> Link<P> {
         self.leaders.of(partition)
     }
 
+    /// Whether it has returned to the leader of an earlier epoch, which an isolated broker has named.
+    pub fn has_outdated_leader(&self, partition: Partition) -> bool {
+        let leaders = self.leader(partition).zip(self.newest.get(&partition));
+        leaders.is_some_and(|(cached, (_, newest))| cached != *newest)
+    }
+
     pub fn coordinator(&self, coordinator: &Coordinator) -> Option<i32> {
         self.coordinators.get(coordinator).copied()
     }
@@ -156,8 +165,11 @@ impl<P: Routing> Link<P> {
     pub fn learn(&mut self, topic: MetadataResponseTopic) {
         let id = topic.topic_id;
         for partition in topic.partitions {
-            self.leaders
-                .insert((id, partition.partition_index), &partition);
+            let key = (id, partition.partition_index);
+            self.leaders.insert(key, &partition);
+            let learned = (partition.leader_epoch, partition.leader_id);
+            let newest = self.newest.entry(key).or_insert(learned);
+            *newest = learned.max(*newest);
         }
         self.topic_ids.extend(topic.name.map(|name| (name, id)));
     }

@@ -338,7 +338,13 @@ impl Writer {
                 | ErrorCode::INVALID_TXN_STATE
                 | ErrorCode::TRANSACTION_ABORTABLE
         );
-        let has_expired = error == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER && self.can_expire;
+        // An isolated former leader lacks the producer's later batches, and Kafka's
+        // `ProducerAppendInfo.checkSequence` rejects the next one there too. The Java client never
+        // returns to an earlier leader epoch; this one does, to reach such leaders.
+        let is_misrouted = matches!(step, Step::Produce(stream, _)
+            if self.link.has_outdated_leader((self.link.topic_id(stream), stream.index)));
+        let lacks_state =
+            error == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER && (self.can_expire || is_misrouted);
         // A pipelined batch may still be appended.
         self.process.is_in_doubt |= matches!(step, Step::Produce(..));
         self.link.retry(cx);
@@ -348,7 +354,7 @@ impl Writer {
                 self.repeat(cx);
             }
             Step::Init | Step::End { .. } if is_fenced => self.on_fenced(cx, error),
-            _ if step.is_transactional() && (is_fenced || has_expired) => self.abort(),
+            _ if step.is_transactional() && (is_fenced || lacks_state) => self.abort(),
             _ => {
                 let message = format!("{} got {error} for {step:?}", self.name());
                 cx.checker.violate(Invariant::Protocol, message);
