@@ -120,11 +120,14 @@ impl Ending {
             && moving_broker(env).is_none()
             && unstable_partitions(env).is_empty()
             && env.actor::<Tiering>().unfinished(env).is_none();
+        let awaits_deletion = resting
+            && matches!(env.stage, Stage::LastRead { .. })
+            && env.with(|disks: &mut FiniteDisks, env| disks.awaits_deletion(env));
         match env.stage {
             Stage::Safety | Stage::Liveness | Stage::FaultFree { .. } | Stage::Over => {}
             Stage::Drain { .. } if resting && !self.faults.is_empty() => self.inject_drained(env),
             Stage::Drain { .. } if resting => self.read_everything(env),
-            Stage::LastRead { .. } if resting => {
+            Stage::LastRead { .. } if resting && !awaits_deletion => {
                 env.host.checker.finish();
                 audit(env);
                 env.with(|disks: &mut FiniteDisks, env| disks.audit(env));

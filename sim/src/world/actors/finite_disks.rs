@@ -25,6 +25,8 @@ const REPORT_INTERVAL: u64 = 200 * MILLISECOND;
 /// An operator enlarges a disk once its node has reported for so long that a stray keeps a repair or a
 /// move between log directories from fitting.
 const OPERATOR_DELAY: u64 = 10 * SECOND;
+/// A node has so long to rename the folder of a replica that has moved away during the final read.
+const DELETION_TIME_MAX: u64 = SECOND;
 /// The live logs and the other files take this much of a disk together.
 const OTHER_FILES_UP_TO_PERCENT: u8 = 88;
 const ENLARGED: DiskUsage = DiskUsage {
@@ -42,6 +44,8 @@ pub struct FiniteDisks {
     enlarged: BTreeSet<MachineId>,
     /// The machines that have had other files during their current repairs, and if they still do.
     other_files: BTreeMap<MachineId, OtherFiles>,
+    /// Since when the end of the run has waited for a folder's deletion.
+    leftover_since: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -156,6 +160,17 @@ impl FiniteDisks {
             self.enlarged.insert(machine);
             env.machines[machine].disk.set_usage_percent(None);
         }
+    }
+
+    /// Whether the [audit](FiniteDisks::audit) must wait, because a deletion may be under way.
+    pub fn awaits_deletion(&mut self, env: &Env) -> bool {
+        let mut machines = 0..env.machines.len();
+        if self.usage_percent.is_none() || machines.all(|machine| leftover(env, machine).is_none())
+        {
+            self.leftover_since = None;
+            return false;
+        }
+        env.now < *self.leftover_since.get_or_insert(env.now) + DELETION_TIME_MAX
     }
 
     /// After the final read, every folder must hold a log of its node, wait for its deletion, or be
