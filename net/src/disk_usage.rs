@@ -9,6 +9,8 @@ use trialog_core::io::{Boot, Input};
 use trialog_core::log::DiskUsage;
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// A start waits so long for the first measurements, which a hung file system may never return.
+const FIRST_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The space of the file system that holds `path`. The call blocks while a network file system hangs.
 #[must_use]
@@ -23,14 +25,20 @@ pub fn measure(path: &str) -> Option<DiskUsage> {
 /// Sends [`Input::DiskUsage`] for each directory of `boot` whenever its space has changed. Each has its own thread, so that a stalled one delays
 /// no other. The threads end with the receiver.
 ///
+/// The call waits for the first measurements. Without them, the node would size its journal and
+/// its reserve for a large volume, and fill a small one.
+///
 /// # Errors
 /// A thread cannot be started.
 pub fn watch(boot: &Boot) -> io::Result<mpsc::Receiver<Input>> {
     let (sender, receiver) = mpsc::channel(boot.log_dirs.len() + 1);
+    // It disconnects once every thread has dropped its sender.
+    let (unmeasured, all_measured) = std::sync::mpsc::channel::<()>();
     let paths = boot.log_dirs.iter().map(|dir| &dir.path);
     let paths = paths.chain(boot.journal_dir.iter().map(|dir| &dir.path));
     for (path, dir) in paths.zip(0..) {
         let (path, sender) = (path.clone(), sender.clone());
+        let mut unmeasured = Some(unmeasured.clone());
         let report = move || {
             let mut last = None;
             while !sender.is_closed() {
@@ -46,6 +54,7 @@ pub fn watch(boot: &Boot) -> io::Result<mpsc::Receiver<Input>> {
                     });
                     last = sent.is_ok().then_some(usage);
                 }
+                drop(unmeasured.take());
                 thread::sleep(INTERVAL);
             }
         };
@@ -53,5 +62,7 @@ pub fn watch(boot: &Boot) -> io::Result<mpsc::Receiver<Input>> {
             .name("trialog-usage".to_owned())
             .spawn(report)?;
     }
+    drop(unmeasured);
+    let _ = all_measured.recv_timeout(FIRST_WAIT_MAX);
     Ok(receiver)
 }
