@@ -9,7 +9,7 @@ use trialog_core::io::{Boot, Input};
 use trialog_core::log::DiskUsage;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A start waits so long for the first measurements, which a hung file system may never return.
+/// The longest that a start waits for the first measurements, which a hung file system may never return.
 const FIRST_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The space of the file system that holds `path`. The call blocks while a network file system hangs.
@@ -32,7 +32,7 @@ pub fn measure(path: &str) -> Option<DiskUsage> {
 /// A thread cannot be started.
 pub fn watch(boot: &Boot) -> io::Result<mpsc::Receiver<Input>> {
     let (sender, receiver) = mpsc::channel(boot.log_dirs.len() + 1);
-    // It disconnects once every thread has dropped its sender.
+    // This channel disconnects once every thread has dropped its sender.
     let (unmeasured, all_measured) = std::sync::mpsc::channel::<()>();
     let paths = boot.log_dirs.iter().map(|dir| &dir.path);
     let paths = paths.chain(boot.journal_dir.iter().map(|dir| &dir.path));
