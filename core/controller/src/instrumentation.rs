@@ -37,4 +37,5 @@ trialog_base::mutants! {
     ReplaceOperatorRate = 709,
     KeepReplicasInFailedDirectory = 821,
     RetryFullTarget = 822,
+    AwaitSpaceOfDeadBroker = 722,
 }

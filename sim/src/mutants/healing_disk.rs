@@ -16,6 +16,10 @@ bank! {
     /// A broker that was full never reports its free space, and so gets no replica.
     HideFreedSpace: on replication [Progress],
 
+    /// The controller reports a broker as full for 100 delays, although it has died meanwhile.
+    AwaitSpaceOfDeadBroker: on replication [Progress]
+        missed "it takes hundreds of seeds, because that broker must have no replica: see cluster_healing_full.txt",
+
     /// A broker without space fetches a new replica until the controller cancels the move.
     FetchDeclinedReplica: on 3 []
         missed "only a scenario checks the free space: see cluster_healing_disk.txt",

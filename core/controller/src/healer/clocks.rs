@@ -1,6 +1,6 @@
 //! The waits of self-healing, which all last `trialog.balance.delay.ms`: until a fenced broker or a
 //! failed log directory is dead, until a full broker is tried again, and until an operator's
-//! reassignments count as over. A full broker must also report that it has space.
+//! reassignments count as over. A full broker must also report that it has space, unless it dies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -156,7 +156,11 @@ impl Clocks {
         let (now, delay) = (cx.now.mono, controller.config.balance_delay());
         self.short_of_space.retain(|id| {
             let since = self.full_since.get(id);
+            // A dead broker cannot report its space. Without replicas, it is not in `self.dead`.
+            let is_dead = (self.down_since.get(id)).is_some_and(|at| now.since(*at) >= delay);
+            mutate!(cx.mutants, Mutant::AwaitSpaceOfDeadBroker => let is_dead = false);
             controller.accepts_replicas(*id)
+                && !is_dead
                 && since
                     .is_some_and(|since| now.since(*since) < delay.saturating_mul(FULL_DELAYS_MAX))
         });

@@ -50,7 +50,7 @@ impl World {
         let step = self.run_to(self.time_to_heal(), World::running_move)?;
         let (source, target) = (machine_of(step.removed()?)?, machine_of(step.added()?)?);
         self.partition = step.index;
-        let disturbance = self.draws.below(8);
+        let disturbance = self.draws.below(10);
         // Beside a dead source, a dead target is usually an outage, in which no move is cancelled.
         let is_first_death = self.lasting.dead.is_empty();
         if disturbance < 2 || (disturbance == 2 && is_first_death) {
@@ -65,8 +65,8 @@ impl World {
         match disturbance {
             2 => self.revive(source),
             3 => self.fail_controller()?,
-            4 => self.fill_disk(target)?,
-            5 => self.override_move(node)?,
+            4..=6 => self.fill_disk(target)?,
+            7 => self.override_move(node)?,
             _ => self.reorder_waiting()?,
         }
         self.run_for(duration.max(SECOND / 2));
@@ -94,6 +94,12 @@ impl World {
         }
         self.lasting.nearly_full.insert(broker);
         self.report_free_space(broker, 5);
+        if self.draws.one_in(2) {
+            self.run_until(FAULT_MAX, |world| {
+                (world.env.host.balance.short_of_space).contains(&node_id(broker))
+            })?;
+            self.kill(broker)?;
+        }
         Some(())
     }
 
