@@ -56,6 +56,7 @@ pub const TABLE: &[(Action, usize, u64)] = &[
     (World::restart_alone, 1, 4),
     (World::leave_stray, 3, 2),
     (World::elect_lagging_follower, 2, 1),
+    (World::add_throttled_replica, 2, 3),
 ];
 
 impl World {

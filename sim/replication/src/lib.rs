@@ -12,7 +12,8 @@
 //! |---|---|
 //! | After every step | The invariants of `sim run` for replicas, ISR changes, elections, broker sessions and fencing |
 //! | A write is acknowledged, or a record is read | Its offset has had no other committed record, unless the topic permits a rollback. |
-//! | A replica has moved while its broker was down | The broker deletes its stray, but only with a full ISR that has the records. |
+//! | A replica has moved while its broker was down | The broker deletes its stray, but only with a full ISR that has the records intact on its disks. |
+//! | A throttled replica catches up | Its follower does not hold it while the high watermark waits for it. |
 //! | The faults pause | All replicas are in sync within 60 s, without a further write. |
 //! | At the end | Each partition accepts a write, and each replica serves all committed records that were not deleted. |
 //!
@@ -41,6 +42,7 @@ mod recovery;
 mod sequences;
 mod setup;
 mod strays;
+mod throttles;
 mod world;
 
 use trialog_sim_base::choice::Draws;

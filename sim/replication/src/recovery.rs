@@ -1,9 +1,11 @@
 //! The phases without faults: the start, and the recoveries after which all replicas must agree.
 
+use trialog_core::metadata::Resource;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::inject::repair;
+use trialog_sim_env::newest;
 
 use crate::client::Isolation;
 use crate::world::{World, topic_partition};
@@ -67,6 +69,20 @@ impl World {
         let record = self.produce_to(self.leader()?)?;
         self.run_until(2 * SECOND, |world| {
             world.env.host.records.is_acknowledged(record)
+        })
+    }
+
+    /// Sets or deletes a property, and waits until the metadata has the change.
+    pub fn commit_property(
+        &mut self,
+        resource: Resource,
+        name: &str,
+        value: Option<&str>,
+    ) -> Option<()> {
+        self.configure(resource.clone(), name, value)?;
+        self.run_until(SECOND, |world| {
+            newest(&world.env.machines)
+                .is_some_and(|image| image.config(&resource).get(name).map(|set| &**set) == value)
         })
     }
 

@@ -4,14 +4,18 @@
 //! that need its knowledge: when a stray must go, and when the ISR cannot vouch for it.
 
 use trialog_core::config::broker_key;
+use trialog_core::ids::Offset;
 use trialog_core::io::Name;
 use trialog_core::log::Stray;
 use trialog_core::metadata::Resource;
+use trialog_core::wire::batch::HEADER_LEN;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::machine::node_id;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_env::inject::repair;
+use trialog_sim_trace::Injection;
 
 use crate::actions::FAULT_MAX;
 use crate::world::{World, topic_partition};
@@ -19,6 +23,9 @@ use crate::world::{World, topic_partition};
 const DOWNTIME: u64 = 2 * FAULT_MAX;
 /// A broker has checked a stray by then, unless the first attempt has failed.
 const CHECK_TIME: u64 = 2 * SECOND;
+const SEGMENT_BYTES: &str = "internal.segment.bytes";
+/// Any batch of this world fits into a segment of this size, but no two do.
+const ONE_BATCH_BYTES: &str = "140";
 
 /// What the in-sync replicas lack when the stray's broker returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +37,8 @@ enum Lack {
     Head,
     /// One of their number.
     Replica,
+    /// An intact copy of the batch at this offset. Their caches still have one.
+    IntactBatch(Offset),
 }
 
 impl World {
@@ -40,13 +49,13 @@ impl World {
         self.restore_isr()?;
         self.recover()?;
         self.commit_batch()?;
-        let lack = self.draws.pick(&[
-            Lack::Nothing,
-            Lack::Tail,
-            Lack::Tail,
-            Lack::Head,
-            Lack::Replica,
-        ]);
+        let lack = match self.draws.below(6) {
+            0 => Lack::Nothing,
+            1 | 2 => Lack::Tail,
+            3 => Lack::Head,
+            4 => Lack::Replica,
+            _ => Lack::IntactBatch(self.commit_segment()?),
+        };
         let broker = self.leader()?;
         let earlier = Vec::from_iter(self.strays(broker).map(|stray| stray.name.clone()));
         let checked = self.move_in_absence(broker, lack).and_then(|()| {
@@ -56,7 +65,78 @@ impl World {
             })?;
             self.check_stray(broker, &name, lack)
         });
+        if let Lack::IntactBatch(offset) = lack {
+            self.delete_corrupt_batch(offset)?;
+        }
         self.recover().and(checked)
+    }
+
+    /// Commits a batch that has a sealed segment to itself. Returns its offset.
+    fn commit_segment(&mut self) -> Option<Offset> {
+        let topic = Resource::topic(self.topic.clone());
+        let is_set = self.commit_property(topic.clone(), SEGMENT_BYTES, Some(ONE_BATCH_BYTES));
+        let base = is_set.and_then(|()| {
+            self.run_for(SECOND / 10);
+            let base = self.log(self.leader()?)?.end;
+            self.commit_batch()?;
+            self.commit_batch().map(|()| base)
+        });
+        self.repeat("the segment size cannot be reset", |world| {
+            world.commit_property(topic.clone(), SEGMENT_BYTES, None)
+        })?;
+        base
+    }
+
+    /// Flips a bit in the segment `base`. With `is_hidden`, the page cache keeps the intact byte.
+    fn corrupt_segment(&mut self, broker: MachineId, base: Offset, is_hidden: bool) -> Option<()> {
+        let tp = topic_partition(self.partition);
+        let (log, file) = (self.env.host.model.label(tp), segment_name(base));
+        self.run_until(SECOND, |world| {
+            world.env.machines[broker]
+                .disk
+                .is_settled(0, &[&log], &file)
+        })?;
+        let disk = &mut self.env.machines[broker].disk;
+        if is_hidden {
+            disk.corrupt_behind_cache(0, &[&log], &file, HEADER_LEN);
+        } else {
+            disk.corrupt(0, &[&log], &file, HEADER_LEN);
+        }
+        let corruption = &mut self.env.host.model.corruption;
+        corruption.replica_corrupted(broker, tp);
+        corruption.file_corrupted(broker, &log, &file);
+        self.env.emit_fault(broker, || Injection::Corruption {
+            fault: Fault::Rot.name(),
+            path: format!("{log}/{file}"),
+            byte: Some(HEADER_LEN),
+        });
+        Some(())
+    }
+
+    /// No replica can serve the batch at `offset`, so an operator deletes it.
+    fn delete_corrupt_batch(&mut self, offset: Offset) -> Option<()> {
+        repair(&mut self.env, false);
+        self.repeat("a corrupt batch cannot be deleted", |world| {
+            let leader = world.leader()?;
+            let end = world.replica(leader)?.high_watermark();
+            world.delete_records(end.0)?;
+            world.run_until(SECOND, |world| {
+                let mut replicas = world.followers().into_iter().chain([leader]);
+                replicas.all(|at| world.log(at).is_some_and(|log| log.log_start > offset))
+            })
+        })?;
+        self.run_for(SECOND);
+        let tp = topic_partition(self.partition);
+        let (log, file) = (self.env.host.model.label(tp), segment_name(offset));
+        for (broker, machine) in self.env.machines.iter().enumerate() {
+            // All rules apply again to a replica whose corrupt file is gone.
+            if machine.disk.content(0, &[&log], &file).is_none() {
+                let corruption = &mut self.env.host.model.corruption;
+                corruption.repair_started(broker, tp);
+                corruption.complete_repair(broker, tp);
+            }
+        }
+        Some(())
     }
 
     fn move_in_absence(&mut self, broker: MachineId, lack: Lack) -> Option<()> {
@@ -93,6 +173,12 @@ impl World {
                 self.inject(Fault::ProcessCrash, follower, 3 * DOWNTIME);
                 self.await_removal(follower)?;
             }
+            Lack::IntactBatch(offset) => {
+                let is_hidden = self.draws.one_in(2);
+                for witness in self.followers().into_iter().chain([self.leader()?]) {
+                    self.corrupt_segment(witness, offset, is_hidden)?;
+                }
+            }
         }
         (!self.env.machines[broker].runs()).then_some(())
     }
@@ -104,26 +190,32 @@ impl World {
         };
         let is_gone = |world: &World| world.strays(broker).all(|stray| stray.name != *name);
         let is_deleted = self.run_until(CHECK_TIME, is_gone);
-        let (invariant, problem) = match lack {
+        let (invariant, problem, reason) = match lack {
             Lack::Tail => return self.delete_other_things(broker),
-            Lack::Head | Lack::Replica => {
+            // The checker of deletions covers this, also in the broker's next attempts.
+            Lack::IntactBatch(_) => {
+                self.run_for(10 * CHECK_TIME);
+                return Some(());
+            }
+            Lack::Head => {
                 is_deleted?;
-                (Invariant::Lost, "deletes")
+                let reason = "retention does not explain the log start of the ISR";
+                (Invariant::Lost, "deletes", reason)
+            }
+            Lack::Replica => {
+                is_deleted?;
+                (Invariant::Lost, "deletes", "a replica is outside the ISR")
             }
             Lack::Nothing => {
                 (self.env.host.records.kept_from(self.partition) == 0).then_some(())?;
                 let deleted = self.run_until(10 * CHECK_TIME, |world| !has_segments(world));
                 deleted.is_none().then_some(())?;
-                (Invariant::DiskSpace, "keeps the segments of")
+                let reason = "a full ISR has its records";
+                (Invariant::DiskSpace, "keeps the segments of", reason)
             }
         };
-        let lacked = match lack {
-            Lack::Nothing | Lack::Tail => "a full ISR has its records",
-            Lack::Head => "retention does not explain the log start of the ISR",
-            Lack::Replica => "a replica is outside the ISR",
-        };
         let message = format!(
-            "broker {} {problem} {name}, although {lacked}",
+            "broker {} {problem} {name}, although {reason}",
             node_id(broker)
         );
         let tp = topic_partition(self.partition);
@@ -145,4 +237,8 @@ impl World {
         let node = self.env.machines[broker].node();
         node.into_iter().flat_map(|node| node.store().strays())
     }
+}
+
+fn segment_name(base: Offset) -> String {
+    format!("{:020}.log", base.0)
 }

@@ -29,10 +29,10 @@ bank! {
     HoldAfterThrottleEnds: on 3 [Throttle, Progress],
 
     /// A follower holds a replica that has caught up and fallen behind again, while the leader's high watermark waits for it.
-    HoldJoiningFollower: on 3 [Throttle],
+    HoldJoiningFollower: on replication [Throttle],
 
     /// The high watermark waits for a throttled follower that has only skipped to the leader's log start.
-    AwaitFollowerThatSkipped: on 3 [Throttle],
+    AwaitFollowerThatSkipped: on replication [Throttle],
 
     /// A leader does not throttle the first fetch of a restarted follower whose previous incarnation was joining the ISR.
     ExemptRestartedFollower: on 3 [Throttle]

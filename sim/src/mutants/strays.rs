@@ -33,11 +33,10 @@ bank! {
         missed "needs the loss of a later batch of that segment on the other replicas: see cluster_strays.txt",
 
     /// A witness serves a batch from memory, although the batch is corrupt on its disk.
-    ServeCachedCorruptBatch: on 3 [Lost],
+    ServeCachedCorruptBatch: on replication [Lost],
 
     /// A witness and the scrubber read through the page cache, which hides a corrupt medium.
-    VerifyPageCache: on 3 [Lost]
-        missed "needs hidden corruption of a stray's batch on every witness: see cluster_strays.txt",
+    VerifyPageCache: on replication [Lost],
 
     /// The leader alone vouches for the records of a stray.
     DeleteStrayWithShortIsr: on replication [Lost],
