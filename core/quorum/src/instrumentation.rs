@@ -47,6 +47,7 @@ trialog_base::mutants! {
     KeepOutdatedVoteCopy = 590,
     SendOutdatedVoteRequest = 591,
     EndSurveyAtTruncation = 592,
+    ReportUnsyncedLogEnd = 723,
     ReuseEpochOfUnlistedVoter = 593,
     ConfirmEpochWithListedVoters = 594,
     AwaitFetchTimeout = 600,

@@ -490,6 +490,7 @@ impl Quorum {
         if self.phase == Phase::Voting {
             self.advance(cx, store);
             self.fetch_if_due(cx, store);
+            self.resume_campaign(cx, store);
         }
         true
     }

@@ -49,6 +49,8 @@ pub(super) struct Campaign {
     pub(super) is_early: bool,
     /// When an early pre-vote is requested again from the voters in `rejected`.
     retry_at: Option<Instant>,
+    /// The requests wait for a sync of the log.
+    awaits_sync: bool,
     granted: BTreeSet<NodeId>,
     rejected: BTreeSet<NodeId>,
     /// The election counts as lost at this time.
@@ -202,6 +204,7 @@ impl Quorum {
             pre,
             is_early,
             retry_at: None,
+            awaits_sync: false,
             granted: BTreeSet::new(),
             rejected: BTreeSet::new(),
             ends_at,
@@ -212,6 +215,9 @@ impl Quorum {
         }
     }
 
+    /// Sends nothing while the log has unsynced records, because a survey keeps the reported end as
+    /// its minimum. If a crash then took those records, no log would reach it, and the surveying
+    /// voter would never vote again. A candidate sends its requests after the sync.
     fn request_votes<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
@@ -219,6 +225,14 @@ impl Quorum {
         pre: bool,
         is_recipient: impl Fn(NodeId) -> bool,
     ) {
+        let is_durable = self.log.is_synced();
+        mutate!(cx.mutants, Mutant::ReportUnsyncedLogEnd => let is_durable = true);
+        if !is_durable {
+            if let Role::Candidate(campaign) = &mut self.role {
+                campaign.awaits_sync = true;
+            }
+            return;
+        }
         let epoch = self.state.epoch();
         let partition = vote_request::PartitionData {
             replica_epoch: epoch.0,
@@ -246,6 +260,16 @@ impl Quorum {
                 ..Default::default()
             };
             self.send_when_saved(cx, voter.id, request, SentRequest::Vote { epoch, pre });
+        }
+    }
+
+    /// More of the log is synced, so a candidate may now request its votes.
+    pub(super) fn resume_campaign<L: MetadataLog>(&mut self, cx: &mut Cx, store: &L) {
+        if let Role::Candidate(campaign) = &mut self.role
+            && std::mem::take(&mut campaign.awaits_sync)
+        {
+            let pre = campaign.pre;
+            self.request_votes(cx, store, pre, |_| true);
         }
     }
 

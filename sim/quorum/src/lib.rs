@@ -10,7 +10,7 @@
 //! | When | Must hold |
 //! |---|---|
 //! | A vote is sent | It is synced, and the voter's only one in that epoch. |
-//! | A request is sent | Its cluster id, sender, receiver, endpoints and preferred successors are correct. |
+//! | A request is sent | Its cluster id, sender, receiver, endpoints and preferred successors are correct. The log end in a Vote request is synced. |
 //! | A Vote response of an earlier epoch arrives | It neither wins nor loses the current election or pre-vote. |
 //! | A node leads | It is the only leader of its epoch, has the votes of a majority, and has all committed records. |
 //! | A high watermark rises | A majority has synced the records, the last is of the leader's epoch, and all nodes have the same ones. |

@@ -6,7 +6,7 @@
 use std::fmt::Debug;
 
 use bytes::Bytes;
-use trialog_core::ids::{LeaderEpoch, NodeId, Uuid};
+use trialog_core::ids::{LeaderEpoch, NodeId, Offset, Uuid};
 use trialog_core::quorum::{ReplicaKey, Voter, endpoints_of};
 use trialog_core::wire::{
     ApiKey, BeginQuorumEpochRequest, EndQuorumEpochRequest, FetchRequest, FetchSnapshotRequest,
@@ -29,6 +29,7 @@ impl World {
             api: header.api,
             sender: self.disks[from].key(),
             epoch: self.quorum(from).expect("a sender runs").epoch(),
+            synced: self.disks[from].synced(),
             receiver: node_id(to),
             disks: &self.disks,
             is_dynamic: self.setup.is_dynamic,
@@ -50,6 +51,8 @@ struct Expected<'a> {
     sender: ReplicaKey,
     /// The sender's current epoch. The request may be of an earlier one.
     epoch: LeaderEpoch,
+    /// The sender's log survives a crash up to here.
+    synced: Offset,
     receiver: NodeId,
     /// Includes those that were replaced.
     disks: &'a [MemoryLog],
@@ -65,6 +68,8 @@ impl Expected<'_> {
         self.check_field("topic", topic.topic_name.as_str(), METADATA_TOPIC)?;
         self.check_sender(partition.replica_id, partition.replica_directory_id)?;
         self.check_field("receiver", request.voter_id, self.receiver.0)?;
+        let unsynced = (partition.last_offset - self.synced.0).max(0);
+        self.check_field("number of unsynced records", unsynced, 0)?;
         self.check_other_voter(request.voter_id, partition.voter_directory_id)
     }
 

@@ -166,6 +166,9 @@ bank! {
     SendOutdatedVoteRequest: on quorum [Fencing]
         missed "about one seed in 10,000 also loses the receiver's votes in between; a unit test covers it",
 
+    /// A pre-vote reports records that a crash can still take. A survey then waits for them for ever.
+    ReportUnsyncedLogEnd: on quorum [Protocol],
+
     /// A voter without its votes takes its disk for new once a truncation has emptied its log.
     EndSurveyAtTruncation: on quorum [Progress]
         missed "about one seed in 10,000 also needs that voter before it fetches; a unit test covers it",
