@@ -1,5 +1,6 @@
 //! Admin requests to the active controller. Only preferred elections and reassignments change anything.
 
+use trialog_core::config::topic_key;
 use trialog_core::ids::PartitionIndex;
 use trialog_core::metadata::{Image, Partition, Resource, Topic, features};
 use trialog_core::wire::{AlterPartitionReassignmentsRequest, ErrorCode};
@@ -438,15 +439,24 @@ fn cancel_reassignment(target: &mut Target<'_>) -> Option<Probe> {
         reassignment(topic, index, None),
         replicas_except(state, &state.adding_replicas),
     );
-    Some(match original.iter().any(|id| state.isr.contains(id)) {
-        true => Probe::new(&request, "a cancellation", ErrorCode::NONE)
-            .leaving(Some(original), target_replicas(topic, index)),
-        false => Probe::new(
-            &request,
-            "a cancellation that needs an unclean election",
-            ErrorCode::INVALID_REPLICA_ASSIGNMENT,
-        ),
-    })
+    // Kafka's `ReplicationControlManager.cancelPartitionReassignment` also accepts an unclean
+    // cancellation if the topic permits unclean elections.
+    let overrides = target
+        .metadata()
+        .config(&Resource::topic(topic.name.clone()));
+    let key = topic_key::UNCLEAN_LEADER_ELECTION_ENABLE;
+    let may_be_unclean = target.node.config().topic_value(key, overrides);
+    Some(
+        match may_be_unclean || original.iter().any(|id| state.isr.contains(id)) {
+            true => Probe::new(&request, "a cancellation", ErrorCode::NONE)
+                .leaving(Some(original), target_replicas(topic, index)),
+            false => Probe::new(
+                &request,
+                "a cancellation that needs an unclean election",
+                ErrorCode::INVALID_REPLICA_ASSIGNMENT,
+            ),
+        },
+    )
 }
 
 fn list_reassignments(target: &mut Target<'_>) -> Option<Probe> {
