@@ -57,6 +57,7 @@ pub const TABLE: &[(Action, usize, u64)] = &[
     (World::leave_stray, 3, 2),
     (World::elect_lagging_follower, 2, 1),
     (World::add_throttled_replica, 2, 3),
+    (World::elect_during_read, 2, 2),
 ];
 
 impl World {

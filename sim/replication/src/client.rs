@@ -22,8 +22,14 @@ const TIMEOUT_MS: i32 = 5_000;
 #[derive(Debug, Default)]
 pub struct Client {
     connections: u64,
-    /// The partition of each batch. A batch has a producer to itself, so any can be retried.
-    batches: Vec<i32>,
+    /// A batch has a producer to itself, so any can be retried.
+    batches: Vec<Batch>,
+}
+
+#[derive(Debug)]
+struct Batch {
+    partition: i32,
+    value_bytes: usize,
 }
 
 /// The `isolation_level` of a Fetch.
@@ -109,7 +115,15 @@ impl World {
 
     /// Returns the first record of the new batch.
     pub fn produce_to(&mut self, broker: MachineId) -> Option<RecordId> {
-        self.client.batches.push(self.partition);
+        self.produce_values(broker, 0)
+    }
+
+    /// The same with values of at least this size.
+    pub fn produce_values(&mut self, broker: MachineId, value_bytes: usize) -> Option<RecordId> {
+        self.client.batches.push(Batch {
+            partition: self.partition,
+            value_bytes,
+        });
         self.send_batch(broker, self.client.batches.len() as u32 - 1)
     }
 
@@ -117,7 +131,7 @@ impl World {
     pub fn retry(&mut self) -> Option<()> {
         let leader = self.leader()?;
         let pending = (0..self.client.batches.len() as u32).filter(|&producer| {
-            self.client.batches[producer as usize] == self.partition
+            self.client.batches[producer as usize].partition == self.partition
                 && !self
                     .env
                     .host
@@ -238,7 +252,7 @@ impl World {
         let outgoing = Vec::from_iter((0..=producer % 3 / 2).map(|nth| Outgoing {
             id: RecordId { producer, nth },
             timestamp: EPOCH_MS,
-            len: 0,
+            len: self.client.batches[producer as usize].value_bytes,
         }));
         let sequence = ProducerSequence {
             producer_id: producer.into(),

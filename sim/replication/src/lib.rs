@@ -39,6 +39,7 @@ mod host;
 mod import;
 mod records;
 mod recovery;
+mod rereads;
 mod sequences;
 mod setup;
 mod strays;

@@ -1,9 +1,11 @@
 //! The phases without faults: the start, and the recoveries after which all replicas must agree.
 
+use trialog_core::log::Read;
 use trialog_core::metadata::Resource;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_base::records::RecordId;
 use trialog_sim_env::inject::repair;
 use trialog_sim_env::newest;
 
@@ -67,6 +69,16 @@ impl World {
             return self.commit_import();
         }
         let record = self.produce_to(self.leader()?)?;
+        self.await_acknowledgement(record)
+    }
+
+    /// The same with a batch that exceeds the smallest block of a disk read.
+    pub fn commit_large_batch(&mut self) -> Option<()> {
+        let record = self.produce_values(self.leader()?, Read::block_bytes(1) as usize)?;
+        self.await_acknowledgement(record)
+    }
+
+    fn await_acknowledgement(&mut self, record: RecordId) -> Option<()> {
         self.run_until(2 * SECOND, |world| {
             world.env.host.records.is_acknowledged(record)
         })

@@ -330,7 +330,7 @@ impl World {
         block(&mut self.env, one, other, Direction::Both, duration);
     }
 
-    fn hand_over(&mut self, successor: MachineId) -> Option<()> {
+    pub fn hand_over(&mut self, successor: MachineId) -> Option<()> {
         self.elect(successor)?;
         self.run_until(SECOND, |world| world.leader() == Some(successor))
     }

@@ -2,11 +2,10 @@
 //!
 //! The checker of throttles finds a replica that is held although the high watermark waits for it.
 
-use trialog_core::ids::{NodeId, Offset};
+use trialog_core::ids::Offset;
 use trialog_core::metadata::Resource;
 use trialog_core::wire::FetchRequest;
 use trialog_sim_base::clock::SECOND;
-use trialog_sim_base::machine::node_id;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::inject::network::block;
 use trialog_sim_env::inject::repair;
@@ -48,17 +47,14 @@ impl World {
         let start = self.delete_all_records(leader)?;
         self.commit_batch()?;
         self.reassign(Some([kept, vec![follower]].concat()))?;
-        let call = self.await_fetch(follower, start)?;
+        let call = self.await_fetch(follower, |offset| offset == start)?;
         let is_lost = self.draws.one_in(2);
         if is_lost {
             self.lose_response(follower, &call, DELAY);
         } else {
             block(&mut self.env, leader, follower, Direction::Outgoing, DELAY);
         }
-        self.run_until(DELAY, |world| {
-            let replica = world.replica(leader);
-            replica.is_some_and(|replica| replica.fetch_offset(NodeId(node_id(follower))).is_some())
-        })?;
+        self.await_position(leader, follower)?;
         if is_lost {
             self.delete_all_records(leader)?;
         }
@@ -78,8 +74,12 @@ impl World {
         })
     }
 
-    /// Runs until `follower` sends a fetch for the partition at `offset`.
-    fn await_fetch(&mut self, follower: MachineId, offset: Offset) -> Option<Call> {
+    /// Runs until `follower` sends a fetch for the partition at an offset that `is_meant`.
+    pub fn await_fetch(
+        &mut self,
+        follower: MachineId,
+        is_meant: impl Fn(Offset) -> bool,
+    ) -> Option<Call> {
         self.run_to(FAULT_MAX, |world| {
             let topic_id = world.replica(follower)?.topic_id;
             let is_awaited = |request: FetchRequest| {
@@ -87,8 +87,9 @@ impl World {
                     .topics
                     .iter()
                     .filter(|topic| topic.topic_id == topic_id);
-                (topics.flat_map(|topic| &topic.partitions))
-                    .any(|each| (each.partition, each.fetch_offset) == (world.partition, offset.0))
+                (topics.flat_map(|topic| &topic.partitions)).any(|each| {
+                    each.partition == world.partition && is_meant(Offset(each.fetch_offset))
+                })
             };
             let sent = world.env.host.sent.iter();
             let mut calls = sent.filter(|(sender, _)| *sender == follower);

@@ -8,7 +8,7 @@ bank! {
     ChargeEntireRemoteBlock: on 3 [Late, Memory],
 
     /// A follower's rejected partition succeeds in the fetch's second read, with no position recorded.
-    AcceptRejectedFetchOnReread: on 3 [Progress],
+    AcceptRejectedFetchOnReread: on replication [Progress],
 
     /// A request keeps its reservation, or its position in the queue, after its response.
     KeepMemoryOfCompletedRequest: on 1 [Memory, NodeInvariant],
