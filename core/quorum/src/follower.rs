@@ -116,7 +116,7 @@ impl Quorum {
         let deadline = following.last_contact_at + self.config.fetch_timeout;
         let deadline = following.abandon_at.map_or(deadline, |at| at.min(deadline));
         let deadline = deadline.max(self.search.next_at());
-        let is_ready = self.log.is_synced() && !self.log.is_truncating() && !self.is_saving();
+        let is_ready = self.log.has_durable_end() && !self.is_saving();
         match following.fetching {
             Fetching::Due(at) if is_ready => deadline.min(at),
             _ => deadline,

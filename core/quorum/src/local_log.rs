@@ -75,6 +75,11 @@ impl LocalLog {
         self.synced >= self.end
     }
 
+    /// Whether the log would have its present end after a power loss.
+    pub fn has_durable_end(&self) -> bool {
+        self.is_synced() && !self.is_truncating
+    }
+
     pub fn is_truncating(&self) -> bool {
         self.is_truncating
     }

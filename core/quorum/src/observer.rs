@@ -96,7 +96,7 @@ impl Quorum {
     /// Sends one round of requests.
     pub(super) fn request_leader<L: MetadataLog>(&mut self, cx: &mut Cx, store: &L) {
         // The leader may count this node as a voter, and takes a fetch offset as synced.
-        if self.config.is_controller && (!self.log.is_synced() || self.log.is_truncating()) {
+        if self.config.is_controller && !self.log.has_durable_end() {
             return;
         }
         let mut nodes: BTreeSet<NodeId> = self.voters().ids().into_iter().collect();

@@ -216,7 +216,7 @@ impl Quorum {
     }
 
     /// Sends nothing while the log has unsynced records, because a survey keeps the reported end as
-    /// its minimum. If a crash then took those records, no log would reach it, and the surveying
+    /// its minimum. If a power loss then discarded them, no log would reach it, and the surveying
     /// voter would never vote again. A candidate sends its requests after the sync.
     fn request_votes<L: MetadataLog>(
         &mut self,
@@ -225,7 +225,7 @@ impl Quorum {
         pre: bool,
         is_recipient: impl Fn(NodeId) -> bool,
     ) {
-        let is_durable = self.log.is_synced();
+        let is_durable = self.log.has_durable_end();
         mutate!(cx.mutants, Mutant::ReportUnsyncedLogEnd => let is_durable = true);
         if !is_durable {
             if let Role::Candidate(campaign) = &mut self.role {
@@ -332,6 +332,7 @@ impl Quorum {
             self.on_epoch_report(cx, store, current, leader, address_in!(response, leader));
         if pre
             && partition.vote_granted
+            && self.log.has_durable_end()
             && (self.state.is_surveying(&self.log, &self.membership)
                 || self.reports.awaited(&self.membership).contains(&from))
             && let Some(voter) = self.voters().get(from).map(|voter| voter.key)

@@ -40,11 +40,18 @@ impl World {
             what: "read".to_owned(),
             root: None,
         });
-        self.block(leader, self.env.active_controller()?.0, 3 * SECOND / 4);
         self.partition = 1 - self.partition;
-        self.elect(leader)?;
-        self.check_first_response(leader, follower);
+        if self.elect_unnoticed(leader).is_some() {
+            self.check_first_response(leader, follower);
+        }
+        self.env.machines[leader].held = None;
         self.recover()
+    }
+
+    /// The broker learns of its election shortly before a held read ends.
+    fn elect_unnoticed(&mut self, broker: MachineId) -> Option<()> {
+        self.block(broker, self.env.active_controller()?.0, 3 * SECOND / 4);
+        self.elect(broker)
     }
 
     /// A leader that reports its high watermark to a follower must have recorded that follower's

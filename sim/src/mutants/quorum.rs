@@ -166,7 +166,7 @@ bank! {
     SendOutdatedVoteRequest: on quorum [Fencing]
         missed "about one seed in 10,000 also loses the receiver's votes in between; a unit test covers it",
 
-    /// A pre-vote reports records that a crash can still take. A survey then waits for them for ever.
+    /// A pre-vote reports records that a power loss can discard. A survey then waits for them for ever.
     ReportUnsyncedLogEnd: on quorum [Protocol],
 
     /// A voter without its votes takes its disk for new once a truncation has emptied its log.
