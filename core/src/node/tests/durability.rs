@@ -375,6 +375,32 @@ fn a_stop_does_not_wait_for_disk_space() {
     );
 }
 
+/// An authorizer leaves such a request if it denies all its topics.
+#[test]
+fn a_full_disk_leaves_a_queued_produce_without_partitions_alone() {
+    let mut world = World::ready();
+    let (conn, blocked) = (world.connect(), world.connect());
+    let topic = create_topic(&mut world, conn, "t", 1);
+    let first = world.send(conn, 13, &produce(1, topic, 0, &["a"]));
+    let validation = world.waiting.pop_back().expect("the batch needs a job");
+    let mut empty = produce(1, topic, 0, &["b"]);
+    empty.topic_data.clear();
+    let second = world.send(conn, 13, &empty);
+    world.full = true;
+    world.send(blocked, 7, &topic_request("u", 1));
+    world.settle();
+    world.pass(Duration::from_secs(2));
+    world.happen(validation);
+    world.settle();
+    let response = world.receive::<ProduceRequest>(conn, first);
+    assert_eq!(
+        produced(&response).error_code,
+        ErrorCode::KAFKA_STORAGE_ERROR
+    );
+    let response = world.receive::<ProduceRequest>(conn, second);
+    assert!(response.responses.is_empty());
+}
+
 /// As in Kafka, an append with `acks=1` never times out. Otherwise a producer without idempotence would duplicate it.
 #[test]
 fn what_the_leader_acknowledges_alone_never_times_out() {

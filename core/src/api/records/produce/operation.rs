@@ -27,15 +27,19 @@ pub fn on_writes_blocked(cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperat
 
 impl PendingProduce {
     /// Returns true if that completes the request.
+    ///
+    /// A request that waits for no append is left alone. One without partitions, such as a denied
+    /// one, looks complete while it is still in its connection's queue.
     fn fail_blocked(&mut self, logs: &LocalLogs) -> bool {
         let awaited = self.watches().map(|(log, _)| log);
         let views = awaited.filter_map(|log| Some((log, logs.store.view(log)?)));
         let full = Vec::from_iter(views.filter(|(_, view)| logs.store.is_full(view.dir)));
+        let mut is_complete = false;
         for (log, view) in full {
             let error = || Outcome::because(ErrorCode::KAFKA_STORAGE_ERROR, BLOCKED);
-            self.resolve(log, |end, _| (end > view.acknowledged).then(error));
+            is_complete = self.resolve(log, |end, _| (end > view.acknowledged).then(error));
         }
-        self.is_complete()
+        is_complete
     }
 }
 
