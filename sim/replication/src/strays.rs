@@ -24,7 +24,7 @@ const DOWNTIME: u64 = 2 * FAULT_MAX;
 /// A broker has checked a stray by then, unless the first attempt has failed.
 const CHECK_TIME: u64 = 2 * SECOND;
 const SEGMENT_BYTES: &str = "internal.segment.bytes";
-/// Any batch of this world fits into a segment of this size, but no two do.
+/// One batch of `commit_batch` fits into a segment of this size, but no two do.
 const ONE_BATCH_BYTES: &str = "140";
 
 /// What the in-sync replicas lack when the stray's broker returns.

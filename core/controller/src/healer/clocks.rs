@@ -156,7 +156,7 @@ impl Clocks {
         let (now, delay) = (cx.now.mono, controller.config.balance_delay());
         self.short_of_space.retain(|id| {
             let since = self.full_since.get(id);
-            // A dead broker cannot report its space. Without replicas, it is not in `self.dead`.
+            // A dead broker cannot report its space. `self.dead` omits one that has no replicas.
             let is_dead = (self.down_since.get(id)).is_some_and(|at| now.since(*at) >= delay);
             mutate!(cx.mutants, Mutant::AwaitSpaceOfDeadBroker => let is_dead = false);
             controller.accepts_replicas(*id)

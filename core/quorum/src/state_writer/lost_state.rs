@@ -9,8 +9,8 @@
 //!
 //! **The survey.** Without a copy, the node neither votes nor stands until it has caught up with a leader, or until *every* other voter has
 //! reported its epoch and log end to this process. Voters without a leader do that with each pre-vote. The node then votes only in epochs
-//! above all reported ones, and only for logs that reach the greatest reported end. A voter reports only a synced end, so some log
-//! always reaches it.
+//! above all reported ones, and only for logs that reach the greatest reported end. A voter reports only a synced end, so a power loss
+//! cannot leave all logs below it.
 //!
 //! - *One leader per epoch.* Suppose that this node voted for C in epoch E and forgot it. C's report is later than that vote. If C still
 //!   runs or has its state, it reports E or more. Otherwise C has restarted, so its campaign or leadership is over. A leader serves no record
