@@ -13,6 +13,7 @@ trialog_base::mutants! {
     KeepRelaxedReplicasElectable = 665,
     WithdrawReplicaWithoutLog = 699,
     LeadWithUnreadableBatch = 811,
+    FollowWithUnreadableBatch = 787,
     StopFailsWithoutRoom = 12,
     WaitForSpaceToProduce = 457,
     WaitForSpaceToListOffsets = 552,

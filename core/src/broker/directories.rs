@@ -246,8 +246,12 @@ impl DirectoryReports {
         if view.is_corrupt && repair::can_be_spared(known, node, min_isr(logs, topic)) {
             return lost;
         }
+        // A leader keeps sending the consumers of a rack to its in-sync follower there.
+        let serves_consumers = known.leader == node || logs.config.selects_replicas_by_rack();
+        mutate!(cx.mutants, Mutant::FollowWithUnreadableBatch if view.has_failed_read
+            => let serves_consumers = known.leader == node);
         let must_hand_over = view.has_failed_read
-            && known.leader == node
+            && serves_consumers
             && has_substitute(logs.image, known, node, &view);
         mutate!(cx.mutants, Mutant::LeadWithUnreadableBatch => let must_hand_over = false);
         if must_hand_over {

@@ -632,9 +632,14 @@ impl Client for Consumer {
     }
 
     fn describe_wait(&self) -> String {
-        let descriptions: Vec<String> = self
-            .positions
-            .iter()
+        // The explanation follows the first partition, so those that lag come first.
+        let mut positions = Vec::from_iter(&self.positions);
+        positions.sort_by_key(|(_, position)| match position.offset {
+            FetchOffset::At(at) => position.has_response && Some(at) >= position.high_watermark,
+            FetchOffset::Unknown => false,
+        });
+        let descriptions: Vec<String> = positions
+            .into_iter()
             .map(|(tp, position)| {
                 format!(
                     "{tp} {:?} of {:?}{}",

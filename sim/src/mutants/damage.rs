@@ -33,6 +33,9 @@ bank! {
     /// A read that reaches a corrupt batch takes the whole log offline, even the last replica.
     TakeLogOfflineAtCorruptBatch: on storage [Progress],
 
+    /// A follower that cannot read a batch stays in the ISR, so the consumers of its rack never get that batch.
+    FollowWithUnreadableBatch: on 3 [Progress] missed "a consumer's rack must have a corrupt follower that the minimum ISR needs",
+
     /// A leader that cannot read a batch stays, although an intact replica could take over.
     LeadWithUnreadableBatch: on 3 [Progress, Late]
         missed "needs a corrupt leader whose ISR is at its minimum: see cluster_corrupt_last_replica.txt",

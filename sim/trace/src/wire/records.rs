@@ -147,6 +147,9 @@ fn fetched(mut part: Part, data: &PartitionData) -> Part {
             .notable()
             .with("snapshot_end_offset", data.snapshot_id.end_offset);
     }
+    if data.preferred_read_replica >= 0 {
+        part = part.with("preferred_read_replica", data.preferred_read_replica);
+    }
     part.with("high_watermark", data.high_watermark)
 }
 
