@@ -143,6 +143,9 @@ trialog_base::mutants! {
     ReadBacklogFromTailBudget = 647,
     QueueTailBehindBacklog = 648,
     StarveLastPartitions = 649,
+    SucceedEmptyWithoutMemory = 784,
+    SucceedEmptyBeforeDownload = 785,
+    RotatePastFirstPartition = 786,
     AwaitMinBytesDespiteBacklog = 650,
     OmitBatchAboveGrant = 651,
     OmitLargeBatchOnDisk = 652,
@@ -178,6 +181,8 @@ trialog_base::marks! {
     FetchAwaitedMemory = 490,
     /// That wait timed out, and the fetch responded without those records.
     MemoryWaitTimedOut = 491,
+    /// It had no memory for its first partition, so its response had no partitions.
+    FetchWithheld = 499,
     /// A fetch read again, because a batch on disk exceeded its reservation, or could not be read.
     LargeBatchReread = 492,
     /// A fetch began with a partition that the previous response had no memory for.

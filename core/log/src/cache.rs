@@ -5,12 +5,13 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use trialog_base::mutant::Mutants;
 use trialog_base::time::Instant;
-use trialog_wire::Parts;
 use trialog_wire::ids::{LogId, Offset};
 
+use crate::batch_list::{BlockBatch, batches_from, select};
 use crate::format::index::SegmentIndex;
-use crate::types::{BLOCK_BYTES_MAX, Buffer, READ_AHEAD_FACTOR, Read, Records, Source};
+use crate::types::{BLOCK_BYTES_MAX, Read, Records, Source};
 
 /// Accounts for the recent batches that the logs keep in memory.
 #[derive(Clone, Debug, Default)]
@@ -66,17 +67,6 @@ const RESERVATION_TIMEOUT: Duration = Duration::from_secs(5);
 const RESERVATIONS_MAX: u64 = 256;
 const EXTENTS_PER_LOG: usize = 16;
 
-#[derive(Clone, Copy, Debug)]
-pub struct BlockBatch {
-    /// Position in the block.
-    pub at: u32,
-    pub len: u32,
-    pub base: Offset,
-    pub last: Offset,
-    /// Compaction has removed all its records.
-    pub is_empty: bool,
-}
-
 /// Slices a block. Copies the part if the block is more than `factor_max` times as large, because a slice keeps all of it in memory.
 pub fn part_of(block: &Bytes, part: Range<usize>, factor_max: usize) -> Bytes {
     match part.len() < block.len() / factor_max {
@@ -85,54 +75,27 @@ pub fn part_of(block: &Bytes, part: Range<usize>, factor_max: usize) -> Bytes {
     }
 }
 
-/// A part of a cached block for a response, and the block's memory if the part keeps it alive.
-pub(crate) fn records_of(
-    block: &Bytes,
-    part: Range<usize>,
-    source: Source,
-) -> (Parts, Option<Buffer>) {
-    let is_slice = part.len() >= block.len() / READ_AHEAD_FACTOR;
-    let bytes = block.len() as u64;
-    let parts = Parts::from(part_of(block, part, READ_AHEAD_FACTOR));
-    (parts, is_slice.then_some(Buffer { source, bytes }))
-}
-
 impl BlockCache {
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    pub fn read(&self, log: LogId, read: Read) -> Option<Records> {
+    pub fn read(&self, mutants: &mut Mutants, log: LogId, read: Read) -> Option<Records> {
         let block = self.block_of(log, read.from)?;
-        let skipped = block
-            .batches
-            .partition_point(|batch| batch.last < read.from);
-        let first = block.batches.get(skipped)?;
-        let (mut records, mut len) = (Records::empty(read.from), 0);
-        for batch in &block.batches[skipped..] {
-            if !read.admits(len, batch.last, batch.len as usize) {
-                break;
-            }
-            len += batch.len as usize;
-            records.next = batch.last.next();
-        }
-        if len > 0 {
-            let begin = first.at as usize;
-            records.first = first.base;
-            (records.parts, records.buffer) =
-                records_of(&block.data, begin..begin + len, Source::Block(block.id));
-        }
-        Some(records)
+        let memory = (&block.data, Source::Block(block.id));
+        Some(select(mutants, read, memory, &block.batches))
     }
 
     /// As [`BlockCache::read`], and adds the cached segments that follow. See [`Read::rest`].
-    pub fn read_segments(&self, log: LogId, read: Read) -> Option<Records> {
-        let mut records = self.read(log, read)?;
+    pub fn read_segments(&self, mutants: &mut Mutants, log: LogId, read: Read) -> Option<Records> {
+        let mut records = self.read(mutants, log, read)?;
         while let Some(rest) = read.rest(&records)
             && self
                 .block_of(log, rest.from)
                 .is_some_and(|block| block.position == 0)
-            && let Some(more) = self.read(log, rest).filter(|more| !more.parts.is_empty())
+            && let Some(more) = self
+                .read(mutants, log, rest)
+                .filter(|more| !more.parts.is_empty())
         {
             records.extend(more);
         }
@@ -144,10 +107,7 @@ impl BlockCache {
         while read.skips_empty
             && let Some(block) = self.block_of(log, read.from)
         {
-            let first = block
-                .batches
-                .partition_point(|batch| batch.last < read.from);
-            for batch in &block.batches[first..] {
+            for batch in batches_from(&block.batches, read.from) {
                 if !batch.is_empty || !read.skips_empty_to(batch.last.next()) {
                     return read;
                 }

@@ -190,6 +190,7 @@ trialog_base::mutants! {
     CountStallsAcrossVolumes = 675,
     BlameLogDirectoryForJournal = 810,
     ChargeEntireRemoteBlock = 697,
+    ServeEmptyBatchesAfterRecords = 783,
     ForgetPackedProducer = 825,
     SkipBarrierWithoutSharedSync = 829,
     SkipBarrierOfChangedLog = 830,

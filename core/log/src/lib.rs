@@ -55,6 +55,7 @@
 //! | `types`, `config` | The values in the public interface |
 #![forbid(unsafe_code)]
 
+mod batch_list;
 mod cache;
 mod config;
 mod directory;
@@ -69,6 +70,7 @@ mod types;
 #[doc(hidden)]
 pub mod verdict;
 
+pub use batch_list::BlockBatch;
 pub use config::{CleanerConfig, LogConfig, Sizes, StoreConfig};
 pub use directory::Missing;
 pub use disk::DiskWaits;

@@ -182,8 +182,12 @@ pub struct Read {
     pub below: Offset,
     /// The first batch comes even if it exceeds `max_bytes`. KIP-74.
     pub at_least_one: bool,
-    /// Leading batches without records are omitted, if another batch follows. A consumer's `poll` would return nothing for them, which
-    /// many applications take for the end of the log.
+    /// Batches without records are omitted, as if compaction had removed them. Only the one that
+    /// ends at `below` is returned, because its reader needs it to reach the end of the log.
+    ///
+    /// Trialog's logs have more such batches than Kafka's, and clients mishandle them. kafka-go
+    /// panics on two in a row, and starts over if a response has nothing else. KafkaJS never passes
+    /// such a response, and many applications take a `poll` without records for the end of the log.
     pub skips_empty: bool,
     /// The most bytes to load from disk at once. A larger batch is a [`ReadError::LargeBatch`].
     /// With zero, records that are not cached are left out.
@@ -204,7 +208,7 @@ pub const READ_AHEAD_FACTOR: usize = 8;
 const SEGMENTS_PER_READ: usize = 32;
 
 impl Read {
-    /// Whether it omits a leading batch without records that ends at `end`.
+    /// Whether it omits a batch without records that ends at `end`.
     pub(crate) fn skips_empty_to(&self, end: Offset) -> bool {
         self.skips_empty && end < self.below
     }

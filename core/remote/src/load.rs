@@ -7,7 +7,7 @@ use trialog_base::mutate;
 use trialog_base::object::{ObjectDone, ObjectError};
 use trialog_base::time::Instant;
 use trialog_base::work::{Job, JobResult, ScanRest, Scanned};
-use trialog_log::RemoteBlock;
+use trialog_log::{BlockBatch, RemoteBlock};
 use trialog_wire::ids::{LogId, Offset};
 
 use crate::catalog::Catalog;
@@ -196,23 +196,17 @@ impl BlockLoad {
             ));
             return None;
         }
-        let batches = scanned.batches.iter().map(|batch| {
-            (
-                batch.header.base_offset..batch.header.next_offset(),
-                batch.at as usize..batch.at as usize + batch.header.size(),
-            )
-        });
-        let mut batches = Vec::from_iter(batches);
+        let mut batches = Vec::from_iter(scanned.batches.iter().map(BlockBatch::from));
         let end = match self.span.bytes.end == u64::from(self.segment.size) {
             true => self.segment.end,
-            false => batches.last()?.0.end,
+            false => batches.last()?.last.next(),
         };
         if let Some(indexes) = indexes.loaded.get_mut(&self.segment.id) {
             indexes.chunks.note_start(self.span.chunks.end, end);
         }
         let start = batches
             .first()
-            .map_or(self.span.from, |first| first.0.start.min(self.span.from))
+            .map_or(self.span.from, |first| first.base.min(self.span.from))
             .max(view.log_start);
         let agreed = self
             .segment
@@ -220,7 +214,7 @@ impl BlockLoad {
         // Otherwise the same span would be read again at once.
         (agreed > start).then_some(())?;
         let end = end.min(agreed).min(view.start);
-        batches.retain(|batch| batch.0.end <= end);
+        batches.retain(|batch| batch.last < end);
         Some(RemoteBlock {
             offsets: start..end,
             bytes: bytes.clone(),

@@ -114,7 +114,7 @@ impl TimeLookup {
             let batches = block.batches_from(from);
             if let Some((first, last)) = batches.first().zip(batches.last()) {
                 let (block, target) = (
-                    block.bytes.slice(first.1.start..last.1.end),
+                    block.bytes.slice(first.span().start..last.span().end),
                     self.query.target,
                 );
                 // As in the local log, the greatest timestamp may be in the deleted part of the first batch.

@@ -323,14 +323,6 @@ pub fn next_offset(block: &Bytes, from: i64) -> i64 {
     last.map_or(from, |last| from.max(last.header.next_offset().0))
 }
 
-/// Whether compaction has removed every record of these batches.
-#[must_use]
-pub fn are_all_empty(block: &Bytes) -> bool {
-    batch::batches(block)
-        .flatten()
-        .all(|batch| batch.header.count == 0)
-}
-
 /// Offset and value of each record of a batch, or the header that stands in for its value; `None` if they cannot be read.
 #[must_use]
 pub fn values(view: &batch::BatchView) -> Option<Vec<(i64, Bytes)>> {

@@ -362,11 +362,6 @@ impl Checker {
         self.responses.expect_quotas();
     }
 
-    /// Whether the fetch whose response a client has received waited for memory until its deadline.
-    pub fn fetch_lacked_memory(&mut self, client_id: Str, correlation: i32) -> bool {
-        self.responses.fetch_lacked_memory(client_id, correlation)
-    }
-
     /// A node pauses a connection for `delay` on its own clock, which may be slow.
     pub fn connection_throttled(&mut self, conn: ConnId, delay: Duration) {
         self.responses

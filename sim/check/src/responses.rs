@@ -502,11 +502,6 @@ impl Responses {
         }
     }
 
-    /// Whether this fetch has waited for memory until its deadline.
-    pub fn fetch_lacked_memory(&mut self, client_id: Str, correlation: i32) -> bool {
-        self.fetches.timed_out.remove(&(client_id, correlation))
-    }
-
     /// Compares the responses to admins with the newest image of the metadata.
     pub fn audit_topics(&mut self, node_view: &NodeView<'_>, model: &mut Model) {
         let waiting = self.waiting.values().flatten();

@@ -68,5 +68,8 @@ bank! {
     SwapUnderReaders: on storage [Lost, Progress, Late, Protocol, Boundary, Damaged],
 
     /// A consumer's fetch returns only empty batches although records follow, so its `poll` returns nothing.
-    ServeOnlyEmptyBatches: on 1 [Compaction],
+    ServeOnlyEmptyBatches: on 1 [Protocol],
+
+    /// A consumer gets the empty batches that follow records. kafka-go panics on two in a row.
+    ServeEmptyBatchesAfterRecords: on 1 [Protocol],
 }

@@ -46,6 +46,12 @@ bank! {
     /// Every short response to a client without a session begins with the same partition.
     StarveLastPartitions: on 1 [Memory],
 
+    /// A fetch whose wait for memory expires succeeds without records. brod then skips one.
+    SucceedEmptyWithoutMemory: on 1 [Protocol, Progress],
+
+    /// A short response that begins with a later partition returns nothing for the first one.
+    RotatePastFirstPartition: on 1 [Protocol],
+
     /// A fetch waits for its `min_bytes` if its memory covers less than that.
     AwaitMinBytesDespiteBacklog: on 1 [Late],
 

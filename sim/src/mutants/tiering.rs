@@ -7,6 +7,9 @@ bank! {
     RestoreWithoutProducers: on 3 [Tiered],
     /// Uploaded segments stay on the local disk.
     KeepUploadedSegments: on 1 [Retained, Progress],
+    /// A fetch of one partition succeeds without records if the object store is slow. brod then skips one.
+    SucceedEmptyBeforeDownload: on 3 [Protocol],
+
     /// A fetch of a remote offset gets OFFSET_OUT_OF_RANGE.
     RemoteOffsetOutOfRange: on 1 [Lost, Unexplained],
     /// A follower retries OFFSET_MOVED_TO_TIERED_STORAGE for ever.

@@ -74,8 +74,7 @@ impl Tail {
         }
         let mut records = Records::empty(read.from);
         for batch in self.iter_from(read.from) {
-            if batch.is_empty && records.parts.is_empty() && read.skips_empty_to(batch.last.next())
-            {
+            if batch.is_empty && read.skips_empty_to(batch.last.next()) {
                 continue;
             }
             if !read.admits(records.parts.len(), batch.last, batch.parts.len()) {

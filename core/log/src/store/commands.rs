@@ -381,7 +381,7 @@ impl LogStore {
     ) -> Result<ReadOutcome, ReadError> {
         let mut read = read;
         if self.is_remote(id, read.from) {
-            read.from = self.remote.skip_gaps(id, read.from);
+            read.from = self.remote.skip_gaps(id, read.from, read.below);
             if self.is_remote(id, read.from) {
                 return Ok(ReadOutcome::Ready(self.remote.read(cx, id, read)));
             }
@@ -394,7 +394,8 @@ impl LogStore {
     /// download of a remote segment. With [`Read::is_direct`], that read shows what the medium
     /// stores. Batches that are yet to be written to their segment still come from memory.
     pub fn uncache_from(&mut self, cx: &mut Cx<'_>, id: LogId, from: Offset) {
-        self.remote.drop_old_block(cx.now.mono, id, from);
+        let first = self.first_remote_offset(id, from);
+        self.remote.drop_old_block(cx.now.mono, id, first);
         self.with_log(cx, id, |log, cx, io| log.uncache_from(cx, io, from));
     }
 

@@ -13,7 +13,7 @@ use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset, ProducerId};
 
-use crate::cache::records_of;
+use crate::batch_list::{BlockBatch, batches_from, select};
 use crate::format::transaction_index::Aborted;
 use crate::instrumentation::Mutant;
 use crate::types::{Buffer, Read, ReadId, Records, Source, TimestampQuery};
@@ -44,8 +44,8 @@ pub struct RemoteBlock {
     pub offsets: Range<Offset>,
     /// The batches.
     pub bytes: Bytes,
-    /// The offsets of each batch, and its range in `bytes`.
-    pub batches: Vec<(Range<Offset>, Range<usize>)>,
+    /// The offsets of each batch, and its position in `bytes`.
+    pub batches: Vec<BlockBatch>,
     /// The aborted transactions that overlap the block.
     pub aborted: Vec<Aborted>,
 }
@@ -53,8 +53,8 @@ pub struct RemoteBlock {
 impl RemoteBlock {
     /// The batches that have offsets from `from` on.
     #[must_use]
-    pub fn batches_from(&self, from: Offset) -> &[(Range<Offset>, Range<usize>)] {
-        &self.batches[self.batches.partition_point(|batch| batch.0.end <= from)..]
+    pub fn batches_from(&self, from: Offset) -> &[BlockBatch] {
+        batches_from(&self.batches, from)
     }
 
     fn memory(&self) -> u64 {
@@ -185,10 +185,10 @@ impl RemoteCache {
             .retain(|_, cached| now.since(cached.used) < IDLE_MAX);
     }
 
-    /// Drops the block that a read at `from` would use, unless it was downloaded recently.
+    /// Drops the block with the offset `from`, unless it was downloaded recently.
     /// Consumers may keep a block in the cache long after its object was corrupted.
     pub(super) fn drop_old_block(&mut self, now: Instant, log: LogId, from: Offset) {
-        if let Some(block) = self.block(log, self.skip_gaps(log, from))
+        if let Some(block) = self.block(log, from)
             && let key = (log, block.offsets.end)
             && now.since(self.blocks[&key].loaded) > EVIDENCE_AGE_MAX
         {
@@ -200,10 +200,12 @@ impl RemoteCache {
         self.blocks.retain(|key, _| key.0 != log);
     }
 
-    /// Skips the offsets at the end of a block that have no batch, because the topic was once compacted.
-    pub(super) fn skip_gaps(&self, log: LogId, mut from: Offset) -> Offset {
+    /// Skips the ends of blocks that have nothing for a consumer who may read up to `below`: no
+    /// batch, or only [empty ones](Read::skips_empty). Such a topic was once compacted, or imported.
+    pub(super) fn skip_gaps(&self, log: LogId, mut from: Offset, below: Offset) -> Offset {
+        let is_omitted = |batch: &BlockBatch| batch.is_empty && batch.last.next() < below;
         while let Some(block) = self.block(log, from)
-            && block.batches_from(from).is_empty()
+            && block.batches_from(from).iter().all(is_omitted)
         {
             from = block.offsets.end;
         }
@@ -211,32 +213,22 @@ impl RemoteCache {
     }
 
     pub(super) fn read(&mut self, cx: &mut Cx<'_>, log: LogId, read: Read) -> Records {
-        let mut records = Records::empty(read.from);
         if read.from >= read.below || (read.max_bytes == 0 && !read.at_least_one) {
-            return records;
+            return Records::empty(read.from);
         }
         self.request(cx, log, RemoteRequest::Read(read.from));
         let key = self
             .block(log, read.from)
             .map(|block| (log, block.offsets.end));
         let Some(cached) = key.and_then(|key| self.blocks.get_mut(&key)) else {
-            return records;
+            return Records::empty(read.from);
         };
-        let batches = cached.block.batches_from(read.from);
-        let Some((first, Range { start, .. })) = batches.first() else {
-            return records;
-        };
-        let admitted = batches.iter().take_while(|(offsets, bytes)| {
-            read.admits(bytes.start - start, offsets.end.previous(), bytes.len())
-        });
-        if let Some((offsets, bytes)) = admitted.last() {
-            (records.first, records.next) = (first.start, offsets.end);
-            let block = &cached.block;
-            let source = Source::Remote(log, block.offsets.end);
-            (records.parts, records.buffer) = records_of(&block.bytes, *start..bytes.end, source);
-            mutate!(cx.mutants, Mutant::ChargeEntireRemoteBlock if records.buffer.is_none()
-                => records.buffer = Some(Buffer { source, bytes: block.bytes.len() as u64 }));
-        }
+        let block = &cached.block;
+        let source = Source::Remote(log, block.offsets.end);
+        let mut records = select(cx.mutants, read, (&block.bytes, source), &block.batches);
+        mutate!(cx.mutants, Mutant::ChargeEntireRemoteBlock
+            if records.buffer.is_none() && !records.parts.is_empty()
+            => records.buffer = Some(Buffer { source, bytes: block.bytes.len() as u64 }));
         cached.used = cx.now.mono;
         cached.is_unread = records.next < cached.block.offsets.end;
         records
@@ -250,7 +242,7 @@ impl RemoteCache {
         below: Offset,
     ) -> Option<impl Iterator<Item = (ProducerId, Offset)>> {
         let block = self
-            .block(log, self.skip_gaps(log, from))
+            .block(log, self.skip_gaps(log, from, below))
             .filter(|block| below <= block.offsets.end)?;
         let overlapping = block
             .aborted
@@ -265,13 +257,28 @@ mod tests {
     use super::*;
 
     fn block(start: i64, end: i64) -> RemoteBlock {
-        let offsets = Offset(start)..Offset(end);
         RemoteBlock {
-            batches: vec![(offsets.clone(), 0..0)],
-            offsets,
+            offsets: Offset(start)..Offset(end),
+            batches: vec![BlockBatch {
+                at: 0,
+                len: 0,
+                base: Offset(start),
+                last: Offset(end - 1),
+                is_empty: false,
+            }],
             bytes: Bytes::new(),
             aborted: Vec::new(),
         }
+    }
+
+    #[test]
+    fn a_reader_skips_a_block_of_empty_batches_unless_it_ends_the_log() {
+        let (mut cache, log) = (RemoteCache::default(), LogId(0));
+        let mut empty = block(0, 10);
+        empty.batches[0].is_empty = true;
+        cache.insert(Instant(0), log, empty, u64::MAX);
+        let start_below = |end| cache.skip_gaps(log, Offset(3), Offset(end)).0;
+        assert_eq!([10, 11].map(start_below), [3, 10]);
     }
 
     #[test]

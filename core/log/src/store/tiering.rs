@@ -23,7 +23,7 @@ impl LogStore {
     #[must_use]
     pub fn awaits_remote(&self, id: LogId, offset: Offset) -> bool {
         self.is_remote(id, offset) && {
-            let offset = self.remote.skip_gaps(id, offset);
+            let offset = self.first_remote_offset(id, offset);
             self.is_remote(id, offset) && self.remote.block(id, offset).is_none()
         }
     }
@@ -36,7 +36,13 @@ impl LogStore {
             && self
                 .remote
                 .unavailable
-                .contains(&(id, self.remote.skip_gaps(id, offset)))
+                .contains(&(id, self.first_remote_offset(id, offset)))
+    }
+
+    /// The offset whose block a read from the remote offset `from` needs.
+    pub(super) fn first_remote_offset(&self, id: LogId, from: Offset) -> Offset {
+        let end = self.view(id).map_or(from, |view| view.end);
+        self.remote.skip_gaps(id, from, end)
     }
 
     /// The cached remote records, and the requests for more.

@@ -156,6 +156,8 @@ impl Connections {
             ApiKey::Fetch | ApiKey::ShareFetch if requested.is_zero() => {
                 self.throttles.charge(cx, QuotaKind::Fetch, ctx, bytes);
             }
+            // The fetch lacks memory, and has waited for it already.
+            ApiKey::Fetch if self.throttles.find(QuotaKind::Fetch, ctx).is_none() => {}
             ApiKey::Fetch | ApiKey::ShareFetch => {
                 self.throttle(now, ctx.conn, QuotaKind::Fetch, requested, cx.out)
             }

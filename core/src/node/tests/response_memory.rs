@@ -52,12 +52,12 @@ fn stalled_readers_delay_neither_the_log_end_nor_a_fast_reader() {
 
 #[test]
 fn a_stalled_reader_is_closed_only_after_the_timeout_and_while_another_waits() {
-    let (mut world, topic) = backlog(2, 1, LIMIT, Sizes::default());
+    let (mut world, topic) = backlog(3, 1, LIMIT, Sizes::default());
     let (stalled, _) = start(&mut world, &fetch(topic, 0));
     world.pass(69 * SECOND);
-    let (other, id) = start(&mut world, &fetch_of(topic, 1..2));
+    let (other, id) = start(&mut world, &fetch_of(topic, 1..3));
     world.pass(100 * SECOND);
-    assert_eq!(total(&world.receive::<FetchRequest>(other, id)), 0);
+    assert_eq!(world.receive::<FetchRequest>(other, id).responses, []);
     assert_eq!(world.closed(stalled), None);
 
     assert!(total(&world.call(other, 17, &fetch_of(topic, 1..2))) > LIMIT);
@@ -67,14 +67,26 @@ fn a_stalled_reader_is_closed_only_after_the_timeout_and_while_another_waits() {
 #[test]
 fn a_fetch_that_times_out_keeps_its_position() {
     let (mut world, topic) = backlog(3, 1, LIMIT, Sizes::default());
-    let readers = start_readers(&mut world, topic, 2);
-    let [(holder, _), (early, _)] = [readers[0], readers[1]];
+    let (holder, _) = start(&mut world, &fetch(topic, 0));
+    let (early, id) = start(&mut world, &fetch_of(topic, 1..3));
     world.pass(SECOND);
-    world.read_all(early);
+    let response = world.receive::<FetchRequest>(early, id);
+    assert_eq!((response.throttle_time_ms, response.responses), (1, vec![]));
     let (late, _) = start(&mut world, &fetch_of(topic, 2..3));
     world.send(early, 17, &fetch_of(topic, 1..2));
     world.hang_up(holder);
     assert!(world.has_response(early) && !world.has_response(late));
+}
+
+#[test]
+fn a_fetch_of_one_partition_waits_for_memory_beyond_its_deadline() {
+    let (mut world, topic) = backlog(2, 1, LIMIT, Sizes::default());
+    let readers = start_readers(&mut world, topic, 2);
+    let [(holder, _), (waiter, id)] = [readers[0], readers[1]];
+    world.pass(10 * SECOND);
+    assert!(!world.has_response(waiter));
+    world.hang_up(holder);
+    assert!(total(&world.receive::<FetchRequest>(waiter, id)) > LIMIT);
 }
 
 #[test]
@@ -90,8 +102,8 @@ fn responses_follow_the_rate_of_the_reader() {
 }
 
 #[test]
-fn short_responses_rotate_and_ignore_min_bytes() {
-    let (mut world, topic) = backlog(3, 1, 50_000, Sizes::default());
+fn short_responses_rotate_behind_the_first_partition_and_ignore_min_bytes() {
+    let (mut world, topic) = backlog(3, 2, 50_000, Sizes::default());
     let conn = world.connect();
     let request = FetchRequest {
         min_bytes: 1_000_000,
@@ -99,21 +111,24 @@ fn short_responses_rotate_and_ignore_min_bytes() {
     };
     let served = [(); 4].map(|()| {
         let response = world.call(conn, 17, &request);
-        let mut partitions = response.responses[0].partitions.iter();
-        partitions.position(|partition| bytes(partition) > 0)
+        let partitions = response.responses[0].partitions.iter();
+        Vec::from_iter(partitions.map(|partition| bytes(partition) / 50_000))
     });
-    assert_eq!(served, [0, 1, 2, 0].map(Some));
+    assert_eq!(served, [[1, 0, 0], [1, 1, 0], [1, 0, 1], [1, 1, 0]]);
 }
 
 #[test]
-fn the_rotation_reaches_a_batch_above_the_limit_of_its_partition() {
-    let (mut world, topic) = backlog(5, 1, 6_000, Sizes::default());
+fn the_rotation_keeps_to_the_limits_of_the_client() {
+    let (mut world, topic) = backlog(3, 1, 50_000, Sizes::default());
     let conn = world.connect();
-    let mut request = fetch_of(topic, 0..5);
-    request.topics[0].partitions[1].partition_max_bytes = 100;
-    let is_served =
-        [(); 2].map(|()| bytes(&world.call(conn, 17, &request).responses[0].partitions[1]) > 0);
-    assert_eq!(is_served, [false, true]);
+    let mut request = fetch_of(topic, 0..3);
+    request.topics[0].partitions[1].partition_max_bytes = 40_000;
+    let served = [(); 2].map(|()| {
+        let response = world.call(conn, 17, &request);
+        let partitions = response.responses[0].partitions.iter();
+        Vec::from_iter(partitions.map(|partition| bytes(partition) / 50_000))
+    });
+    assert_eq!(served, [[1, 0, 0], [1, 0, 1]]);
 }
 
 #[test]

@@ -45,6 +45,8 @@ enum Wait {
     Controller(u64),
     /// Other members of a group.
     Rebalance,
+    /// The object store.
+    Download,
 }
 
 pub(super) fn nanos(ms: impl TryInto<u64>) -> u64 {
@@ -65,6 +67,11 @@ fn wait_of(request: &InFlight, is_cluster: bool, node_view: &NodeView<'_>, model
         nanos(node_view.property(broker_key::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MAX_MS)) + commit()
     };
     match (&request.kind, request.api) {
+        (RequestKind::Fetch(fetch), _)
+            if fetch.may_read_remote(node_view, model) && fetch.awaits_download(node_view) =>
+        {
+            Wait::Download
+        }
         (RequestKind::Fetch(fetch), _) if fetch.may_read_remote(node_view, model) => {
             Wait::Timeout(fetch.max_wait().max(nanos(
                 node_view.property(broker_key::REMOTE_FETCH_MAX_WAIT_MS),
@@ -161,7 +168,7 @@ fn space_timeout(request: &InFlight, node_view: &NodeView<'_>, model: &Model) ->
         }
         (RequestKind::Produce(_), _) => 0,
         (_, Wait::Timeout(timeout)) => timeout,
-        (_, Wait::Controller(_) | Wait::Rebalance) => u64::MAX,
+        (_, Wait::Controller(_) | Wait::Rebalance | Wait::Download) => u64::MAX,
     }
 }
 
@@ -209,9 +216,10 @@ impl Responses {
         node_view: &NodeView<'_>,
         model: &Model,
     ) -> Option<Overdue> {
-        // A fetch gives up on its memory. Another request cannot respond without it.
+        // A fetch of several partitions gives up on its memory. Another request cannot respond without it.
         let memory = self.memory_of(request);
-        let postponed_until = if memory.budget == Some(Budget::Responses) {
+        let is_lone = matches!(&request.kind, RequestKind::Fetch(fetch) if fetch.is_lone());
+        let postponed_until = if is_lone || memory.budget == Some(Budget::Responses) {
             memory.waited_until
         } else {
             0
@@ -230,6 +238,7 @@ impl Responses {
                     .and(Some(late))
             }
             Wait::Timeout(timeout) => overdue(response.within(timeout)),
+            Wait::Download => None,
             Wait::Controller(timeout) => {
                 let mut commit =
                     Obligation::metadata_commit(node_view.machines.len(), request.arrived);

@@ -1,5 +1,6 @@
 //! Checks Fetch responses: their size, the partitions that they omit, and when they are sent.
 
+mod assumptions;
 mod incremental;
 mod memory;
 
@@ -118,6 +119,23 @@ impl FetchParams {
         self.follower.is_none()
             && !model.tiers.copied_ends.is_empty()
             && (self.epoch > 0 || self.partitions.iter().any(is_copied))
+    }
+
+    /// Whether a consumer's only partition is remote. Such a fetch waits until the download has
+    /// ended, and [`Responses::check_wakeup`] checks that it responds then.
+    pub(super) fn awaits_download(&self, node_view: &NodeView<'_>) -> bool {
+        self.is_lone()
+            && self
+                .partitions
+                .iter()
+                .all(|((name, id), index, partition)| {
+                    let topic = node_view.image.topics.id(name).unwrap_or(*id);
+                    let view = node_view.view(Log {
+                        topic,
+                        index: *index,
+                    });
+                    view.is_none_or(|view| partition.offset < view.start.0)
+                })
     }
 
     /// All requested partitions, including those that only the session has.
@@ -286,6 +304,7 @@ impl Responses {
             batches: &totals.batches,
             node_view,
         };
+        self.check_assumptions(&exchange, response, model);
         let shortage = self.check_fetch_memory(&exchange, model);
         let mut omitted = Vec::new();
         for (log, partition) in &all {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use trialog_core::wire::fetch_response::PartitionData;
 use trialog_core::wire::{
     ErrorCode, FetchRequest, FetchResponse, ListOffsetsRequest, MetadataRequest,
-    OffsetForLeaderEpochRequest, response_correlation_id,
+    OffsetForLeaderEpochRequest,
 };
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::ids::{Bounds, TopicPartition};
@@ -17,7 +17,7 @@ use trialog_sim_model::observation::Poll;
 use trialog_sim_model::topics::TopicState;
 
 use super::{Consumer, FetchOffset, FetchSession, OffsetQuery, Tag};
-use crate::session::{Session, client_id};
+use crate::session::Session;
 use crate::{Client, Cx, idle_pause};
 
 /// A ListOffsets timestamp. KIP-1023.
@@ -217,8 +217,6 @@ impl Consumer {
         version: i16,
         frame: Bytes,
     ) {
-        let lacked_memory = response_correlation_id(&frame)
-            .is_ok_and(|correlation| cx.checker.fetch_lacked_memory(client_id(cx), correlation));
         let Some(response) = Session::<Tag>::decode::<FetchRequest>(cx, version, frame) else {
             return;
         };
@@ -238,9 +236,7 @@ impl Consumer {
             };
         }
         let mut has_records = false;
-        if !lacked_memory {
-            self.check_empty_response(cx, requested, &response);
-        }
+        self.check_empty_response(cx, requested, &response);
         for topic in response.responses {
             let number = match version < 13 {
                 true => topic_named(&topic.topic, requested.iter().map(|(tp, ..)| tp.topic)),
@@ -392,19 +388,6 @@ impl Consumer {
         }
         let next = records::next_offset(&block, from);
         position.offset = FetchOffset::At(next);
-        let has_large_limits = self
-            .settings
-            .partition_max_bytes
-            .min(self.settings.max_bytes)
-            >= 1 << 20;
-        if has_large_limits
-            && (from + 1..result.last_stable_offset).contains(&next)
-            && records::are_all_empty(&block)
-        {
-            let message =
-                format!("{name} fetched {tp} at {from}, and got only empty batches up to {next}");
-            cx.checker.violate_of(tp, Invariant::Compaction, message);
-        }
         let poll = Poll {
             tp,
             from,

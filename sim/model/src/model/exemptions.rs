@@ -74,7 +74,7 @@ exemptions! {
     ReturnedReplica = "returned-replica",
     /// No response shows whether an admin's change has happened.
     UnknownOutcome = "unknown-outcome",
-    /// A fetch omits a partition, because it has spent its memory or has waited for it in vain.
+    /// A fetch returns no records of a partition, as Kafka does at its limit in bytes, under a quota or during a download.
     ShortResponse = "short-response",
 }
 

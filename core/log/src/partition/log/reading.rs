@@ -68,8 +68,8 @@ impl Log {
                 io.blocks.release(data.id(), requested);
             }
             read = io.blocks.skip_empty(data.id(), read);
-            if let Some(records) =
-                (io.blocks.read_segments(data.id(), read)).or_else(|| data.tail.read(read))
+            if let Some(records) = (io.blocks.read_segments(cx.mutants, data.id(), read))
+                .or_else(|| data.tail.read(read))
             {
                 if let Some(next) = read.after(&records) {
                     self.read_ahead(cx, io, next);

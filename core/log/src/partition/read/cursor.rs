@@ -12,7 +12,8 @@ use trialog_wire::ids::{LeaderEpoch, Offset};
 use super::goal::Goal;
 use super::lookup::Search;
 use super::offset_check::{LastBatch, OffsetCheck};
-use crate::cache::{Block, BlockBatch, part_of};
+use crate::batch_list::BlockBatch;
+use crate::cache::{Block, part_of};
 use crate::config::BATCH_MAX;
 use crate::disk::{FileUse, Io, LogOp, Waiter};
 use crate::format::index::{EntryCounts, IndexFiles, IndexKey, SegmentIndex};
@@ -573,7 +574,7 @@ impl Cursor {
             if let Goal::Records(read) = self.goal
                 && last.header.last_offset() >= read.from
             {
-                let Some(records) = io.blocks.read(data.id(), read) else {
+                let Some(records) = io.blocks.read(cx.mutants, data.id(), read) else {
                     return Status::Records(Err(ReadError::Damaged(
                         "the block was lost".to_owned(),
                     )));
@@ -754,13 +755,7 @@ impl Cursor {
             .batches
             .iter()
             .filter(|batch| batch.crc_holds)
-            .map(|batch| BlockBatch {
-                at: batch.at,
-                len: u32::try_from(batch.header.size()).unwrap_or(u32::MAX),
-                base: batch.header.base_offset,
-                last: batch.header.last_offset(),
-                is_empty: batch.header.count == 0,
-            });
+            .map(BlockBatch::from);
         let block = Block {
             id: io.ops.new_id(),
             log: data.id(),

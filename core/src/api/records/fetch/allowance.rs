@@ -5,6 +5,10 @@
 //! without one, a partition is served only if that costs next to nothing. So a follower that copies
 //! a backlog still gets the few new records of its other partitions in every response.
 //!
+//! A fetch that resumes at a later partition first takes one batch of its first partition with
+//! records, as `first_partition` demands. The partition whose turn it is then gets at least one
+//! batch too, if the client's limits admit it. Otherwise large batches would starve it.
+//!
 //! The blocks of disk reads are reserved in the same step. If a batch exceeds its block, the log
 //! reports its size, and the fetch starts again with a larger reservation.
 
@@ -23,6 +27,17 @@ use crate::instrumentation::Mutant;
 /// The most partitions for which one fetch requests a block from the object store. More blocks
 /// could evict each other before short responses have delivered them.
 const REMOTE_LOADS_MAX: usize = 8;
+
+/// The claim of a partition on the grant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Portion {
+    /// Only its first batch.
+    OneBatch,
+    /// Its records, even if [`Portion::OneBatch`] has spent the grant.
+    Turn,
+    /// Its records, unless the grant is spent.
+    Remainder,
+}
 
 pub(super) struct Allowance<'a> {
     memory: &'a ResponseMemory,
@@ -68,6 +83,7 @@ impl<'a> Allowance<'a> {
         slot: &mut Slot,
         log: LogId,
         requested: Limits,
+        portion: Portion,
     ) {
         if self.reader.checks_stray() {
             (logs.store).uncache_from(cx, log, slot.result.position.offset);
@@ -77,8 +93,10 @@ impl<'a> Allowance<'a> {
             && logs.store.awaits_remote(log, slot.result.position.offset)
         {
             slot.read_offsets(cx, logs, log, self.reader);
-        } else if self.used_bytes < self.granted_bytes {
-            self.read_within_grant(cx, logs, slot, log, requested);
+        } else if self.used_bytes < self.granted_bytes
+            || (portion == Portion::Turn && self.granted_bytes > 0)
+        {
+            self.read_within_grant(cx, logs, slot, log, requested, portion);
         } else {
             self.read_beyond_grant(cx, logs, slot, log, requested);
         }
@@ -96,12 +114,22 @@ impl<'a> Allowance<'a> {
         slot: &mut Slot,
         log: LogId,
         requested: Limits,
+        portion: Portion,
     ) {
-        let allowed = requested.at_most(signed(self.granted_bytes));
-        mutate!(cx.mutants, Mutant::OmitBatchAboveGrant if allowed != requested
-            => let allowed = Limits { at_least_one: false, ..allowed });
+        let within_grant = requested.at_most(signed(self.granted_bytes));
+        let allowed = match portion {
+            Portion::OneBatch => requested.at_most(0),
+            Portion::Turn => Limits {
+                first_bytes_max: requested.max_bytes,
+                ..within_grant
+            },
+            Portion::Remainder => within_grant,
+        };
+        let is_limited = allowed.max_bytes < requested.max_bytes;
+        mutate!(cx.mutants, Mutant::OmitBatchAboveGrant if is_limited
+            => let allowed = Limits { first_bytes_max: 0, ..allowed });
         slot.read(cx, logs, log, self.reader, allowed);
-        let mut is_shortened = allowed != requested && slot.result.more;
+        let mut is_shortened = is_limited && slot.result.more;
         if slot.bytes == 0 && slot.result.more && allowed.admits_records() {
             let unread_bytes = slot.unread_bytes(logs, self.reader).max(1);
             let max_bytes = u32::try_from(allowed.max_bytes).unwrap_or(0);
@@ -114,6 +142,11 @@ impl<'a> Allowance<'a> {
             slot.read(cx, logs, log, self.reader, from_disk);
             if slot.reading.is_some() {
                 self.used_bytes += unread_bytes.min(slot.bytes.max(block_bytes.into()));
+                if portion != Portion::Remainder {
+                    // The size of its batch is unknown, and counts towards the client's limit.
+                    let bytes_max = unread_bytes.min(requested.max_bytes.unsigned_abs());
+                    slot.bytes = slot.bytes.max(bytes_max);
+                }
             }
             is_shortened &= signed(unread_bytes) > allowed.max_bytes;
         }

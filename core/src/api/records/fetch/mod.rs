@@ -2,9 +2,11 @@
 //!
 //! A fetch with too little data waits, and is woken only by its own partitions. One without memory
 //! for its records waits its turn, in `reading`. Neither holds records meanwhile. A fetch of many
-//! partitions waits only if the request budget covers it.
+//! partitions waits only if the request budget covers it. `first_partition` has the rule for a
+//! fetch whose wait ends without records.
 
 mod allowance;
+mod first_partition;
 mod operation;
 mod permission;
 mod reader;
@@ -30,6 +32,7 @@ use trialog_partition::{LocalLogs, Waiter, Watch};
 use trialog_wire::FetchRequest;
 use trialog_wire::ids::{ConnId, RequestId};
 
+use first_partition::Obstacle;
 use permission::ReadPermission;
 use reader::Reader;
 use reading::Hints;
@@ -270,6 +273,13 @@ impl Fetches {
             .slots
             .iter_mut()
             .for_each(|slot| slot.report_remote_failure(logs));
+        match fetch.obstacle(cx, logs) {
+            Some(Obstacle::Download) if fetch.can_wait(conns) => {
+                return self.await_download(cx, conns, logs, delayed, fetch);
+            }
+            Some(Obstacle::Download | Obstacle::Memory) => return self.withhold(cx, conns, &fetch),
+            None => {}
+        }
         self.throttling.settle(cx, logs, &mut fetch);
         self.throttling.forget_request(&fetch);
         self.save_hints(conns, &fetch);

@@ -10,6 +10,7 @@ use trialog_wire::ErrorCode;
 
 use super::reading::Stage;
 use super::request::PendingFetch;
+use super::slot::Limits;
 use crate::api::connection::Response;
 use crate::api::delayed::{DelayedOperation, DelayedOperations, Key, Progress};
 use crate::api::env::Env;
@@ -42,15 +43,24 @@ impl DelayedOperation for PendingFetch {
                     Ok(records) if !self.memory.covers(records.parts.len()) => {
                         self.memory.on_large_batch(records.parts.len() as u32);
                     }
+                    Ok(records)
+                        if records.parts.is_empty()
+                            && slot.limits.first_bytes_max == Limits::ANY_SIZE =>
+                    {
+                        self.on_fruitless_read(cx, index);
+                    }
                     Ok(records) => slot.set_records(cx, &env.logs, self.reader, records),
-                    // The segment has left the disk meanwhile. The next fetch reads its copy.
-                    Err(ReadError::Remote) => {}
+                    // The segment has left the disk meanwhile. The second read requests its copy.
+                    Err(ReadError::Remote) => self.memory.stage = Stage::Misjudged,
                     Err(ReadError::LargeBatch(bytes)) => {
                         mutate!(cx.mutants, Mutant::OmitLargeBatchOnDisk
                             => return self.reads.is_empty());
                         self.memory.on_large_batch(bytes);
                     }
-                    Err(error) => self.on_failed_read(cx, index, ErrorCode(error.code())),
+                    Err(error) => {
+                        slot.fail(ErrorCode(error.code()));
+                        self.on_fruitless_read(cx, index);
+                    }
                 }
                 self.reads.is_empty()
             }

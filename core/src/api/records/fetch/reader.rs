@@ -61,6 +61,11 @@ impl Reader {
         matches!(self, Reader::Follower(..))
     }
 
+    /// Whether it is not a broker's fetcher.
+    pub(super) fn is_client(self) -> bool {
+        !self.is_follower() && !self.checks_stray()
+    }
+
     /// Whether a broker's fetcher reads as a consumer, which it does only to check a stray.
     ///
     /// That broker deletes the stray's segment once the in-sync replicas have returned its records.

@@ -7,13 +7,13 @@ use trialog_base::rng::keyed;
 use trialog_base::trigger::Trigger;
 use trialog_partition::LocalLogs;
 use trialog_partition::selector::{Location, preferred_read_replica};
-use trialog_wire::ErrorCode;
 use trialog_wire::ids::{ConnId, LogId};
 
 use super::Fetches;
-use super::allowance::Allowance;
+use super::allowance::{Allowance, Portion};
 use super::request::PendingFetch;
 use super::slot::{Limits, Slot};
+use super::throttling::LeaderThrottle;
 use crate::api::connection::Connections;
 use crate::api::delayed::DelayedOperations;
 use crate::api::response_memory::{FETCH_WAIT, Payload, ResponseMemory};
@@ -50,7 +50,7 @@ pub(super) struct FetchMemory {
 pub(super) enum Stage {
     /// The slots have their records, or their disk reads.
     Read,
-    /// A disk read has failed, or found a batch that exceeds its reservation. So all slots are read again.
+    /// A disk read has returned nothing, or found a batch that exceeds its reservation. So all slots are read again.
     Misjudged,
     /// It waits its turn.
     Queued,
@@ -72,6 +72,10 @@ impl Default for FetchMemory {
 }
 
 impl FetchMemory {
+    pub fn has_grant(&self) -> bool {
+        self.grant.is_some()
+    }
+
     /// Whether one disk read may return this many bytes.
     pub fn covers(&self, bytes: usize) -> bool {
         bytes as u64 <= self.grant.unwrap_or(0).max(self.hints.batch_bytes.into())
@@ -89,14 +93,15 @@ impl PendingFetch {
         self.memory.grant.is_none() && self.memory.stage != Stage::TimedOut && self.is_shortened()
     }
 
-    /// The disk read of a slot has failed. As in Kafka, that slot spends neither the response's bytes
-    /// nor its right to one batch of any size. Otherwise a corrupt batch would starve later partitions.
-    pub(super) fn on_failed_read(&mut self, cx: &mut Cx, index: usize, error: ErrorCode) {
-        self.slots[index].fail(error);
+    /// The disk read of a slot has failed, or has found no batch. As in Kafka, that slot spends neither the
+    /// response's bytes nor its right to one batch of any size. Otherwise a corrupt batch would starve later partitions.
+    pub(super) fn on_fruitless_read(&mut self, cx: &mut Cx, index: usize) {
         let is_unserved = |slot: &Slot| slot.result.more && slot.bytes == 0;
         if self.slots.iter().any(is_unserved) {
             mutate!(cx.mutants, Mutant::SpendFetchOnFailedRead => return);
-            self.slots[index].log = None;
+            let slot = &mut self.slots[index];
+            slot.log = None;
+            slot.is_shortened = false;
             self.memory.stage = Stage::Misjudged;
         }
     }
@@ -146,8 +151,7 @@ impl PendingFetch {
         })
     }
 
-    /// Where the next fetch should begin, if the memory has limited this one. That may be a
-    /// partition whose batch exceeds the client's own limit, and so is served only as the first.
+    /// Where the next fetch should begin, if the memory has limited this one.
     fn first_unserved(&self) -> Option<LogId> {
         if !self.is_shortened() && !self.memory.has_skipped_loads {
             return None;
@@ -194,7 +198,7 @@ impl Fetches {
         fetch: &mut PendingFetch,
         is_recorded: bool,
     ) {
-        let (reader, fetcher) = (fetch.reader, fetch.fetcher());
+        let reader = fetch.reader;
         let FetchMemory { budget, hints, .. } = fetch.memory;
         let grant = conns.memory.grant(fetch.ctx.conn, budget);
         mutate!(cx.mutants, Mutant::ReadWithoutGrant if grant.is_none()
@@ -202,49 +206,24 @@ impl Fetches {
         mutate!(cx.mutants, Mutant::IgnoreReaderRate if grant.is_some()
             => let grant = Some(conns.memory.limit_bytes(budget) / 4));
         fetch.memory.grant = grant;
-        let mut allowance = Allowance::new(&conns.memory, budget, grant, reader, hints.batch_bytes);
-        let mut left = Limits {
-            max_bytes: fetch.max_bytes,
-            at_least_one: true,
-            block_bytes: 0,
+        let mut reading = Reading {
+            throttling: &mut self.throttling,
+            allowance: Allowance::new(&conns.memory, budget, grant, reader, hints.batch_bytes),
+            left: Limits {
+                max_bytes: fetch.max_bytes,
+                first_bytes_max: Limits::ANY_SIZE,
+                block_bytes: 0,
+            },
+            is_recorded,
         };
-        let location = fetch.rack.as_deref().map(|rack| Location {
-            rack,
-            listener: fetch.ctx.listener_name(logs.config),
-        });
-        for index in fetch.reading_order() {
-            let slot = &mut fetch.slots[index];
-            let Some(log) = slot.log else {
-                continue;
-            };
-            let preferred = location.and_then(|location| {
-                let (partition, offset) = (logs.partitions.of(log)?, slot.result.position.offset);
-                preferred_read_replica(logs.image, partition, location, offset, cx.mutants)
-            });
-            match self.throttling.limit(cx, logs, reader, slot, is_recorded) {
-                _ if preferred.is_some() => {
-                    slot.read_offsets(cx, logs, log, reader);
-                    slot.result.preferred_replica = preferred.filter(|_| !slot.is_urgent());
-                }
-                Some(0) => {
-                    slot.read_offsets(cx, logs, log, reader);
-                    self.throttling.hold(cx, slot, reader, fetcher);
-                }
-                Some(limit) => {
-                    let limits = left.at_most(i64::try_from(limit).unwrap_or(i64::MAX));
-                    allowance.read(cx, logs, slot, log, limits);
-                    self.throttling.reserve(cx.now.mono, slot);
-                }
-                None => allowance.read(cx, logs, slot, log, left),
+        let first = reading.read_first_partition(cx, logs, fetch);
+        let mut portion = first.map_or(Portion::Remainder, |_| Portion::Turn);
+        for index in fetch.reading_order().filter(|index| Some(*index) != first) {
+            if reading.read_slot(cx, logs, fetch, index, portion) > 0 {
+                portion = Portion::Remainder;
             }
-            if let Some(read) = slot.reading {
-                fetch.reads.insert(read, index);
-            }
-            let unspent = left.max_bytes.saturating_sub_unsigned(slot.bytes).max(0);
-            mutate!(cx.mutants, Mutant::ForgetSpentBytes => let unspent = left.max_bytes);
-            left.max_bytes = unspent;
-            left.at_least_one &= slot.bytes == 0;
         }
+        let allowance = reading.allowance;
         fetch.memory.has_skipped_loads = allowance.has_skipped_loads();
         let used_bytes = allowance.used_bytes;
         if !fetch.reads.is_empty() {
@@ -267,7 +246,8 @@ impl Fetches {
         conns.memory.wait(cx, &fetch.ctx, fetch.memory.budget, 0);
         fetch.memory.stage = Stage::Queued;
         cx.out.mark(Mark::FetchAwaitedMemory);
-        let deadline = Some(fetch.deadline.max(cx.now.mono + FETCH_WAIT));
+        let deadline = fetch.deadline.max(cx.now.mono + FETCH_WAIT);
+        let deadline = Some(deadline).filter(|_| !fetch.must_return_records());
         delayed.insert(cx, logs.partitions, fetch.ctx.id, Box::new(fetch), deadline);
     }
 
@@ -303,6 +283,91 @@ impl Fetches {
 
     pub fn on_disconnect(&mut self, conn: ConnId) {
         self.hints.remove(&conn);
+    }
+}
+
+/// One pass over the partitions of a fetch.
+struct Reading<'a> {
+    throttling: &'a mut LeaderThrottle,
+    allowance: Allowance<'a>,
+    /// What remains of the client's limits.
+    left: Limits,
+    is_recorded: bool,
+}
+
+impl Reading<'_> {
+    /// If a consumer's fetch resumes beyond its first partition with records, reads one batch of that
+    /// partition, and returns its index.
+    fn read_first_partition(
+        &mut self,
+        cx: &mut Cx,
+        logs: &mut LocalLogs,
+        fetch: &mut PendingFetch,
+    ) -> Option<usize> {
+        if !fetch.reader.is_client() {
+            return None;
+        }
+        for index in 0..fetch.memory.first_slot {
+            let slot = &fetch.slots[index];
+            let is_loading = |log| logs.store.awaits_remote(log, slot.result.position.offset);
+            if slot.unread_bytes(logs, fetch.reader) == 0 || slot.log.is_some_and(is_loading) {
+                continue;
+            }
+            mutate!(cx.mutants, Mutant::RotatePastFirstPartition => return None);
+            if self.read_slot(cx, logs, fetch, index, Portion::OneBatch) > 0 {
+                return Some(index);
+            }
+        }
+        None
+    }
+
+    /// Returns the bytes that the slot has read, or may read from disk.
+    fn read_slot(
+        &mut self,
+        cx: &mut Cx,
+        logs: &mut LocalLogs,
+        fetch: &mut PendingFetch,
+        index: usize,
+        portion: Portion,
+    ) -> u64 {
+        let (reader, fetcher) = (fetch.reader, fetch.fetcher());
+        let slot = &mut fetch.slots[index];
+        let Some(log) = slot.log else {
+            return 0;
+        };
+        let preferred = fetch.rack.as_deref().and_then(|rack| {
+            let listener = fetch.ctx.listener_name(logs.config);
+            let location = Location { rack, listener };
+            let (partition, offset) = (logs.partitions.of(log)?, slot.result.position.offset);
+            preferred_read_replica(logs.image, partition, location, offset, cx.mutants)
+        });
+        let (throttling, left) = (&mut *self.throttling, self.left);
+        match throttling.limit(cx, logs, reader, slot, self.is_recorded) {
+            _ if preferred.is_some() => {
+                slot.read_offsets(cx, logs, log, reader);
+                slot.result.preferred_replica = preferred.filter(|_| !slot.is_urgent());
+            }
+            Some(0) => {
+                slot.read_offsets(cx, logs, log, reader);
+                throttling.hold(cx, slot, reader, fetcher);
+            }
+            Some(limit) => {
+                let limits = left.at_most(i64::try_from(limit).unwrap_or(i64::MAX));
+                self.allowance.read(cx, logs, slot, log, limits, portion);
+                throttling.reserve(cx.now.mono, slot);
+            }
+            None => self.allowance.read(cx, logs, slot, log, left, portion),
+        }
+        if let Some(read) = slot.reading {
+            fetch.reads.insert(read, index);
+        }
+        let unspent = left.max_bytes.saturating_sub_unsigned(slot.bytes).max(0);
+        mutate!(cx.mutants, Mutant::ForgetSpentBytes => let unspent = left.max_bytes);
+        self.left.max_bytes = unspent;
+        if slot.bytes > 0 {
+            self.left.first_bytes_max = 0;
+        }
+        slot.bytes
     }
 }
 

@@ -173,11 +173,15 @@ impl PendingFetch {
         if self.slots.iter().all(|slot| slot.bytes == 0)
             && self.slots.iter().any(|slot| slot.awaits_remote(logs))
         {
-            (self.may_wait, self.min_bytes) = (true, 1);
-            self.deadline = self
-                .deadline
-                .max(now + millis(logs.config.remote_fetch_max_wait_ms() as i32));
+            self.extend_for_download(now, logs);
         }
+    }
+
+    pub(super) fn extend_for_download(&mut self, now: Instant, logs: &LocalLogs) {
+        self.may_wait = true;
+        self.min_bytes = 1;
+        let wait = millis(logs.config.remote_fetch_max_wait_ms() as i32);
+        self.deadline = self.deadline.max(now + wait);
     }
 
     pub(super) fn fetcher(&self) -> Fetcher {

@@ -18,20 +18,23 @@ use crate::instrumentation::Mutant;
 pub(super) struct Limits {
     /// If negative, reading a partition that has records fails.
     pub max_bytes: i64,
-    /// The first batch comes even if it exceeds `max_bytes`.
-    pub at_least_one: bool,
+    /// The first batch comes even if it exceeds `max_bytes`, up to this size.
+    pub first_bytes_max: i64,
     /// The memory for a read from disk. With zero, only cached records are read.
     pub block_bytes: u32,
 }
 
 impl Limits {
+    /// The [`Limits::first_bytes_max`] of a fetch that has no records yet. KIP-74.
+    pub const ANY_SIZE: i64 = i64::MAX;
+
     pub fn at_most(self, bytes: i64) -> Limits {
         let max_bytes = self.max_bytes.min(bytes);
         Limits { max_bytes, ..self }
     }
 
     pub fn admits_records(self) -> bool {
-        self.max_bytes > 0 || self.at_least_one
+        self.max_bytes > 0 || self.first_bytes_max > 0
     }
 }
 
@@ -40,6 +43,8 @@ pub(super) struct Slot {
     pub log: Option<LogId>,
     /// The bytes of the last read, or the most that its disk read may return.
     pub bytes: u64,
+    /// The limits of the last read.
+    pub limits: Limits,
     /// The bytes that count towards `min_bytes`. If the log has more than fits, this is the requested maximum.
     pub readable: u64,
     /// Its disk read in flight.
@@ -61,6 +66,7 @@ impl Slot {
         Slot {
             log: target.ok(),
             bytes: 0,
+            limits: Limits::default(),
             readable: 0,
             reading: None,
             is_held: false,
@@ -145,6 +151,12 @@ impl Slot {
 
     /// Stores the records, and for `read_committed` the aborted transactions among them.
     pub fn set_records(&mut self, cx: &mut Cx, logs: &LocalLogs, reader: Reader, records: Records) {
+        let bytes_max = self.limits.max_bytes.max(self.limits.first_bytes_max);
+        if records.parts.len() as i64 > bytes_max {
+            self.bytes = 0;
+            self.result.more = true;
+            return;
+        }
         let filters = reader.reads_committed_only() && !records.parts.is_empty();
         if let Some(log) = self.log.filter(|_| filters) {
             let from = self.result.position.offset;
@@ -171,7 +183,7 @@ impl Slot {
         let in_memory = logs.store.is_in_memory(log, position.offset);
         let limits = Limits {
             max_bytes: if in_memory { limit } else { limit.min(0) },
-            at_least_one: in_memory,
+            first_bytes_max: if in_memory { Limits::ANY_SIZE } else { 0 },
             block_bytes: 0,
         };
         self.read(cx, logs, log, reader, limits);
@@ -202,6 +214,7 @@ impl Slot {
         let max_bytes = limits.max_bytes.min(i64::from(position.max_bytes));
         let requested_bytes = u64::try_from(max_bytes).unwrap_or(0);
         (self.bytes, self.readable) = (0, 0);
+        self.limits = limits;
         (self.is_held, self.result.preferred_replica) = (false, None);
         self.is_shortened = false;
         // KAFKA-9807: a transaction may have begun since an earlier read of this fetch found none.
@@ -215,7 +228,7 @@ impl Slot {
             component: Component::Api,
             from: position.offset,
             max_bytes: max_bytes.min(reader.bytes_max(logs, log)),
-            at_least_one: limits.at_least_one,
+            at_least_one: limits.first_bytes_max > 0,
             block_bytes_max: limits.block_bytes,
             is_direct: reader.checks_stray(),
             current_epoch: position.current_leader_epoch,

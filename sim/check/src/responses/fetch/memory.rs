@@ -1,10 +1,10 @@
 //! The effect of memory on a Fetch response: its budget, its size, and the partitions it may omit.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use trialog_core::config::memory::Budget;
 use trialog_core::ids::ConnId;
-use trialog_core::wire::{Parts, Str, batch};
+use trialog_core::wire::{Parts, batch};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_model::exemptions::Exemption;
@@ -22,8 +22,6 @@ const BLOCK_FACTOR: u64 = 8;
 #[derive(Clone, Debug, Default)]
 pub struct FetchHistory {
     pub omissions: BTreeMap<ConnId, BTreeMap<Log, Omissions>>,
-    /// The client and correlation ids of the fetches that have waited for memory in vain.
-    pub timed_out: BTreeSet<(Str, i32)>,
     /// The batches that consumers have received, by their last offsets.
     batches: BTreeMap<(MachineId, Log), BTreeMap<i64, Batch>>,
 }
@@ -78,7 +76,7 @@ pub(super) enum Shortage {
     Spent,
     /// It has other records, so a batch above this least grant may not fit.
     BatchAbove(u64),
-    /// It has waited for memory until its deadline.
+    /// It has waited for memory until its deadline. `assumptions` says what a client may get then.
     TimedOut,
 }
 
@@ -120,12 +118,17 @@ impl Exchange<'_> {
     }
 
     /// A fetch reads until its grant is spent, and its last partition may take one more grant. The
-    /// grant of a slow reader is less than it reads in a second.
+    /// grant of a slow reader is less than it reads in a second. A consumer without a session may
+    /// get one batch of its first partition and one of the partition whose turn it is.
     fn check_size(&self, limit: Limit, model: &mut Model) {
         let rate = self.request.memory.bytes_per_second.unwrap_or(u64::MAX);
         let grant = rate.clamp(limit.small_bytes(), limit.grant_max());
         let largest = self.batches.iter().map(|batch| batch.bytes).max();
-        let bytes_max = grant + grant.max(largest.unwrap_or(0)) + limit.small_bytes();
+        let may_rotate = self.params.follower.is_none() && self.params.epoch <= 0;
+        let first = self.batches.first().filter(|_| may_rotate);
+        let bytes_max = grant.max(first.map_or(0, |batch| batch.bytes))
+            + grant.max(largest.unwrap_or(0))
+            + limit.small_bytes();
         if self.bytes() > bytes_max {
             let problem = format!(
                 "gets {} bytes of records, but its budget and its rate allow {bytes_max}",
@@ -171,14 +174,7 @@ impl Responses {
             }
             self.check_min_bytes(fetch, model);
         }
-        let shortage = fetch.shortage(limit, model.now);
-        if shortage == Some(Shortage::TimedOut) {
-            let client_id = request.client_id.clone().unwrap_or_default();
-            self.fetches
-                .timed_out
-                .insert((client_id, request.correlation));
-        }
-        shortage
+        fetch.shortage(limit, model.now)
     }
 
     pub(super) fn may_omit(&self, fetch: &Exchange<'_>, log: Log, shortage: Shortage) -> bool {

@@ -1,0 +1,173 @@
+//! Checks what real clients assume of every Fetch response, whatever the node's memory.
+//!
+//! | Rule | Otherwise | Kafka |
+//! |---|---|---|
+//! | The first partition with readable records has a batch. | brod skips a record. | `minOneMessage` in `ReplicaManager.readFromLog` |
+//! | A full response has each requested partition once, or none and a throttle time. | Java discards it, and librdkafka aborts on a foreign one. | `FetchContext` |
+//! | A fetch of one partition without a session gets that partition, unless it exceeds a quota. | `brod:fetch` crashes. | `KafkaApis.handleFetchRequest` |
+//! | Records are not null. | librdkafka and sarama reject the response. | `FetchResponse.recordsOrFail` |
+//! | An error has no high watermark. | librdkafka may report the end of the partition. | `LogReadResult` |
+//! | Every batch is complete, and reaches the fetch offset. | sarama and KafkaJS skip a record. | `LogSegment.read`, except for its last batch |
+//! | An empty batch ends the readable log. | kafka-go panics or starts over, and KafkaJS never advances. | Its cleaner leaves far fewer of them. |
+
+use std::collections::BTreeSet;
+
+use trialog_core::ids::Offset;
+use trialog_core::wire::fetch_response::PartitionData;
+use trialog_core::wire::{ErrorCode, FetchResponse, batch};
+use trialog_sim_base::Invariant;
+use trialog_sim_model::Model;
+use trialog_sim_model::exemptions::Exemption;
+
+use super::FetchParams;
+use super::memory::Exchange;
+use crate::responses::{Log, Responses};
+
+impl FetchParams {
+    /// Whether a consumer fetches one partition without a session.
+    pub(in crate::responses) fn is_lone(&self) -> bool {
+        self.follower.is_none() && self.epoch == -1 && self.partitions.len() == 1
+    }
+
+    /// The end of what the consumer may read, as the response states it.
+    fn readable_end(&self, data: &PartitionData) -> i64 {
+        if self.is_isolated {
+            data.last_stable_offset
+        } else {
+            data.high_watermark
+        }
+    }
+}
+
+impl Exchange<'_> {
+    /// A broker checks a stray as a consumer, but with the client id of its fetcher.
+    fn is_from_client(&self) -> bool {
+        let client_id = self.request.client_id.as_ref();
+        self.params.follower.is_none() && !client_id.is_some_and(|id| id.ends_with("-fetcher"))
+    }
+
+    /// Whether Kafka may return nothing for `log`, because its read from the object store has not
+    /// ended (`DelayedRemoteFetch.onComplete`). A lone partition must wait for that read.
+    fn may_await_download(&self, log: Log, from: i64) -> bool {
+        let view = self.node_view.view(log);
+        !self.params.is_lone()
+            && view.is_some_and(|view| view.config.may_be_tiered && Offset(from) < view.start)
+    }
+}
+
+impl Responses {
+    pub(super) fn check_assumptions(
+        &mut self,
+        fetch: &Exchange<'_>,
+        response: &FetchResponse,
+        model: &mut Model,
+    ) {
+        if !fetch.is_from_client() {
+            return;
+        }
+        if let Some(problem) = self.wrong_partitions(fetch, response) {
+            model.violate(Invariant::Protocol, format!("a Fetch response {problem}"));
+        }
+        let mut has_records = false;
+        for topic in &response.responses {
+            let named = (topic.topic.clone(), topic.topic_id);
+            for data in &topic.partitions {
+                let (arrived, node_view) = (fetch.request.arrived, fetch.node_view);
+                let is_first = !has_records;
+                has_records |= data.records.as_ref().is_some_and(|all| !all.is_empty());
+                // The requested offset of a deleted topic may be that of its namesake.
+                let log = self.log(arrived, &named, data.partition_index, node_view);
+                let log = log.filter(|log| node_view.image.topics.by_id(log.topic).is_some());
+                let Some((log, partition)) =
+                    log.and_then(|log| fetch.partitions.get_key_value(&log))
+                else {
+                    continue;
+                };
+                let from = partition.offset;
+                let is_starved = is_first && lacks_records(fetch.params, from, data);
+                let problem = if !is_starved {
+                    wrong_result(fetch.params, from, data)
+                } else if fetch.may_await_download(*log, from) {
+                    model.exempt(Exemption::ShortResponse);
+                    None
+                } else {
+                    let end = fetch.params.readable_end(data);
+                    Some(format!(
+                        "succeeded without a batch, although it is the first partition with records, up to {end}"
+                    ))
+                };
+                if let Some(problem) = problem {
+                    let name = node_view.name(*log);
+                    model.violate_of(
+                        model.topics.subject_of_dir(&name, Some(from)),
+                        Invariant::Protocol,
+                        format!("a fetch of {name} from {from} {problem}"),
+                    );
+                }
+            }
+        }
+    }
+
+    fn wrong_partitions(
+        &self,
+        fetch: &Exchange<'_>,
+        response: &FetchResponse,
+    ) -> Option<&'static str> {
+        if response.throttle_time_ms > 0 && response.responses.is_empty() {
+            let is_withheld = fetch.params.is_lone() && !self.quotas.may_limit(fetch.request);
+            return is_withheld.then_some("lacks the only requested partition");
+        }
+        let returned = response.responses.iter().flat_map(|topic| {
+            let partitions = topic.partitions.iter();
+            partitions.map(|data| ((topic.topic.clone(), topic.topic_id), data.partition_index))
+        });
+        let returned = Vec::from_iter(returned);
+        let distinct = BTreeSet::from_iter(returned.iter().cloned());
+        let requested = fetch.params.partitions.iter();
+        let requested = requested.map(|(topic, index, _)| (topic.clone(), *index));
+        if distinct.len() < returned.len() {
+            Some("repeats a partition")
+        } else if fetch.params.epoch <= 0 && distinct != requested.collect() {
+            Some("has other partitions than its request")
+        } else {
+            None
+        }
+    }
+}
+
+/// Whether a result is a success without records, although it shows that there are some.
+fn lacks_records(params: &FetchParams, from: i64, data: &PartitionData) -> bool {
+    data.error_code == ErrorCode::NONE
+        && data.diverging_epoch.epoch < 0
+        && data.preferred_read_replica < 0
+        && data.records.as_ref().is_some_and(|all| all.is_empty())
+        && from < params.readable_end(data)
+}
+
+fn wrong_result(params: &FetchParams, from: i64, data: &PartitionData) -> Option<String> {
+    let Some(records) = &data.records else {
+        return Some("returned null records".to_owned());
+    };
+    if data.error_code != ErrorCode::NONE && data.high_watermark != -1 {
+        return Some(format!(
+            "returned {} with a high watermark",
+            data.error_code
+        ));
+    }
+    let end = params.readable_end(data);
+    batch::batches(&records.to_bytes()).find_map(|batch| {
+        let Ok(batch) = batch else {
+            return Some("returned an incomplete batch".to_owned());
+        };
+        let last = batch.header.last_offset().0;
+        if last < from {
+            Some(format!("returned a batch that ends at {last}"))
+        } else if batch.header.count == 0 && last + 1 < end {
+            Some(format!(
+                "returned an empty batch at {last}, before the end {end}"
+            ))
+        } else {
+            None
+        }
+    })
+}
