@@ -139,6 +139,22 @@ def test_the_console_producer_and_consumer(engine):
     assert "not supported" in shell(f"{produce} --property parse.headers=true", code=64)
 
 
+def test_the_tools_take_the_syntax_of_kafkas(engine):
+    shell = engine.create().start().await_log().shell
+    server = "-bootstrap-server :9092"
+    shell(f"kafka-topics {server} -create -topic=t -partitions 1 -if-not-exists true")
+    shell(f"echo a | kafka-console-producer {server} -topic t")
+    shell(f"echo b | kafka-console-producer {server} --compression-codec -topic t -- --ignored")
+    consume = f"kafka-console-consumer {server} -topic t -max-messages 2 --from-beginning=true"
+    assert shell(consume) == "a\nb\n"
+    assert "(id: 1)" in shell(f"kafka-broker-api-versions {server}")
+    shell(f"kafka-configs {server} -describe -entity-type users")
+    for command in ["cluster-id -b:9092", "cluster --bootstrap-s=:9092"]:
+        assert shell(f"kafka-cluster {command}").startswith("Cluster ID: ")
+    shell("cub kafka-ready -b:9092 1 30; kafka-storage random")
+    assert "--top is not supported" in shell(f"kafka-topics {server} -list -top t", code=64)
+
+
 def test_kafka_configs_manages_a_scram_user(engine):
     module = "org.apache.kafka.common.security.scram.ScramLoginModule"
     environment = {

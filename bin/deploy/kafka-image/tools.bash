@@ -13,6 +13,56 @@ usage_error() {
   exit 64
 }
 
+# joptsimple SWITCHES ARGUMENT...: reads the syntax of most of Kafka's tools into `words`, as --switch or --option=value.
+# A flag has one dash or two. Other words are ignored, and so are the value of a switch and everything after `--`.
+joptsimple() {
+  local switches=" $1 --help " word name
+  shift
+  words=()
+  while [[ $# -gt 0 && $1 != -- ]]; do
+    word=$1
+    shift
+    [[ $word == -?* ]] || continue
+    [[ $word == --* ]] || word=-$word
+    name=${word%%=*}
+    if [[ $switches == *" $name "* ]]; then
+      word=$name
+    elif [[ $word == --compression-codec= || $word == --compression-codec && ${1:--} == -* ]]; then
+      # The only option whose value may be omitted.
+      word=$name=gzip
+    elif [[ $word == "$name" && $# -gt 0 ]]; then
+      word=$name=$1
+      shift
+    fi
+    words+=("$word")
+  done
+}
+
+# argparse NAMES ARGUMENT...: reads the syntax of the other tools into `words`. It permits -xVALUE, and a unique prefix of
+# a long flag or of the action, which comes first. NAMES lists the actions and the flags that take a value, then `/` and the switches.
+argparse() {
+  local names="$1 --help" word name matches
+  shift
+  words=()
+  while [ $# -gt 0 ]; do
+    word=$1
+    shift
+    if [[ $word == -[!-]?* && " ${names%/*} " == *" ${word:0:2} "* ]]; then
+      name=${word:2}
+      words+=("${word:0:2}" "${name#=}")
+      continue
+    fi
+    if [[ $word == --?* || ${#words[@]} = 0 ]]; then
+      matches=()
+      for name in $names; do
+        [[ $name != "${word%%=*}"* ]] || matches+=("$name")
+      done
+      [ ${#matches[@]} != 1 ] || word=${matches[0]}${word#"${word%%=*}"}
+    fi
+    words+=("$word")
+  done
+}
+
 # parse SWITCHES OPTIONS ARGUMENT...: fills the variables above. OPTIONS lists the flags that take a value.
 # A tool with --property lists the supported ones in property_names.
 parse() {
