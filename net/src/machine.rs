@@ -1,6 +1,6 @@
 //! Properties and limits of the machine and the process.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::admission::{ACCEPTED_MAX, RESERVES};
 use crate::platform;
@@ -23,30 +23,56 @@ pub fn memory_bytes() -> Option<u64> {
 }
 
 /// The lowest limit of the process's cgroup and its ancestors, in version 1 or 2.
-fn cgroup_memory_limit(mount: &Path, cgroups: &str) -> Option<u64> {
+fn cgroup_memory_limit(root: &Path, cgroups: &str) -> Option<u64> {
     let limits = cgroups.lines().filter_map(|line| {
-        let (controller, path) = line.split_once(':')?.1.split_once(":/")?;
-        let names: &[&str] = match controller {
-            // Above `memory.high`, the kernel throttles the process until it nearly stands still.
-            "" => &["memory.max", "memory.high"],
-            "memory" => &["memory.limit_in_bytes"],
-            _ => return None,
-        };
-        let files = Path::new(path).ancestors().flat_map(|group| {
-            let directory = mount.join(controller).join(group);
-            names.iter().map(move |name| directory.join(name))
-        });
-        files
-            .filter_map(|file| {
-                std::fs::read_to_string(file)
-                    .ok()?
-                    .trim()
-                    .parse::<u64>()
-                    .ok()
-            })
-            .min()
+        let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
+        let mount = root.join(controllers);
+        let group = visible_cgroup(&mount, path)?;
+        if controllers.is_empty() {
+            limit_of_version_2(&mount, &group)
+        } else if controllers.split(',').any(|name| name == "memory") {
+            limit_of_version_1(&group)
+        } else {
+            None
+        }
     });
     limits.min()
+}
+
+/// The directory of a cgroup. A container's mount begins at the container's own cgroup, although
+/// `path` may begin at the host's root.
+fn visible_cgroup(mount: &Path, path: &str) -> Option<PathBuf> {
+    let suffixes = std::iter::successors(Some(path), |path| {
+        (!path.is_empty()).then(|| path.split_once('/').map_or("", |(_, rest)| rest))
+    });
+    let mut directories = suffixes.map(|suffix| mount.join(suffix));
+    directories.find(|directory| directory.is_dir())
+}
+
+/// The kernel includes the ancestors that a container cannot see, such as an ECS task.
+fn limit_of_version_1(group: &Path) -> Option<u64> {
+    let limits = [
+        read_number(&group.join("memory.stat"), "hierarchical_memory_limit "),
+        read_number(&group.join("memory.limit_in_bytes"), ""),
+    ];
+    limits.into_iter().flatten().min()
+}
+
+/// Version 2 has no file that shows the limits above the mount.
+fn limit_of_version_2(mount: &Path, group: &Path) -> Option<u64> {
+    let groups = group
+        .ancestors()
+        .take_while(|group| group.starts_with(mount));
+    // Above `memory.high`, the kernel throttles the process until it nearly stands still.
+    let files = groups.flat_map(|group| ["memory.max", "memory.high"].map(|name| group.join(name)));
+    files.filter_map(|file| read_number(&file, "")).min()
+}
+
+/// The number after `prefix` in a line of the file.
+fn read_number(file: &Path, prefix: &str) -> Option<u64> {
+    let text = std::fs::read_to_string(file).ok()?;
+    text.lines()
+        .find_map(|line| line.strip_prefix(prefix)?.parse().ok())
 }
 
 /// A field of `/proc/meminfo`.
@@ -134,6 +160,26 @@ mod tests {
         std::fs::write(mount.join("pod/memory.high"), "2048\n")?;
         assert_eq!(cgroup_memory_limit(mount, "0::/pod\n"), Some(2048));
         assert!(memory_bytes() > Some(1 << 20));
+        Ok(())
+    }
+
+    #[test]
+    fn a_container_finds_its_cgroup_and_the_limit_of_a_hidden_parent() -> std::io::Result<()> {
+        let root = tempfile::tempdir()?;
+        let limit = |cgroups| cgroup_memory_limit(root.path(), cgroups);
+        let mount = root.path().join("memory");
+        std::fs::create_dir_all(mount.join("service"))?;
+        std::fs::write(mount.join("memory.limit_in_bytes"), "9223372036854771712\n")?;
+        let stat = |bytes| format!("rss 1\nhierarchical_memory_limit {bytes}\ntotal_rss 1\n");
+        std::fs::write(mount.join("memory.stat"), stat(8192))?;
+        std::fs::write(mount.join("service/memory.stat"), stat(4096))?;
+        assert_eq!(limit("4:memory:/ecs/task/container\n0::/\n"), Some(8192));
+        assert_eq!(limit("4:memory:/\n"), Some(8192));
+        assert_eq!(limit("4:memory:/ecs/task/container/service\n"), Some(4096));
+
+        std::fs::create_dir(root.path().join("service"))?;
+        std::fs::write(root.path().join("service/memory.max"), "2048\n")?;
+        assert_eq!(limit("0::/docker/container/service\n"), Some(2048));
         Ok(())
     }
 

@@ -1,9 +1,12 @@
 //! How a real node sizes its memory budgets, and reports them.
 
+use std::process::Command;
+
 use trialog_core::api::memory_report;
 use trialog_core::config::memory::Budget;
 use trialog_net::machine;
-use trialog_tests::broker::{Kind, Setup};
+use trialog_tests::broker::{Kind, Setup, binary};
+use trialog_tests::cli::start_dev;
 use trialog_tests::metrics::start_monitored_node;
 use trialog_tests::transactional::call;
 
@@ -29,6 +32,26 @@ fn the_detected_memory_sizes_every_budget_and_is_not_listed() {
         let line = format!("trialog_memory_budget_limit_bytes{{budget=\"{name}\"}} {bytes}\n");
         assert!(page.contains(&line), "no {line}");
     }
+}
+
+/// The node sees what a container of an ECS task does: only its own cgroup, which has no limit.
+#[test]
+#[ignore = "needs namespaces"]
+fn the_limit_of_a_hidden_parent_cgroup_applies() {
+    const CONTAINER: &str = r#"
+        mount -t tmpfs tmpfs /sys/fs/cgroup
+        mkdir /sys/fs/cgroup/memory
+        echo 9223372036854771712 >/sys/fs/cgroup/memory/memory.limit_in_bytes
+        echo hierarchical_memory_limit 805306368 >/sys/fs/cgroup/memory/memory.stat
+        echo 4:memory:/ecs/task/container >/sys/fs/cgroup/membership
+        mount --bind /sys/fs/cgroup/membership /proc/$$/cgroup
+        exec "$0" dev --port 0"#;
+    let mut command = Command::new("unshare");
+    command.args(["-rm", "sh", "-ec", CONTAINER]).arg(binary());
+    let (mut node, _) = start_dev(command.env("TRIALOG_LOG", "info"));
+    let log = node.stderr();
+    assert!(log.contains("Memory: 768 MiB, from the machine or cgroup"));
+    node.stop();
 }
 
 #[test]
