@@ -48,8 +48,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
 /// Replaces a wildcard address with loopback.
 fn reachable(listener: &Endpoint) -> Endpoint {
     let host = match listener.host.as_str() {
-        "0.0.0.0" => "127.0.0.1",
-        "::" => "::1",
+        "0.0.0.0" | "::" => "127.0.0.1",
         host => host,
     };
     Endpoint {

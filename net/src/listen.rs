@@ -1,10 +1,16 @@
 //! Opens the listeners of a node.
 
+#[cfg(not(madsim))]
+mod wildcard;
+
 use std::fmt;
 use std::io;
 
 use tokio::net::TcpListener;
 use trialog_core::io::ListenerBoot;
+
+#[cfg(not(madsim))]
+pub use self::wildcard::{Families, bind_address};
 
 /// A listener as configured.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,7 +76,7 @@ pub async fn bind(
                 listen.name
             );
         }
-        let (socket, port) = match open(&listen).await {
+        let (socket, port) = match open(&listen, listeners).await {
             Ok(opened) => opened,
             Err(cause) => return Err(ListenError { listen, cause }),
         };
@@ -93,7 +99,24 @@ pub async fn bind(
     Ok((bound, boots))
 }
 
-async fn open(listen: &Listen) -> io::Result<(TcpListener, u16)> {
+#[cfg(not(madsim))]
+async fn open(listen: &Listen, all: &[Listen]) -> io::Result<(TcpListener, u16)> {
+    // The configuration lets two listeners share a port only if each has its own family.
+    let mut others = all.iter().filter(|other| other.name != listen.name);
+    let families = if listen.port != 0 && others.any(|other| other.port == listen.port) {
+        Families::Own
+    } else {
+        Families::Both
+    };
+    let socket = bind_address(&listen.host, listen.port, families)?;
+    let port = socket.local_addr()?.port();
+    socket.set_nonblocking(true)?;
+    Ok((TcpListener::from_std(socket)?, port))
+}
+
+/// The simulated network has only IPv4.
+#[cfg(madsim)]
+async fn open(listen: &Listen, _all: &[Listen]) -> io::Result<(TcpListener, u16)> {
     let socket = TcpListener::bind((listen.host.as_str(), listen.port)).await?;
     let port = socket.local_addr()?.port();
     Ok((socket, port))

@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use trialog_chaos::Process;
 use trialog_core::ids::NodeId;
+use trialog_net::listen::{Families, bind_address};
 
 use super::instances::Owners;
 use super::link::Link;
@@ -74,7 +75,7 @@ impl Listeners {
             } else {
                 first_port.saturating_add(nth)
             };
-            let bound = TcpListener::bind((address, port))
+            let bound = bind_address(&address.to_string(), port, Families::Both)
                 .and_then(|listener| Ok((listener.local_addr()?.port(), listener)));
             let (port, listener) = bound.map_err(|error| {
                 Failure::config(format_args!(

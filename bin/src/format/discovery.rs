@@ -7,11 +7,12 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use trialog_core::config::Config;
 use trialog_core::format::InitialVoters;
+use trialog_net::listen::{Families, bind_address};
 
 use crate::endpoint::Endpoint;
 use crate::exit::{self, Failure};
@@ -158,7 +159,7 @@ fn parse(response: &str, prefix: &str) -> Option<Report> {
 
 /// Responds to every request with 503 and `body`, until the process exits.
 fn serve(listen: &Endpoint, body: &str) -> Result<(), Failure> {
-    let listener = TcpListener::bind((listen.host.as_str(), listen.port)).map_err(|error| {
+    let listener = bind_address(&listen.host, listen.port, Families::Both).map_err(|error| {
         Failure::failed(format_args!(
             "cannot listen on {listen}: {error}. Pass another address to --discovery-listener."
         ))

@@ -62,7 +62,7 @@ impl Session {
         let console = Arc::clone(&self.console);
         let started_ms = now_ms();
         let render = move || metrics::render(family, &console.latest(), started_ms, now_ms());
-        let bound = trialog_net::metrics::serve_text(&endpoint.to_string(), render).map_err(|error| {
+        let bound = trialog_net::metrics::serve_text((&endpoint.host, endpoint.port), render).map_err(|error| {
             Failure::failed(format_args!(
                 "cannot serve metrics on {endpoint}: {error}. Pass another address to --metrics."
             ))

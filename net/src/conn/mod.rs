@@ -14,6 +14,7 @@ mod tests;
 mod writer;
 
 use std::fmt;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -124,7 +125,15 @@ pub(crate) fn prepare(stream: &TcpStream) -> String {
 /// The remote address, for the log.
 pub(crate) fn peer_name(stream: &TcpStream) -> String {
     let address = stream.peer_addr();
-    address.map_or_else(|_| UNKNOWN_PEER.to_owned(), |address| address.to_string())
+    address.map_or_else(|_| UNKNOWN_PEER.to_owned(), address_text)
+}
+
+/// A socket for both families reports an IPv4 peer at a mapped address. No ACL, quota or log sees that.
+pub(crate) fn address_text(address: SocketAddr) -> String {
+    match address.ip().to_canonical() {
+        IpAddr::V4(ip) => SocketAddr::from((ip, address.port())).to_string(),
+        IpAddr::V6(_) => address.to_string(),
+    }
 }
 
 /// Closes this side, and discards input until the peer closes its side or [`LINGER`] has passed.

@@ -17,6 +17,7 @@ use trialog_core::config::Config;
 use trialog_core::node::Node;
 
 use crate::driver::Hooks;
+use crate::listen::{Families, bind_address};
 use counters::SharedCounters;
 use scraper::Scraper;
 
@@ -32,8 +33,7 @@ pub fn serve(
     config: &Config,
     hooks: &mut Hooks<Node>,
 ) -> io::Result<SocketAddr> {
-    let listener = TcpListener::bind(address)?;
-    let bound = listener.local_addr()?;
+    let (listener, bound) = bind(address)?;
     let counters = SharedCounters::default();
     let (sender, receiver) = tokio::sync::mpsc::channel(1);
     http::spawn(
@@ -45,19 +45,26 @@ pub fn serve(
     Ok(bound)
 }
 
-/// Serves `/metrics` at `HOST:PORT` until the process exits, and returns the bound address.
+/// Serves `/metrics` at `address` until the process exits, and returns the bound address.
 /// `render` returns OpenMetrics text for each scrape, with or without the final `# EOF`.
 ///
 /// # Errors
 /// If the address cannot be bound, or the thread cannot be started.
 pub fn serve_text(
-    address: &str,
+    address: (&str, u16),
     render: impl Fn() -> String + Send + Sync + 'static,
 ) -> io::Result<SocketAddr> {
-    let listener = TcpListener::bind(address)?;
-    let bound = listener.local_addr()?;
+    let (listener, bound) = bind(address)?;
     http::spawn(listener, http::Source::Text(Arc::new(render)))?;
     Ok(bound)
+}
+
+/// Also returns the bound address, in which a wildcard keeps its notation.
+fn bind((host, port): (&str, u16)) -> io::Result<(TcpListener, SocketAddr)> {
+    let listener = bind_address(host, port, Families::Both)?;
+    let bound = listener.local_addr()?;
+    let ip = host.parse().unwrap_or(bound.ip());
+    Ok((listener, SocketAddr::new(ip, bound.port())))
 }
 
 #[cfg(test)]
@@ -76,7 +83,7 @@ mod tests {
     #[test]
     fn a_command_serves_its_text_as_open_metrics() {
         for text in ["lag 1", "lag 1\n", "lag 1\n# EOF\n"] {
-            let address = serve_text("127.0.0.1:0", move || text.to_owned()).expect("a port");
+            let address = serve_text(("127.0.0.1", 0), move || text.to_owned()).expect("a port");
             let response = get(address, "/metrics");
             assert!(response.contains("openmetrics-text"), "{response}");
             assert!(response.ends_with("\r\n\r\nlag 1\n# EOF\n"), "{response}");

@@ -29,3 +29,4 @@ mod tls;
 mod transactions;
 mod typed_properties;
 mod versions;
+mod wildcards;

@@ -23,7 +23,6 @@ metadata:
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
-  ipFamilies: [IPv4]
   selector:
     {{- include "trialog.selector" . | nindent 4 }}
   ports:
