@@ -39,7 +39,7 @@ pub(crate) async fn connect(
         return Ok(Socket {
             stream,
             tls: None,
-            has_small_buffer: false,
+            small_buffer_bytes: None,
         });
     };
     conn::prepare(&stream);
@@ -48,7 +48,7 @@ pub(crate) async fn connect(
     {
         Ok(Ok(state)) => {
             return Ok(Socket {
-                has_small_buffer: false,
+                small_buffer_bytes: None,
                 stream,
                 tls: Some(state),
             });

@@ -43,8 +43,8 @@ const LINGER: Duration = Duration::from_millis(250);
 pub struct Socket {
     pub(crate) stream: TcpStream,
     pub(crate) tls: Option<tls::State>,
-    /// See [`FirstBuffer`].
-    pub(crate) has_small_buffer: bool,
+    /// The size of its receive buffer, if that is small. See [`FirstBuffer`].
+    pub(crate) small_buffer_bytes: Option<usize>,
 }
 
 /// Links a connection's task to the driver.

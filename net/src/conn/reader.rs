@@ -8,9 +8,11 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::BufMut;
+use futures::future::OptionFuture;
 use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc::Sender;
 use tokio::sync::{Semaphore, watch};
+use tokio::time::sleep_until;
 use trialog_core::ids::ConnId;
 use trialog_core::io::CloseReason;
 use trialog_core::wire::frame::FrameError;
@@ -80,6 +82,13 @@ pub(super) async fn run(
         let mut space = buffer.space(account.reserved_bytes());
         // The request above may have been granted at once.
         let may_read = space.has_remaining_mut() && !is_stopped && !is_spent(&account);
+        // Otherwise the buffer may hold unread bytes, and the loan pays for them.
+        let is_between_frames = may_read && received == 0;
+        let loan_due_at = receive_buffer
+            .as_ref()
+            .and_then(|share| share.loan_due_at());
+        let loan_due =
+            OptionFuture::from(loan_due_at.filter(|_| is_between_frames).map(sleep_until));
         let read = tokio::select! {
             biased;
             read = read_or_wait(socket, &mut space, may_read) => read,
@@ -88,6 +97,12 @@ pub(super) async fn run(
                 Err(_) => return pending().await,
             },
             _ = read_ahead.acquire_many(READ_AHEAD_BYTES as u32), if awaits_driver => continue,
+            Some(()) = loan_due => {
+                if let (Some(share), Some(socket)) = (&mut receive_buffer, socket.descriptor()) {
+                    share.on_idle(socket);
+                }
+                continue;
+            }
             change = account.changed(received, paused) => {
                 let cause = match change {
                     Change::Granted => continue,

@@ -8,6 +8,10 @@
 //! TCP cannot take back a window that it has offered. So in such a crowd, a listener offers a small
 //! one. A connection gets an ordinary buffer once it keeps sending and no request waits for memory,
 //! or when it sends a very large request.
+//!
+//! A small buffer would cost a distant client a round trip for every few kilobytes. So a connection
+//! that sends a larger request borrows a buffer that holds it, while a second budget lasts. It
+//! keeps the loan for its next requests, and returns it only if it is idle and loans are scarce.
 
 use std::os::fd::BorrowedFd;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -33,6 +37,11 @@ const SMALL_BUFFER_FRAME_BYTES_MAX: usize = 512 << 10;
 const CHECK_INTERVAL_BYTES: usize = 256 << 10;
 /// A connection counts as a sender in the period of its check, and in the next.
 const PERIOD: Duration = Duration::from_secs(5);
+/// A buffer also pays for the kernel's bookkeeping, so its window may be only a quarter of it.
+const BUFFER_BYTES_PER_WINDOW_BYTE: usize = 4;
+/// A loan that is unused for this long may be returned. The window stays open, so the kernel may
+/// drop a part of the connection's next request, which TCP sends again.
+const LOAN_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The budget of a node.
 #[derive(Debug)]
@@ -41,6 +50,8 @@ pub(crate) struct ReceiveBuffers {
     /// The number of [`Share`]s.
     connections: AtomicUsize,
     senders: Mutex<Senders>,
+    /// The sum of the loans, at most `bytes`.
+    lent_bytes: AtomicUsize,
 }
 
 #[derive(Debug)]
@@ -63,6 +74,8 @@ pub(crate) struct FirstBuffer {
 pub(crate) struct Share {
     all: Arc<ReceiveBuffers>,
     buffer: Buffer,
+    /// Only a small buffer has one.
+    loan: Option<Loan>,
     unchecked_bytes: usize,
     /// The start of the last period that has counted it.
     counted_in: Option<Instant>,
@@ -70,12 +83,19 @@ pub(crate) struct Share {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Buffer {
-    /// It was accepted in a crowd. Its unchecked bytes have arrived since this time.
-    Small(Instant),
+    /// It was accepted in a crowd, with this size. Its unchecked bytes have arrived since this time.
+    Small(usize, Instant),
     /// The kernel sizes it.
     Tuned,
     /// It has outgrown its share, and is fixed at this size.
     Capped(usize),
+}
+
+/// What a small buffer has beyond its first size.
+#[derive(Clone, Copy, Debug)]
+struct Loan {
+    bytes: usize,
+    due_at: Instant,
 }
 
 impl ReceiveBuffers {
@@ -89,7 +109,14 @@ impl ReceiveBuffers {
             bytes,
             connections: AtomicUsize::new(0),
             senders,
+            lent_bytes: AtomicUsize::new(0),
         }
+    }
+
+    fn try_lend(&self, bytes: usize) -> bool {
+        let add = |lent| Some(lent + bytes).filter(|lent| *lent <= self.bytes);
+        let order = Ordering::Relaxed;
+        self.lent_bytes.fetch_update(order, order, add).is_ok()
     }
 
     /// The first buffer halves whenever the number of connections doubles.
@@ -131,11 +158,15 @@ impl FirstBuffer {
         })
     }
 
-    /// Keeps the buffer of `accepted` from growing if it is small, and returns whether it is. Then
+    /// Keeps the buffer of `accepted` from growing if it is small, and returns that size. Then
     /// adapts the listener to the number of connections.
-    pub(crate) fn on_accepted(&mut self, listener: BorrowedFd, accepted: BorrowedFd) -> bool {
-        let is_small = self.bytes < self.default_bytes;
-        if is_small {
+    pub(crate) fn on_accepted(
+        &mut self,
+        listener: BorrowedFd,
+        accepted: BorrowedFd,
+    ) -> Option<usize> {
+        let small_bytes = Some(self.bytes).filter(|bytes| *bytes < self.default_bytes);
+        if small_bytes.is_some() {
             tune(accepted, BufferTuning::Fixed);
         }
         let bytes = self.all.first_bytes(self.default_bytes);
@@ -145,21 +176,17 @@ impl FirstBuffer {
             // happens to one whose handshake falls between these two calls.
             tune(listener, BufferTuning::Automatic);
         }
-        is_small
+        small_bytes
     }
 }
 
 impl Share {
-    pub(crate) fn new(all: Arc<ReceiveBuffers>, is_small: bool) -> Share {
+    pub(crate) fn new(all: Arc<ReceiveBuffers>, small_bytes: Option<usize>) -> Share {
         all.connections.fetch_add(1, Ordering::Relaxed);
-        let buffer = if is_small {
-            Buffer::Small(Instant::now())
-        } else {
-            Buffer::Tuned
-        };
         Share {
             all,
-            buffer,
+            buffer: small_bytes.map_or(Buffer::Tuned, |bytes| Buffer::Small(bytes, Instant::now())),
+            loan: None,
             unchecked_bytes: 0,
             counted_in: None,
         }
@@ -174,7 +201,8 @@ impl Share {
         frame_bytes: usize,
         frames: &FrameMemory,
     ) {
-        if let Buffer::Small(since) = self.buffer {
+        if let Buffer::Small(first_bytes, since) = self.buffer {
+            self.borrow(socket, first_bytes, frame_bytes.max(bytes));
             self.unchecked_bytes += bytes;
             if self.unchecked_bytes >= BUSY_BYTES {
                 self.unchecked_bytes = 0;
@@ -183,7 +211,7 @@ impl Share {
                 if is_busy || frame_bytes > SMALL_BUFFER_FRAME_BYTES_MAX {
                     self.enlarge(socket);
                 } else {
-                    self.buffer = Buffer::Small(now);
+                    self.buffer = Buffer::Small(first_bytes, now);
                 }
             }
         } else if frame_bytes > FREE {
@@ -195,7 +223,49 @@ impl Share {
         }
     }
 
+    /// When to call [`Share::on_idle`], if the connection is then between two requests.
+    pub(super) fn loan_due_at(&self) -> Option<Instant> {
+        self.loan.map(|loan| loan.due_at)
+    }
+
+    /// Returns the loan if more than half of the budget is lent, and otherwise extends it.
+    pub(super) fn on_idle(&mut self, socket: BorrowedFd) {
+        let (Buffer::Small(first_bytes, _), Some(loan)) = (self.buffer, &mut self.loan) else {
+            return;
+        };
+        if self.all.lent_bytes.load(Ordering::Relaxed) > self.all.bytes / 2 {
+            resize_with_window(socket, first_bytes);
+            self.return_loan();
+        } else {
+            loan.due_at = Instant::now() + LOAN_IDLE_TIMEOUT;
+        }
+    }
+
+    /// Lets `window_bytes` arrive in one round trip, as far as an ordinary buffer would.
+    fn borrow(&mut self, socket: BorrowedFd, first_bytes: usize, window_bytes: usize) {
+        let buffer_bytes = window_bytes.min(SHARE_BYTES_MIN) * BUFFER_BYTES_PER_WINDOW_BYTE;
+        let buffer_bytes = buffer_bytes.next_power_of_two().min(SHARE_BYTES_MIN);
+        if buffer_bytes <= first_bytes {
+            return;
+        }
+        let mut bytes = self.loan.map_or(0, |loan| loan.bytes);
+        let missing = buffer_bytes.saturating_sub(first_bytes + bytes);
+        if missing > 0 && self.all.try_lend(missing) {
+            resize_with_window(socket, buffer_bytes);
+            bytes += missing;
+        }
+        let due_at = Instant::now() + LOAN_IDLE_TIMEOUT;
+        self.loan = (bytes > 0).then_some(Loan { bytes, due_at });
+    }
+
+    fn return_loan(&mut self) {
+        if let Some(loan) = self.loan.take() {
+            self.all.lent_bytes.fetch_sub(loan.bytes, Ordering::Relaxed);
+        }
+    }
+
     fn enlarge(&mut self, socket: BorrowedFd) {
+        self.return_loan();
         // The kernel grows a buffer only when more than ever passes it in one round trip.
         if socket_recv_buffer_size(socket).is_ok_and(|current| current < SHARE_BYTES_MIN) {
             resize(socket, SHARE_BYTES_MIN);
@@ -216,6 +286,7 @@ impl Share {
 
 impl Drop for Share {
     fn drop(&mut self) {
+        self.return_loan();
         self.all.connections.fetch_sub(1, Ordering::Relaxed);
     }
 }
@@ -224,6 +295,12 @@ impl Drop for Share {
 fn resize(socket: BorrowedFd, bytes: usize) {
     // Linux doubles the value.
     let _ = set_socket_recv_buffer_size(socket, bytes / 2);
+}
+
+/// As [`resize`], and adapts the largest window of the connection.
+fn resize_with_window(socket: BorrowedFd, bytes: usize) {
+    resize(socket, bytes);
+    tune(socket, BufferTuning::Fixed);
 }
 
 /// This fails only if the connection has ended, because [`FirstBuffer::new`] has tried it.
@@ -271,7 +348,7 @@ mod tests {
         let (mut crowd, mut total) = (Vec::new(), 0);
         for _ in 0..5_500 {
             total += all.first_bytes(128 << 10);
-            crowd.push(Share::new(Arc::clone(&all), true));
+            crowd.push(Share::new(Arc::clone(&all), None));
         }
         assert_eq!(total >> 20, 107);
         crowd.truncate(256);
@@ -286,15 +363,15 @@ mod tests {
             // Linux has the option from 5.14 on.
             return;
         };
-        let [(early, ..), (is_small, accepted, _peer)] = [(); 2].map(|()| {
+        let [(early, ..), (small_bytes, accepted, _peer)] = [(); 2].map(|()| {
             let peer = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
             let (accepted, _) = listener.accept().unwrap();
-            let is_small = first.on_accepted(listener.as_fd(), accepted.as_fd());
-            (is_small, accepted, peer)
+            let small_bytes = first.on_accepted(listener.as_fd(), accepted.as_fd());
+            (small_bytes, accepted, peer)
         });
-        assert!(!early && is_small);
+        assert_eq!([early, small_bytes], [None, Some(FIRST_BYTES_MIN)]);
 
-        let mut share = Share::new(all, is_small);
+        let mut share = Share::new(all, small_bytes);
         share.on_read(accepted.as_fd(), BUSY_BYTES - 1, 0, &frames());
         assert_eq!(size(&accepted), FIRST_BYTES_MIN);
         share.on_read(accepted.as_fd(), 1, 0, &frames());
@@ -302,10 +379,35 @@ mod tests {
     }
 
     #[test]
+    fn an_idle_connection_returns_its_loan_only_while_loans_are_scarce() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let all = Arc::new(ReceiveBuffers::new(2 * SHARE_BYTES_MIN));
+        let mut crowd = [(); 3].map(|()| {
+            let socket = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            resize(socket.as_fd(), FIRST_BYTES_MIN);
+            (Share::new(Arc::clone(&all), Some(FIRST_BYTES_MIN)), socket)
+        });
+        let send = |(share, socket): &mut (Share, TcpStream)| {
+            share.on_read(socket.as_fd(), 1_000, 60_000, &frames());
+            size(socket)
+        };
+        let idle = |(share, socket): &mut (Share, TcpStream)| {
+            share.on_idle(socket.as_fd());
+            size(socket)
+        };
+        let [large, small] = [SHARE_BYTES_MIN, FIRST_BYTES_MIN];
+        assert_eq!(crowd.each_mut().map(send), [large, large, small]);
+        assert_eq!(crowd.each_mut().map(idle), [small, large, small]);
+        assert_eq!(send(&mut crowd[2]), large);
+        drop(crowd);
+        assert_eq!(all.lent_bytes.load(Ordering::Relaxed), 0);
+    }
+
+    #[test]
     fn a_capped_buffer_grows_again_with_its_share() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let socket = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        let mut share = Share::new(Arc::new(ReceiveBuffers::new(2 * SHARE_BYTES_MIN)), false);
+        let mut share = Share::new(Arc::new(ReceiveBuffers::new(2 * SHARE_BYTES_MIN)), None);
         resize(socket.as_fd(), SHARE_BYTES_MIN);
         let capped_bytes = size(&socket);
         share.buffer = Buffer::Capped(SHARE_BYTES_MIN);

@@ -112,7 +112,7 @@ impl Network {
             inbox,
             memory,
             spill: self.spill.clone(),
-            receive_buffer: buffers.map(|all| Share::new(all, socket.has_small_buffer)),
+            receive_buffer: buffers.map(|all| Share::new(all, socket.small_buffer_bytes)),
         };
         match socket.tls {
             Some(state) => self
@@ -146,14 +146,15 @@ pub(super) async fn accept(
     while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
         match socket.accept().await {
             Ok((stream, peer)) => {
-                let (peer, tls) = (peer.to_string(), endpoint.clone().map(State::Accepted));
+                let peer = conn::address_text(peer);
+                let tls = endpoint.clone().map(State::Accepted);
                 let descriptors = conn::descriptor(&socket).zip(conn::descriptor(&stream));
-                let has_small_buffer = (first_buffer.as_mut().zip(descriptors))
-                    .is_some_and(|(first, (listener, stream))| first.on_accepted(listener, stream));
+                let small_buffer_bytes = (first_buffer.as_mut().zip(descriptors))
+                    .and_then(|(first, (listener, stream))| first.on_accepted(listener, stream));
                 let socket = Socket {
                     stream,
                     tls,
-                    has_small_buffer,
+                    small_buffer_bytes,
                 };
                 let _ = inbox
                     .send(Message::Accepted {

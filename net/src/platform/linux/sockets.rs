@@ -18,15 +18,16 @@ pub(super) fn limit_unsent_bytes(socket: BorrowedFd<'_>, bytes: u32) -> io::Resu
 
 pub(super) fn tune_receive_buffer(socket: BorrowedFd<'_>, tuning: BufferTuning) -> io::Result<()> {
     let locks = option(socket, SOL_SOCKET, SO_BUF_LOCK)?;
-    if tuning == BufferTuning::Fixed {
-        return set_option(socket, SOL_SOCKET, SO_BUF_LOCK, locks | SOCK_RCVBUF_LOCK);
-    }
-    // A connection's largest window may still be that of an earlier, smaller buffer.
+    // A connection's largest window may still be that of an earlier buffer.
     if !socket_acceptconn(socket)? {
         let window = socket_recv_buffer_size(socket)? / 2;
         set_option(socket, IPPROTO_TCP, TCP_WINDOW_CLAMP, window as u32)?;
     }
-    set_option(socket, SOL_SOCKET, SO_BUF_LOCK, locks & !SOCK_RCVBUF_LOCK)
+    let locks = match tuning {
+        BufferTuning::Fixed => locks | SOCK_RCVBUF_LOCK,
+        BufferTuning::Automatic => locks & !SOCK_RCVBUF_LOCK,
+    };
+    set_option(socket, SOL_SOCKET, SO_BUF_LOCK, locks)
 }
 
 fn option(socket: BorrowedFd<'_>, level: c_int, name: c_int) -> io::Result<u32> {
