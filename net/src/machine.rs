@@ -168,18 +168,19 @@ mod tests {
         let root = tempfile::tempdir()?;
         let limit = |cgroups| cgroup_memory_limit(root.path(), cgroups);
         let mount = root.path().join("memory");
+        let nested = "task/container/service";
         std::fs::create_dir_all(mount.join("service"))?;
         std::fs::write(mount.join("memory.limit_in_bytes"), "9223372036854771712\n")?;
         let stat = |bytes| format!("rss 1\nhierarchical_memory_limit {bytes}\ntotal_rss 1\n");
         std::fs::write(mount.join("memory.stat"), stat(8192))?;
         std::fs::write(mount.join("service/memory.stat"), stat(4096))?;
-        assert_eq!(limit("4:memory:/ecs/task/container\n0::/\n"), Some(8192));
+        assert_eq!(limit("4:memory:/task\n0::/\n"), Some(8192));
         assert_eq!(limit("4:memory:/\n"), Some(8192));
-        assert_eq!(limit("4:memory:/ecs/task/container/service\n"), Some(4096));
+        assert_eq!(limit(&format!("4:memory:/{nested}\n")), Some(4096));
 
         std::fs::create_dir(root.path().join("service"))?;
         std::fs::write(root.path().join("service/memory.max"), "2048\n")?;
-        assert_eq!(limit("0::/docker/container/service\n"), Some(2048));
+        assert_eq!(limit(&format!("0::/{nested}\n")), Some(2048));
         Ok(())
     }
 

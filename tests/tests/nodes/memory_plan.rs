@@ -43,7 +43,7 @@ fn the_limit_of_a_hidden_parent_cgroup_applies() {
         mkdir /sys/fs/cgroup/memory
         echo 9223372036854771712 >/sys/fs/cgroup/memory/memory.limit_in_bytes
         echo hierarchical_memory_limit 805306368 >/sys/fs/cgroup/memory/memory.stat
-        echo 4:memory:/ecs/task/container >/sys/fs/cgroup/membership
+        echo 4:memory:/task >/sys/fs/cgroup/membership
         mount --bind /sys/fs/cgroup/membership /proc/$$/cgroup
         exec "$0" dev --port 0"#;
     let mut command = Command::new("unshare");
