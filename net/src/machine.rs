@@ -166,7 +166,7 @@ mod tests {
     #[test]
     fn a_container_finds_its_cgroup_and_the_limit_of_a_hidden_parent() -> std::io::Result<()> {
         let root = tempfile::tempdir()?;
-        let limit = |cgroups| cgroup_memory_limit(root.path(), cgroups);
+        let limit = |cgroups: &str| cgroup_memory_limit(root.path(), cgroups);
         let mount = root.path().join("memory");
         let nested = "task/container/service";
         std::fs::create_dir_all(mount.join("service"))?;
