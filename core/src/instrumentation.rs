@@ -19,6 +19,8 @@ trialog_base::mutants! {
     WaitForSpaceToListOffsets = 552,
     DropRequestInWork = 67,
     AppendBehindLostAnswer = 68,
+    DropResponsesAfterHalfClose = 357,
+    TimeOutSyncOfSoleReplica = 358,
     TellLogEnd = 69,
     ListLogEnd = 70,
     IgnoreElectionWhileReadOnly = 796,
@@ -169,6 +171,10 @@ trialog_base::marks! {
     ConnectionPaused = 21,
     /// A frame was rejected.
     FrameRejected = 22,
+    /// A client closed its sending side before it had all its responses.
+    HalfClosedWithRequests = 560,
+    /// A Produce outlasted its timeout, because it waited only for the sync of its leader.
+    SyncOutlastedTimeout = 561,
     /// A creation took more than one batch of the metadata log.
     LargeCreation = 27,
     /// A controller aborted the metadata transaction that a previous incarnation left open.

@@ -387,6 +387,10 @@ impl Node {
                 cx.wake(Trigger::Requests);
                 self.conns.sent(now, conn, bytes, cx.out);
             }
+            Input::HalfClosed { conn } => {
+                cx.wake(Trigger::Requests);
+                self.conns.half_closed(cx, conn);
+            }
             Input::Closed { conn, reason: _ } => match self.outbound_owner(conn) {
                 Some(owner) => self.route_to_peers(cx, owner, PeerInput::Closed(conn)),
                 None => {

@@ -220,6 +220,10 @@ pub enum CloseWhy {
     Stalled,
     /// A large response was dropped, because unsent responses have used up their memory.
     ResponseBudget,
+    /// The peer has closed its sending side, and all its responses are sent.
+    HalfClosed,
+    /// The peer has closed its sending side, and too many such connections wait for responses.
+    Abandoned,
     /// The node stops.
     Shutdown,
     /// A produce with acks=0 failed: closing is the only way to report it (as Kafka does).

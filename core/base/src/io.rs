@@ -11,7 +11,8 @@
 //! ends by itself, those frames are delivered right before its [`Input::Closed`]. A connection's [`Effect::Send`]s are written in order and
 //! completely; [`Input::Sent`] reports the bytes that have reached the operating system. After [`Effect::Close`] the driver writes the earlier
 //! sends, closes the connection, and delivers one [`Input::Closed`]. A connection that ends by itself also yields one `Closed`. No input of a
-//! connection follows its `Closed`.
+//! connection follows its `Closed`. An accepted connection does not end with its input: [`Input::HalfClosed`] follows its last frame, and it
+//! stays open until the core closes it or the transport fails.
 //!
 //! **Memory.** A driver may leave a large frame unread until it has memory for it, and a large
 //! Produce request until `Node::accepts_large_produce`. The core sees only a slow network.
@@ -279,6 +280,11 @@ pub enum Input {
         conn: ConnId,
         /// The number of bytes since the previous `Sent`.
         bytes: u64,
+    },
+    /// The peer of an accepted connection sends nothing more. It may still read, or be gone.
+    HalfClosed {
+        /// The connection.
+        conn: ConnId,
     },
     /// The connection has ended; its id never appears again.
     Closed {

@@ -6,6 +6,7 @@
 
 mod access;
 mod completion;
+mod half_close;
 mod queries;
 mod throttle_time;
 mod throttling;
@@ -108,10 +109,33 @@ struct Connection {
     active: Instant,
     /// Its key in [`Connections::checks`].
     check_at: Instant,
-    /// The peer has disconnected, so responses are dropped.
-    gone: bool,
+    peer_state: PeerState,
     /// This node is closing it, so no further request starts.
     closing: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PeerState {
+    Open,
+    /// It sends nothing more. The time is its key in [`Connections::half_closed`].
+    HalfClosed(Instant),
+    /// It has disconnected, so responses are dropped.
+    Gone,
+}
+
+impl Connection {
+    fn is_gone(&self) -> bool {
+        self.peer_state == PeerState::Gone
+    }
+
+    /// Neither side has ended it.
+    fn is_open(&self) -> bool {
+        !self.is_gone() && !self.closing
+    }
+
+    fn owes_responses(&self) -> bool {
+        !self.queued.is_empty() || !self.running.is_empty() || self.unsent > 0
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -150,6 +174,8 @@ pub struct Connections {
     starved: BTreeSet<ConnId>,
     /// The next idle check of each connection.
     checks: BTreeSet<(Instant, ConnId)>,
+    /// The half-closed connections that wait for responses, oldest first.
+    half_closed: BTreeSet<(Instant, ConnId)>,
     /// Connections whose next request may be able to start.
     ready: BTreeSet<ConnId>,
     /// The round-robin position in `ready`.
@@ -184,6 +210,7 @@ impl Connections {
             unadmitted: BTreeSet::new(),
             starved: BTreeSet::new(),
             checks: BTreeSet::new(),
+            half_closed: BTreeSet::new(),
             ready: BTreeSet::new(),
             last_started: ConnId(0),
         }
@@ -224,7 +251,7 @@ impl Connections {
             has_versions: false,
             active: now,
             check_at: now + self.limits.idle,
-            gone: false,
+            peer_state: PeerState::Open,
             closing: false,
         };
         self.connections.insert(conn, connection);
@@ -291,9 +318,10 @@ impl Connections {
     /// Drops the queued requests of a connection and closes it.
     pub fn close(&mut self, conn: ConnId, why: CloseWhy, out: &mut Effects) {
         self.drop_queued(conn);
+        self.forget_half_close(conn);
         if let Some(connection) = self.connections.get_mut(&conn)
             && !std::mem::replace(&mut connection.closing, true)
-            && !connection.gone
+            && !connection.is_gone()
         {
             out.event(Event::ConnectionClosed {
                 conn,
@@ -307,8 +335,7 @@ impl Connections {
     fn displace_one(&mut self, out: &mut Effects) {
         let open = |conn: &ConnId| {
             let connection = self.connections.get(conn)?;
-            let open = !connection.gone && !connection.closing;
-            (open && self.quotas.is_displaceable(connection.listener))
+            (connection.is_open() && self.quotas.is_displaceable(connection.listener))
                 .then_some((*conn, connection.listener))
         };
         if let Some((conn, listener)) = self.checks.iter().find_map(|(_, conn)| open(conn)) {
@@ -331,7 +358,7 @@ impl Connections {
         let Some(connection) = self.connections.get_mut(&conn) else {
             return;
         };
-        if connection.closing || connection.gone {
+        if !connection.is_open() {
             return;
         }
         connection.active = now;
@@ -356,17 +383,19 @@ impl Connections {
         self.unsent -= bytes;
         self.memory.on_sent(now, conn, bytes);
         self.ready.insert(conn);
+        self.close_if_served(conn, out);
         self.update_pause(conn, out);
     }
 
     /// The connection has ended. Returns its started requests, except those that completed without a response.
     pub fn closed(&mut self, now: Instant, conn: ConnId, out: &mut Effects) -> Vec<RequestId> {
         self.requeue_postponed(conn);
+        self.forget_half_close(conn);
         let Some(connection) = self.connections.get_mut(&conn) else {
             return Vec::new();
         };
-        let counted = connection.admitted && !connection.gone;
-        connection.gone = true;
+        let counted = connection.admitted && !connection.is_gone();
+        connection.peer_state = PeerState::Gone;
         if counted {
             self.quotas.closed(connection.listener, &connection.peer);
         }
@@ -396,7 +425,7 @@ impl Connections {
     pub fn is_gone(&self, ctx: &RequestContext) -> bool {
         self.connections
             .get(&ctx.conn)
-            .is_none_or(|connection| connection.gone)
+            .is_none_or(Connection::is_gone)
     }
 
     /// The memory of queued and running requests.
@@ -567,7 +596,7 @@ impl Connections {
         let Some(connection) = self.connections.get_mut(&conn) else {
             return;
         };
-        if connection.gone || connection.closing {
+        if !connection.is_open() {
             return;
         }
         let pending = connection.queued.len() + connection.running.len();
@@ -627,7 +656,7 @@ impl Connections {
         while let Some(conn) = self.memory.take_unread(cx) {
             mutate!(cx.mutants, Mutant::KeepUnreadResponseInMemory => continue);
             let connection = self.connections.get(&conn);
-            if connection.is_some_and(|connection| !connection.gone && !connection.closing) {
+            if connection.is_some_and(Connection::is_open) {
                 cx.out.push(Effect::Spill { conn });
             }
         }
@@ -652,7 +681,7 @@ impl Connections {
             let Some(connection) = self.connections.get_mut(&conn) else {
                 continue;
             };
-            if connection.gone || connection.closing {
+            if !connection.is_open() {
                 continue;
             }
             if now.since(connection.active) < self.limits.idle {
@@ -668,6 +697,7 @@ impl Connections {
             };
             self.close(conn, why, out);
         }
+        self.close_abandoned(now, out);
         self.resume_starved(out);
     }
 
@@ -675,7 +705,8 @@ impl Connections {
     #[must_use]
     pub fn next_check(&self) -> Option<Instant> {
         let idle = self.checks.first().map(|(due, _)| *due);
-        idle.into_iter().chain(self.memory.next_deadline()).min()
+        let checks = [idle, self.next_abandoned(), self.memory.next_deadline()];
+        checks.into_iter().flatten().min()
     }
 
     /// Whether a starved connection can be resumed. [`Connections::check_idle`] does that, also while no listener is served.
@@ -704,7 +735,7 @@ impl Connections {
 
     fn forget_if_done(&mut self, conn: ConnId) {
         let done = self.connections.get(&conn).is_some_and(|connection| {
-            connection.gone
+            connection.is_gone()
                 && connection.running.is_empty()
                 && (connection.closing || connection.queued.is_empty())
         });
@@ -736,7 +767,10 @@ impl Connections {
         );
         let waiting: usize = self.connections.values().map(|c| c.queued.len()).sum();
         assert_eq!(waiting, self.waiting, "requests that have not begun");
-        let open = self.connections.values().filter(|c| !c.gone && c.admitted);
+        let open = self
+            .connections
+            .values()
+            .filter(|c| !c.is_gone() && c.admitted);
         assert_eq!(
             open.count(),
             self.quotas.len(),
@@ -751,6 +785,12 @@ impl Connections {
             self.produces.used_bytes(),
             "bytes of Produce requests"
         );
+        for (_, conn) in &self.half_closed {
+            assert!(
+                self.connections[conn].owes_responses(),
+                "{conn:?} is half-closed, and waits for nothing"
+            );
+        }
         self.memory.check(|conn| {
             let c = &self.connections[&conn];
             (c.closing || c.queued.len() + c.running.len() > 0, c.unsent)

@@ -68,6 +68,11 @@ pub enum Message {
         /// The connection may read further ahead when the driver drops this.
         permit: OwnedSemaphorePermit,
     },
+    /// The peer of an accepted connection sends nothing more. This follows its frames.
+    HalfClosed {
+        /// Which connection.
+        conn: ConnId,
+    },
     /// Bytes reached the operating system.
     Sent {
         /// On which connection.

@@ -85,10 +85,23 @@ impl Task {
             receive_buffer,
         } = &mut self;
         let budgets = (&*memory, receive_buffer.as_mut());
+        let receiving = async {
+            let (conn, control) = (*conn, control.clone());
+            let reason =
+                reader::run(conn, *traffic, peer, &mut reading, control, inbox, budgets).await;
+            if reason != CloseReason::PeerClosed || !traffic.is_inbound() {
+                return reason;
+            }
+            // The peer may still read its responses. If it is gone, the next one provokes a reset.
+            if inbox.send(Message::HalfClosed { conn }).await.is_ok() {
+                reading.reset().await;
+            }
+            CloseReason::Failed
+        };
         let reason = tokio::select! {
             biased;
             reason = writer::run((*conn, peer), &mut writing, control.clone(), out, inbox, spill.as_ref()) => reason,
-            reason = reader::run(*conn, *traffic, peer, &mut reading, control.clone(), inbox, budgets) => reason,
+            reason = receiving => reason,
         };
         if reason == CloseReason::CoreClosed {
             linger(&mut reading, &mut writing).await;

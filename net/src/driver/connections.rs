@@ -34,10 +34,19 @@ struct Connection {
     /// All bytes that the core has sent.
     sent_bytes: u64,
     frames: VecDeque<Queued>,
+    input: InputState,
     /// The remote address, for the log.
     peer: String,
     /// The task that owns the socket, once it runs.
     task: Option<JoinHandle<()>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum InputState {
+    Open,
+    /// The peer has half-closed, which the core learns after the queued frames.
+    Ending,
+    Ended,
 }
 
 impl Connections {
@@ -60,6 +69,7 @@ impl Connections {
             control,
             sent_bytes: 0,
             frames: VecDeque::new(),
+            input: InputState::Open,
             peer,
             task: None,
         };
@@ -126,6 +136,30 @@ impl Connections {
 
     pub(super) fn next_frame_even_if_paused(&mut self, conn: ConnId) -> Option<Queued> {
         self.open.get_mut(&conn)?.frames.pop_front()
+    }
+
+    /// Notes that no further frame arrives. Returns the remote address.
+    pub(super) fn queue_half_close(&mut self, conn: ConnId) -> Option<&str> {
+        let open = self.open.get_mut(&conn)?;
+        open.input = InputState::Ending;
+        Some(&open.peer)
+    }
+
+    /// True once, when the core has taken all frames of a half-closed connection.
+    pub(super) fn take_half_close(&mut self, conn: ConnId) -> bool {
+        let Some(open) = self.open.get_mut(&conn) else {
+            return false;
+        };
+        let is_due = open.input == InputState::Ending && open.frames.is_empty();
+        if is_due {
+            open.input = InputState::Ended;
+        }
+        is_due && open.out.is_some()
+    }
+
+    pub(super) fn is_half_closed(&self, conn: ConnId) -> bool {
+        let open = self.open.get(&conn);
+        open.is_some_and(|open| open.input != InputState::Open)
     }
 
     /// Closes a connection after its pending bytes are sent.

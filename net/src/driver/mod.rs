@@ -468,6 +468,13 @@ impl<M: Machine> Driver<M> {
                 self.connections.queue_frames(conn, frames, reservation);
                 self.deliver(conn);
             }
+            Message::HalfClosed { conn } => {
+                if let Some(peer) = self.connections.queue_half_close(conn) {
+                    // A node never half-closes, so a failover need not wait for its responses.
+                    self.network.hosts.on_closed(peer, CloseReason::PeerClosed);
+                }
+                self.deliver(conn);
+            }
             Message::Sent { conn, bytes } => {
                 if self.connections.peer(conn).is_some() {
                     self.step(Input::Sent { conn, bytes });
@@ -535,6 +542,9 @@ impl<M: Machine> Driver<M> {
         while let Some(frame) = self.connections.next_frame(conn) {
             self.step_frame(conn, frame);
         }
+        if self.connections.take_half_close(conn) {
+            self.step(Input::HalfClosed { conn });
+        }
     }
 
     fn step_frame(&mut self, conn: ConnId, queued: Queued) {
@@ -555,9 +565,12 @@ impl<M: Machine> Driver<M> {
 
     /// Returns the remote address, if the connection was open.
     fn remove(&mut self, conn: ConnId, reason: CloseReason) -> Option<String> {
+        let was_half_closed = self.connections.is_half_closed(conn);
         let peer = self.connections.remove(conn)?;
         self.admission.closed(conn);
-        self.network.hosts.on_closed(&peer, reason);
+        if !was_half_closed {
+            self.network.hosts.on_closed(&peer, reason);
+        }
         self.step(Input::Closed { conn, reason });
         Some(peer)
     }

@@ -144,7 +144,8 @@ fn what_came_before_the_end_is_delivered_though_the_connection_is_paused() {
         let socket = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let to = socket.local_addr().expect("its address");
         let mut client = std::net::TcpStream::connect(to).expect("it listens");
-        let frames = [0, 0, 0, 1, 7].repeat(3);
+        // A negative length ends the connection.
+        let frames = [[0, 0, 0, 1, 7].repeat(3), vec![0xff; 4]].concat();
         std::io::Write::write_all(&mut client, &frames).expect("sent");
         drop(client);
         let (mut world, _operator) = world(None);
@@ -153,6 +154,50 @@ fn what_came_before_the_end_is_delivered_though_the_connection_is_paused() {
         std::mem::forget(disk);
         let halt = Halt::Fatal("3 frames".into());
         assert_eq!(ended, Ended::Halted(halt));
+    });
+}
+
+/// Pauses a connection after each frame until it wakes up, and halts at the half-close.
+#[derive(Default)]
+struct SlowReader {
+    frames: u64,
+    paused: Option<(ConnId, time::Instant)>,
+}
+
+impl Machine for SlowReader {
+    fn step(&mut self, now: Now, input: Input, out: &mut Effects) {
+        if let Input::Frame { conn, .. } = input {
+            assert!(self.paused.is_none(), "a frame of a paused connection");
+            self.frames += 1;
+            self.paused = Some((conn, now.mono + Duration::from_millis(20)));
+            out.push(Effect::Pause { conn });
+        } else if input == Input::Wakeup
+            && let Some((conn, _)) = self.paused.take()
+        {
+            out.push(Effect::Resume { conn });
+        } else if let Input::HalfClosed { .. } = input {
+            let halt = Halt::Fatal(format!("{} frames", self.frames));
+            out.push(Effect::Halt { halt });
+        }
+    }
+    fn next_wakeup(&self) -> Option<(time::Instant, Wake)> {
+        self.paused.map(|(_, at)| (at, Wake::Continue))
+    }
+}
+
+#[test]
+fn a_half_close_follows_the_frames_that_a_pause_holds_back() {
+    run_on_tokio(async {
+        let socket = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let to = socket.local_addr().expect("its address");
+        let mut client = std::net::TcpStream::connect(to).expect("it listens");
+        std::io::Write::write_all(&mut client, &[0, 0, 0, 1, 7].repeat(3)).expect("sent");
+        client.shutdown(std::net::Shutdown::Write).expect("closed");
+        let (mut world, _operator) = world(None);
+        world.listeners.push(socket);
+        let (ended, disk) = run(SlowReader::default(), world).await;
+        std::mem::forget(disk);
+        assert_eq!(ended, Ended::Halted(Halt::Fatal("3 frames".into())));
     });
 }
 

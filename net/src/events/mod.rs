@@ -447,6 +447,8 @@ impl EventLog {
             CloseWhy::Idle
             | CloseWhy::LoginFailed
             | CloseWhy::Shutdown
+            | CloseWhy::HalfClosed
+            | CloseWhy::Abandoned
             | CloseWhy::AcksZeroFailed
             | CloseWhy::NewController
             | CloseWhy::NotReady

@@ -570,6 +570,7 @@ enums! {
         16 => EndBatch {}
         17 => Object { token: token, result: result }
         18 => DriverMemory { budgets: budgets }
+        19 => HalfClosed { conn: conn }
     }
     ObjectDone {
         0 => Done {}

@@ -185,6 +185,7 @@ impl Machine for Store {
             | Input::Connected { .. }
             | Input::ConnectFailed { .. }
             | Input::Sent { .. }
+            | Input::HalfClosed { .. }
             | Input::Closed { .. }
             | Input::Wakeup => {}
         }
@@ -526,6 +527,7 @@ fn inputs() -> Vec<Input> {
             conn,
             frame: bytes.clone(),
         },
+        Input::HalfClosed { conn },
         Input::Sent {
             conn,
             bytes: u64::MAX,

@@ -169,6 +169,7 @@ impl RollingHash {
             Input::DiskUsage { .. }
             | Input::DriverMemory { .. }
             | Input::Produce { .. }
+            | Input::HalfClosed { .. }
             | Input::BeginBatch
             | Input::EndBatch => self.shown(input),
             Input::Object { token, result } => {
@@ -386,6 +387,8 @@ impl RollingHash {
             | CloseWhy::LoginTimeout
             | CloseWhy::DiskStalled
             | CloseWhy::ResponseBudget
+            | CloseWhy::HalfClosed
+            | CloseWhy::Abandoned
             | CloseWhy::SessionExpired => self.shown(why),
         }
     }

@@ -98,6 +98,8 @@ pub enum ToNode {
     Frame(ConnId, Bytes),
     /// The operating system accepted this many more bytes.
     Sent(ConnId, u64),
+    /// The opener of an accepted connection sends nothing more.
+    HalfClosed(ConnId),
     /// The connection ended.
     Closed(ConnId, CloseReason),
 }
@@ -405,8 +407,31 @@ impl Net {
         if connection.listener.forgotten {
             self.conns.remove(&conn);
         } else if !silently {
+            connection.opener.closing = true;
             self.push(now, (conn, Side::Listener), Item::Fin, choices, out);
         }
+    }
+
+    /// A client closes its sending side, and keeps reading.
+    pub fn client_half_closes(
+        &mut self,
+        now: u64,
+        conn: ConnId,
+        choices: &mut Choices,
+        out: &mut Outcome,
+    ) {
+        self.push(now, (conn, Side::Listener), Item::Fin, choices, out);
+    }
+
+    /// A client sends a reset, which arrives after its earlier bytes.
+    pub fn client_resets(
+        &mut self,
+        now: u64,
+        conn: ConnId,
+        choices: &mut Choices,
+        out: &mut Outcome,
+    ) {
+        self.push(now, (conn, Side::Listener), Item::Reset, choices, out);
     }
 
     /// A node sends.
@@ -496,12 +521,18 @@ impl Net {
             return;
         };
         let joins_nodes = connection.joins_nodes();
-        let (end, _) = connection.ends(side);
+        let (end, other) = connection.ends(side);
         if !end.open || end.closing {
             return;
         }
         end.closing = true;
-        if joins_nodes {
+        if end.is_half_closed {
+            out.later
+                .push((now, end.endpoint, NetEvent::Lingered(conn, side)));
+            if other.closing {
+                return other.receive_soon(now, (conn, side.other()), Item::Fin, out);
+            }
+        } else if joins_nodes {
             out.later
                 .push((now + LINGER, end.endpoint, NetEvent::Lingered(conn, side)));
         } else if end.reported < end.sent && !end.sent_due {

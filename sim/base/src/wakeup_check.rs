@@ -33,7 +33,7 @@ impl InputKind {
             Input::Worked { .. } => 3,
             Input::Sent { .. } => 4,
             Input::Wakeup => 5,
-            Input::Closed { .. } | Input::ConnectFailed { .. } => 6,
+            Input::HalfClosed { .. } | Input::Closed { .. } | Input::ConnectFailed { .. } => 6,
             Input::Opened { .. } | Input::Connected { .. } => 7,
             Input::Certified { .. } | Input::Sasl { .. } => 8,
             Input::Start

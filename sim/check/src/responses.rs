@@ -99,6 +99,7 @@ pub(crate) struct Responses {
     fetches: fetch::FetchHistory,
     selection: selection::Selection,
     acks: produce::LeaderAcks,
+    sole_leaders: produce::SoleLeaders,
     discards: discards::Discards,
     /// The greatest log start offset that each follower has reported in a fetch.
     follower_starts: BTreeMap<(Log, i32), i64>,
@@ -249,6 +250,7 @@ impl Responses {
             self.selection.image_changed(machine, image, now);
             self.quotas.image_changed(machine, image, now);
             self.discards.image_changed(machine, image, now);
+            self.sole_leaders.image_changed(machine, image, now);
             for topic in image.topics.iter() {
                 self.first_seen.entry((machine, topic.id)).or_insert(now);
                 if topic

@@ -61,6 +61,8 @@ pub enum Call {
         step: i64,
         /// -1, 0 or 1.
         acks: i16,
+        /// The timeout in the request.
+        timeout_ms: i32,
         /// Set for an idempotent producer.
         writer: Option<Writer>,
     },

@@ -453,7 +453,11 @@ impl Producer {
             };
             topics.entry(tp.topic).or_default().push(data);
         }
-        let body = self.produce(topics);
+        let mut body = self.produce(topics);
+        // A single replica of Kafka needs no time to commit.
+        if cx.nodes == 1 && body.acks == -1 && cx.below(8, 91) == 0 {
+            body.timeout_ms = 0;
+        }
         if self.settings.acks == 0 {
             self.session.request_without_response(cx, &body);
             for (tp, serial) in chosen {

@@ -41,6 +41,7 @@ impl<H: Host> Env<H> {
                 ToNode::ConnectFailed(token, reason) => Input::ConnectFailed { token, reason },
                 ToNode::Frame(conn, frame) => Input::Frame { conn, frame },
                 ToNode::Sent(conn, bytes) => Input::Sent { conn, bytes },
+                ToNode::HalfClosed(conn) => Input::HalfClosed { conn },
                 ToNode::Closed(conn, reason) => Input::Closed { conn, reason },
             };
             self.maybe_begin_batch(machine);

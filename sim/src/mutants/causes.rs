@@ -19,4 +19,8 @@ bank! {
     DenyCoordinatorWhileWriting: on 1 [Unexplained],
     /// A broker closes the connection of every failed Produce, as it must only for `acks=0`.
     CloseOnProduceError: on 1 [Unexplained],
+    /// A client that closes its sending side after a request gets no response.
+    DropResponsesAfterHalfClose: on 1 [Unexplained],
+    /// A Produce with a short timeout fails during the sync of its only replica.
+    TimeOutSyncOfSoleReplica: on 1 [Unexplained],
 }

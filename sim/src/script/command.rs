@@ -45,6 +45,7 @@ enum Command {
     Call(Call),
     Send(Call),
     Response,
+    HalfClose,
     HangUp,
     /// A fault on these machines. An empty list means all of them, and they restart at once.
     Fault(Fault, PowerLoss, Vec<MachineId>),
@@ -170,6 +171,7 @@ impl Statement {
             Command::Call(call) => runner.call(on, call),
             Command::Send(call) => runner.send(on, call),
             Command::Response => runner.response(),
+            Command::HalfClose => runner.half_close(),
             Command::HangUp => runner.hang_up(),
             Command::Fault(fault, loss, machines) if machines.is_empty() => {
                 runner.fault(&all, fault, loss);
@@ -272,6 +274,7 @@ impl Command {
             Command::Call(_)
             | Command::Send(_)
             | Command::Response
+            | Command::HalfClose
             | Command::HangUp
             | Command::Fault(..)
             | Command::Stop(_)
@@ -361,6 +364,7 @@ fn parse(words: &[&str], nodes: usize) -> Option<Command> {
             _ => None,
         },
         ["answer"] => Some(Command::Response),
+        ["half", "close"] => Some(Command::HalfClose),
         ["hang", "up"] => Some(Command::HangUp),
         ["crash", machines @ ..] => {
             let machines = machine_list(machines, nodes)?;
@@ -518,12 +522,14 @@ fn partition(text: &str) -> Option<(String, i32)> {
 
 fn produce(tp: (String, i32), options: &[&str]) -> Option<Command> {
     let (mut acks, mut timestamp, mut step) = (-1, trialog_sim_base::clock::EPOCH_MS, 1);
+    let mut timeout_ms = 10_000;
     let mut writer: Option<Writer> = None;
     let mut values = Vec::new();
     for option in options {
         match option.split_once('=') {
             Some(("acks", "all")) => acks = -1,
             Some(("acks", number)) => acks = number.parse().ok()?,
+            Some(("timeout", ms)) => timeout_ms = ms.parse().ok()?,
             Some(("at", ms)) => timestamp = milliseconds(ms)?,
             Some(("step", ms)) => step = milliseconds(ms)?,
             Some(("by", producer)) => {
@@ -545,6 +551,7 @@ fn produce(tp: (String, i32), options: &[&str]) -> Option<Command> {
         timestamp,
         step,
         acks,
+        timeout_ms,
         writer,
     }))
 }

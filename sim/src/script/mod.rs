@@ -53,14 +53,15 @@ begin with # before a block are comments. Without `nodes`, it runs on one node.
                                       in a cluster also on=1,2,3/2,3,1 (replicas of each partition, leader first) or
                                       replicas=N
   delete TOPIC | grow TOPIC PARTITIONS | list | init
-  produce TOPIC-N [acks=all|1|0] [at=MS] [step=MS] [by=PRODUCER/EPOCH/SEQUENCE] VALUE...
+  produce TOPIC-N [acks=all|1|0] [timeout=MS] [at=MS] [step=MS] [by=PRODUCER/EPOCH/SEQUENCE] VALUE...
   read TOPIC-N [from=OFFSET] | trim TOPIC-N OFFSET | epoch TOPIC-N EPOCH
   offset TOPIC-N earliest|latest|greatest|@MS
   relocate TOPIC-N DIR                move the replica to another log directory, such as /data/1
   configure broker default PROPERTY=[VALUE]...
   directories TOPIC-N                 the partition's directories on disk, without their random parts
   stray segments TOPIC-N              count the segments in its stray and corrupt logs
-  send CALL | answer | hang up        a second client sends without waiting, reads the response, disconnects
+  send CALL | answer | hang up        a second client sends without waiting, reads the response, resets its connection
+  half close                          the second client closes its sending side, and can still read
   sleep 500ms|20s
   crash | power cut [keeps all] | stop | start
   fail KIND [in DIR] | hold KIND [in DIR] | no room for FILE | disk full [to stay] | disk has room

@@ -19,7 +19,7 @@ use trialog_sim_base::disk::stall::Stall;
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::hardware::{Hardware, Pace};
 use trialog_sim_base::machine::{self, Failing, Identity, Machine, Target};
-use trialog_sim_base::net::{ClientId, Link, MachineId, Net};
+use trialog_sim_base::net::{ClientId, Link, MachineId, Net, Outcome};
 use trialog_sim_client::Client;
 use trialog_sim_client::caller::{Call, Caller};
 use trialog_sim_env::Event;
@@ -212,10 +212,25 @@ impl Runner {
             .unwrap_or_else(|| self.until(|runner| runner.caller(OTHER).take_output()))
     }
 
-    /// The other caller closes its connection.
+    /// The other caller closes the sending side of its connection.
+    pub(crate) fn half_close(&mut self) -> String {
+        self.end_other_connection(Net::client_half_closes);
+        "half-closed".to_owned()
+    }
+
+    /// The other caller resets its connection.
     pub(crate) fn hang_up(&mut self) -> String {
-        clients::restart(&mut self.env, OTHER, false);
+        self.end_other_connection(Net::client_resets);
+        clients::restart(&mut self.env, OTHER, true);
         "gone".to_owned()
+    }
+
+    fn end_other_connection(&mut self, end: fn(&mut Net, u64, ConnId, &mut Choices, &mut Outcome)) {
+        let (env, mut out) = (&mut self.env, Outcome::default());
+        if let Some(conn) = env.host.clients.slot(OTHER).conns[0] {
+            end(&mut env.net, env.now, conn, &mut env.choices, &mut out);
+        }
+        env.deliver(out);
     }
 
     /// A crash or a power cut of these machines.

@@ -267,6 +267,7 @@ fn final_read(there: bool) -> Option<trialog_sim_base::Violation> {
                 timestamp,
                 step: 1,
                 acks: 1,
+                timeout_ms: 10_000,
                 writer: None,
             },
         );
@@ -359,6 +360,7 @@ fn what_a_deleted_topic_left_is_not_its_successors() {
             timestamp: trialog_sim_base::clock::EPOCH_MS,
             step: 1,
             acks: -1,
+            timeout_ms: 10_000,
             writer: None,
         },
     );

@@ -31,6 +31,7 @@ pub fn input(input: &Input) -> String {
         | Input::Connected { .. }
         | Input::ConnectFailed { .. }
         | Input::Sent { .. }
+        | Input::HalfClosed { .. }
         | Input::Closed { .. }
         | Input::DiskUsage { .. }
         | Input::DriverMemory { .. }

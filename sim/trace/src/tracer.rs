@@ -192,6 +192,7 @@ impl Tracer {
             | Input::Certified { .. }
             | Input::Sasl { .. }
             | Input::Sent { .. }
+            | Input::HalfClosed { .. }
             | Input::Worked { .. }
             | Input::DiskUsage { .. }
             | Input::DriverMemory { .. }

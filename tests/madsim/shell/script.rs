@@ -249,6 +249,12 @@ impl Machine for Script {
                 session.sent += bytes;
                 assert!(session.sent <= session.given, "sent what was never given");
             }
+            Input::HalfClosed { conn } => {
+                let session = self.sessions.get_mut(&conn).expect("open");
+                session.closing = true;
+                let why = CloseWhy::Abandoned;
+                out.push(Effect::Close { conn, why });
+            }
             Input::Closed { conn, .. } => {
                 let session = self.sessions.remove(&conn).expect("closed once");
                 lock(&self.shared).left.extend(session.name);

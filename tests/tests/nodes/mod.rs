@@ -6,6 +6,7 @@ mod compose;
 mod disk_usage;
 mod failover;
 mod fetch_sessions;
+mod half_close;
 mod identity;
 mod image_variables;
 mod initial_controllers;

@@ -83,7 +83,7 @@ impl Connections {
     /// `None` once the connection is closed or closing.
     pub fn access(&self, conn: ConnId) -> Option<Access> {
         let connection = self.connections.get(&conn)?;
-        (!connection.gone && !connection.closing).then_some(connection.access)
+        connection.is_open().then_some(connection.access)
     }
 
     /// Moves a connection to another stage. Its first session lifts the frame limit.
@@ -92,7 +92,7 @@ impl Connections {
             return;
         };
         connection.access = access;
-        if access.is_granted() && !connection.gone && !connection.closing {
+        if access.is_granted() && connection.is_open() {
             let limit = self.limits.frame_bytes;
             cx.out.push(Effect::FrameLimit { conn, limit });
         }

@@ -207,7 +207,7 @@ impl Connections {
                 self.produces.release(first.bytes);
             }
             match first.response {
-                Some(Response::Frame(parts, _)) if !connection.gone && !connection.closing => {
+                Some(Response::Frame(parts, _)) if connection.is_open() => {
                     let bytes = parts.len() as u64;
                     connection.unsent += bytes;
                     self.unsent += bytes;
@@ -228,6 +228,7 @@ impl Connections {
         }
         self.ready.insert(conn);
         cx.wake(Trigger::Requests);
+        self.close_if_served(conn, cx.out);
         self.update_pause(conn, cx.out);
         self.resume_starved(cx.out);
     }

@@ -282,7 +282,10 @@ impl Connections {
         report(conn, kind, delay, out);
         if !delay.is_zero()
             && delay > self.throttles.remaining(now, conn)
-            && self.connections.get(&conn).is_some_and(|open| !open.gone)
+            && self
+                .connections
+                .get(&conn)
+                .is_some_and(|open| !open.is_gone())
         {
             self.throttles.pause_until(conn, now + delay);
             self.update_pause(conn, out);

@@ -21,7 +21,7 @@ use crate::api::env::Env;
 use crate::instrumentation::Mutant;
 
 /// A request waits at least this long for the disk. Clients send a timeout of 0, because Kafka needs no time for a single replica.
-const DISK_TIMEOUT_MIN: Duration = Duration::from_secs(5);
+pub(super) const DISK_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
 /// Ends the waits for logs in a full log directory.
 pub fn on_writes_blocked(cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {

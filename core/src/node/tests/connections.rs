@@ -1,11 +1,13 @@
 //! Connection limits, request budgets, and the responses for partitions whose logs are not open yet.
 
+use std::time::Duration;
+
 use trialog_base::io::{CloseWhy, Effect, Input};
 use trialog_wire::fetch_request::FetchPartition;
 use trialog_wire::ids::Uuid;
 use trialog_wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use trialog_wire::metadata_request::MetadataRequestTopic;
-use trialog_wire::{ErrorCode, ListOffsetsRequest, MetadataRequest};
+use trialog_wire::{ErrorCode, ListOffsetsRequest, MetadataRequest, ProduceRequest};
 
 use super::clients::{create_topic, fetch, fetched, produce, produced, topic_request};
 use super::world::World;
@@ -367,4 +369,50 @@ fn the_end_is_known_at_once_after_a_crash() {
     let partition = &response.topics[0].partitions[0];
     assert_eq!(partition.error_code, ErrorCode::NONE);
     assert_eq!(partition.offset, 4);
+}
+
+#[test]
+fn a_half_closed_connection_ends_after_its_last_response() {
+    let mut world = World::ready();
+    let (conn, idle) = (world.connect(), world.connect());
+    let topic = create_topic(&mut world, conn, "t", 1);
+    let produce_id = world.send(conn, 13, &produce(-1, topic, 0, &["a"]));
+    let lookup_id = world.send(conn, 7, &end());
+    world.step(Input::HalfClosed { conn });
+    world.step(Input::HalfClosed { conn: idle });
+    assert_eq!(world.closed(idle), Some(&CloseWhy::HalfClosed));
+    world.settle();
+    let response = world.receive::<ProduceRequest>(conn, produce_id);
+    assert_eq!(produced(&response).error_code, ErrorCode::NONE);
+    assert_eq!(world.closed(conn), None);
+    world.receive::<ListOffsetsRequest>(conn, lookup_id);
+    assert_eq!(world.closed(conn), Some(&CloseWhy::HalfClosed));
+}
+
+#[test]
+fn connections_that_clients_leave_behind_do_not_pile_up() {
+    let mut world = World::ready();
+    let admin = world.connect();
+    let topic = create_topic(&mut world, admin, "t", 1);
+    let mut long_poll = fetch(topic, 0);
+    long_poll.min_bytes = 1;
+    long_poll.max_wait_ms = i32::MAX;
+    let left = [(); 100].map(|()| {
+        let conn = world.connect();
+        world.send(conn, 17, &long_poll);
+        world.step(Input::HalfClosed { conn });
+        conn
+    });
+    let open = |world: &World| {
+        left.iter()
+            .filter(|conn| world.closed(**conn).is_none())
+            .count()
+    };
+    world.pass(Duration::from_millis(4_999));
+    assert_eq!(open(&world), 100);
+    world.pass(Duration::from_millis(1));
+    assert_eq!(open(&world), 64);
+    assert_eq!(world.closed(left[0]), Some(&CloseWhy::Abandoned));
+    world.pass(Duration::from_secs(600));
+    assert_eq!(open(&world), 0);
 }

@@ -152,6 +152,7 @@ impl Redactor {
             | Input::Opened { .. }
             | Input::ConnectFailed { .. }
             | Input::Sent { .. }
+            | Input::HalfClosed { .. }
             | Input::DiskUsage { .. }
             | Input::DriverMemory { .. }
             | Input::BeginBatch

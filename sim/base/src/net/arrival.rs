@@ -181,7 +181,8 @@ impl Net {
                 return;
             };
             let (end, _) = connection.ends(side);
-            if end.paused && !end.is_pause_late {
+            // Only a reset can follow a half-close, and a pause does not hide it.
+            if end.paused && !end.is_pause_late && !end.is_half_closed {
                 return;
             }
             if let Endpoint::Node(machine) = end.endpoint
@@ -205,13 +206,23 @@ impl Net {
                 end.is_pause_late &= !end.paused;
                 return;
             }
-            if end.incoming.queue.front().is_none_or(|(at, _)| *at > now) {
+            // A half-close follows the frames that a pause holds back.
+            let holds_frames = side == Side::Listener && !end.closing && !end.held.is_empty();
+            let must_wait =
+                |(at, item): &(u64, Item)| *at > now || holds_frames && matches!(item, Item::Fin);
+            if end.incoming.queue.front().is_none_or(must_wait) {
                 end.is_pause_late &= !end.paused;
                 return;
             }
             let Some((_, item)) = end.incoming.queue.pop_front() else {
                 return;
             };
+            if side == Side::Opener && end.closing && matches!(item, Item::Data(_)) {
+                // Only now does the listener learn that the close was not a half-close.
+                let listener = &mut connection.listener;
+                listener.receive_soon(now, (conn, Side::Listener), Item::Reset, out);
+                continue;
+            }
             match end.endpoint {
                 Endpoint::Node(machine) => self.at_node(now, (conn, side), machine, item, out),
                 Endpoint::Client(client) => self.at_client(now, conn, client, item, out),
@@ -245,6 +256,11 @@ impl Net {
                 }
             }
             Item::Fin | Item::Reset if end.closing && joins_nodes => CloseReason::CoreClosed,
+            Item::Fin if end.is_half_closed => return,
+            Item::Fin if side == Side::Listener && !end.closing => {
+                end.is_half_closed = true;
+                return out.nodes.push((machine, ToNode::HalfClosed(end.conn)));
+            }
             Item::Fin => CloseReason::PeerClosed,
             Item::Reset => CloseReason::Failed,
         };

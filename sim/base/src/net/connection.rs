@@ -9,7 +9,7 @@ use trialog_core::ids::ConnId;
 use trialog_core::io::{CloseReason, ConnectError, FRAME_LIMIT_UNTRUSTED, Token};
 use trialog_core::wire::FrameDecoder;
 
-use super::{Endpoint, LinkDirection, MachineId, Outcome, Side, ToNode};
+use super::{Endpoint, LinkDirection, MachineId, NetEvent, Outcome, Side, ToNode};
 
 #[derive(Clone, Debug)]
 pub(super) enum Item {
@@ -39,8 +39,10 @@ pub(super) struct End {
     pub(super) incoming: Pipe,
     /// This side knows the connection and has not seen it end. For a client: it has not closed it.
     pub(super) open: bool,
-    /// The node has requested a close, and receives no more frames.
+    /// This side has requested a close, and receives no more frames.
     pub(super) closing: bool,
+    /// The listener has reported the end of its input.
+    pub(super) is_half_closed: bool,
     /// The machine has no state for the connection.
     pub(super) forgotten: bool,
     pub(super) decoder: FrameDecoder,
@@ -65,6 +67,7 @@ impl End {
             incoming: Pipe::default(),
             open: false,
             closing: false,
+            is_half_closed: false,
             forgotten: false,
             decoder: FrameDecoder::new(FRAME_LIMIT_UNTRUSTED),
             held: VecDeque::new(),
@@ -76,6 +79,20 @@ impl End {
             spilled: 0,
             sent_due: false,
         }
+    }
+
+    /// Queues an item right behind those in flight, without a latency of its own.
+    pub(super) fn receive_soon(
+        &mut self,
+        now: u64,
+        (conn, side): (ConnId, Side),
+        item: Item,
+        out: &mut Outcome,
+    ) {
+        let at = now.max(self.incoming.last);
+        self.incoming.queue.push_back((at, item));
+        out.later
+            .push((at, self.endpoint, NetEvent::Deliver(conn, side)));
     }
 
     /// Decodes bytes, and queues the complete frames in `held`.

@@ -157,10 +157,12 @@ fn a_close_completes_after_the_peer_has_received_all_frames() {
         fixture.pass(1_000),
         [
             frame(1, theirs, b"last"),
-            closed(1, theirs, CloseReason::PeerClosed),
+            (1, ToNode::HalfClosed(theirs)),
             closed(0, mine, CloseReason::CoreClosed),
         ]
     );
+    fixture.sends(theirs, b"response");
+    assert_eq!(fixture.pass(10), [closed(1, theirs, CloseReason::Failed)]);
     // The close completes even if the peer does not respond.
     let (mine, theirs) = fixture.connected();
     fixture.ends(0, true);

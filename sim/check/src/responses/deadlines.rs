@@ -3,7 +3,7 @@
 //! | Request | Deadline |
 //! |---|---|
 //! | Fetch | Its maximum wait, or as soon as records are available: with `read_committed`, below the last stable offset. |
-//! | Produce, `acks=all` | Its timeout, or as soon as the batch is committed |
+//! | Produce, `acks=all` | Its timeout, or as soon as the batch is committed; at least 5 s while the leader is the whole ISR |
 //! | Produce, `acks=1` | At once; 5 s for a new log |
 //! | DeleteRecords | Its timeout |
 //! | Group requests | `offsets.commit.timeout.ms`; for JoinGroup and SyncGroup, what the group model predicts |
@@ -229,7 +229,21 @@ impl Responses {
             model.overdue(self.once_unblocked(request, obligation))
         };
         let response = Debtor::Node(request.machine).owes_since(request.arrived);
-        match wait_of(request, model.is_cluster(), node_view, model) {
+        let wait = match (
+            &request.kind,
+            wait_of(request, model.is_cluster(), node_view, model),
+        ) {
+            // Kafka would have committed at once, so it cannot return a timeout.
+            (RequestKind::Produce(produce), Wait::Timeout(timeout))
+                if model.is_cluster()
+                    && produce.awaits_commit
+                    && self.sole_leaders.include(request, produce) =>
+            {
+                Wait::Timeout(timeout.max(DISK_TIMEOUT))
+            }
+            (_, wait) => wait,
+        };
+        match wait {
             Wait::Rebalance => None,
             Wait::Timeout(timeout) if node_view.machines.len() == 1 => {
                 let late = overdue(response.within(timeout))?;

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_core::metadata::import;
+use trialog_core::ids::Uuid;
+use trialog_core::metadata::{Image, import};
 use trialog_core::wire::batch;
-use trialog_core::wire::{ErrorCode, ProduceRequest, ProduceResponse};
+use trialog_core::wire::{ErrorCode, ProduceRequest, ProduceResponse, Str};
+use trialog_sim_base::machine::node_id;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::{Invariant, records};
 use trialog_sim_model::ledger::Debtor;
@@ -32,6 +34,34 @@ pub(super) struct Produce {
 pub(super) struct LeaderAcks {
     /// The acknowledged end offset of each sole replica, by partition epoch.
     sole: BTreeMap<(MachineId, Log, i32), Timeline>,
+}
+
+/// Until when each broker was the whole ISR of a partition of each topic; `u64::MAX` while it is.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SoleLeaders(BTreeMap<(MachineId, TopicRef), u64>);
+
+impl SoleLeaders {
+    pub(super) fn image_changed(&mut self, machine: MachineId, image: &Image, now: u64) {
+        for (_, until) in self.0.iter_mut().filter(|((of, _), _)| *of == machine) {
+            *until = now.min(*until);
+        }
+        let alone = [node_id(machine)];
+        for topic in image.topics.iter() {
+            if topic.partitions.values().any(|state| state.isr == alone) {
+                for named in [(topic.name.clone(), Uuid::ZERO), (Str::EMPTY, topic.id)] {
+                    self.0.insert((machine, named), u64::MAX);
+                }
+            }
+        }
+    }
+
+    /// Whether a request may have waited for nothing but its leader's sync.
+    pub(super) fn include(&self, request: &InFlight, produce: &Produce) -> bool {
+        produce.topics().any(|topic| {
+            let until = self.0.get(&(request.machine, topic.clone()));
+            until.is_some_and(|until| *until >= request.arrived)
+        })
+    }
 }
 
 impl Produce {

@@ -127,6 +127,7 @@ impl Caller {
                 timestamp,
                 step,
                 acks,
+                timeout_ms,
                 writer,
             } => {
                 let records: Vec<RecordToWrite> = (0..)
@@ -145,7 +146,7 @@ impl Caller {
                 });
                 let body = ProduceRequest {
                     acks,
-                    timeout_ms: 10_000,
+                    timeout_ms,
                     topic_data: vec![TopicProduceData {
                         topic_id: self.topic_id(&tp.0),
                         name: tp.0.into(),

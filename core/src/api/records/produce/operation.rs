@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use trialog_base::io::Cx;
 use trialog_base::mutate;
-use trialog_partition::LocalLogs;
+use trialog_partition::{Acks, LocalLogs};
 use trialog_wire::ErrorCode;
 
-use super::append::{Outcome, State};
+use super::append::Outcome;
 use super::request::PendingProduce;
 use super::response;
 use crate::api::delayed::{DelayedOperation, DelayedOperations, Key, Progress};
 use crate::api::env::Env;
-use crate::instrumentation::Mutant;
+use crate::instrumentation::{Mark, Mutant};
 
 /// How often an overdue request checks whether it waits for a full disk.
 const FULL_DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,6 +40,25 @@ impl PendingProduce {
             is_complete = self.resolve(log, |end, _| (end > view.acknowledged).then(error));
         }
         is_complete
+    }
+
+    /// Fails the batches that are not acknowledged.
+    ///
+    /// Kafka commits an append at once if the leader is the only ISR member, so no timeout is too
+    /// short for that. Here such a batch has until the `sync_deadline`.
+    fn time_out(&mut self, cx: &mut Cx, logs: &LocalLogs) {
+        let may_sync = self.acks == Acks::All && cx.now.mono < self.sync_deadline;
+        mutate!(cx.mutants, Mutant::TimeOutSyncOfSoleReplica => let may_sync = false);
+        for (log, _) in Vec::from_iter(self.watches()) {
+            let partition = logs.partitions.of(log);
+            self.resolve(log, |end, appended| {
+                let waits = may_sync && partition.is_some_and(|led| led.commits_at_sync(end));
+                (!waits).then(|| Outcome {
+                    error: ErrorCode::REQUEST_TIMED_OUT,
+                    ..appended.clone()
+                })
+            });
+        }
     }
 }
 
@@ -103,14 +122,11 @@ impl DelayedOperation for PendingProduce {
             return delayed.insert(cx, env.logs.partitions, id, self, Some(deadline));
         }
         if self.is_appended() {
-            for slot in &mut self.slots {
-                if let State::Appended { result, .. } = &slot.state {
-                    let error = ErrorCode::REQUEST_TIMED_OUT;
-                    slot.state = State::Done(Outcome {
-                        error,
-                        ..result.clone()
-                    });
-                }
+            self.time_out(cx, &env.logs);
+            if !self.is_complete() {
+                cx.out.mark(Mark::SyncOutlastedTimeout);
+                let (id, deadline) = (self.ctx.id, self.sync_deadline);
+                return delayed.insert(cx, env.logs.partitions, id, self, Some(deadline));
             }
         }
         self.complete(cx, env, delayed);

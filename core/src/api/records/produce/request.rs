@@ -22,6 +22,7 @@ use super::transactional::Transaction;
 use crate::api::context::RequestContext;
 use crate::api::delayed::{NEW_LOG_TIMEOUT, millis};
 use crate::api::id_reserve::IdReserve;
+use crate::api::records::sync_wait::DISK_TIMEOUT_MIN;
 
 /// The client id whose holder may write to internal topics.
 const ADMIN_CLIENT: &str = "__admin_client";
@@ -35,6 +36,8 @@ pub(super) struct PendingProduce {
     pub ctx: RequestContext,
     pub acks: Acks,
     pub deadline: Instant,
+    /// The end of its wait for the partitions that need only this node's sync.
+    pub sync_deadline: Instant,
     /// The end of its wait for new logs: at most half of its timeout, so that its other partitions are acknowledged before the producer
     /// retries them.
     pub logs_deadline: Instant,
@@ -105,6 +108,7 @@ impl PendingProduce {
             ctx,
             acks: acks.unwrap_or(Acks::Leader),
             deadline: cx.now.mono + timeout,
+            sync_deadline: cx.now.mono + timeout.max(DISK_TIMEOUT_MIN),
             logs_deadline: cx.now.mono + NEW_LOG_TIMEOUT.min(timeout / 2),
             awaited_log: None,
             transaction: (request.transactional_id.clone()).map(|id| Transaction::new(id, version)),

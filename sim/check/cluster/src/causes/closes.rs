@@ -16,6 +16,9 @@ use super::{Process, Unexplained, table};
 
 /// A broker starts new attempts to forward a request for this long.
 const FORWARDING_TIMEOUT_MS: i64 = 50_000;
+/// Beyond this many half-closed connections, a node closes those that have been idle for the timeout.
+const HALF_CLOSED_MAX: usize = 64;
+const HALF_CLOSED_TIMEOUT_MS: i64 = 5_000;
 
 pub(super) fn check(
     cx: Context<'_>,
@@ -94,6 +97,21 @@ fn cause(
             "it is inbound, so `memory` checks it",
             conn_role(conn) != ConnRole::Outbound,
         ),
+        // Kafka's `Processor` mutes a channel until its response is sent, so it sees the end later.
+        CloseWhy::HalfClosed => (
+            "the peer has half-closed, and only a Produce with acks=0 lacks a response",
+            connection.is_half_closed
+                && cases.all(|case| case.is(|request: ProduceRequest| request.acks == 0)),
+        ),
+        CloseWhy::Abandoned => {
+            let all = process.connections.values();
+            (
+                "it is one of many half-closed connections, and idle",
+                connection.is_half_closed
+                    && all.filter(|other| other.is_half_closed).count() > HALF_CLOSED_MAX
+                    && has_expired(connection.active_at, HALF_CLOSED_TIMEOUT_MS),
+            )
+        }
         CloseWhy::Shutdown => ("a shutdown was requested", cx.machine.stopping),
         CloseWhy::AcksZeroFailed => (
             "a Produce with acks=0 has a cause to fail",

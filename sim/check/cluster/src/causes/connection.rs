@@ -25,6 +25,7 @@ pub(super) struct Connection {
     /// When bytes last moved in either direction.
     pub active_at: u64,
     pub has_invalid_header: bool,
+    pub is_half_closed: bool,
     /// Oldest first.
     pub pending: VecDeque<Pending>,
 }

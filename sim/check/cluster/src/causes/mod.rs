@@ -172,6 +172,10 @@ impl Process {
                 .insert(*conn, Connection::new(machine, *listener, now));
         } else if let Input::Closed { conn, .. } = input {
             self.ending = Some(*conn);
+        } else if let Input::HalfClosed { conn } = input
+            && let Some(connection) = self.connections.get_mut(conn)
+        {
+            connection.is_half_closed = true;
         } else if let Input::Sent { conn, .. } = input
             && let Some(connection) = self.connections.get_mut(conn)
         {

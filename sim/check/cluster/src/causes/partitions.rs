@@ -10,7 +10,7 @@ use super::case::Case;
 use super::history::ReplicaCondition;
 use super::{fetches, imports};
 
-/// ListOffsets and DeleteRecords wait at least this long for a sync.
+/// A request waits at least this long for a sync, which Kafka would not wait for.
 const SYNC_TIMEOUT_MS: i32 = 5_000;
 
 // The special timestamps of ListOffsets.
@@ -135,7 +135,12 @@ pub(super) fn has_timed_out(case: &Case<'_>) -> bool {
     let has_awaited_sync =
         |timeout_ms: i32| case.has_waited(timeout_ms.max(SYNC_TIMEOUT_MS).into());
     case.is(|request: ProduceRequest| {
-        request.acks != 0 && case.has_waited(request.timeout_ms.into())
+        // Kafka's `DelayedProduce` is complete from the start for a single replica.
+        if request.acks == -1 && case.states().all(|state| state.replicas.len() == 1) {
+            has_awaited_sync(request.timeout_ms)
+        } else {
+            request.acks != 0 && case.has_waited(request.timeout_ms.into())
+        }
     }) || case.is(|request: ListOffsetsRequest| has_awaited_sync(request.timeout_ms))
         || case.is(|request: DeleteRecordsRequest| has_awaited_sync(request.timeout_ms))
         || case.call.api == ApiKey::WriteTxnMarkers
