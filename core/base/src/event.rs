@@ -222,7 +222,7 @@ pub enum CloseWhy {
     ResponseBudget,
     /// The peer has closed its sending side, and all its responses are sent.
     HalfClosed,
-    /// The peer has closed its sending side, and too many such connections wait for responses.
+    /// The peer has closed its sending side, and the listener is not served or too many such connections wait.
     Abandoned,
     /// The node stops.
     Shutdown,

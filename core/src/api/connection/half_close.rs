@@ -29,6 +29,10 @@ impl Connections {
         let Some(connection) = connection.filter(|connection| connection.is_open()) else {
             return;
         };
+        // A node may wait for its quorum for hours while clients keep reconnecting.
+        if !self.serving.includes(connection) && !connection.queued.is_empty() {
+            return self.close(conn, CloseWhy::Abandoned, cx.out);
+        }
         connection.peer_state = PeerState::HalfClosed(cx.now.mono);
         self.half_closed.insert((cx.now.mono, conn));
         if connection.owes_responses() {

@@ -103,6 +103,11 @@ fn cause(
             connection.is_half_closed
                 && cases.all(|case| case.is(|request: ProduceRequest| request.acks == 0)),
         ),
+        CloseWhy::Abandoned
+            if cx.machine.stopping || cases.clone().any(|case| case.was(Condition::NotReady)) =>
+        {
+            ("the peer has half-closed", connection.is_half_closed)
+        }
         CloseWhy::Abandoned => {
             let all = process.connections.values();
             (
