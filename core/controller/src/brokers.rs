@@ -89,8 +89,11 @@ impl Controller {
         });
         // KIP-966: a broker sends its previous epoch only if it has lost no records since.
         let known = self.image.brokers.get(&id);
-        let is_clean =
-            known.is_some_and(|known| known.broker_epoch == request.previous_broker_epoch);
+        let claimed = request.previous_broker_epoch;
+        let is_clean = known.is_some_and(|known| self.previous_epochs.is_proof(known, claimed));
+        mutate!(mutants, Mutant::RequireLatestBrokerEpoch
+            if known.is_some_and(|known| known.broker_epoch != claimed)
+            => let is_clean = false);
         let registration = Registration {
             node_id: NodeId(id),
             incarnation: request.incarnation_id,

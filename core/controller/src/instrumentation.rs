@@ -17,6 +17,7 @@ trialog_base::mutants! {
     CompleteReassignmentEarly = 149,
     ForgetBrokerRack = 150,
     TrustUncleanStart = 236,
+    RequireLatestBrokerEpoch = 620,
     KeepWipedReplicaOffline = 241,
     AdmitClone = 242,
     AdmitCloneAtSameAddress = 243,

@@ -28,6 +28,7 @@ mod instrumentation;
 mod names;
 mod partitions;
 mod placement;
+mod previous_epochs;
 mod producer_ids;
 mod quotas;
 mod racks;
@@ -129,6 +130,7 @@ pub struct Controller {
     me: Option<Registration>,
     jobs: VecDeque<Job>,
     sessions: brokers::Sessions,
+    previous_epochs: previous_epochs::PreviousEpochs,
     /// Brokers that have contacted this controller since it became active.
     contacted: BTreeSet<i32>,
     /// The brokers that this controller's election has waited for, each with the start of that wait.
@@ -171,6 +173,7 @@ impl Controller {
             me: None,
             jobs: VecDeque::new(),
             sessions: brokers::Sessions::new(),
+            previous_epochs: previous_epochs::PreviousEpochs::default(),
             contacted: BTreeSet::new(),
             absent: BTreeMap::new(),
             restarted: BTreeMap::new(),
@@ -223,6 +226,8 @@ impl Controller {
         mutants: &mut Mutants,
     ) -> Result<(), ReplayError> {
         let mut delta = Delta::default();
+        let records = records.into_iter();
+        let records = records.inspect(|record| self.previous_epochs.observe(record));
         self.image
             .replay(last, epoch, records, &mut delta, mutants)?;
         self.index(delta);
@@ -253,6 +258,7 @@ impl Controller {
         let mut delta = Delta::default();
         for record in &records {
             self.report_change(record, reason);
+            self.previous_epochs.observe(record);
             if let Err(error) = self.image.apply(record.clone(), &mut delta) {
                 panic!(
                     "the controller wrote a record that cannot follow its state: {error}; {record:?}"

@@ -21,6 +21,7 @@ use trialog_wire::{
 use super::changes::Leaving;
 use super::elect_leaders::has_preferred_leader;
 use super::election::Election;
+use super::previous_epochs::PreviousEpochs;
 use super::{Controller, VersionedRecord};
 use crate::instrumentation::Mutant;
 
@@ -95,6 +96,7 @@ impl Controller {
         let mut fresh = Controller::new(&self.file);
         (fresh.batch_records, fresh.topic_ids) = (self.batch_records, self.topic_ids);
         fresh.image = image.clone();
+        fresh.previous_epochs = PreviousEpochs::of(image);
         fresh.index(Delta::of_all(image));
         fresh.decisions = std::mem::take(&mut self.decisions);
         *self = fresh;

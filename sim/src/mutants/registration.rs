@@ -10,6 +10,11 @@ bank! {
     ClaimFormerEpoch: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed]
         missed "the elected broker then fetches the records from another eligible replica; the scenario cluster_elr_lost_log covers it",
 
+    /// The controller takes an intact broker for damaged, because it has restarted before its
+    /// previous registration was committed. It leaves the ELR.
+    RequireLatestBrokerEpoch: on 3 [Isr]
+        missed "a broker must restart twice within one commit; the scenario cluster_restart_before_registration covers it",
+
     /// A broker with intact logs claims to have lost nothing, without checking its list of incarnations. An earlier incarnation may have lost
     /// records and died before it registered. (KIP-966.)
     TrustWholeLogs: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed]

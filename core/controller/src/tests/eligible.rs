@@ -187,6 +187,29 @@ fn a_registration_shows_whether_records_may_be_lost() {
     }
 }
 
+/// A claim may skip the incarnations that were never unfenced, and no other.
+#[test]
+fn an_older_epoch_is_a_proof_unless_a_later_incarnation_has_served() {
+    for has_served in [false, true] {
+        let mut world = World::with_elr("2");
+        world.fence(&[1, 2, 3]);
+        let claimed = world.controller.broker_epoch(NodeId(2));
+        world.register(2, 12, true);
+        if has_served {
+            world.controller.unfence(NodeId(2));
+            world.settle();
+            world.fence(&[2]);
+        }
+        world.register(2, 13, true);
+        let controller = &world.controller;
+        let known = &controller.image().brokers[&2];
+        let is_proof = |epoch| controller.previous_epochs.is_proof(known, epoch);
+        assert_eq!(is_proof(claimed), !has_served);
+        assert!(is_proof(known.broker_epoch));
+        assert!(!is_proof(claimed - 1) && !is_proof(known.broker_epoch + 1) && !is_proof(-1));
+    }
+}
+
 /// A new disk replaces another, and its replicas are replicated again. A partition with no other replica restarts empty.
 #[test]
 fn replicas_move_to_a_replacement_disk() {

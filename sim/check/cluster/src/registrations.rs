@@ -1,7 +1,7 @@
 //! Checks that an unclean start ends a broker's eligibility to lead (KIP-966), and that an intact
 //! broker keeps it. One that gives it up without a cause is no witness for a damaged broker's log.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::ids::Uuid;
 use trialog_core::io::Input;
@@ -9,6 +9,7 @@ use trialog_core::metadata::{Image, features};
 use trialog_core::wire::{ApiKey, BrokerRegistrationRequest};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::machine::{Machine, machine_of, node_id};
+use trialog_sim_base::net::MachineId;
 use trialog_sim_model::Model;
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::{Check, PeerRequest, Step};
@@ -26,8 +27,12 @@ pub struct Registrations {
     claimed: BTreeSet<Uuid>,
     /// Incarnations that have appeared in the metadata.
     registered: BTreeSet<Uuid>,
-    /// The brokers in the previous image.
-    brokers: BTreeSet<i32>,
+    /// The last incarnation of each broker that has requested a registration.
+    requesting: BTreeMap<i32, Uuid>,
+    /// The incarnations of `unclean` that ended before they appeared in the metadata.
+    abandoned: BTreeSet<Uuid>,
+    /// The incarnation of each broker in the previous image.
+    brokers: BTreeMap<i32, Uuid>,
     returned: ReturnedReplicas,
 }
 
@@ -42,6 +47,8 @@ impl Check for Registrations {
             && let Some(request) =
                 body::<BrokerRegistrationRequest>(&mut request.body.clone(), request.header.version)
         {
+            self.requesting
+                .insert(request.broker_id, request.incarnation_id);
             if request.previous_broker_epoch == -1 {
                 self.unclean.insert(request.incarnation_id);
             } else {
@@ -51,9 +58,17 @@ impl Check for Registrations {
         }
     }
 
+    fn on_process_end(&mut self, machine: MachineId, _: &mut Model) {
+        let ended = self.requesting.remove(&node_id(machine));
+        let is_abandoned = |id: &Uuid| self.unclean.contains(id) && !self.registered.contains(id);
+        self.abandoned.extend(ended.filter(is_abandoned));
+    }
+
     fn on_metadata(&mut self, image: &Image, machines: &[Machine], model: &mut Model) {
         self.returned.on_metadata(image);
-        let known = std::mem::replace(&mut self.brokers, image.brokers.keys().copied().collect());
+        let brokers = image.brokers.iter();
+        let brokers = brokers.map(|(id, broker)| (*id, broker.incarnation_id));
+        let known = std::mem::replace(&mut self.brokers, brokers.collect());
         let has_elr = (image.features).contains_key(features::ELIGIBLE_LEADER_REPLICAS_VERSION);
         for (id, broker) in &image.brokers {
             if !self.registered.insert(broker.incarnation_id) {
@@ -67,9 +82,16 @@ impl Check for Registrations {
                 continue;
             }
             let is_intact = machine.is_some_and(|machine| !machine.disk.was_faulty());
-            if is_intact && has_elr && known.contains(id) {
+            if is_intact
+                && has_elr
+                && let Some(previous) = known.get(id)
+            {
                 if may_seem_lost {
                     model.exempt(Exemption::ReturnedReplica);
+                } else if self.abandoned.contains(previous) {
+                    // The previous incarnation was eligible nowhere, and never learned its epoch.
+                    // Kafka's `BrokerServer.shutdown` then stores -1 for the next one too.
+                    model.exempt(Exemption::AbandonedRegistration);
                 } else {
                     let message = format!(
                         "broker {id} has all its synced data, but registered as one that may have lost records; no deleted log that is assigned to it again has been electable since, or was still in its manifest"

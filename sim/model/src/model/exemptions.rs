@@ -72,6 +72,8 @@ exemptions! {
     ElectionOutsideIsr = "election-outside-isr",
     /// A restarted broker cannot tell the deleted log of a returned replica from a lost one.
     ReturnedReplica = "returned-replica",
+    /// A broker without a previous epoch has stopped before its registration was committed.
+    AbandonedRegistration = "abandoned-registration",
     /// No response shows whether an admin's change has happened.
     UnknownOutcome = "unknown-outcome",
     /// A fetch returns no records of a partition, as Kafka does at its limit in bytes, under a quota or during a download.
