@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use trialog_core::ids::ConnId;
 use trialog_core::metadata::Image;
+use trialog_core::share::ShareKey;
 use trialog_core::wire::{RegisterBrokerRecord, Str};
 use trialog_sim_base::ids::{Bounds, GroupNo, TopicNo, TopicPartition};
 use trialog_sim_base::machine::Machine;
@@ -139,6 +140,11 @@ impl Checker {
     /// A client is about to delete a share group whose id no other client uses. It checks the result itself.
     pub fn share_group_deleting(&mut self, id: Str) {
         self.coordinators.share_group_deleting(id);
+    }
+
+    /// A ShareFetch for an assigned partition has failed `now`, because its group has no state for it.
+    pub fn share_state_missing(&mut self, key: &ShareKey, now: u64) {
+        self.shares.state_missing(key, now, &mut self.model);
     }
 
     // Transactional producers and their readers.

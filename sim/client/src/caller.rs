@@ -144,6 +144,20 @@ pub enum Call {
         /// The partition.
         tp: (String, i32),
     },
+    /// Join a share group, or join it again, as its only member.
+    ShareJoin {
+        /// The group.
+        group: String,
+        /// The subscription.
+        topic: String,
+    },
+    /// Open that member's share session for a partition of its assignment.
+    ShareFetch {
+        /// The group.
+        group: String,
+        /// The partition.
+        tp: (String, i32),
+    },
 }
 
 impl Call {
@@ -156,6 +170,7 @@ impl Call {
             | Call::OpenSession(tp)
             | Call::Offset { tp, .. }
             | Call::Trim { tp, .. }
+            | Call::ShareFetch { tp, .. }
             | Call::Epoch { tp, .. } => Some(tp),
             Call::Create { .. }
             | Call::Delete(_)
@@ -172,6 +187,7 @@ impl Call {
             | Call::Controller
             | Call::Coordinator(_)
             | Call::TransactionCoordinator(_)
+            | Call::ShareJoin { .. }
             | Call::Commit { .. }
             | Call::Committed { .. } => None,
         }

@@ -598,6 +598,14 @@ fn cluster_command(words: &[&str], nodes: usize) -> Option<Command> {
             tp: partition(tp)?,
             offset: offset.parse().ok()?,
         }),
+        ["share", "join", group, topic] => call(Call::ShareJoin {
+            group: (*group).to_owned(),
+            topic: (*topic).to_owned(),
+        }),
+        ["share", "fetch", group, tp] => call(Call::ShareFetch {
+            group: (*group).to_owned(),
+            tp: partition(tp)?,
+        }),
         ["committed", group, tp] => call(Call::Committed {
             group: (*group).to_owned(),
             tp: partition(tp)?,

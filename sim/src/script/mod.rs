@@ -108,6 +108,7 @@ In a cluster only:
   wait for election                   until a new quorum leader has appended its first record
   controller | coordinator GROUP      print its node id; the next two commands go to the coordinator
   commit GROUP TOPIC-N OFFSET | committed GROUP TOPIC-N
+  share join GROUP TOPIC | share fetch GROUP TOPIC-N   as the only member of a share group; `on NODE` sends the join
   coordinator transaction ID | init ID                 the same for a transactional id, and its InitProducerId
 ";
 

@@ -5,6 +5,7 @@
 
 mod audit;
 mod partition;
+mod stale_states;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,6 +33,7 @@ use trialog_sim_model::traffic::{body, response_body};
 
 pub use audit::LogContents;
 use partition::{Attempt, Leader, RaisedLimits, SharePartition};
+use stale_states::StaleStates;
 
 const APIS: [ApiKey; 3] = [
     ApiKey::ShareFetch,
@@ -58,6 +60,7 @@ pub(crate) struct Shares {
     groups: BTreeMap<Str, Group>,
     /// Their clients have one request in flight on a connection.
     in_flight: BTreeMap<(MachineId, ConnId), Exchange>,
+    stale_states: StaleStates,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -121,6 +124,8 @@ impl Check for Shares {
             for (id, group) in &mut self.groups {
                 group.raised.observe(overrides(node, id));
             }
+            let groups = self.groups.keys();
+            self.stale_states.observe(step, node, groups, model);
         }
         for effect in effects {
             if let Effect::Send { conn, parts } = effect
@@ -154,6 +159,18 @@ impl Check for Shares {
 }
 
 impl Shares {
+    /// A member has learned that its group has no state for a partition of its assignment.
+    pub(crate) fn state_missing(&self, key: &ShareKey, now: u64, model: &mut Model) {
+        if self.stale_states.explains(key, now) {
+            return model.exempt(Exemption::DeposedLeader);
+        }
+        let message = format!(
+            "{} has no state for a partition that it has assigned",
+            key.group
+        );
+        model.violate(Invariant::ShareDelivery, message);
+    }
+
     fn on_request(&mut self, step: &Step<'_>, conn: ConnId, frame: &Bytes) -> Option<()> {
         let mut exchange = parse(frame, step.machines[step.machine].clock.now(step.now).mono)?;
         let group = self.groups.get_mut(&exchange.group)?;

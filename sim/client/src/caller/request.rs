@@ -39,9 +39,12 @@ use trialog_core::wire::{
     UpdateFeaturesRequest,
 };
 use trialog_sim_base::message;
+use trialog_sim_check::ShareRules;
 
 use super::{Call, Caller, Placement};
 use crate::Cx;
+
+const SHARE_MEMBER: &str = "member";
 
 /// `config_operation`: set a value, or restore the default.
 const SET: i8 = 0;
@@ -51,7 +54,7 @@ const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
 
 impl Caller {
-    fn topic_id(&self, name: &str) -> Uuid {
+    pub(super) fn topic_id(&self, name: &str) -> Uuid {
         self.topics.get(name).copied().unwrap_or_default()
     }
 
@@ -382,6 +385,35 @@ impl Caller {
                     }],
                     ..Default::default()
                 };
+                self.session.request(cx, &body, call);
+            }
+            Call::ShareJoin { group, topic } => {
+                let id = Str::from(group);
+                cx.checker
+                    .follow_share_group(id.clone(), ShareRules::default());
+                let body = message!(ShareGroupHeartbeatRequest {
+                    group_id: id,
+                    member_id: SHARE_MEMBER.into(),
+                    subscribed_topic_names: Some(vec![topic.into()])
+                });
+                self.session.request(cx, &body, call);
+            }
+            Call::ShareFetch { group, tp } => {
+                let partition = message!(share_fetch_request::FetchPartition {
+                    partition_index: tp.1
+                });
+                let topic = message!(share_fetch_request::FetchTopic {
+                    topic_id: self.topic_id(&tp.0),
+                    partitions: vec![partition]
+                });
+                let body = message!(ShareFetchRequest {
+                    group_id: Some(group.into()),
+                    member_id: Some(SHARE_MEMBER.into()),
+                    max_wait_ms: 500,
+                    max_records: 500,
+                    batch_size: 500,
+                    topics: vec![topic]
+                });
                 self.session.request(cx, &body, call);
             }
             Call::Committed { group, tp } => {

@@ -1,6 +1,7 @@
 //! Formats the responses to a scenario's calls as text.
 
 use bytes::Bytes;
+use trialog_core::share::ShareKey;
 use trialog_core::wire::batch;
 use trialog_core::wire::describe_topic_partitions_response::DescribeTopicPartitionsResponsePartition;
 use trialog_core::wire::{
@@ -9,7 +10,8 @@ use trialog_core::wire::{
     DescribeTopicPartitionsRequest, ElectLeadersRequest, ErrorCode, FetchRequest,
     FindCoordinatorRequest, IncrementalAlterConfigsRequest, InitProducerIdRequest,
     ListOffsetsRequest, MetadataRequest, OffsetCommitRequest, OffsetFetchRequest,
-    OffsetForLeaderEpochRequest, ProduceRequest, UpdateFeaturesRequest,
+    OffsetForLeaderEpochRequest, ProduceRequest, ShareFetchRequest, ShareGroupHeartbeatRequest,
+    UpdateFeaturesRequest,
 };
 use trialog_sim_base::records;
 
@@ -194,6 +196,25 @@ impl Caller {
                 let response = S::decode::<OffsetCommitRequest>(cx, version, frame)?;
                 let result = response.topics.first()?.partitions.first()?;
                 or(result.error_code, "committed".to_owned())
+            }
+            Call::ShareJoin { .. } => {
+                let response = S::decode::<ShareGroupHeartbeatRequest>(cx, version, frame)?;
+                let topics = response.assignment.unwrap_or_default().topic_partitions;
+                let partitions = topics.into_iter().flat_map(|topic| topic.partitions);
+                let good = format!("assigned {:?}", Vec::from_iter(partitions));
+                or(response.error_code, good)
+            }
+            Call::ShareFetch { group, tp } => {
+                let response = S::decode::<ShareFetchRequest>(cx, version, frame)?;
+                let mut results = response.responses.iter().flat_map(|it| &it.partitions);
+                let error = results
+                    .next()
+                    .map_or(response.error_code, |it| it.error_code);
+                if error == ErrorCode::UNKNOWN_SERVER_ERROR {
+                    let key = ShareKey::new(&group.clone().into(), (self.topic_id(&tp.0), tp.1));
+                    cx.checker.share_state_missing(&key, cx.now);
+                }
+                or(error, "fetched".to_owned())
             }
             Call::Committed { .. } => {
                 let response = S::decode::<OffsetFetchRequest>(cx, version, frame)?;

@@ -2,16 +2,17 @@
 //!
 //! It accepts, releases, rejects and renews, and may keep a part of a batch. At times it stalls beyond its locks or its session and then carries on as a zombie, dies,
 //! acknowledges an offset that it never had, or opens a new session before it closes its old connection. The checker observes the
-//! brokers, so the worker reports nothing.
+//! brokers, so the worker reports only a missing state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::collect::set_of;
+use trialog_core::share::ShareKey;
 use trialog_core::wire::{
     ApiKey, ErrorCode, ShareAcknowledgeRequest, ShareFetchRequest, ShareGroupHeartbeatRequest, Str,
 };
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
-use trialog_sim_base::{Invariant, message};
+use trialog_sim_base::message;
 
 use super::Common;
 use super::routing::{Link, Target, ok};
@@ -388,11 +389,9 @@ impl Worker {
         for topic in response.responses {
             for partition in topic.partitions {
                 if partition.error_code == ErrorCode::UNKNOWN_SERVER_ERROR {
-                    let message = format!(
-                        "{} has no state for a partition that it has assigned",
-                        common.queue.group()
-                    );
-                    cx.checker.violate(Invariant::ShareDelivery, message);
+                    let id = (topic.topic_id, partition.partition_index);
+                    let key = ShareKey::new(&common.queue.group(), id);
+                    cx.checker.share_state_missing(&key, cx.now);
                 }
                 result = result.and(ok(partition.error_code));
                 for range in partition.acquired_records {
