@@ -5,8 +5,9 @@
 
 use trialog_base::config::Config;
 use trialog_base::io::{Component, Cx, Token};
+use trialog_base::time::Instant;
 use trialog_base::work::JobResult;
-use trialog_coordinator::{Coordinator, Usage};
+use trialog_coordinator::{Coordinator, LimitReport, Usage};
 use trialog_group::Groups;
 use trialog_log::{LogStore, ReadError, ReadId, Records};
 use trialog_metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
@@ -110,6 +111,12 @@ impl Coordinators {
         let all = each!(self.state_usage(config)).into_iter().rev();
         let fullest = all.max_by_key(|usage| ((usage.used as u128) << 64) / usage.capacity as u128);
         fullest.unwrap_or_default()
+    }
+
+    /// The coordinators whose state has recently been too large for a request.
+    pub fn limit_reports(&self, now: Instant) -> impl Iterator<Item = LimitReport> {
+        let reports = each!(self.limit_reports(now).next());
+        reports.into_iter().flatten()
     }
 
     pub fn stop(&mut self, cx: &mut Cx, logs: &mut LocalLogs) {

@@ -75,19 +75,25 @@ pub fn check(cluster: &mut Cluster, probes: &Probes) {
     }
 }
 
+/// Names only what the broker knows about the client that has filled the limit.
 fn rejection(broker: i32, report: &LimitReport) -> Problem {
-    let property = plain(&report.property);
+    let (property, seconds) = (plain(&report.property), report.age_ms / 1000);
+    let (resource, client_id) = (plain(&report.resource), plain(&report.client_id));
+    let host = format!("User:{} at {}", plain(&report.user), plain(&report.address));
+    let rejected = match (report.resource.is_empty(), report.address.is_empty()) {
+        (false, false) => {
+            format!("`{resource}` {seconds} s ago, for the client `{client_id}` of {host}")
+        }
+        (false, true) => format!("`{resource}` {seconds} s ago"),
+        (true, false) => {
+            format!("a request {seconds} s ago, because {host} has used its part of the reserve")
+        }
+        (true, true) => format!("a request {seconds} s ago, because its reserve is spent"),
+    };
     Problem {
-        what: format!(
-            "Broker {broker} has reached {property}. It rejected `{}` {} s ago, for the client `{}` of User:{} at {}.",
-            plain(&report.resource),
-            report.age_ms / 1000,
-            plain(&report.client_id),
-            plain(&report.user),
-            plain(&report.address)
-        ),
+        what: format!("Broker {broker} has reached {property}. It rejected {rejected}."),
         to_do: format!(
-            "If that client keeps creating ids, make it reuse them. The log event limit_reached names other clients. If the ids are needed, give the broker more memory, or raise {property}. This notice ends five minutes after the last rejection."
+            "If a client keeps creating ids or members, make it reuse them. The log event limit_reached names all rejected clients. If the state is needed, give the broker more memory, or raise {property}. This notice ends five minutes after the last rejection."
         ),
     }
 }

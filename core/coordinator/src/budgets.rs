@@ -5,13 +5,11 @@
 //! has a reserve beyond the budget, so that a stalled partition does not affect the others.
 
 use trialog_base::config::Config;
-use trialog_base::config::limits::{Limit, RESERVE_DIVISOR};
+use trialog_base::config::limits::RESERVE_DIVISOR;
 use trialog_base::config::memory::Budget;
-use trialog_partition::LocalLogs;
-use trialog_wire::ErrorCode;
 use trialog_wire::ids::PartitionIndex;
 
-use super::{Committed, Coordinator, LimitDecision, Machine, Shard, Waiter};
+use super::{Committed, Coordinator, Machine, Shard, Waiter};
 
 /// The largest part of [`Budget::CoordinatorWrites`] for one coordinator.
 const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
@@ -35,31 +33,6 @@ impl<M: Machine> Coordinator<M> {
     pub(super) fn respond_now(&mut self, replies: Vec<(Waiter, M::Response)>) {
         self.ready_bytes += reply_bytes::<M>(&replies);
         self.responses.extend(replies);
-    }
-
-    /// The response to a write that a budget has no space for, and the limit if it is at one.
-    pub(super) fn budget_rejection(
-        &mut self,
-        logs: &LocalLogs,
-        index: PartitionIndex,
-        context: &M::RequestContext,
-        request: &M::Request,
-    ) -> Option<(M::Response, Option<LimitDecision>)> {
-        if self.is_congested(logs.config, index) {
-            // Clients retry, as after a write that was not committed in time.
-            let response = M::reject(request, ErrorCode::COORDINATOR_NOT_AVAILABLE);
-            return Some((M::time_out(response), None));
-        }
-        let id = self.exceeding_id(logs, index, context, request)?;
-        let decision = LimitDecision {
-            limit: Limit::CoordinatorBytes,
-            id: id.clone(),
-            is_admitted: false,
-        };
-        Some((
-            M::reject(request, ErrorCode::POLICY_VIOLATION),
-            Some(decision),
-        ))
     }
 
     /// Whether a partition must wait for commits before it writes more.

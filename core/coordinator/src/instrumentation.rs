@@ -13,6 +13,7 @@ trialog_base::mutants! {
     ReadUncommittedGroups = 102,
     ActBeforeCommit = 126,
     DeduplicateOffsetBatches = 130,
+    LendStateReserveToAnyClient = 619,
 }
 
 trialog_base::marks! {

@@ -21,6 +21,8 @@ pub(super) struct Ledger {
     parts: BTreeMap<u64, u64>,
     /// Each shared part with each of its record keys.
     users: BTreeSet<(u64, u64)>,
+    /// The sum of `stored` and `shared`, by id.
+    stored_by_id: Charges,
     /// By id.
     unstored: Charges,
     /// The lowest charge for a record. It stands in for the counts of a machine that was discarded.
@@ -43,10 +45,16 @@ impl Ledger {
         self.unstored.sum
     }
 
+    /// The part of [`Ledger::stored_bytes`] and [`Ledger::unstored_bytes`] that belongs to `id`.
+    pub(super) fn bytes_of(&self, id: &str) -> usize {
+        let id = hash(id.as_bytes());
+        self.stored_by_id.get(id) + self.unstored.get(id)
+    }
+
     /// Replaces the charge for the key of a record that was written or loaded. A record with a
     /// `producer` never lowers it, because its transaction may abort.
     pub(super) fn charge<M: Machine>(&mut self, record: &Record, producer: Option<ProducerId>) {
-        let key = hash(&record.key);
+        let (key, before) = (hash(&record.key), self.stored_bytes());
         let kept = producer.and_then(|_| self.stored.by_hash.get(&key));
         let bytes_min = self.record_bytes_min.max(kept.copied().unwrap_or(0));
         let bytes = record
@@ -60,6 +68,11 @@ impl Ledger {
             self.parts.insert(key, part);
             self.users.insert((part, key));
             self.shared.set(part, bytes);
+        }
+        if self.stored_bytes() != before {
+            let id = hash(record.id().unwrap_or_default());
+            let bytes = self.stored_by_id.get(id) + self.stored_bytes();
+            self.stored_by_id.set(id, bytes.saturating_sub(before));
         }
     }
 
@@ -85,6 +98,10 @@ impl Ledger {
 }
 
 impl Charges {
+    fn get(&self, hash: u64) -> usize {
+        self.by_hash.get(&hash).copied().unwrap_or(0)
+    }
+
     fn set(&mut self, hash: u64, bytes: usize) {
         let previous = match bytes {
             0 => self.by_hash.remove(&hash),
@@ -94,7 +111,7 @@ impl Charges {
     }
 }
 
-fn hash(key: &[u8]) -> u64 {
+pub(super) fn hash(key: &[u8]) -> u64 {
     key.chunks(32).fold(0, |hash, chunk| {
         let mut words = [[0; 8]; 4];
         words.as_flattened_mut()[..chunk.len()].copy_from_slice(chunk);

@@ -8,6 +8,7 @@
 //! the committed state.
 #![forbid(unsafe_code)]
 
+mod applicant;
 mod budgets;
 mod committed;
 mod instrumentation;
@@ -15,7 +16,10 @@ mod invariants;
 mod ledger;
 mod load;
 mod oversized;
+mod rejections;
+mod reserve;
 mod state_limit;
+mod stem;
 mod trace;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -25,7 +29,7 @@ use std::time::Duration;
 
 use trialog_base::decision;
 use trialog_base::decision::Subject;
-use trialog_base::event::{Event, Level};
+use trialog_base::event::{Event, Level, Requester};
 use trialog_base::invariant;
 use trialog_base::io::{Component, Cx, Wake};
 use trialog_base::mutate;
@@ -44,12 +48,15 @@ use committed::{Committed, Write};
 use ledger::Ledger;
 use load::Load;
 use oversized::Oversized;
+use state_limit::{Admission, Full};
 
+pub use applicant::{Applicant, Owner};
 pub use instrumentation::{Mark, Mutant};
+pub use rejections::{Blame, LimitReport, Rejections};
 pub use trace::{Cause, Trace, TraceEvent};
 pub use trialog_machine::{
-    ContextOf, CoordinatorContext, Growth, IdMap, LimitDecision, Machine, Record, ReserveAccess,
-    Timers, Usage, Waiter,
+    ContextOf, CoordinatorContext, Footprint, Growth, GrowthKind, IdMap, LimitDecision, Machine,
+    Record, ReserveAccess, Timers, Usage, Waiter,
 };
 
 /// The most timers that a machine handles in one step.
@@ -83,13 +90,24 @@ pub struct Coordinator<M: Machine> {
     sibling_bytes: usize,
     /// Actions whose records are committed, with the partition and leader epoch of their machine.
     actions: VecDeque<((PartitionIndex, LeaderEpoch), M::Action)>,
-    /// The size of the state at which its reserve begins; `None` while it is below its limit.
-    reserve_start: Option<usize>,
+    /// `None` while the state is below its limit.
+    full: Option<Full>,
+    /// Those at that limit.
+    rejections: Rejections,
     /// The number of random ids generated so far.
     ids_generated: u64,
     /// Set if leadership may have changed since the shards were last reconciled with the partitions.
     needs_reconcile: bool,
     stopped: bool,
+}
+
+/// What the limits need to know about the sender of a request.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Submitter<'a> {
+    /// `None` if a broker makes the request on behalf of a client.
+    pub client: Option<&'a Requester>,
+    /// Whether it may create an id beyond the limit on their number.
+    pub reserve: ReserveAccess,
 }
 
 /// The machine of one partition.
@@ -157,14 +175,15 @@ impl<M: Machine> Coordinator<M> {
             ready_bytes: 0,
             sibling_bytes: 0,
             actions: VecDeque::new(),
-            reserve_start: None,
+            full: None,
+            rejections: Rejections::default(),
             ids_generated: 0,
             needs_reconcile: false,
             stopped: false,
         }
     }
 
-    /// Passes a request to the machine of a partition. [`Coordinator::next_response`] returns the response.
+    /// Passes a broker's request to the machine of a partition. [`Coordinator::next_response`] returns the response.
     pub fn submit(
         &mut self,
         cx: &mut Cx,
@@ -173,17 +192,11 @@ impl<M: Machine> Coordinator<M> {
         context: M::RequestContext,
         request: M::Request,
     ) {
-        let reserve = ReserveAccess::Closed;
-        if let Some(rejection) = self.submit_with(cx, world, target, context, request, reserve) {
-            cx.out.event(Event::LimitReached {
-                property: rejection.limit.property(),
-                resource: rejection.id,
-                client: None,
-            });
-        }
+        self.submit_with(cx, world, target, context, request, Submitter::default());
     }
 
-    /// The same for a client's request that may create an id. The caller reports the result.
+    /// The same for a client's request. If it meets a limit on the number of ids, the caller must
+    /// report the returned decision.
     pub fn submit_with(
         &mut self,
         cx: &mut Cx,
@@ -191,7 +204,7 @@ impl<M: Machine> Coordinator<M> {
         (partition, waiter): (PartitionIndex, Waiter),
         context: M::RequestContext,
         request: M::Request,
-        reserve: ReserveAccess,
+        Submitter { client, reserve }: Submitter,
     ) -> Option<LimitDecision> {
         cx.wake(self.component.trigger());
         let shard = self.shards.get_mut(&partition);
@@ -248,13 +261,23 @@ impl<M: Machine> Coordinator<M> {
             if self.component == Component::Transaction
                 && self.shards.get(&partition).is_some_and(|shard| !shard.held.is_empty())
             => let error = Some(ErrorCode::NOT_COORDINATOR));
-        let rejection = match error {
-            Some(error) => Some((M::reject(&request, error), None)),
-            None => self.budget_rejection(world, partition, &context, &request),
-        };
-        if let Some((response, decision)) = rejection {
+        if let Some(error) = error {
+            self.responses
+                .push_back((waiter, M::reject(&request, error)));
+            return None;
+        }
+        if self.is_congested(world.config, partition) {
+            // Clients retry, as after a write that was not committed in time.
+            let response = M::reject(&request, ErrorCode::COORDINATOR_NOT_AVAILABLE);
+            self.responses.push_back((waiter, M::time_out(response)));
+            return None;
+        }
+        let admission = self.admit(cx, world, partition, client, &context, &request);
+        if matches!(admission, Admission::Rejected) {
+            self.trace.push(|| TraceEvent::StateFull(waiter));
+            let response = M::reject(&request, ErrorCode::POLICY_VIOLATION);
             self.responses.push_back((waiter, response));
-            return decision;
+            return None;
         }
         let mut decision = None;
         self.run_machine(cx, world, partition, Cause::Request, |machine, ctx| {
@@ -262,6 +285,9 @@ impl<M: Machine> Coordinator<M> {
             machine.handle(ctx, context, request);
             decision = ctx.limit_decision.take();
         });
+        if let Admission::FromReserve(id, loan) = admission {
+            self.lend(&id, loan);
+        }
         decision
     }
 

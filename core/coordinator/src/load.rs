@@ -266,7 +266,7 @@ impl<M: Machine> Coordinator<M> {
         if shard.oversized.is_some() {
             return self.end_measurement(cx, index);
         }
-        self.reserve_start = None;
+        self.full = None;
         shard.load = None;
         shard.committed = Some(Committed::new(shard.machine.clone()));
         self.trace.push(|| {

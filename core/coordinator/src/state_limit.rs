@@ -1,27 +1,47 @@
 //! Decides which requests may enlarge a coordinator's state.
 //!
-//! Below the limit, all may. Beyond it lies a reserve of a quarter of the limit, of which one
-//! request may take a 64th of what is free. So a client that has filled the state with large
-//! requests is rejected, and clients with smaller ones continue. For example, with a limit of
-//! 80 MB, commits that add 1 MB stop at 80 MB, those that add 100 kB at 93.6 MB, and members of
-//! 2 kB at 99.9 MB.
+//! Below the limit, all may. Beyond it lies a reserve of a quarter of the limit, which `reserve`
+//! shares among the clients, so that only the one that has filled the state is rejected.
 //!
 //! A load may take the state far above the limit. The reserve then begins there.
 
 use trialog_base::config::Config;
 use trialog_base::config::limits::{Limit, RESERVE_DIVISOR};
 use trialog_base::config::memory::Budget;
+use trialog_base::event::Requester;
+use trialog_base::io::Cx;
+use trialog_base::mutate;
+use trialog_base::time::Instant;
 use trialog_metadata::Image;
 use trialog_partition::LocalLogs;
-use trialog_wire::Str;
 use trialog_wire::ids::PartitionIndex;
 
-use super::{Coordinator, Machine, Shard, Usage, oversized};
+use super::reserve::{Id, Loan, Reserve};
+use super::{
+    Applicant, Blame, Coordinator, Footprint, LimitReport, Machine, Mutant, Shard, Usage, oversized,
+};
 
-/// One request may take the free reserve divided by this.
-const REQUEST_DIVISOR: usize = 64;
-/// A known member may grow by this much even if the reserve is spent, as it does in a rebalance.
-const KNOWN_GROWTH_BYTES_MAX: usize = 16 << 10;
+/// Each request beyond the limit measures so many loans of other ids.
+const LOANS_PER_REQUEST: usize = 4;
+
+/// A coordinator whose state has reached its limit.
+#[derive(Clone, Debug)]
+pub(super) struct Full {
+    /// The size of the state at which the reserve begins.
+    start_bytes: usize,
+    reserve: Reserve,
+}
+
+/// Whether a request may run.
+#[derive(Debug)]
+pub(super) enum Admission {
+    /// It may, and needs no reserve.
+    Free,
+    /// It may. [`Coordinator::lend`] must follow.
+    FromReserve(Id, Loan),
+    /// It may not, and has been reported.
+    Rejected,
+}
 
 impl<M: Machine> Coordinator<M> {
     /// The estimated memory of the state, and its limit.
@@ -55,38 +75,86 @@ impl<M: Machine> Coordinator<M> {
         self.all_id_bytes() - self.overflowing_id_bytes(config) + self.borrowed_bytes(config)
     }
 
-    /// The group id or transactional id of a request that must be rejected.
-    pub(super) fn exceeding_id<'a>(
+    /// The limit on the state, if it has recently rejected a request.
+    pub fn limit_reports(&self, now: Instant) -> impl Iterator<Item = LimitReport> {
+        self.rejections.reports(now)
+    }
+
+    /// Decides on a write of `client` to the partition `index`.
+    pub(super) fn admit(
         &mut self,
+        cx: &mut Cx,
         logs: &LocalLogs,
         index: PartitionIndex,
+        client: Option<&Requester>,
         context: &M::RequestContext,
-        request: &'a M::Request,
-    ) -> Option<&'a Str> {
-        let Usage { used, capacity } = self.state_usage(logs.config);
-        if used < capacity {
-            self.reserve_start = None;
-            return None;
+        request: &M::Request,
+    ) -> Admission {
+        self.update_reserve(logs.config);
+        let (Some(Full { reserve, .. }), Some(shard)) = (&mut self.full, self.shards.get(&index))
+        else {
+            return Admission::Free;
+        };
+        let Some((name, growth)) = shard.machine.growth(logs.image, context, request) else {
+            return Admission::Free;
+        };
+        let (id, size) = ((index, name.clone()), shard.footprint(name));
+        reserve.measure(&id, size);
+        let loan = reserve.loan(&id, Applicant { client, name }, size, growth.kind);
+        let added = reserve.count(growth.added);
+        let result = reserve.check(&loan, growth.kind, added);
+        mutate!(cx.mutants, Mutant::LendStateReserveToAnyClient
+            if result.is_err() && reserve.spent_bytes + added <= reserve.bytes
+            => let result = Ok(()));
+        // Assignments grow without an estimate, and can spend the reserve. That must not stop the
+        // groups of all other partitions.
+        let partition_bytes = reserve.count(Footprint {
+            state_bytes: shard.state_bytes(),
+            id_bytes: shard.machine.id_bytes(),
+        });
+        let is_small_partition = partition_bytes + added <= reserve.bytes / self.shards.len();
+        match result {
+            Err(blame) if blame > Blame::Host || !is_small_partition => {
+                let limit = Limit::CoordinatorBytes;
+                self.rejections.record(cx, limit, name, client, blame);
+                Admission::Rejected
+            }
+            Ok(()) | Err(_) => Admission::FromReserve(id, loan),
         }
-        // Each load renews the reserve, so its start needs a bound.
-        let start_max = oversized::loaded_bytes_max(logs.config).max(capacity);
-        let start = self.reserve_start.unwrap_or(start_max).min(used);
-        self.reserve_start = Some(start);
+    }
 
-        let shard = self.shards.get(&index)?;
-        let (id, growth) = shard.machine.growth(logs.image, context, request)?;
-        let (mut added, mut partition_bytes) = (growth.state_bytes, shard.state_bytes());
-        if self.overflowing_id_bytes(logs.config) > 0 {
-            added += growth.id_bytes;
-            partition_bytes += shard.machine.id_bytes();
+    /// Charges what an admitted request has really added to `id`.
+    pub(super) fn lend(&mut self, id: &Id, loan: Loan) {
+        if let (Some(full), Some(shard)) = (&mut self.full, self.shards.get(&id.0)) {
+            full.reserve.lend(id, loan, shard.footprint(&id.1));
         }
-        let (reserve, spent) = (capacity / RESERVE_DIVISOR, used - start);
-        let fits_reserve = added <= reserve.saturating_sub(spent) / REQUEST_DIVISOR;
-        // Small requests to one group can spend the reserve. That must not stop all other groups.
-        let is_small_partition = partition_bytes + added <= reserve / self.shards.len();
-        let is_known_member =
-            growth.is_known && added <= KNOWN_GROWTH_BYTES_MAX && spent < 2 * reserve;
-        (!fits_reserve && !is_small_partition && !is_known_member).then_some(id)
+    }
+
+    /// Opens, updates or ends the reserve. Below the limit, no loan is outstanding.
+    fn update_reserve(&mut self, config: &Config) {
+        let Usage { used, capacity } = self.state_usage(config);
+        if used < capacity {
+            self.full = None;
+            return;
+        }
+        let counts_ids = self.overflowing_id_bytes(config) > 0 || self.borrowed_bytes(config) > 0;
+        let full = self.full.get_or_insert_with(|| Full {
+            // Each load renews the reserve, so its start needs a bound.
+            start_bytes: oversized::loaded_bytes_max(config).max(capacity),
+            reserve: Reserve::default(),
+        });
+        full.start_bytes = full.start_bytes.min(used);
+        let reserve = &mut full.reserve;
+        reserve.bytes = capacity / RESERVE_DIVISOR;
+        reserve.spent_bytes = used - full.start_bytes;
+        reserve.counts_ids = counts_ids;
+        for _ in 0..LOANS_PER_REQUEST {
+            let Some(id) = reserve.next_to_measure() else {
+                break;
+            };
+            let size = self.shards.get(&id.0).map(|shard| shard.footprint(&id.1));
+            reserve.measure(&id, size.unwrap_or_default());
+        }
     }
 
     fn all_state_bytes(&self) -> usize {
@@ -118,6 +186,13 @@ impl<M: Machine> Coordinator<M> {
 }
 
 impl<M: Machine> Shard<M> {
+    /// The memory of one group or transactional id.
+    fn footprint(&self, id: &str) -> Footprint {
+        let mut footprint = self.machine.footprint(id);
+        footprint.state_bytes += self.ledger.bytes_of(id);
+        footprint
+    }
+
     fn state_bytes(&self) -> usize {
         if self.oversized.is_some() {
             return 0;

@@ -47,6 +47,8 @@ pub enum TraceEvent<M: Machine> {
         /// Its client may create an id beyond a limit.
         has_reserve: bool,
     },
+    /// That request is rejected, because the state has reached its memory limit.
+    StateFull(Waiter),
     /// The state machine ran. `state` is the result of [`Machine::inspect`] afterwards.
     Decided {
         partition: PartitionIndex,

@@ -2,7 +2,7 @@
 //!
 //! Heartbeats, commits that replace offsets, and everything that frees state add nothing.
 
-use trialog_machine::Growth;
+use trialog_machine::{Footprint, Growth, GrowthKind};
 use trialog_metadata::Image;
 use trialog_wire::{
     ConsumerGroupHeartbeatRequest, JoinGroupRequest, Str, StreamsGroupHeartbeatRequest,
@@ -10,7 +10,9 @@ use trialog_wire::{
 };
 
 use crate::epochs::JOIN;
-use crate::footprint::{INDEXED_NAME_BYTES, LIST_EXPANSION, SHARE_PARTITION_BYTES};
+use crate::footprint::{
+    EMPTY_GROUP_BYTES, INDEXED_NAME_BYTES, LIST_EXPANSION, SHARE_PARTITION_BYTES,
+};
 use crate::{Group, Groups, Request, RequestContext, classic, share};
 
 /// The records of a member of a consumer, share or streams group, without its names.
@@ -19,6 +21,22 @@ const MEMBER_BYTES: usize = 2048;
 impl Groups {
     /// What a request would add to group `id`.
     pub(crate) fn growth_of(
+        &self,
+        image: &Image,
+        client: &RequestContext,
+        id: &Str,
+        request: &Request,
+    ) -> Growth {
+        let mut growth = self.growth_by_api(image, client, id, request);
+        let exists = self.groups.contains_key(id) || self.share.contains(id);
+        if !exists && growth.added != Footprint::default() {
+            growth.kind = GrowthKind::NewId;
+            growth.added.id_bytes += EMPTY_GROUP_BYTES;
+        }
+        growth
+    }
+
+    fn growth_by_api(
         &self,
         image: &Image,
         client: &RequestContext,
@@ -111,7 +129,9 @@ impl Groups {
         });
         let mut growth = heartbeat_growth(heartbeat.member_epoch, new_member, bytes);
         // A member needs no further topic to keep working.
-        growth.is_known &= topic_bytes == 0;
+        if topic_bytes > 0 {
+            growth.kind = GrowthKind::Addition;
+        }
         growth
     }
 
@@ -232,7 +252,7 @@ mod tests {
             .into_iter()
             .filter(|(key, _)| key.windows(4).any(|bytes| bytes == b"mmmm"))
             .map(|(key, value)| footprint::of_record(&Record { key, value }));
-        (growth.state_bytes, stored.sum())
+        (growth.added.state_bytes, stored.sum())
     }
 
     #[test]

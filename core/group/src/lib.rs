@@ -35,7 +35,7 @@ use trialog_base::config::memory::Budget;
 use trialog_base::config::{Config, topic_key};
 use trialog_base::mutate;
 use trialog_base::time::Instant;
-use trialog_machine::{Growth, IdMap, Machine, Record, Timers, Waiter};
+use trialog_machine::{Footprint, Growth, IdMap, Machine, Record, Timers, Waiter};
 use trialog_metadata::{Image, OFFSETS_TOPIC, Resource};
 use trialog_wire::consumer_group_describe_response::DescribedGroup as DescribedConsumerGroup;
 use trialog_wire::delete_groups_response::DeletableGroupResult;
@@ -553,6 +553,13 @@ impl Machine for Groups {
 
     fn pending_bytes(&self) -> usize {
         self.offsets.pending_bytes()
+    }
+
+    fn footprint(&self, id: &str) -> Footprint {
+        let weight = self.groups.weight_of(id) + self.share.weight_of(id);
+        let mut size = self.offsets.footprint(id);
+        size.id_bytes += weight * footprint::EMPTY_GROUP_BYTES;
+        size
     }
 
     fn shared_state(record: &Record) -> Option<(Vec<u8>, usize)> {

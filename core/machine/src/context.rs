@@ -41,6 +41,14 @@ impl Record {
     pub fn size(&self) -> usize {
         self.key.len() + self.value.as_ref().map_or(0, Bytes::len)
     }
+
+    /// The group id or transactional id. In all of Kafka's coordinator records, it is the first
+    /// string of the key, after the record type. `None` if the key has another form.
+    #[must_use]
+    pub fn id(&self) -> Option<&[u8]> {
+        let (&[_, _, high, low], rest) = self.key.split_first_chunk()?;
+        rest.get(..usize::from(u16::from_be_bytes([high, low])))
+    }
 }
 
 /// Borrowed for one call of a state machine. `R` is the machine's response type, and `A` its action type.

@@ -84,6 +84,11 @@ impl<V> IdMap<V> {
         self.weight
     }
 
+    /// The part of [`IdMap::weight`] that belongs to `id`; 0 if it is absent.
+    pub fn weight_of(&self, id: &str) -> usize {
+        usize::from(self.values.contains_key(id)) * weight(id)
+    }
+
     /// Adds or replaces the value of `id`. The caller checks the limit.
     pub fn insert(&mut self, id: Str, value: V) {
         let added = weight(&id);

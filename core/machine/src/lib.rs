@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod context;
+mod growth;
 mod id_limits;
 mod id_map;
 mod timers;
@@ -18,6 +19,7 @@ use trialog_wire::ids::{Offset, ProducerId};
 use trialog_wire::{ErrorCode, Str};
 
 pub use context::{CoordinatorContext, Record, Waiter};
+pub use growth::{Footprint, Growth, GrowthKind};
 pub use id_limits::{LimitDecision, ReserveAccess};
 pub use id_map::IdMap;
 pub use id_map::Usage;
@@ -26,37 +28,6 @@ pub use timers::Timers;
 /// The context of one call of the machine `M`.
 pub type ContextOf<'a, M> =
     CoordinatorContext<'a, <M as Machine>::Response, <M as Machine>::Action>;
-
-/// An estimate of the memory that a request would add.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Growth {
-    /// What it adds to the state's budget.
-    pub state_bytes: usize,
-    /// What it adds to [`Machine::id_bytes`].
-    pub id_bytes: usize,
-    /// It comes from a member that the state already has.
-    pub is_known: bool,
-}
-
-impl Growth {
-    /// The growth by a new member, id or partition.
-    #[must_use]
-    pub fn new(state_bytes: usize) -> Growth {
-        Growth {
-            state_bytes,
-            ..Growth::default()
-        }
-    }
-
-    /// The growth of a known member.
-    #[must_use]
-    pub fn of_known(state_bytes: usize) -> Growth {
-        Growth {
-            is_known: true,
-            ..Growth::new(state_bytes)
-        }
-    }
-}
 
 /// A coordinator's state machine: holds the state of one partition, and handles the requests for it.
 pub trait Machine: Clone + Debug + Default + PartialEq {
@@ -110,6 +81,10 @@ pub trait Machine: Clone + Debug + Default + PartialEq {
     /// Estimates the memory of the writes of open transactions.
     fn pending_bytes(&self) -> usize {
         0
+    }
+    /// The part of [`Machine::pending_bytes`] and of [`Machine::id_bytes`] that belongs to `id`.
+    fn footprint(&self, _id: &str) -> Footprint {
+        Footprint::default()
     }
     /// The part of a record's state that exists once for all records with the same part: bytes that
     /// identify it, and its memory. [`Machine::state_bytes`] leaves it out.

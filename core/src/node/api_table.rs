@@ -199,7 +199,7 @@ api_table! {
         // Configuration
         DescribeConfigs(Both, Local, admin::DESCRIBE_CONFIGS):
             match store_report::handle(&request, node.config.node_id(), node.remote.as_deref())
-                .or_else(|| memory_report::handle(&request, node.config.node_id(), || (node.budget_reports(), node.conns.id_reserve.reports(cx.now.mono))))
+                .or_else(|| memory_report::handle(&request, node.config.node_id(), || (node.budget_reports(), node.limit_reports(cx.now.mono))))
                 .or_else(|| disk_report::handle(&request, node.config.node_id(), &node.store, cx.now.mono))
                 .or_else(|| replica_report::handle(&request, node.config.node_id(), &node.store, &node.partitions))
                 .or_else(|| stray_report::handle(&request, (&node.config, node.image.broker_epoch(node.id)), &node.store, &node.followers))

@@ -25,7 +25,9 @@ use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::mutate;
 use trialog_base::time::Instant;
-use trialog_coordinator::{Growth, IdMap, Machine, Record, Timers, Usage, Waiter, partition_for};
+use trialog_coordinator::{
+    Footprint, Growth, GrowthKind, IdMap, Machine, Record, Timers, Usage, Waiter, partition_for,
+};
 use trialog_metadata::{Image, TRANSACTIONS_TOPIC, features};
 use trialog_wire::ids::{PartitionIndex, ProducerId};
 use trialog_wire::{ErrorCode, Str, list_transactions_response};
@@ -464,26 +466,45 @@ impl Machine for Transactions {
         ctx.reply(sender.waiter, response);
     }
 
-    /// A transaction that has begun may always continue, because its end frees its memory.
     const BUDGET: Budget = Budget::TransactionState;
     const BORROWS_FROM_IDS: bool = true;
 
     fn growth<'a>(
         &self,
-        _: &Image,
+        image: &Image,
         _: &Self::RequestContext,
         request: &'a Request,
     ) -> Option<(&'a Str, Growth)> {
         let Request::Write(id, write) = request else {
             return None;
         };
-        let state = self.ids.get(id).map(|current| current.state);
-        let enlarges = match write {
-            Write::Init { .. } => state.is_none(),
-            Write::Add { .. } => state != Some(State::Ongoing),
-            Write::End { .. } => false,
+        let growth = match (write, self.ids.get(id)) {
+            (Write::Init { .. }, None) => Growth {
+                added: Footprint {
+                    state_bytes: 0,
+                    id_bytes: TRANSACTIONAL_ID_BYTES,
+                },
+                kind: GrowthKind::NewId,
+            },
+            (Write::Add { partitions, .. }, Some(current)) => {
+                let bytes = |state: &Metadata| {
+                    Self::state_bytes(&state.record(id, transaction_version(image)))
+                };
+                let mut next = current.clone();
+                next.state = State::Ongoing;
+                next.partitions.extend(partitions.iter().cloned());
+                Growth::new(bytes(&next).saturating_sub(bytes(current)))
+            }
+            (Write::Init { .. } | Write::Add { .. } | Write::End { .. }, _) => return None,
         };
-        enlarges.then_some((id, Growth::new(TRANSACTIONAL_ID_BYTES)))
+        Some((id, growth))
+    }
+
+    fn footprint(&self, id: &str) -> Footprint {
+        Footprint {
+            state_bytes: 0,
+            id_bytes: self.ids.weight_of(id) * TRANSACTIONAL_ID_BYTES,
+        }
     }
 
     fn id_bytes(&self) -> usize {

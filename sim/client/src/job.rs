@@ -19,8 +19,8 @@ use trialog_core::wire::offset_commit_request::{
 };
 use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
 use trialog_core::wire::{
-    ErrorCode, FetchRequest, FindCoordinatorRequest, InitProducerIdRequest, MetadataRequest,
-    OffsetCommitRequest, ProduceRequest, Str,
+    ConsumerGroupHeartbeatRequest, ErrorCode, FetchRequest, FindCoordinatorRequest,
+    InitProducerIdRequest, MetadataRequest, OffsetCommitRequest, ProduceRequest, Str,
 };
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
@@ -42,6 +42,8 @@ const VALUE_BYTES: usize = 200;
 /// The `key_type` of FindCoordinator.
 const GROUP_KEY: i8 = 0;
 const TRANSACTION_KEY: i8 = 1;
+/// The member epoch that leaves a group.
+const LEAVE_EPOCH: i32 = -1;
 
 /// A bystander or a churner in a plan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,6 +67,8 @@ pub enum IdKind {
     Producer,
     /// The job commits an offset.
     Group,
+    /// The job joins its group with the consumer protocol, and leaves it.
+    Member,
     /// The job initializes a transactional producer.
     Transactional,
 }
@@ -83,6 +87,8 @@ enum Step {
     InitProducer,
     Produce,
     Fetch,
+    Join,
+    Leave,
     Commit,
     InitTransactions,
 }
@@ -158,6 +164,8 @@ impl Jobs {
             uses(IdKind::Producer).then_some(Step::InitProducer),
             Some(Step::Produce),
             (self.role == Role::Bystander).then_some(Step::Fetch),
+            uses(IdKind::Member).then_some(Step::Join),
+            uses(IdKind::Member).then_some(Step::Leave),
             uses(IdKind::Group).then_some(Step::Commit),
             uses(IdKind::Transactional).then_some(Step::InitTransactions),
         ];
@@ -197,8 +205,8 @@ impl Jobs {
                 };
                 self.session.request(cx, &request, Sent::Metadata);
             }
-            (None, Step::Commit | Step::InitTransactions) => {
-                let is_group = step == Step::Commit;
+            (None, Step::Join | Step::Leave | Step::Commit | Step::InitTransactions) => {
+                let is_group = step != Step::InitTransactions;
                 let request = FindCoordinatorRequest {
                     key_type: if is_group { GROUP_KEY } else { TRANSACTION_KEY },
                     coordinator_keys: vec![job.name.clone()],
@@ -225,6 +233,10 @@ impl Jobs {
                 self.session.request(cx, &request, sent)
             }
             Step::Fetch => self.session.request(cx, &self.fetch_request(), sent),
+            Step::Join | Step::Leave => {
+                let request = self.heartbeat_request(job, step);
+                self.session.request(cx, &request, sent)
+            }
             Step::Commit => self.session.request(cx, &self.commit_request(job), sent),
         };
     }
@@ -273,6 +285,18 @@ impl Jobs {
                 }],
                 ..Default::default()
             }],
+            ..Default::default()
+        }
+    }
+
+    fn heartbeat_request(&self, job: &Job, step: Step) -> ConsumerGroupHeartbeatRequest {
+        ConsumerGroupHeartbeatRequest {
+            group_id: job.name.clone(),
+            member_id: "member".into(),
+            member_epoch: if step == Step::Join { 0 } else { LEAVE_EPOCH },
+            rebalance_timeout_ms: 30_000,
+            subscribed_topic_names: Some(vec![topic_name(self.settings.topic).into()]),
+            topic_partitions: Some(Vec::new()),
             ..Default::default()
         }
     }
@@ -355,6 +379,11 @@ impl Jobs {
                     code => Some(code),
                 }
             }
+            Sent::Step(Step::Join | Step::Leave) => {
+                let response =
+                    Session::<Sent>::decode::<ConsumerGroupHeartbeatRequest>(cx, version, frame)?;
+                Some(response.error_code)
+            }
             Sent::Step(Step::Commit) => {
                 let response = Session::<Sent>::decode::<OffsetCommitRequest>(cx, version, frame)?;
                 Some(response.topics.first()?.partitions.first()?.error_code)
@@ -402,6 +431,8 @@ impl Job {
             Step::InitProducer => "a new producer id".to_owned(),
             Step::Produce => "the first write of a new producer".to_owned(),
             Step::Fetch => "the backlog of its topic".to_owned(),
+            Step::Join => format!("the first member of the group {}", self.name),
+            Step::Leave => format!("its departure from the group {}", self.name),
             Step::Commit => format!("the first commit of the group {}", self.name),
             Step::InitTransactions => format!("the new transactional id {}", self.name),
         }

@@ -31,6 +31,9 @@ bank! {
     /// The client that has filled a limit on ids also spends its reserve, so others are rejected.
     LendReserveToAnyClient: on 1 [Bystander] missed "only a plan has a churner and a bystander",
 
+    /// The same at a coordinator's limit in bytes.
+    LendStateReserveToAnyClient: on 1 [Bystander] missed "only a plan has a churner and a bystander",
+
     /// A batch of an idle producer is checked as if that producer were unknown.
     ForgetPackedProducer: on 1 [Duplicate] missed "a producer must retry after eight others have begun in its partition",
 

@@ -66,6 +66,7 @@ impl Groups {
             }
             TraceEvent::Metadata(_)
             | TraceEvent::TopicsDeleted(_)
+            | TraceEvent::StateFull(_)
             | TraceEvent::Appended { .. }
             | TraceEvent::Marker { .. }
             | TraceEvent::Response(..) => return,

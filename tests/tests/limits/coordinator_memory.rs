@@ -21,7 +21,9 @@ const PARTITIONS: i32 = 200;
 
 /// A node with the topic `t`, and one coordinator for all groups.
 fn start(memory_mib: u64) -> Broker {
-    let setup = Setup::temporary(Kind::Trialog).with("offsets.topic.num.partitions", "1");
+    let setup = Setup::temporary(Kind::Trialog)
+        .with("offsets.topic.num.partitions", "1")
+        .with("group.initial.rebalance.delay.ms", "0");
     let node = with_memory(setup, memory_mib).format_and_start();
     node.client().create_topic("t", PARTITIONS, &[]).unwrap();
     Transactional::connect(&node.bootstrap(), "unused", "t")
@@ -73,11 +75,17 @@ fn metadata_that_is_never_stored_counts_until_its_member_leaves() {
     );
     assert_serves(&node, "other");
 
-    let grown = JoinGroupRequest {
-        member_id: call(client, 3, &join("grows", 0)).member_id,
-        ..join("grows", 900_000)
-    };
-    assert_eq!(call(client, 3, &grown).error_code, REJECTED);
+    let growing = (0..20).map(|index| {
+        let group = format!("grows-{index}");
+        JoinGroupRequest {
+            member_id: call(&mut node.client(), 3, &join(&group, 0)).member_id,
+            ..join(&group, 900_000)
+        }
+    });
+    let growing = Vec::from_iter(growing);
+    let grown = (growing.iter())
+        .find(|grown| call(client, 3, *grown).error_code == REJECTED)
+        .expect("a rejection");
     for (index, joined) in responses.into_iter().take(2).enumerate() {
         let leave = LeaveGroupRequest {
             group_id: index.to_string().into(),
@@ -86,7 +94,7 @@ fn metadata_that_is_never_stored_counts_until_its_member_leaves() {
         };
         assert_eq!(call(client, 2, &leave).error_code, OK);
     }
-    assert_eq!(call(client, 3, &grown).error_code, OK);
+    assert_eq!(call(client, 3, grown).error_code, OK);
 }
 
 #[test]
@@ -134,7 +142,9 @@ fn state_that_cannot_fit_names_the_memory_with_which_it_loads() {
     // That is far above the limit for new state.
     node.restart_with(|setup| with_memory(setup, needed_mib));
     assert_serves(&node, "other");
-    assert_eq!(commit(&mut node.client(), "large", 4_000), REJECTED);
+    let client = &mut node.client();
+    commit(client, "large-0", 4_000);
+    assert_eq!(commit(client, "large-1", 4_000), REJECTED);
 }
 
 fn with_memory(setup: Setup, memory_mib: u64) -> Setup {

@@ -1,6 +1,7 @@
 //! Nodes at their limits: the largest requests, hostile peers and many partitions.
 
 mod coordinator_memory;
+mod coordinator_reserve;
 mod crowd;
 mod extremes;
 mod hostile;

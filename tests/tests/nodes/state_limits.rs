@@ -107,9 +107,9 @@ fn join(client: &mut Client, group: &'static str) -> ErrorCode {
     call(client, 3, &request).error_code
 }
 
-fn heartbeat(client: &mut Client, group: &'static str) -> ErrorCode {
+fn heartbeat(client: &mut Client, group: &str) -> ErrorCode {
     let request = ConsumerGroupHeartbeatRequest {
-        group_id: group.into(),
+        group_id: group.to_owned().into(),
         member_id: "member".into(),
         rebalance_timeout_ms: 60_000,
         subscribed_topic_names: Some(vec!["t".into()]),
@@ -242,15 +242,18 @@ fn a_full_coordinator_rejects_new_members_until_state_is_freed() {
     let mut node = start(&[(LIMIT, "200000")]);
     let client = &mut group_client(&node);
     assert_eq!(call(client, 1, &large(0, 1_000)).error_code, OK);
-    assert_eq!(heartbeat(client, "new"), REJECTED);
+    let new = |number| format!("new-{number}");
+    assert_eq!(fill(|number| heartbeat(client, &new(number))), 1);
+    assert_eq!(heartbeat(client, "other"), OK);
+    expect_status(&node, LIMIT, "new-1");
 
     node.restart_with(|setup| setup.with(LIMIT, "100000"));
     let client = &mut group_client(&node);
-    assert_eq!(heartbeat(client, "new"), REJECTED);
-    assert_eq!(join(client, "new"), REJECTED);
-    assert_eq!(commit(client, &"l".repeat(1_000), 0), REJECTED);
+    assert_eq!(fill(|number| heartbeat(client, &new(10 + number))), 1);
+    assert_eq!(join(client, "new-20"), REJECTED);
+    assert_eq!(commit(client, &"l".repeat(20_000), 0), REJECTED);
     assert_eq!(commit(client, "simple", 0), OK);
-    assert_eq!(call(client, 1, &large(0, 1_001)).error_code, REJECTED);
+    assert_eq!(call(client, 1, &large(0, 1_100)).error_code, REJECTED);
     assert_eq!(call(client, 1, &large(-2, 0)).error_code, OK);
     let restarted = |member_epoch, names| ConsumerGroupHeartbeatRequest {
         member_id: "restarted".into(),
@@ -258,7 +261,7 @@ fn a_full_coordinator_rejects_new_members_until_state_is_freed() {
     };
     assert_eq!(call(client, 1, &restarted(0, 1_000)).error_code, OK);
     assert_eq!(call(client, 1, &restarted(-1, 0)).error_code, OK);
-    assert_eq!(heartbeat(client, "new"), OK);
+    assert_eq!(heartbeat(client, "new-20"), OK);
 }
 
 /// Calls `create` with rising numbers until it is rejected, and returns that number.

@@ -51,6 +51,14 @@ fn a_bystander_continues_beside_a_client_that_fills_the_limits() {
 }
 
 #[test]
+fn a_bystander_continues_beside_a_client_that_fills_the_coordinator() {
+    let mut plan = plan("bystander-beside-new-members");
+    run(0, &plan);
+    plan["mutant"] = "LendStateReserveToAnyClient".into();
+    assert_violates(&plan, "bystander", "POLICY_VIOLATION for the first member");
+}
+
+#[test]
 fn a_bystander_waits_behind_paused_readers_only_without_the_spill_file() {
     let mut plan = plan("bystander-beside-paused-readers");
     run(0, &plan);

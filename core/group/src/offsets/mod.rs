@@ -19,6 +19,7 @@ use super::{Record, encode};
 use by_partition::ByPartition;
 pub use by_partition::OffsetKey;
 use expiry::Cleanup;
+use footprint::BytesByGroup;
 
 /// The `expire_timestamp` of an offset that uses the broker's retention.
 const NO_EXPIRY: i64 = -1;
@@ -35,9 +36,9 @@ pub struct Offsets {
     replayed: u64,
     cleanup: Cleanup,
     /// The sum of [`Committed::short_metadata_bytes`] over `committed`.
-    short_metadata_bytes: usize,
+    short_metadata_bytes: BytesByGroup,
     /// The sum of [`Committed::pending_bytes`] over `pending`.
-    pending_bytes: usize,
+    pending_bytes: BytesByGroup,
 }
 
 /// One committed offset. It is kept small, as there may be a hundred thousand of them.
@@ -146,10 +147,10 @@ impl Offsets {
             (Some(value), Some(producer)) => {
                 let pending = self.pending.entry(group, topic, partition);
                 let offset = Committed::new(&value, self.replayed);
-                self.pending_bytes += offset.pending_bytes(group);
-                if let Some(replaced) = pending.insert(producer, offset) {
-                    self.pending_bytes -= replaced.pending_bytes(group);
-                }
+                let after = offset.pending_bytes(group);
+                let replaced = pending.insert(producer, offset);
+                let before = replaced.map_or(0, |offset| offset.pending_bytes(group));
+                self.pending_bytes.replace(group, before, after);
                 let partition_key = (group.detached(), topic.detached(), partition);
                 self.transactions
                     .entry(producer)
@@ -161,20 +162,23 @@ impl Offsets {
     }
 
     fn set(&mut self, group: &Str, topic: &Str, partition: i32, offset: Committed) {
-        self.short_metadata_bytes += offset.short_metadata_bytes();
+        let after = offset.short_metadata_bytes();
         let replaced = std::mem::replace(self.committed.entry(group, topic, partition), offset);
-        self.short_metadata_bytes -= replaced.short_metadata_bytes();
+        let before = replaced.short_metadata_bytes();
+        self.short_metadata_bytes.replace(group, before, after);
     }
 
     /// Applies a tombstone, which also removes the partition's pending transactional offsets.
     fn forget(&mut self, key: OffsetCommitKey) {
         let key = (key.group, key.topic, key.partition);
         if let Some(removed) = self.committed.remove(&key.0, &key.1, key.2) {
-            self.short_metadata_bytes -= removed.short_metadata_bytes();
+            let before = removed.short_metadata_bytes();
+            self.short_metadata_bytes.replace(&key.0, before, 0);
         }
         let pending = self.pending.remove(&key.0, &key.1, key.2);
         for (producer, offset) in pending.unwrap_or_default() {
-            self.pending_bytes -= offset.pending_bytes(&key.0);
+            let before = offset.pending_bytes(&key.0);
+            self.pending_bytes.replace(&key.0, before, 0);
             if let Some(keys) = self.transactions.get_mut(&producer) {
                 keys.remove(&key);
                 if keys.is_empty() {
@@ -189,9 +193,10 @@ impl Offsets {
         for (group, topic, partition) in self.transactions.remove(&producer).unwrap_or_default() {
             let all = self.pending.entry(&group, &topic, partition);
             let pending = all.remove(&producer);
-            self.pending_bytes -= pending
+            let before = pending
                 .as_ref()
                 .map_or(0, |offset| offset.pending_bytes(&group));
+            self.pending_bytes.replace(&group, before, 0);
             if all.is_empty() {
                 self.pending.remove(&group, &topic, partition);
             }

@@ -306,6 +306,10 @@ impl ShareGroups {
         self.groups.weight()
     }
 
+    pub(crate) fn weight_of(&self, id: &str) -> usize {
+        self.groups.weight_of(id)
+    }
+
     pub(crate) fn partition_count(&self) -> usize {
         self.partitions
     }

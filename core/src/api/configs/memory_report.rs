@@ -10,6 +10,8 @@ use trialog_wire::{DescribeConfigsRequest, DescribeConfigsResponse};
 
 use super::report;
 
+pub use trialog_coordinator::LimitReport;
+
 const KEY: &str = "trialog.memory.report";
 
 /// One budget of a broker.
@@ -62,52 +64,6 @@ impl BudgetReport {
     }
 }
 
-/// The last request that a limit on ids or on a coordinator's state has rejected.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LimitReport {
-    /// The property of the limit.
-    pub property: String,
-    /// The time since the rejection.
-    pub age_ms: u64,
-    /// The client's principal.
-    pub user: String,
-    /// The client's address.
-    pub address: String,
-    /// The client's id.
-    pub client_id: String,
-    /// The partition, the transactional id or the group id.
-    pub resource: String,
-}
-
-impl LimitReport {
-    /// The client's texts are in hexadecimal, because they may have any character.
-    fn encode(&self) -> String {
-        let mut line = format!("limit {} {}", self.property, self.age_ms);
-        for text in [&self.user, &self.address, &self.client_id, &self.resource] {
-            line.push(' ');
-            line.extend(text.bytes().map(|byte| format!("{byte:02x}")));
-        }
-        line + "\n"
-    }
-
-    fn decode(line: &str) -> Option<LimitReport> {
-        let text = |hex: &str| {
-            let pairs = (0..hex.len()).step_by(2).map(|at| hex.get(at..at + 2));
-            let bytes = pairs.map(|pair| u8::from_str_radix(pair?, 16).ok());
-            String::from_utf8(bytes.collect::<Option<_>>()?).ok()
-        };
-        let mut fields = line.strip_prefix("limit ")?.split(' ');
-        Some(LimitReport {
-            property: fields.next()?.to_owned(),
-            age_ms: fields.next()?.parse().ok()?,
-            user: text(fields.next()?)?,
-            address: text(fields.next()?)?,
-            client_id: text(fields.next()?)?,
-            resource: text(fields.next()?)?,
-        })
-    }
-}
-
 /// The request to send to `broker` itself.
 #[must_use]
 pub fn request(broker: i32) -> DescribeConfigsRequest {
@@ -126,9 +82,7 @@ pub fn read(response: &DescribeConfigsResponse) -> Vec<BudgetReport> {
 /// The recent rejections in the same response.
 #[must_use]
 pub fn read_limits(response: &DescribeConfigsResponse) -> Vec<LimitReport> {
-    report::lines(response)
-        .filter_map(LimitReport::decode)
-        .collect()
+    report::lines(response).filter_map(decode_limit).collect()
 }
 
 /// `None` for any other request.
@@ -140,8 +94,38 @@ pub(crate) fn handle(
     report::handle(request, node_id, KEY, || {
         let (budgets, limits) = reports();
         let budgets = budgets.iter().map(BudgetReport::encode);
-        budgets
-            .chain(limits.iter().map(LimitReport::encode))
-            .collect()
+        budgets.chain(limits.iter().map(encode_limit)).collect()
+    })
+}
+
+/// The client's texts are in hexadecimal, because they may have any character.
+fn encode_limit(report: &LimitReport) -> String {
+    let mut line = format!("limit {} {}", report.property, report.age_ms);
+    for text in [
+        &report.user,
+        &report.address,
+        &report.client_id,
+        &report.resource,
+    ] {
+        line.push(' ');
+        line.extend(text.bytes().map(|byte| format!("{byte:02x}")));
+    }
+    line + "\n"
+}
+
+fn decode_limit(line: &str) -> Option<LimitReport> {
+    let text = |hex: &str| {
+        let pairs = (0..hex.len()).step_by(2).map(|at| hex.get(at..at + 2));
+        let bytes = pairs.map(|pair| u8::from_str_radix(pair?, 16).ok());
+        String::from_utf8(bytes.collect::<Option<_>>()?).ok()
+    };
+    let mut fields = line.strip_prefix("limit ")?.split(' ');
+    Some(LimitReport {
+        property: fields.next()?.to_owned(),
+        age_ms: fields.next()?.parse().ok()?,
+        user: text(fields.next()?)?,
+        address: text(fields.next()?)?,
+        client_id: text(fields.next()?)?,
+        resource: text(fields.next()?)?,
     })
 }

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use trialog_base::config::limits::Limit;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
-use trialog_coordinator::{Waiter, partition_for};
+use trialog_coordinator::{Submitter, Waiter, partition_for};
 use trialog_group::{Groups, Request, Response};
 use trialog_metadata::OFFSETS_TOPIC;
 use trialog_wire::Str;
@@ -22,7 +22,7 @@ use split::{Shape, Targets};
 use crate::api::context::RequestContext;
 use crate::api::coordinator_request::{CoordinatorApi, Part};
 use crate::api::env::Env;
-use crate::api::id_reserve::{Applicant, IdKind};
+use crate::api::id_reserve::{IdKind, IdRequest};
 use crate::instrumentation::Mutant;
 
 impl CoordinatorApi for Shape {
@@ -62,7 +62,7 @@ impl CoordinatorApi for Shape {
         parts: impl Iterator<Item = (PartitionIndex, Waiter, Request)>,
     ) {
         let client_host = Str::from(format!("/{}", ctx.client.address));
-        let config = env.logs.config;
+        let (config, client) = (env.logs.config, &ctx.client.requester());
         let limit = (config.limit(Limit::Groups)).min(config.limit(Limit::CommittedOffsets));
         let limit = env.coordinators.groups.part_of(env.logs.image, limit);
         for (partition, waiter, request) in parts {
@@ -82,17 +82,21 @@ impl CoordinatorApi for Shape {
                 user: ctx.client.principal.0.clone(),
             };
             let group = request.group_id().cloned().unwrap_or_default();
-            let applicant = Applicant {
+            let id_request = IdRequest {
                 kind: IdKind::Group,
-                client: &ctx.client,
+                client,
                 name: &group,
+                limit,
             };
             let (groups, reserve) = (&mut env.coordinators.groups, &mut env.conns.id_reserve);
-            let access = reserve.access(cx, config, applicant, limit);
-            let target = (partition, waiter);
-            let decision = groups.submit_with(cx, &mut env.logs, target, origin, request, access);
+            let submitter = Submitter {
+                client: Some(client),
+                reserve: reserve.access(cx, config, id_request),
+            };
+            let (logs, target) = (&mut env.logs, (partition, waiter));
+            let decision = groups.submit_with(cx, logs, target, origin, request, submitter);
             if let Some(decision) = decision {
-                reserve.record(cx, applicant, &decision);
+                reserve.record(cx, id_request, &decision);
             }
         }
     }

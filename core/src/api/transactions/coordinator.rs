@@ -2,11 +2,11 @@
 
 use trialog_base::config::limits::Limit;
 use trialog_base::io::Cx;
-use trialog_coordinator::Waiter;
+use trialog_coordinator::{Submitter, Waiter};
 use trialog_metadata::TRANSACTIONS_TOPIC;
 use trialog_txn::{Producer, Request, Response, Sender, Transactions, state_partition};
-use trialog_wire::ErrorCode;
 use trialog_wire::ids::PartitionIndex;
+use trialog_wire::{ApiKey, ErrorCode};
 
 use super::init_producer_id::CoordinatorPart;
 use super::merge;
@@ -14,7 +14,10 @@ use super::split::{self, Shape};
 use crate::api::context::RequestContext;
 use crate::api::coordinator_request::{CoordinatorApi, Part};
 use crate::api::env::Env;
-use crate::api::id_reserve::{Applicant, IdKind};
+use crate::api::id_reserve::{IdKind, IdRequest};
+
+/// From this version on, only brokers send AddPartitionsToTxn (KIP-890).
+const BROKER_ADDS_FROM: i16 = 4;
 
 /// Passes a request to the coordinator, once it has its spare producer id or has timed out.
 pub fn submit_with_spare(
@@ -30,19 +33,22 @@ pub fn submit_with_spare(
         request,
     } = part;
     let id = request.transactional_id().cloned().unwrap_or_default();
-    let applicant = Applicant {
-        kind: IdKind::Transactional,
-        client: &client,
-        name: &id,
-    };
     let (config, reserve) = (env.logs.config, &mut env.conns.id_reserve);
     let coordinator = &mut env.coordinators.transactions;
-    let limit = coordinator.part_of(env.logs.image, config.limit(Limit::TransactionalIds));
-    let access = reserve.access(cx, config, applicant, limit);
+    let id_request = IdRequest {
+        kind: IdKind::Transactional,
+        client: &client.requester(),
+        name: &id,
+        limit: coordinator.part_of(env.logs.image, config.limit(Limit::TransactionalIds)),
+    };
+    let submitter = Submitter {
+        client: Some(id_request.client),
+        reserve: reserve.access(cx, config, id_request),
+    };
     let (target, sender) = ((partition, waiter), Sender { waiter, spare });
-    let decision = coordinator.submit_with(cx, &mut env.logs, target, sender, request, access);
+    let decision = coordinator.submit_with(cx, &mut env.logs, target, sender, request, submitter);
     if let Some(decision) = decision {
-        reserve.record(cx, applicant, &decision);
+        reserve.record(cx, id_request, &decision);
     }
 }
 
@@ -81,6 +87,12 @@ impl CoordinatorApi for Shape {
         ctx: &RequestContext,
         parts: impl Iterator<Item = (PartitionIndex, Waiter, Request)>,
     ) {
+        let is_broker = ctx.api == ApiKey::AddPartitionsToTxn && ctx.version >= BROKER_ADDS_FROM;
+        let client = (!is_broker).then(|| ctx.client.requester());
+        let submitter = Submitter {
+            client: client.as_ref(),
+            ..Submitter::default()
+        };
         for (partition, waiter, request) in parts {
             if request.may_need_producer_id() {
                 let part = CoordinatorPart {
@@ -96,7 +108,8 @@ impl CoordinatorApi for Shape {
                     spare: None,
                 };
                 let coordinator = &mut env.coordinators.transactions;
-                coordinator.submit(cx, &mut env.logs, (partition, waiter), sender, request);
+                let (logs, target) = (&mut env.logs, (partition, waiter));
+                coordinator.submit_with(cx, logs, target, sender, request, submitter);
             }
         }
     }

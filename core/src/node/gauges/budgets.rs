@@ -1,9 +1,17 @@
-//! Combines the core's and the driver's parts of the memory budgets.
+//! Combines the core's and the driver's parts of the memory budgets, and the reports of the limits.
 
-use crate::api::memory_report::BudgetReport;
+use trialog_base::time::Instant;
+
+use crate::api::memory_report::{BudgetReport, LimitReport};
 use crate::node::Node;
 
 impl Node {
+    /// The limits that have recently rejected a request.
+    pub(crate) fn limit_reports(&self, now: Instant) -> Vec<LimitReport> {
+        let of_ids = self.conns.id_reserve.reports(now);
+        of_ids.chain(self.coordinators.limit_reports(now)).collect()
+    }
+
     /// One row for each budget, as of the last step.
     pub(crate) fn budget_reports(&self) -> Vec<BudgetReport> {
         let mut rows = self.memory_usage();

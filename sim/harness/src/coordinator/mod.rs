@@ -160,7 +160,7 @@ impl<M: Machine, C: Checker<M>> Coordinator<M, C> {
                 committed.read(machine, ctx, context, request);
             } else {
                 if let Some((_, growth)) = machine.growth(ctx.image, &context, &request) {
-                    estimate = growth.state_bytes + growth.id_bytes;
+                    estimate = growth.added.state_bytes + growth.added.id_bytes;
                 }
                 machine.handle(ctx, context, request);
             }

@@ -18,7 +18,7 @@ use trialog_wire::ids::LogId;
 
 use super::append::Outcome;
 use crate::api::context::Client;
-use crate::api::id_reserve::{Applicant, IdKind, IdReserve};
+use crate::api::id_reserve::{IdKind, IdRequest, IdReserve};
 use crate::instrumentation::Mutant;
 
 /// Counting visits every log, so a count is used for this long.
@@ -78,27 +78,28 @@ impl ProducerLimits {
             return Ok(());
         };
 
-        let applicant = Applicant {
+        let id_request = IdRequest {
             kind: IdKind::Producer,
-            client,
+            client: &client.requester(),
             name: transactional_id.unwrap_or(view.topic),
+            limit: usage.capacity,
         };
         let spent = (reached.iter()).find(|(_, usage)| usage.used >= usage.with_reserve().capacity);
-        let is_admitted = spent.is_none()
-            && reserve.access(cx, config, applicant, usage.capacity) == ReserveAccess::Open;
+        let is_admitted =
+            spent.is_none() && reserve.access(cx, config, id_request) == ReserveAccess::Open;
         let decision = LimitDecision {
             limit: spent.map_or(first, |(limit, _)| *limit),
             id: format!("{}-{}", view.topic, view.partition.0).into(),
             is_admitted,
         };
-        reserve.record(cx, applicant, &decision);
+        reserve.record(cx, id_request, &decision);
         if is_admitted {
             self.total += 1;
             return Ok(());
         }
         let LimitDecision { limit, id, .. } = decision;
         if is_verified {
-            reserve.bar(cx.now.mono, config, applicant, limit);
+            reserve.bar(cx.now.mono, config, id_request, limit);
         }
         let (property, value) = (limit.property(), config.limit(limit));
         let why = format!(

@@ -27,6 +27,7 @@ mod translation;
 use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::config::Config;
+use trialog_core::config::limits::Limit;
 use trialog_core::coordinator::{Cause, TraceEvent, Waiter};
 use trialog_core::group::{Groups, Request, RequestContext, Response};
 use trialog_core::ids::{LeaderEpoch, LogId, Offset, PartitionIndex};
@@ -377,6 +378,7 @@ impl NodeModel {
                     request,
                 )?;
             }
+            TraceEvent::StateFull(waiter) => self.state_full(step, waiter)?,
             TraceEvent::Decided {
                 partition,
                 cause,
@@ -486,6 +488,22 @@ impl NodeModel {
             },
         );
         self.arrived = (!is_read).then_some((from, request));
+        Ok(())
+    }
+
+    /// The model does not estimate memory. It permits this rejection only under a limit that the
+    /// plan has set, and the invariant `bystander` checks which client gets it.
+    fn state_full(&mut self, step: &Step, waiter: Waiter) -> Result<(), Failure> {
+        self.arrived = None;
+        // A share group's request is not open.
+        let Some(open) = self.open.get_mut(&waiter) else {
+            return Ok(());
+        };
+        if !step.config().is_limit_set(Limit::CoordinatorBytes) {
+            let why = format!("{} is rejected for lack of memory", open.api.name());
+            return Err(Failure::wrong(Some(&open.group), why));
+        }
+        open.stage = Stage::Rejected(ErrorCode::POLICY_VIOLATION);
         Ok(())
     }
 
