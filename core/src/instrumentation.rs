@@ -26,6 +26,8 @@ trialog_base::mutants! {
     IgnoreElectionWhileReadOnly = 796,
     ReportHighWatermarkOneFetchLate = 797,
     ListNoBroker = 798,
+    OmitFailedPartition = 513,
+    ForgetOldEpoch = 514,
     ForgetSpentBytes = 71,
     ForgetUnserved = 72,
     CommitBeforeLeaderFlush = 639,

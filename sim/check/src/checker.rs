@@ -82,6 +82,7 @@ checkers! {
     risk: risk::Ledger,
     protection: protection::Protection,
     causes: causes::Causes,
+    assumptions: crate::assumptions::Assumptions,
 }
 
 impl Deref for Checker {

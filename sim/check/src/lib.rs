@@ -31,6 +31,7 @@
 #![forbid(unsafe_code)]
 
 // The checkers in the list.
+mod assumptions;
 pub mod compaction;
 mod configured;
 mod final_read;

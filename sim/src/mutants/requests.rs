@@ -29,6 +29,12 @@ bank! {
     /// Metadata lists no broker while all are fenced. librdkafka may never connect again.
     ListNoBroker: on 3 [Protocol],
 
+    /// A Produce response omits a partition that has failed. Java waits for it until the delivery times out.
+    OmitFailedPartition: on 3 [Protocol],
+
+    /// OffsetForLeaderEpoch reports the end of an earlier epoch to consumers as unknown. A consumer that validates its position resets it.
+    ForgetOldEpoch: on 3 [Protocol, LeaderEpoch],
+
     /// The bytes of each partition do not count towards the fetch's `max_bytes`, so the response exceeds that limit.
     ForgetSpentBytes: on 1 [Oversized],
 

@@ -1,10 +1,13 @@
 //! OffsetForLeaderEpoch, versions 2 to 4: where an epoch of the log ends (KIP-101, KIP-279, KIP-320).
 
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_partition::LocalLogs;
 use trialog_wire::ids::{LeaderEpoch, PartitionIndex};
 use trialog_wire::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
 use trialog_wire::{ErrorCode, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, Str};
+
+use crate::instrumentation::Mutant;
 
 pub fn handle(
     cx: &mut Cx,
@@ -57,6 +60,8 @@ fn epoch_end(
         partition.usable(current)?;
         logs.store.epoch_end_offset(log, requested)
     };
+    mutate!(cx.mutants, Mutant::ForgetOldEpoch if is_consumer && epoch < partition.assignment().leader_epoch
+        => return Ok(EpochEndOffset::default()));
     Ok(EpochEndOffset {
         leader_epoch: epoch.0,
         end_offset: end.0,

@@ -95,6 +95,7 @@ pub(super) fn send(
                 });
             }
         }
+        mutate!(cx.mutants, Mutant::OmitFailedPartition if partition.error_code != ErrorCode::NONE => continue);
         if let Some(topic) = response.responses.get_mut(slot.topic) {
             topic.partition_responses.push(partition);
         }
