@@ -12,6 +12,7 @@ mod manual;
 mod migrations;
 mod nodes;
 mod oracle;
+mod readers;
 mod repository;
 mod searches;
 mod simulation;

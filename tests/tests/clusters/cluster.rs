@@ -3,7 +3,7 @@
 
 mod handovers;
 mod log_dirs;
-mod repair;
+pub mod repair;
 mod replicas;
 mod tools;
 

@@ -3,7 +3,7 @@
 mod chaos;
 mod chaos_shapes;
 mod cli;
-mod cluster;
+pub mod cluster;
 mod groups;
 mod groups_faults;
 mod healing;

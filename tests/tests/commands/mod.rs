@@ -13,6 +13,6 @@ mod perf;
 mod portable;
 mod record;
 mod recover;
-mod recover_partitions;
+pub mod recover_partitions;
 mod security;
 mod stalled_moves;

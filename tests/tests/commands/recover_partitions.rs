@@ -188,7 +188,7 @@ fn base(segment: &Path) -> i64 {
 }
 
 /// Flips a bit in byte `at` of the segment's `nth` batch. Returns the new contents.
-fn flip(segment: &Path, nth: usize, at: usize) -> Vec<u8> {
+pub fn flip(segment: &Path, nth: usize, at: usize) -> Vec<u8> {
     let mut content = fs::read(segment).unwrap();
     let position = batches(&content.clone().into())
         .nth(nth)

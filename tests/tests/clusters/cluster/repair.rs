@@ -11,7 +11,7 @@ use trialog_tests::client::{Client, PLAIN, batch, text};
 use trialog_tests::cluster::Cluster;
 use trialog_tests::wait::until;
 
-const SEGMENT: &str = "00000000000000000000.log";
+pub const SEGMENT: &str = "00000000000000000000.log";
 
 /// Creates the topic `t` with one partition on brokers 1, 2 and 3, led by the first.
 pub fn create_replicated_topic(client: &mut Client) {
@@ -36,7 +36,7 @@ pub fn create_replicated_topic(client: &mut Client) {
 }
 
 /// The contents of the first segment in each directory that a finished repair has left.
-fn corrupt_segments(log_dir: &Path) -> Vec<Vec<u8>> {
+pub fn corrupt_segments(log_dir: &Path) -> Vec<Vec<u8>> {
     let entries = fs::read_dir(log_dir).expect("a log directory").flatten();
     let kept = entries.filter(|entry| {
         let name = entry.file_name().to_string_lossy().into_owned();
