@@ -106,6 +106,8 @@ trialog_base::mutants! {
     SkipBrokerChecksAtController = 287,
     LeadOnFullDisk = 290,
     FollowOnFullDisk = 291,
+    JoinOnFullDisk = 726,
+    LeadWithBlockedReads = 728,
     StayOfflineWithSpace = 292,
     ControlOnFullDisk = 293,
     HeartbeatOnFullDisk = 294,

@@ -14,13 +14,10 @@ use trialog_core::log::format::frontier;
 use trialog_core::log::format::journal_check::Found;
 use trialog_core::log::format::journal_summary::JournaledLog;
 use trialog_core::log::format::manifest::{self, Manifest};
-use trialog_core::log::format::names::{METADATA_LOG, parse_log_name};
+use trialog_core::log::format::names::{METADATA_LOG, RESERVE, parse_log_name};
 
 use super::files::{self, Listing};
 use super::journal::Journal;
-
-/// A node creates this file after its journal, and removes both at a clean shutdown.
-const RESERVE: &str = "trialog-reserve";
 
 #[derive(Clone)]
 pub struct LogDir {

@@ -634,8 +634,8 @@ pub enum DiskOp {
         /// New length in bytes.
         len: u64,
     },
-    /// Reserve disk space for the first `len` bytes without changing the file's length. [`DiskDone::Done`], even if the file system does not
-    /// support that, or [`DiskError::Full`].
+    /// Reserve disk space for the first `len` bytes without changing the file's length. [`DiskDone::Done`], [`DiskError::Full`] or
+    /// [`DiskError::Unsupported`].
     Allocate {
         /// The file.
         file: FileId,
@@ -738,6 +738,8 @@ pub enum DiskError {
     TooManyOpen,
     /// Permission is denied. The operation had no effect.
     Denied,
+    /// The file system cannot do a [`DiskOp::Allocate`]. No other operation has this result.
+    Unsupported,
     /// EIO or any other error. The content on disk is unknown.
     Failed,
 }
@@ -751,6 +753,7 @@ impl fmt::Display for DiskError {
             DiskError::NotEmpty => "the directory is not empty",
             DiskError::TooManyOpen => "too many files are open",
             DiskError::Denied => "permission denied",
+            DiskError::Unsupported => "the file system does not support that",
             DiskError::Failed => "the device or file system reported an error",
         })
     }
@@ -764,9 +767,11 @@ impl DiskError {
             DiskError::Full => "Free some disk space",
             DiskError::TooManyOpen => "Raise the open file limit (ulimit -n)",
             DiskError::Denied => "Give the node's user read and write access",
-            DiskError::NotFound | DiskError::Exists | DiskError::NotEmpty | DiskError::Failed => {
-                "Check the disk"
-            }
+            DiskError::NotFound
+            | DiskError::Exists
+            | DiskError::NotEmpty
+            | DiskError::Unsupported
+            | DiskError::Failed => "Check the disk",
         }
     }
 }

@@ -197,6 +197,9 @@ trialog_base::mutants! {
     SkipBarrierOfLinkedLog = 831,
     ServeCachedCorruptBatch = 528,
     VerifyPageCache = 536,
+    WriteRebuiltIndexTwiceAtOnce = 724,
+    TrustUnallocatedReserve = 725,
+    AwaitReadFromStalledDirectory = 727,
 }
 
 trialog_base::marks! {

@@ -258,9 +258,10 @@ impl DirectoryReports {
             return lost;
         }
         let goes_offline = is_unwritable(cx, store, view.dir)
-            && self
+            && (self
                 .disk_space
-                .should_go_offline(cx, logs, log, topic, known);
+                .should_go_offline(cx, logs, log, topic, known)
+                || is_blocked_and_replaceable(cx, logs, log, known, node));
         if let Some(future) = store.move_of(log).filter(|future| future.is_caught_up) {
             // A move can leave a full directory, but not a stalled one: the switch to the copy waits for the log's writes and syncs.
             let is_stuck = goes_offline && store.is_stalled(view.dir);
@@ -360,9 +361,37 @@ fn is_online(logs: &LocalLogs, directory: Uuid) -> bool {
 fn has_substitute(image: &Image, known: &Partition, node: NodeId, log: &LogView<'_>) -> bool {
     let elr = known.elr.iter().filter(|_| log.blocks_followers);
     let mut electable = known.isr.iter().chain(elr);
-    electable.any(|id| {
-        *id != node.0 && image.is_unfenced(*id) && known.directory(NodeId(*id)) != Some(Uuid::LOST)
-    })
+    electable.any(|id| *id != node.0 && is_available(image, known, *id))
+}
+
+fn is_available(image: &Image, known: &Partition, id: i32) -> bool {
+    image.is_unfenced(id) && known.directory(NodeId(id)) != Some(Uuid::LOST)
+}
+
+/// A stalled leader normally stays until a follower has joined the ISR in its place. None can if the
+/// records are unreadable too. The replica then goes offline, although the ISR falls below its minimum,
+/// provided that the other replicas can restore that.
+fn is_blocked_and_replaceable(
+    cx: &mut Cx,
+    logs: &LocalLogs,
+    log: LogId,
+    known: &Partition,
+    node: NodeId,
+) -> bool {
+    let (Some(partition), true) = (logs.partitions.of(log), logs.store.has_blocked_reads(log))
+    else {
+        return false;
+    };
+    mutate!(cx.mutants, Mutant::LeadWithBlockedReads => return false);
+    let available_others = |ids: &[i32]| {
+        let others = ids.iter().filter(|id| **id != node.0);
+        others
+            .filter(|id| is_available(logs.image, known, **id))
+            .count()
+    };
+    (known.leader == node || known.directory(node) == Some(Uuid::LOST))
+        && available_others(&known.isr) > 0
+        && available_others(&known.replicas) >= min_isr(logs, &partition.topic)
 }
 
 /// A hole that only a read has found may be in all replicas, which must not all leave the ISR.

@@ -88,7 +88,8 @@ impl DiskSpace {
     /// Should this broker's replica in a full directory be reported as offline?
     ///
     /// An offline replica is not eligible to lead. So it leaves only an ISR that still meets `min.insync.replicas` without it, and it
-    /// returns if the partition has no leader or its ISR is too small after all.
+    /// returns if the partition has no leader or its ISR is too small after all. One outside the ISR goes offline too: the high
+    /// watermark waits for it once it has caught up.
     pub fn should_go_offline(
         &self,
         cx: &mut Cx,
@@ -108,7 +109,10 @@ impl DiskSpace {
         if self.returned.contains(&log) && partition.leader != node {
             return false;
         }
-        let can_leave = partition.isr.contains(&node.0) && partition.isr.len() > min_isr;
+        let others = partition.isr.iter().filter(|id| **id != node.0);
+        let can_leave = others.count() >= min_isr;
+        mutate!(cx.mutants, Mutant::JoinOnFullDisk if !partition.isr.contains(&node.0)
+            => let can_leave = false);
         mutate!(cx.mutants, Mutant::LeadOnFullDisk if partition.leader == node
             => let can_leave = false);
         mutate!(cx.mutants, Mutant::FollowOnFullDisk if partition.leader != node

@@ -96,10 +96,13 @@ impl Worker<EntryTask> for EntryWorker {
                     _ => None,
                 };
                 let mut opened = None;
-                let outcome = Outcome::new(
-                    token,
-                    perform(&handle, action, &mut opened, &mut self.listing),
-                );
+                let is_allocation = matches!(action, Action::Allocate(_));
+                let result = perform(&handle, action, &mut opened, &mut self.listing);
+                let outcome = if is_allocation {
+                    Outcome::of_allocation(token, result)
+                } else {
+                    Outcome::new(token, result)
+                };
                 reclaim::release(removed.unwrap_or(handle), &self.reclaims);
                 done.push(Outcome { opened, ..outcome });
                 if started.elapsed() > BATCH_TIME {
@@ -180,13 +183,7 @@ fn perform(
             // A file system may not keep times.
             let _ = rustix::fs::futimens(handle.descriptor()?, &times);
         }
-        Action::Allocate(len) => {
-            let result = platform::current().allocate(&*handle.descriptor()?, 0..len);
-            // Other errors mean that the file system cannot preallocate, which is allowed.
-            if let Err(errno @ (Errno::NOSPC | Errno::DQUOT)) = result {
-                return Err(errno);
-            }
-        }
+        Action::Allocate(len) => platform::current().allocate(&*handle.descriptor()?, 0..len)?,
     }
     Ok(DiskDone::Done)
 }

@@ -42,6 +42,15 @@ impl Outcome {
             opened: None,
         }
     }
+
+    /// File systems and sandboxes that lack `fallocate` differ in their errors. A write shows whether the disk has failed.
+    pub(super) fn of_allocation(token: Token, result: Result<DiskDone, Errno>) -> Outcome {
+        let mut outcome = Outcome::new(token, result);
+        if let Err(error @ (DiskError::Failed | DiskError::Denied)) = &mut outcome.result {
+            *error = DiskError::Unsupported;
+        }
+        outcome
+    }
 }
 
 impl Outcomes {

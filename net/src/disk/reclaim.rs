@@ -10,6 +10,7 @@ use std::time::Instant;
 use rustix::fs::{AtFlags, FileType};
 use rustix::io::{Errno, retry_on_intr};
 use trialog_core::io::{DiskPriority, Name};
+use trialog_core::log::format::names::RESERVE;
 
 use super::descriptors::{FILE, Handle};
 use super::scheduler::{Direction, Scheduler};
@@ -22,8 +23,11 @@ const FILE_BYTES_MIN: u64 = 8 << 20;
 /// Each waiting file holds a descriptor and disk space. Further ones are freed at once.
 const WAITING_MAX: usize = 8;
 
-/// Opens a large file that is about to be removed, so that the removal does not free it.
+/// Opens a large file that is about to be removed, so that the removal does not free it. The space of the reserve is needed at once.
 pub(super) fn hold(dir: &Arc<Handle>, name: &Name) -> Option<Arc<Handle>> {
+    if name.as_str() == RESERVE {
+        return None;
+    }
     let flags = AtFlags::SYMLINK_NOFOLLOW;
     let stat = rustix::fs::statat(dir.descriptor().ok()?, name.as_str(), flags).ok()?;
     is_large_file(&stat).then(|| Some(dir.open(name.clone(), FILE).ok()?.0))?

@@ -619,6 +619,7 @@ enums! {
         4 => Failed {}
         5 => TooManyOpen {}
         6 => Denied {}
+        7 => Unsupported {}
     }
     JobResult {
         0 => Validated { 0: result }

@@ -563,6 +563,7 @@ fn inputs() -> Vec<Input> {
         DiskError::Failed,
         DiskError::TooManyOpen,
         DiskError::Denied,
+        DiskError::Unsupported,
     ];
     all.extend(errors.map(|error| disk(Err(error))));
     let reasons = [

@@ -278,6 +278,7 @@ impl RollingHash {
                 DiskError::Failed => 20,
                 DiskError::TooManyOpen => 21,
                 DiskError::Denied => 22,
+                DiskError::Unsupported => 23,
             }),
         }
     }

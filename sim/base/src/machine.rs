@@ -563,6 +563,11 @@ impl Machine {
         self.sizes.hot_bytes = bytes;
     }
 
+    /// Sets how many bytes of old batches and indexes stay in memory, from the next start on.
+    pub fn set_cold_bytes(&mut self, bytes: u64) {
+        self.sizes.cold_bytes = bytes;
+    }
+
     /// From the next start on, no batch goes through the journal.
     pub fn bypass_journal(&mut self) {
         self.sizes.journal_bypass_bytes = 0;

@@ -18,6 +18,22 @@ bank! {
     /// A follower with a full disk stays in the ISR, so writes wait for `replica.lag.time.max.ms`.
     FollowOnFullDisk: on 3 [Progress],
 
+    /// A follower whose disk fills after it has caught up, but before it is in the ISR, reports nothing. Writes wait for it for
+    /// `replica.lag.time.max.ms`.
+    JoinOnFullDisk: on 3 [Progress]
+        missed "the disk must fill for good while the follower is joining; the scenario cluster_full_disk covers it",
+
+    /// A reserve that the file system cannot allocate counts as held. A full disk seems to have space after each second.
+    TrustUnallocatedReserve: on 3 [Progress],
+
+    /// A fetch waits for a read from a stalled directory. Its follower replicates no other partition of that leader meanwhile.
+    AwaitReadFromStalledDirectory: on 3 [Progress]
+        missed "a follower must need a closed segment during the stall; the scenario cluster_stalled_disk covers it",
+
+    /// A leader in a stalled directory waits for a follower to join the ISR, although it cannot read the records that this one needs.
+    LeadWithBlockedReads: on 3 [Progress]
+        missed "a follower must need a closed segment during the stall; the scenario cluster_stalled_disk covers it",
+
     /// A broker whose disk has space again reports its replicas as online only after a restart.
     StayOfflineWithSpace: on 3 [Progress],
 

@@ -108,6 +108,10 @@ bank! {
     /// the first one outlives a rollback.
     SealTwiceAtOnce: on storage [Damaged, NodeInvariant, Derived],
 
+    /// A second rebuild of an index writes its files while the first still does. One of them finds
+    /// that the temporary file exists, and the log directory fails.
+    WriteRebuiltIndexTwiceAtOnce: on 1 [NodeInvariant],
+
     /// Recovery without a snapshot forgets the producers of batches below the log start offset.
     ForgetProducersBelowStart: on storage [Duplicate, Order, Derived],
 

@@ -29,7 +29,7 @@ const SPAN_MAX: u64 = 600_000;
 const TIMESTAMP_MAX: u64 = 1 << 42;
 /// The maximum partition count of a new topic in a cluster.
 const PARTITIONS_MAX: i32 = 1000;
-/// The maximum argument of `memory`, in bytes.
+/// The maximum argument of `memory` and `cache`, in bytes.
 const MEMORY_MAX: u64 = 1 << 40;
 
 /// One line of a scenario.
@@ -61,6 +61,7 @@ enum Command {
     Hold(Target),
     SlowWork,
     Memory(u64),
+    ReadCache(u64),
     BypassJournal,
     Batches(usize),
     Transaction,
@@ -76,6 +77,7 @@ enum Command {
     /// Counts the segments in the strays of the partition with this name.
     StraySegments(String),
     Full(bool),
+    DisableAllocation,
     /// Reports so many bytes of each log directory as free.
     FreeSpace(u64),
     Contended,
@@ -194,6 +196,7 @@ impl Statement {
             Command::Batches(records) => runner.batches(machine, records),
             Command::BypassJournal => runner.bypass_journal(machine),
             Command::Memory(hot_bytes) => runner.memory(machine, hot_bytes),
+            Command::ReadCache(cold_bytes) => runner.read_cache(machine, cold_bytes),
             Command::Corrupt { dir, at, is_cached } => runner.corrupt(machine, &dir, at, is_cached),
             Command::Damage(machine, cell, log, extent) => {
                 runner.damage(machine, cell, log.as_deref(), extent)
@@ -201,6 +204,7 @@ impl Statement {
             Command::Directories(dir) => runner.directories(machine, &dir),
             Command::StraySegments(dir) => runner.stray_segments(machine, &dir),
             Command::Full(full) => runner.full(machine, full),
+            Command::DisableAllocation => runner.disable_allocation(machine),
             Command::FreeSpace(usable_bytes) => {
                 let usage = DiskUsage {
                     total_bytes: VOLUME_BYTES,
@@ -261,6 +265,7 @@ impl Command {
             | Command::Hold(_)
             | Command::SlowWork
             | Command::Memory(_)
+            | Command::ReadCache(_)
             | Command::BypassJournal
             | Command::Batches(_)
             | Command::Transaction
@@ -268,6 +273,7 @@ impl Command {
             | Command::Directories(_)
             | Command::StraySegments(_)
             | Command::Full(_)
+            | Command::DisableAllocation
             | Command::FreeSpace(_)
             | Command::Stall(_)
             | Command::Contended => true,
@@ -401,6 +407,7 @@ fn parse(words: &[&str], nodes: usize) -> Option<Command> {
         ["damage", node, kind, rest @ ..] => damage(machine(node, nodes)?, kind, rest),
         ["back", "up", node] => Some(Command::BackUp(machine(node, nodes)?)),
         ["disk", "full"] => Some(Command::Full(true)),
+        ["disk", "lacks", "fallocate"] => Some(Command::DisableAllocation),
         ["disk", "has", "room"] => Some(Command::Full(false)),
         ["disk", "full", "to", "stay"] => Some(Command::Contended),
         ["disk", how @ ("freezes" | "hangs"), location @ ..] => Some(Command::Stall(Some(Stall {
@@ -437,6 +444,12 @@ fn parse(words: &[&str], nodes: usize) -> Option<Command> {
             Some(Command::Batches(records.parse().ok().filter(|n| *n > 0)?))
         }
         ["bypass", "journal"] => Some(Command::BypassJournal),
+        ["cache", bytes] => {
+            let bytes = bytes.parse().ok();
+            Some(Command::ReadCache(
+                bytes.filter(|bytes| *bytes <= MEMORY_MAX)?,
+            ))
+        }
         ["memory", bytes] => {
             let bytes = bytes.parse().ok();
             Some(Command::Memory(bytes.filter(|bytes| *bytes <= MEMORY_MAX)?))

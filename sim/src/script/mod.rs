@@ -65,10 +65,12 @@ begin with # before a block are comments. Without `nodes`, it runs on one node.
   sleep 500ms|20s
   crash | power cut [keeps all] | stop | start
   fail KIND [in DIR] | hold KIND [in DIR] | no room for FILE | disk full [to stay] | disk has room
+  disk lacks fallocate                from now on it cannot allocate space without data, like NFS
   disk reports N%|N bytes free        the free space that the node measures until it restarts; writes still succeed
   disk freezes [in DIR] | disk hangs [in DIR] | disk resumes     writes block; syncs block; both complete again
   rot TOPIC-N byte=AT [cached]        flip a bit in the oldest segment; cached: the page cache keeps the intact byte
   slow work | memory BYTES | metadata batches of RECORDS | wait for transaction
+  cache BYTES                         from the next start on, the size of the cache for old batches and indexes
   damage NODE KIND [TOPIC-N] HOW [COUNT]
                                       damage the newest such file of a node that is down. KIND is a row of the table of
                                       damage, such as journal or segment. HOW is missing, empty, shortened, zeroed-end,

@@ -345,6 +345,11 @@ impl Runner {
         "from the next start on".to_owned()
     }
 
+    pub(crate) fn read_cache(&mut self, machine: MachineId, cold_bytes: u64) -> String {
+        self.env.machines[machine].set_cold_bytes(cold_bytes);
+        "from the next start on".to_owned()
+    }
+
     /// Treats every batch as a large one, from the next start on.
     pub(crate) fn bypass_journal(&mut self, machine: MachineId) -> String {
         self.env.machines[machine].bypass_journal();

@@ -1,6 +1,8 @@
 //! The disk of one node in three fills up: other replicas lead, `trialog status` names the disk, and the node rejoins when it has space.
 
-use std::os::unix::fs::symlink;
+use std::fs;
+use std::os::unix::fs::{MetadataExt, symlink};
+use std::time::Duration;
 
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
@@ -11,6 +13,7 @@ use trialog_tests::cluster::{Cluster, NODES};
 use trialog_tests::crashfs::CrashFs;
 use trialog_tests::layout::Layout;
 use trialog_tests::links::Links;
+use trialog_tests::tmpfs::Tmpfs;
 use trialog_tests::wait::until;
 
 const TOPIC: &str = "orders";
@@ -26,6 +29,69 @@ fn the_active_controller_hands_over_its_partitions_while_its_disk_is_full() {
 #[ignore = "needs fuse"]
 fn the_active_controller_resigns_when_it_cannot_write_metadata() {
     fill_disk_of_controller(0, Layout::Shared);
+}
+
+/// The portable system calls have no `fallocate`, like NFS.
+#[test]
+#[ignore = "needs tmpfs"]
+fn a_disk_without_fallocate_has_a_reserve_and_stays_out_of_the_isr_while_it_is_full() {
+    const FULL: usize = 2;
+    let home = tempfile::tempdir().expect("a directory");
+    // Only the first disk fills. The others are small, so that their reserves are.
+    let disks = ["3", "1", "2"].map(|id| Tmpfs::mount(home.path().join(id), 32));
+    let properties = [
+        // Longer than the test waits, so that the follower must leave the ISR on its own.
+        ("replica.lag.time.max.ms", "600000"),
+        ("min.insync.replicas", "2"),
+    ];
+    let mut cluster = Cluster::start_on(home.path(), &properties, |setup| {
+        setup.with_variable("TRIALOG_PLATFORM", "portable")
+    });
+    let cli = cluster.cli();
+    cli.text(&format!("topic create {TOPIC} -p 3 --replication-factor 3"));
+    let reserve = cluster.data(FULL).join("trialog-reserve");
+    let has_reserve = || fs::metadata(&reserve).is_ok_and(|file| file.blocks() * 512 >= 1 << 20);
+    until("the reserve takes space", has_reserve);
+    write_to_all(&cluster, 0, 10);
+
+    let filler = disks[0].path().join("filler");
+    fs::write(&filler, vec![0; 32 << 20]).expect_err("the disk fills");
+    write_to_all(&cluster, 0, 300_000);
+    // The node looks for space once a second.
+    for _ in 0..6 {
+        std::thread::sleep(Duration::from_millis(500));
+        write_to_all(&cluster, 0, 10);
+    }
+    let log = cluster.running(FULL).log();
+    assert!(log.contains("is full"), "{log}");
+    assert!(!log.contains("has free space again"), "{log}");
+    let status = cli.status(&["--json"]).json();
+    assert_ne!(status["nodes"][FULL]["state"], "fenced", "{status}");
+
+    fs::remove_file(filler).expect("a file");
+    cli.await_health();
+    assert!(has_reserve());
+    cluster.stop(FULL);
+    assert!(!reserve.exists());
+}
+
+/// Writes a record of `bytes` to each partition, through the leaders that node `via` knows.
+fn write_to_all(cluster: &Cluster, via: usize, bytes: usize) {
+    for partition in 0..3 {
+        until("a write is acknowledged", || {
+            write(cluster, via, partition, bytes) == Some(0)
+        });
+    }
+}
+
+/// The error code of a write with `acks=all` to the leader that node `via` knows.
+fn write(cluster: &Cluster, via: usize, partition: i32, bytes: usize) -> Option<i16> {
+    let leader = *cluster.topics(via).get(TOPIC)?.get(partition as usize)?;
+    let records = batch(&[vec![7; bytes]], PLAIN, Compression::None);
+    let address = &cluster.bootstraps()[usize::try_from(leader - 1).ok()?];
+    let mut client = Client::connect(address).expect("a connection");
+    let (code, _) = client.produce(TOPIC, partition, -1, records).ok()?;
+    Some(code)
 }
 
 /// `reserve`: the bytes that the node can still write once its disk is full.
@@ -54,24 +120,8 @@ fn fill_disk_of_controller(reserve: u64, layout: Layout) {
         .with_replication_factor(3);
     let request = CreateTopicsRequest::default().with_topics(vec![topic]);
     connect(0).call(7, &request).expect("a response");
-    let write = |via: usize, partition: i32, bytes: usize| {
-        let leader = *cluster.topics(via).get(TOPIC)?.get(partition as usize)?;
-        let records = batch(&[vec![7; bytes]], PLAIN, Compression::None);
-        let mut client = connect(usize::try_from(leader - 1).ok()?);
-        client
-            .produce(TOPIC, partition, -1, records)
-            .ok()
-            .map(|(code, _)| code)
-    };
-    let write_all = |via| {
-        for partition in 0..3 {
-            until("a write is acknowledged", || {
-                write(via, partition, 10) == Some(0)
-            });
-        }
-    };
     let status = |via: usize, flags: &[&str]| Cli(cluster.bootstraps().remove(via)).status(flags);
-    write_all(0);
+    write_to_all(&cluster, 0, 10);
     let json = status(0, &["--json"]).json();
     let id = json["active_controller"].as_i64().expect("a controller") as i32;
     let (full, other) = (id as usize - 1, id as usize % NODES);
@@ -82,10 +132,13 @@ fn fill_disk_of_controller(reserve: u64, layout: Layout) {
         .position(|leader| *leader == id);
     let led = led.expect("each node leads a partition") as i32;
     // A batch in the journal would wait for the reserve instead.
-    assert_eq!(write(full, led, 300_000), Some(KAFKA_STORAGE_ERROR));
+    assert_eq!(
+        write(&cluster, full, led, 300_000),
+        Some(KAFKA_STORAGE_ERROR)
+    );
     // This file system does not account for the reserve file that the node deletes.
     disks[full].set_free_bytes(Some(reserve));
-    write_all(other);
+    write_to_all(&cluster, other, 10);
     assert!(!cluster.topics(other)[TOPIC].contains(&id));
     let Outcome {
         code, stdout: text, ..
@@ -111,5 +164,5 @@ fn fill_disk_of_controller(reserve: u64, layout: Layout) {
     until("the node is back in every ISR", || {
         status(other, &[]).code == 0
     });
-    write_all(full);
+    write_to_all(&cluster, full, 10);
 }

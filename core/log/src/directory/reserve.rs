@@ -6,13 +6,16 @@
 //! The metadata of tiered storage gets another, because a tiered segment leaves the disk only after
 //! its upload is committed. Other batches are rejected until the device has space for the reserve
 //! and some headroom. A clean stop removes the file.
+//!
+//! Where the file system cannot allocate space without data, as on NFS, the file is filled with
+//! zeros in the background. An empty file would reserve nothing, and would fit on a full disk.
 
 use std::collections::BTreeSet;
 
 use trialog_base::collect::set_of;
 use trialog_base::config::tiering;
 use trialog_base::event::Level;
-use trialog_base::io::{Cx, DiskError, DiskOp};
+use trialog_base::io::{Cx, DIRECT_ALIGNMENT, DiskError, DiskOp};
 use trialog_base::mutate;
 use trialog_base::trigger::Trigger;
 use trialog_wire::ids::{FileId, LogId, Offset};
@@ -20,12 +23,11 @@ use trialog_wire::ids::{FileId, LogId, Offset};
 use crate::disk::{
     DirectoryOp, DirectoryPlan, Folder, Io, LogPlan, PlanId, Purpose, Step, Task, Timer, Waiter,
 };
-use crate::format::names::name;
+use crate::format::names::{RESERVE, name};
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::{Log, Logs};
 use crate::types::{AppendError, LogEvent, Origin};
 
-pub(super) const FILE: &str = "trialog-reserve";
 const RETRY_INTERVAL_MS: u64 = 1000;
 /// The reserve is exhausted if operations are waiting for space at this many retries in a row.
 const RETRIES_MAX: u8 = 2;
@@ -37,6 +39,8 @@ const COORDINATOR_TOPICS: [&str; 3] = [
 ];
 /// Bytes charged to such a batch for its index entries and its mark in the journal.
 const BATCH_OVERHEAD: u64 = 256;
+/// The size of one write of zeros.
+const ZEROS_BYTES: u64 = 1 << 20;
 
 #[derive(Clone, Debug)]
 pub struct Reserve {
@@ -70,6 +74,8 @@ struct Lent {
 enum State {
     Absent,
     Allocating(FileId),
+    /// The file system cannot allocate. The file has so many zeros, once the write in flight ends.
+    Writing(FileId, u64),
     Held,
     Releasing,
 }
@@ -91,7 +97,7 @@ impl Reserve {
     }
 
     pub(super) fn unlink(&self) -> Step {
-        self.root.unlink(name(FILE))
+        self.root.unlink(name(RESERVE))
     }
 
     /// Whether batches are rejected for lack of disk space.
@@ -154,24 +160,22 @@ impl Reserve {
 
     /// Creates the reserve, unless it exists.
     pub fn acquire(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
-        let (dir, file) = (self.root.dir, io.ops.new_file());
+        let (dir, file) = (self.root.dir, io.ops.new_file().in_background());
         if io.config.reserve_bytes > 0
             && self.state == State::Absent
             && !io.has_failed(dir)
             && !io.stopping
         {
             self.state = State::Allocating(file);
-            let create = vec![self.unlink(), self.root.create(name(FILE), file)];
+            let create = vec![self.unlink(), self.root.create(name(RESERVE), file)];
             io.run_for_directory(cx, dir, [create], DirectoryPlan::ReserveCreated);
         }
     }
 
     pub fn on_created(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         if let State::Allocating(file) = self.state {
-            // Without headroom the reserve would fit into the space that it has just released, and the next batch would fail again.
-            let headroom = io.space(self.root.dir).reserve_bytes / 4;
             self.bytes = self.normal_bytes(io);
-            let len = self.bytes + if self.is_full() { headroom } else { 0 };
+            let len = self.required_bytes(io);
             let allocate = Step::new(DiskOp::Allocate { file, len });
             io.run_for_directory(
                 cx,
@@ -179,6 +183,77 @@ impl Reserve {
                 [vec![allocate]],
                 DirectoryPlan::ReserveAllocated,
             );
+        }
+    }
+
+    /// The size that the file must reach. Without headroom the reserve would fit into the space that
+    /// it has just released, and the next batch would fail again.
+    fn required_bytes(&self, io: &Io) -> u64 {
+        let headroom = io.space(self.root.dir).reserve_bytes / 4;
+        self.bytes + if self.is_full() { headroom } else { 0 }
+    }
+
+    /// Starts to write the reserve instead.
+    pub fn on_allocation_unsupported(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
+        let State::Allocating(file) = self.state else {
+            return;
+        };
+        mutate!(cx.mutants, Mutant::TrustUnallocatedReserve => return self.on_allocated(cx, io, logs));
+        // An attempt that fails takes the space of the node's own writes for a while.
+        let usage = io.volumes[self.root.dir].usage;
+        let is_futile = usage.is_some_and(|usage| {
+            usage.total_bytes > 0 && usage.usable_bytes < self.required_bytes(io)
+        });
+        if self.is_full() && is_futile {
+            return self.on_not_acquired(cx, io, logs, true);
+        }
+        self.state = State::Writing(file, 0);
+        self.on_written(cx, io, logs);
+    }
+
+    /// Writes the next zeros, or completes the reserve.
+    pub fn on_written(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &Logs) {
+        let State::Writing(file, written) = self.state else {
+            return;
+        };
+        if io.stopping {
+            return self.abandon_writing(cx, io);
+        }
+        let missing = self.required_bytes(io).saturating_sub(written);
+        if missing == 0 {
+            return self.complete_writing(cx, io, logs, file);
+        }
+        // NFS reports a full disk at once only to a direct write, which must be aligned.
+        let len = missing.min(ZEROS_BYTES) as usize;
+        let zeros = vec![0; len.next_multiple_of(DIRECT_ALIGNMENT)];
+        self.state = State::Writing(file, written + zeros.len() as u64);
+        let write = vec![Step::write_synced(file, written, zeros)];
+        io.run_for_directory(cx, self.root.dir, [write], DirectoryPlan::ReserveWritten);
+    }
+
+    fn complete_writing(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &Logs, file: FileId) {
+        self.state = State::Held;
+        let len = self.bytes;
+        let release_headroom = vec![Step::new(DiskOp::Truncate { file, len })];
+        let stages = [release_headroom, vec![Step::close(file)]];
+        io.run_for_directory(cx, self.root.dir, stages, DirectoryPlan::ReserveTrimmed);
+        if self.end_shortage(cx, io) {
+            self.retry_deferred(cx, io, logs);
+        }
+    }
+
+    /// A write of zeros has found the disk full.
+    pub fn on_not_written(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
+        self.abandon_writing(cx, io);
+        self.on_shortage(cx, io, logs, DiskError::Full);
+    }
+
+    /// Releases the part of the reserve that is written.
+    fn abandon_writing(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        if let State::Writing(file, _) = self.state {
+            io.ops.close(cx, file);
+            self.state = State::Held;
+            self.release(cx, io);
         }
     }
 
@@ -197,13 +272,25 @@ impl Reserve {
     }
 
     pub fn on_allocated(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &Logs) {
-        cx.wake(Trigger::Storage);
         if let State::Allocating(file) = self.state {
             self.state = State::Held;
             io.ops.close(cx, file);
         }
-        if self.rejection.take().is_none() {
+        if !self.end_shortage(cx, io) {
             return;
+        }
+        match self.state {
+            // Releases the headroom. The reserve is then created again in its normal size.
+            State::Held => self.release(cx, io),
+            _ => self.retry_deferred(cx, io, logs),
+        }
+    }
+
+    /// Accepts batches again. False if none were rejected.
+    fn end_shortage(&mut self, cx: &mut Cx<'_>, io: &mut Io) -> bool {
+        cx.wake(Trigger::Storage);
+        if self.rejection.take().is_none() {
+            return false;
         }
         let dir = self.root.dir;
         self.retries = 0;
@@ -217,11 +304,7 @@ impl Reserve {
             Level::Info,
             format!("{} has free space again and accepts writes", io.path(dir)),
         );
-        match self.state {
-            // Releases the headroom. The reserve is then created again in its normal size.
-            State::Held => self.release(cx, io),
-            _ => self.retry_deferred(cx, io, logs),
-        }
+        true
     }
 
     pub fn on_not_acquired(
@@ -359,7 +442,11 @@ impl Reserve {
         };
         let log = plan.purpose.log().and_then(|id| logs.get(id));
         let fails_fast = match plan.purpose {
-            Purpose::Directory(DirectoryPlan::ReserveCreated | DirectoryPlan::ReserveAllocated) => {
+            Purpose::Directory(
+                DirectoryPlan::ReserveCreated
+                | DirectoryPlan::ReserveAllocated
+                | DirectoryPlan::ReserveWritten,
+            ) => {
                 return false;
             }
             // These are optional, and must not use up the reserve.
@@ -393,7 +480,12 @@ impl Reserve {
     /// release of the reserve is about to make space for it.
     fn report_if_blocked(&self, io: &mut Io) {
         let is_first = self.deferred_steps.is_empty() && self.deferred_writes.is_empty();
-        if is_first && matches!(self.state, State::Absent | State::Allocating(_)) {
+        if is_first
+            && matches!(
+                self.state,
+                State::Absent | State::Allocating(_) | State::Writing(..)
+            )
+        {
             io.notify(LogEvent::WritesBlocked);
         }
     }

@@ -13,7 +13,6 @@ use super::checkpoints::Checkpoints;
 use super::journal_files::file_name;
 use super::journal_search::{JournalSearch, Previous};
 use super::markers::marker_name;
-use super::reserve;
 use crate::disk::{DirectoryOp, FileUse, Folder, Io, Stage, StartFile, Step, Task, Waiter};
 use crate::format::checkpoint::{self, CheckpointKind, OffsetsReader};
 use crate::format::frontier::{self, LogKey, Prover};
@@ -25,7 +24,7 @@ use crate::format::journal_marker::JournalId;
 use crate::format::journal_summary::{JournalSummary, JournaledLog};
 use crate::format::manifest::{self, ListedJournal, Manifest};
 use crate::format::names::{
-    DELETE_SUFFIX, FUTURE_SUFFIX, METADATA_LOG, name, parse_log_name, parse_stray_name,
+    DELETE_SUFFIX, FUTURE_SUFFIX, METADATA_LOG, RESERVE, name, parse_log_name, parse_stray_name,
     parse_tagged_name,
 };
 use crate::instrumentation::Mutant;
@@ -92,7 +91,7 @@ impl Startup {
         } else if !entry.dir {
             self.was_clean |= text == checkpoint::CLEAN_SHUTDOWN;
             self.has_manifest |= text == manifest::FILE;
-            self.has_reserve |= text == reserve::FILE;
+            self.has_reserve |= text == RESERVE;
             self.has_index_intervals |= text == index_intervals::FILE;
             self.frontier_numbers.extend(frontier::number(text));
             self.journal_numbers.extend(journal::number(text));

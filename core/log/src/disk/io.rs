@@ -257,6 +257,30 @@ impl Io {
         plans.filter(move |plan| plan.purpose.log() == Some(id))
     }
 
+    /// Whether `plan` runs for log `id`, or is held.
+    pub fn has_plan(&self, id: LogId, plan: LogPlan) -> bool {
+        let held = self.held.get(&id).into_iter().flat_map(|held| &held.plans);
+        let running = self.plans_of(id).map(|plan| plan.purpose);
+        let mut purposes = running.chain(held.map(|(_, purpose)| *purpose));
+        purposes.any(|purpose| purpose == Purpose::Log(id, plan))
+    }
+
+    /// Asserts that no two plans replace the same file. Each would remove the other's temporary file.
+    pub fn check(&self) {
+        let mut owners = BTreeMap::new();
+        for plan in self.plans() {
+            for (dir, name) in plan.temporary_files() {
+                let owner = *owners.entry((dir, name)).or_insert(plan);
+                assert!(
+                    owner.id == plan.id,
+                    "{name} is written by both {:?} and {:?}",
+                    owner.purpose,
+                    plan.purpose
+                );
+            }
+        }
+    }
+
     /// Changes a plan that has not ended, and then advances it.
     pub fn update_plan(
         &mut self,

@@ -213,6 +213,11 @@ impl Operations {
         pending.filter_map(|(_, op)| Some((op.waiter, op.change?)))
     }
 
+    /// The logs whose files an operation in flight uses, with repetitions.
+    pub fn logs(&self) -> impl Iterator<Item = LogId> {
+        self.pending.iter().filter_map(|(_, op)| op.log)
+    }
+
     /// Whether any operation but a sync round uses the log's files.
     pub fn is_busy(&self, id: LogId) -> bool {
         self.users.get(id) > 0

@@ -4,8 +4,8 @@
 
 use std::collections::VecDeque;
 
-use trialog_base::io::{Cx, DiskError, DiskOp};
-use trialog_wire::ids::FileId;
+use trialog_base::io::{Cx, DiskError, DiskOp, Name};
+use trialog_wire::ids::{DirId, FileId};
 
 use super::operations::Operations;
 use super::step::Stage;
@@ -54,6 +54,17 @@ impl Plan {
 
     pub fn waits_for_space(&self) -> bool {
         self.deferred > 0
+    }
+
+    /// The temporary files that later stages rename.
+    pub(super) fn temporary_files(&self) -> impl Iterator<Item = (DirId, &Name)> {
+        let steps = self.remaining.iter().flatten();
+        steps.filter(|_| !self.has_failed()).filter_map(|step| {
+            let DiskOp::Rename { dir, from, .. } = &step.op else {
+                return None;
+            };
+            from.as_str().ends_with(".tmp").then_some((*dir, from))
+        })
     }
 
     pub fn is_optional(&self, step: usize) -> bool {

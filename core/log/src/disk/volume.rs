@@ -30,6 +30,8 @@ pub struct Volume {
     pub commit_path: CommitPath,
     pub round_spacing: RoundSpacing,
     pub waits: DiskWaits,
+    /// While the directory is stalled: the logs with a read that waits for its end. Fetches read nothing more from their files.
+    pub blocked_logs: BTreeSet<LogId>,
     /// The bytes of the writeback's writes in flight.
     pub filling_bytes: u64,
     /// Logs whose new batches wait for the next journal round, and since when.
@@ -60,6 +62,7 @@ impl Volume {
             commit_path: CommitPath::default(),
             round_spacing: RoundSpacing::default(),
             waits: DiskWaits::default(),
+            blocked_logs: BTreeSet::new(),
             filling_bytes: 0,
             journal_queue: VecDeque::new(),
             marks: BTreeMap::new(),

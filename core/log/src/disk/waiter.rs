@@ -137,9 +137,12 @@ impl fmt::Display for Purpose {
             Log(_, Closed) => "closing a log",
             Log(_, Renamed) => "deleting a log",
             Log(_, Replaced(_)) => "writing a file of the metadata log",
-            Directory(DirectoryPlan::ReserveCreated | DirectoryPlan::ReserveAllocated) => {
-                "reserving disk space"
-            }
+            Directory(
+                DirectoryPlan::ReserveCreated
+                | DirectoryPlan::ReserveAllocated
+                | DirectoryPlan::ReserveWritten
+                | DirectoryPlan::ReserveTrimmed,
+            ) => "reserving disk space",
             Directory(DirectoryPlan::DirectoryReady | DirectoryPlan::JournalFileReady(_)) => {
                 "preparing a journal file"
             }
@@ -219,6 +222,10 @@ pub enum LogPlan {
 pub enum DirectoryPlan {
     ReserveCreated,
     ReserveAllocated,
+    /// The reserve has more zeros.
+    ReserveWritten,
+    /// The written reserve has its normal size, and is closed.
+    ReserveTrimmed,
     /// The clean shutdown marker is gone, and the first journal file exists.
     DirectoryReady,
     /// The journal file with this number is spare.

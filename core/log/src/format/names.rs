@@ -5,6 +5,8 @@ use trialog_wire::ids::{Offset, PartitionIndex, Uuid};
 
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
 pub const METADATA_LOG: &str = "__cluster_metadata-0";
+/// The file in each log directory whose removal makes space on a full disk.
+pub const RESERVE: &str = "trialog-reserve";
 
 pub const LOG: &str = ".log";
 pub const OFFSET_INDEX: &str = ".index";

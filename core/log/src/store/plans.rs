@@ -97,6 +97,10 @@ impl LogStore {
             (Purpose::Directory(plan), Err(DiskError::Full)) => {
                 self.on_directory_plan_out_of_space(cx, dir, plan)
             }
+            (Purpose::Directory(DirectoryPlan::ReserveAllocated), Err(DiskError::Unsupported)) => {
+                let reserve = &mut self.dirs[dir].reserve;
+                reserve.on_allocation_unsupported(cx, &mut self.io, &mut self.logs)
+            }
             (Purpose::Directory(_), Err(error)) => self.fail_with_plan(cx, dir, purpose, error),
         }
         if let Purpose::Log(
@@ -253,8 +257,6 @@ impl LogStore {
                 | LogPlan::Closed,
                 DiskError::Full,
             ) => {}
-            // A later rebuild of the same segment has taken over the temporary files.
-            (LogPlan::IndexRebuilt(_), DiskError::NotFound) => {}
             (_, DiskError::Denied)
                 if log.is_self_contained() && plan != LogPlan::JournaledSaved =>
             {
@@ -269,6 +271,8 @@ impl LogStore {
         match plan {
             DirectoryPlan::ReserveCreated => directory.reserve.on_created(cx, io),
             DirectoryPlan::ReserveAllocated => directory.reserve.on_allocated(cx, io, logs),
+            DirectoryPlan::ReserveWritten => directory.reserve.on_written(cx, io, logs),
+            DirectoryPlan::ReserveTrimmed => {}
             DirectoryPlan::DirectoryReady => {
                 for deleted in directory.on_ready() {
                     self.removals.remove_now(cx, io, dir, deleted);
@@ -327,6 +331,10 @@ impl LogStore {
                     .reserve
                     .on_not_acquired(cx, io, &mut self.logs, true)
             }
+            DirectoryPlan::ReserveWritten => {
+                directory.reserve.on_not_written(cx, io, &mut self.logs)
+            }
+            DirectoryPlan::ReserveTrimmed => {}
             // A shutdown has ended the start's wait for space. The next start repeats the plan.
             DirectoryPlan::DirectoryReady if io.stopping => {}
             DirectoryPlan::DirectoryReady => {

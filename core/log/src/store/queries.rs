@@ -328,11 +328,12 @@ impl LogStore {
         epochs.all(|other| other == Some(first)).then_some(first)
     }
 
-    /// Asserts the invariants of every online log.
+    /// Asserts the invariants of the plans, and of every online log.
     ///
     /// # Panics
     /// If one is violated, which is a bug of the broker.
     pub fn check(&self) {
+        self.io.check();
         self.logs
             .iter()
             .filter(|log| log.is_serving())

@@ -14,6 +14,8 @@ pub struct Stalls {
     /// In the order of `log.dirs`, and then by [`Device`].
     pub(super) dirs: Vec<[Waits; 2]>,
     pub(super) checked_at: Instant,
+    /// The reads with a lower number had begun by then.
+    pub(super) first_later_read: u64,
 }
 
 /// The volumes of a log directory are watched apart, or the progress of one would hide the other.

@@ -1,7 +1,11 @@
 //! Notices a log directory whose disk has stopped completing changes without reporting an error: a frozen file system, or a hung device.
 //!
 //! The directory stays in service, and its operations stay in flight. The broker decides what to hand over.
+//!
+//! A stalled directory serves reads from memory and from open files, but the opening of a file may wait behind a blocked change. Such a
+//! read fails, because its fetch would hold back the partitions of the other directories too.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use trialog_base::event::Event;
@@ -9,11 +13,13 @@ use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
+use trialog_wire::ids::LogId;
 
 use super::stall_state::Device;
 use super::state::LogStore;
 use crate::disk::{Change, DirectoryOp, DirectoryPlan, DiskWaits, Purpose, Waiter};
 use crate::instrumentation::Mutant;
+use crate::types::LogEvent;
 
 impl LogStore {
     /// Whether the directory has stopped completing writes or syncs. That shows only once the node has something to write.
@@ -29,6 +35,13 @@ impl LogStore {
     #[must_use]
     pub fn is_metadata_dir_stalled(&self) -> bool {
         self.is_stalled(self.io.config.metadata_dir)
+    }
+
+    /// Whether fetches cannot read the files of a log until its directory resumes.
+    #[must_use]
+    pub fn has_blocked_reads(&self, id: LogId) -> bool {
+        let log = self.logs.get(id);
+        log.is_some_and(|log| log.has_blocked_reads(&self.io))
     }
 
     /// The paths of each log directory and of its journal, and how long producers have waited for its disk.
@@ -74,6 +87,28 @@ impl LogStore {
                 self.set_checks(cx, dir, device, change, checks);
             }
         }
+        self.fail_blocked_reads(cx);
+    }
+
+    /// Fails the reads of fetches in stalled directories that have lasted since the previous check.
+    fn fail_blocked_reads(&mut self, cx: &mut Cx<'_>) {
+        let first_later =
+            std::mem::replace(&mut self.stalls.first_later_read, self.io.ops.new_id());
+        if !(0..self.dirs.len()).any(|dir| self.is_stalled(dir)) {
+            return;
+        }
+        mutate!(cx.mutants, Mutant::AwaitReadFromStalledDirectory => return);
+        let held = self.io.held.keys().copied();
+        for id in BTreeSet::from_iter(self.io.ops.logs().chain(held)) {
+            let dir = self.logs.get(id).map(|log| log.dir());
+            if let Some(dir) = dir.filter(|dir| self.is_stalled(*dir))
+                && let Some(log) = self.logs.get_mut(id)
+                && log.abandon_fetch_reads(&mut self.io, first_later)
+                && self.io.volumes[dir].blocked_logs.insert(id)
+            {
+                self.io.notify(LogEvent::StorageChanged(id));
+            }
+        }
     }
 
     /// Call before the waiter gets the result, which may end its plan.
@@ -113,6 +148,9 @@ impl LogStore {
             }),
             (Some(_), None) => cx.out.event(Event::DirectoryResumed { path: path() }),
             (None, None) | (Some(_), Some(_)) => {}
+        }
+        if before.is_some() && !self.is_stalled(dir) {
+            self.io.volumes[dir].blocked_logs.clear();
         }
     }
 

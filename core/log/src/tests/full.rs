@@ -8,10 +8,9 @@ use super::world::{World, batch};
 use super::{fails_with, small, small_log, values, world_with};
 use crate::disk::Timer;
 use crate::disk::{LogPlan, Purpose};
+use crate::format::names::RESERVE;
 use crate::instrumentation::{Mark, Mutant};
 use crate::{Append, AppendError, Appended, LogConfig, LogEvent, LogStore, Origin, StoreConfig};
-
-const RESERVE: &str = "trialog-reserve";
 
 /// An append of the node itself.
 fn append_internal(world: &mut World, id: LogId, nth: usize) -> Result<Appended, AppendError> {

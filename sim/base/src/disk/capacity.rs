@@ -36,6 +36,12 @@ pub(super) struct Capacity {
     shortages: BTreeMap<usize, Usage>,
 }
 
+impl Capacity {
+    pub(super) fn is_finite(&self) -> bool {
+        self.usage_percent.is_some()
+    }
+}
+
 /// The bytes of one log directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Usage {

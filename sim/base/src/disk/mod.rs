@@ -5,6 +5,7 @@
 //! Operations in flight at a crash may or may not take effect. It guarantees no more than the contract: a sync covers only the changes that had
 //! completed when it was issued.
 
+mod allocation;
 mod capacity;
 pub mod conformance;
 mod contract;
@@ -112,6 +113,8 @@ pub struct Disk {
     free_bytes: Option<u64>,
     /// Another process takes any space that is freed while the disk is full.
     contended: bool,
+    /// The file system has no `fallocate(KEEP_SIZE)`.
+    lacks_allocation: bool,
     /// The log directory in which each inode was created.
     inode_roots: BTreeMap<InodeId, usize>,
     /// The log directories that the node has reported as failed.
@@ -146,6 +149,7 @@ impl Disk {
             flight: BTreeMap::new(),
             free_bytes: None,
             contended: false,
+            lacks_allocation: false,
             inode_roots: (0..roots).zip(0..).collect(),
             failed_roots: BTreeSet::new(),
             to_repair: Vec::new(),
@@ -676,6 +680,9 @@ impl Disk {
                     .read(*at, u64::from(*len), *is_direct)?;
                 Ok(DiskDone::Read(read))
             }
+            DiskOp::Truncate { file, len } if self.is_reserve(*file) => {
+                self.truncate_reserve(*file, *len)
+            }
             DiskOp::Truncate { file, len } => {
                 let old = self.open_file(*file)?.used_len();
                 self.release_space(old.saturating_sub(*len));
@@ -684,13 +691,7 @@ impl Disk {
                 Ok(DiskDone::Done)
             }
             DiskOp::SetModified { .. } => Ok(DiskDone::Done),
-            DiskOp::Allocate { file, len } => {
-                let target = self.open_file(*file)?;
-                let has = target.allocated.max(target.cache.len() as u64);
-                self.take_space(len.saturating_sub(has))?;
-                self.open_file(*file)?.allocated = has.max(*len);
-                Ok(DiskDone::Done)
-            }
+            DiskOp::Allocate { file, len } => self.allocate(*file, *len),
         }
     }
 
@@ -774,6 +775,10 @@ impl Disk {
     }
 
     fn write(&mut self, file: FileId, at: u64, data: &Parts) -> Result<DiskDone, DiskError> {
+        if self.is_reserve(file) {
+            self.grow_allocation(file, at + data.len() as u64)?;
+            return Ok(DiskDone::Written);
+        }
         let len = self.open_file(file)?.used_len();
         let grows = (at + data.len() as u64).saturating_sub(len);
         if let Err(full) = self.take_space(grows) {
@@ -793,7 +798,7 @@ impl Disk {
 
     fn write_prefix(&mut self, file: FileId, at: u64, data: &Parts, written: u64) {
         let keep = index(written).min(data.len());
-        if let (true, Ok(target)) = (keep > 0, self.open_file(file)) {
+        if let (true, Ok(target)) = (keep > 0 && !self.is_reserve(file), self.open_file(file)) {
             let prefix = data.to_bytes().slice(..keep);
             target.change(Change::Write {
                 at,

@@ -53,6 +53,8 @@ struct History {
     void: Offsets,
     /// The cause and the first offset of the rollbacks, by leader epoch.
     rollbacks: BTreeMap<i32, (Cause, i64)>,
+    /// The winners of the last unclean election, until one leads. Each may still be truncating for its former leader.
+    unclean_winners: Vec<MachineId>,
     /// Its topic has permitted unclean elections.
     may_elect_uncleanly: bool,
     /// The epoch and the log end of each leader that can commit alone, after its last step.
@@ -160,6 +162,19 @@ impl History {
             .or_insert((cause, from));
         *first = from.min(*first);
         self.make_void(cause, from..self.end_max, model);
+    }
+
+    /// A tiered follower that diverges below its local log empties that log. If it wins an unclean
+    /// election meanwhile, it leads without any record, whenever it learns of the election.
+    ///
+    /// Kafka loses the same records: `UnifiedLog.truncateTo` calls `truncateFullyAndStartAt`, which
+    /// moves the log start past the remote ones.
+    fn has_emptied_winner(&mut self, machine: MachineId, is_emptied: bool, leads: bool) -> bool {
+        let is_winner = self.unclean_winners.contains(&machine);
+        if is_winner && leads {
+            self.unclean_winners.clear();
+        }
+        is_winner && is_emptied
     }
 
     fn make_void(&mut self, cause: Cause, offsets: Range<i64>, model: &mut Model) {
@@ -281,6 +296,7 @@ impl Replicas {
             if is_unclean && rules.unclean {
                 let winners = Vec::from_iter(electable.iter().filter_map(|id| machine_of(*id)));
                 history.roll_back(Cause::UncleanElection, &winners, model);
+                history.unclean_winners = winners;
             }
             history.electable = electable;
             history.check_electable(key, machines, model);
@@ -416,16 +432,11 @@ impl Replicas {
         if before.map(committed) == Some(committed(after)) {
             return;
         }
-        // A tiered follower that diverges below its local log empties that log, as in Kafka's
-        // `UnifiedLog.truncateTo`. If it wins an unclean election meanwhile, it leads with nothing.
-        if before.is_some_and(|before| before.is_truncating)
-            && replica.leads()
+        let is_emptied = before.is_none_or(|before| before.is_truncating)
             && view.config.tiering.is_some()
-            && view.start == view.end
-            && epoch.0 == history.leader_epoch
-            && let Some((cause @ Cause::UncleanElection, _)) = history.rollbacks.get(&epoch.0)
-        {
-            history.roll_back(*cause, &[machine], model);
+            && view.start == view.end;
+        if history.has_emptied_winner(machine, is_emptied, replica.leads()) {
+            history.roll_back(Cause::UncleanElection, &[machine], model);
         }
         // An isolated leader that is alone in its ISR still commits.
         if replica.leads()
@@ -548,6 +559,18 @@ mod tests {
         assert_eq!(history.assigned[&1].synced, 0);
         history.on_synced(1, LeaderEpoch(7), 2);
         assert_eq!(history.assigned[&1].synced, 2);
+    }
+
+    #[test]
+    fn an_emptied_log_is_excused_only_between_an_unclean_election_and_the_leadership() {
+        let mut history = History::default();
+        assert!(!history.has_emptied_winner(1, true, false));
+        history.unclean_winners = vec![1];
+        assert!(!history.has_emptied_winner(0, true, true));
+        assert!(!history.has_emptied_winner(1, false, false));
+        assert!(history.has_emptied_winner(1, true, false));
+        assert!(history.has_emptied_winner(1, true, true));
+        assert!(!history.has_emptied_winner(1, true, true));
     }
 
     #[test]

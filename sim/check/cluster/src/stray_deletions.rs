@@ -113,13 +113,16 @@ fn only_copies(
     let kept = batches_in(disk, stray.as_str(), |file| {
         has_records(file) && !is_selected(file)
     });
-    batches.retain(|batch| batch.0 >= start && !kept.contains(batch));
+    // A batch with an uncertain offset still counts as the copy of one with the same offset.
+    batches
+        .retain(|batch, is_certain| *is_certain && batch.0 >= start && !kept.contains_key(batch));
     for other in machines {
         if !batches.is_empty() {
-            batches = &batches - &batches_in(&other.disk, &log, |file| file.ends_with(LOG));
+            let copies = batches_in(&other.disk, &log, |file| file.ends_with(LOG));
+            batches.retain(|batch, _| !copies.contains_key(batch));
         }
     }
-    Some(batches)
+    Some(batches.into_keys().collect())
 }
 
 /// Retention or tiered storage has taken the records below. `None` for a compacted partition,
@@ -139,35 +142,92 @@ fn first_required_offset(
     })
 }
 
-/// The intact batches in some files of a folder, also those behind corrupt bytes. One that a
-/// misdirected write has put there is no record of the partition.
-fn batches_in(disk: &Disk, folder: &str, is_selected: impl Fn(&str) -> bool) -> BTreeSet<Batch> {
-    let mut batches = BTreeSet::new();
+/// The intact batches with records in some files of a folder, also those behind corrupt bytes. Each
+/// has the flag of [`scan`].
+fn batches_in(
+    disk: &Disk,
+    folder: &str,
+    is_selected: impl Fn(&str) -> bool,
+) -> BTreeMap<Batch, bool> {
+    let mut batches = BTreeMap::new();
     for root in 0..disk.roots() {
         let files = disk.list(root, &[folder]).unwrap_or_default();
         for file in files.iter().filter(|file| is_selected(file)) {
-            let mut rest = disk.content(root, &[folder], file).unwrap_or_default();
-            // No checksum covers a batch's offset, so only one that continues its file counts.
-            let mut next = file.strip_suffix(LOG).and_then(|base| base.parse().ok());
-            let mut is_adjacent = true;
-            while !rest.is_empty() {
-                let header = BatchHeader::decode(rest).ok().filter(|header| {
-                    let batch = rest.get(..header.size());
-                    let base = header.base_offset.0;
-                    next.is_none_or(|next: i64| {
-                        base == next || (!is_adjacent && (next..next + (1 << 31)).contains(&base))
-                    }) && batch.is_some_and(|batch| {
-                        checksum(batch) == header.crc && !disk.is_misplaced(batch)
-                    })
-                });
-                is_adjacent = header.is_some();
-                if let Some(header) = header {
-                    batches.insert((header.last_offset().0, header.crc));
-                    next = Some(header.next_offset().0);
-                }
-                rest = &rest[header.map_or(1, |header| header.size())..];
-            }
+            batches.extend(scan(
+                disk,
+                file,
+                disk.content(root, &[folder], file).unwrap_or_default(),
+            ));
         }
     }
     batches
+}
+
+/// The intact batches with records in a file, and whether the offset of each is certain. One that a
+/// misdirected write has put there is no record of the partition.
+///
+/// No checksum covers a batch's offset. On a disk that has had a fault, the gap before a batch may
+/// be that of compaction or a flipped bit.
+fn scan(disk: &Disk, file: &str, mut rest: &[u8]) -> Vec<(Batch, bool)> {
+    let mut batches = Vec::new();
+    let mut next: Option<i64> = file.strip_suffix(LOG).and_then(|base| base.parse().ok());
+    let mut is_adjacent = true;
+    while !rest.is_empty() {
+        let header = BatchHeader::decode(rest).ok().filter(|header| {
+            let batch = rest.get(..header.size());
+            batch.is_some_and(|batch| checksum(batch) == header.crc && !disk.is_misplaced(batch))
+        });
+        let Some(header) = header else {
+            is_adjacent = false;
+            rest = &rest[1..];
+            continue;
+        };
+        let base = header.base_offset.0;
+        let continues = next.is_none_or(|next| {
+            base == next || (!is_adjacent && (next..next + (1 << 31)).contains(&base))
+        });
+        let is_certain = continues || !disk.was_faulty();
+        if header.count > 0 {
+            batches.push(((header.last_offset().0, header.crc), is_certain));
+        }
+        if is_certain {
+            next = Some(header.next_offset().0);
+        }
+        is_adjacent = is_certain;
+        rest = &rest[header.size()..];
+    }
+    batches
+}
+
+#[cfg(test)]
+mod tests {
+    use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+
+    use super::*;
+
+    #[test]
+    fn the_batches_after_the_gaps_of_compaction_count_in_a_segment_and_in_its_tail() {
+        let batch = encode_batch(BatchOptions::default(), &[RecordToWrite::default()]);
+        let at = |base: i64| [&base.to_be_bytes(), &batch[8..]].concat();
+        let segment = [0, 44, 50].map(at).concat();
+        let mut disk = Disk::new(1);
+        let found = |disk: &Disk, file, bytes| {
+            let batches = scan(disk, file, bytes).into_iter();
+            Vec::from_iter(batches.map(|((offset, _), is_certain)| (offset, is_certain)))
+        };
+        let (name, tail) = ("00000000000000000000.log", &segment[batch.len()..]);
+        assert_eq!(
+            found(&disk, name, &segment),
+            [(0, true), (44, true), (50, true)]
+        );
+        disk.note_fault();
+        assert_eq!(
+            found(&disk, name, &segment),
+            [(0, true), (44, false), (50, true)]
+        );
+        assert_eq!(
+            found(&disk, TAIL_FILE_PREFIX, tail),
+            [(44, true), (50, false)]
+        );
+    }
 }

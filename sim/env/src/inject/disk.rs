@@ -53,6 +53,9 @@ pub(super) fn fill(env: &mut Env<impl FaultHost>, mut fault: Active) {
     if disk.has_journal_volume() && fault.draws.one_in(2) {
         disk.limit_journal_volume(0);
     }
+    if fault.draws.one_in(4) {
+        disk.disable_allocation();
+    }
     schedule_repair(env, &fault);
 }
 

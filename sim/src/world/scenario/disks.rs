@@ -74,6 +74,11 @@ impl Runner {
         "reported".to_owned()
     }
 
+    pub(crate) fn disable_allocation(&mut self, machine: MachineId) -> String {
+        self.env.machines[machine].disk.disable_allocation();
+        "only writes take space".to_owned()
+    }
+
     /// Deletes a file in `__cluster_metadata-0` of machines that are down.
     pub(crate) fn remove_file(&mut self, name: &str, machines: &[MachineId]) -> String {
         for at in machines {

@@ -126,8 +126,7 @@ impl Log {
     }
 
     pub(super) fn is_recording_corruption(&self, io: &Io) -> bool {
-        io.plans_of(self.data.id())
-            .any(|plan| matches!(plan.purpose, Purpose::Log(_, LogPlan::CorruptionRecorded)))
+        io.has_plan(self.data.id(), LogPlan::CorruptionRecorded)
     }
 
     /// Selects the segments to scrub, by their base offsets.

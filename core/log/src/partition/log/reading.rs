@@ -11,7 +11,8 @@ use crate::disk::{Io, Signal};
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::read::{Goal, Progress, ReadInput, Reads, Search};
 use crate::types::{
-    BLOCK_BYTES_MAX, LookupOutcome, Read, ReadError, ReadId, ReadOutcome, Records, TimestampQuery,
+    BLOCK_BYTES_MAX, LogEvent, LookupOutcome, Read, ReadError, ReadId, ReadOutcome, Records,
+    TimestampQuery,
 };
 
 /// [`Log::bytes_between`] adds up at most this many segments.
@@ -84,6 +85,9 @@ impl Log {
         if io.stopping && !self.is_recovering() {
             return Err(ReadError::Stopping);
         }
+        if read.component == Component::Api && self.has_blocked_reads(io) {
+            return Err(self.stall_error(io));
+        }
         if !self.parks_reads()
             && !read.is_direct
             && let Some(id) = self.reads.join_ahead(read)
@@ -106,10 +110,30 @@ impl Log {
         )))
     }
 
+    pub fn has_blocked_reads(&self, io: &Io) -> bool {
+        io.volumes[self.dir()]
+            .blocked_logs
+            .contains(&self.data.id())
+    }
+
+    fn stall_error(&self, io: &Io) -> ReadError {
+        ReadError::Offline(format!("{} has stalled", io.path(self.dir())))
+    }
+
+    /// Fails the reads of fetches with a number below `first_later`. False if there are none.
+    pub fn abandon_fetch_reads(&mut self, io: &mut Io, first_later: u64) -> bool {
+        let abandoned = self.reads.abandon_fetches(first_later);
+        for id in &abandoned {
+            io.notify(LogEvent::ReadDone(*id, Err(self.stall_error(io))));
+        }
+        !abandoned.is_empty()
+    }
+
     /// Starts to load the block for the `next` read, so that the disk works while the last response is sent.
     fn read_ahead(&mut self, cx: &mut Cx<'_>, io: &mut Io, next: Read) {
         let data = &self.data;
         if self.check_readable(io).is_ok()
+            && !self.has_blocked_reads(io)
             && !next.is_direct
             && !io.stopping
             && !self.parks_reads()

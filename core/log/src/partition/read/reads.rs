@@ -155,6 +155,19 @@ impl Reads {
         Some(*id)
     }
 
+    /// Turns the reads of fetches with a number below `first_later` into reads ahead, and returns them. They still use the log's files.
+    pub fn abandon_fetches(&mut self, first_later: u64) -> Vec<ReadId> {
+        let mut abandoned = Vec::new();
+        for (id, cursor) in &mut self.0 {
+            let is_awaited = matches!(cursor.goal, Goal::Records(_)) && !cursor.is_ahead;
+            if is_awaited && id.component == Component::Api && id.nth < first_later {
+                cursor.is_ahead = true;
+                abandoned.push(*id);
+            }
+        }
+        abandoned
+    }
+
     /// Gives the segment a file that was opened for a read. Returns false if the file is not needed any more.
     pub fn adopt_file(&self, io: &mut Io, data: &mut Contents, id: ReadId, file: FileId) -> bool {
         let log = data.id();

@@ -2,13 +2,14 @@
 
 use trialog_base::event::Level;
 use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_base::work::Scanned;
 use trialog_wire::ids::Offset;
 
 use crate::disk::{Io, LogPlan, files};
 use crate::format::index::relative;
 use crate::format::names::LOG;
-use crate::instrumentation::Mark;
+use crate::instrumentation::{Mark, Mutant};
 use crate::partition::contents::Contents;
 use crate::partition::segment::Segment;
 use crate::types::ReadId;
@@ -117,9 +118,14 @@ impl Rebuild {
         if differs && !self.is_wrong {
             self.warn(cx, io, data);
         }
-        if differs || self.is_wrong {
+        // Reads find the old files until the new ones are written, which may wait for space. The
+        // segment cannot change meanwhile, so that write has the same content.
+        let plan = LogPlan::IndexRebuilt(base);
+        let is_being_written = io.has_plan(data.id(), plan);
+        mutate!(cx.mutants, Mutant::WriteRebuiltIndexTwiceAtOnce => let is_being_written = false);
+        if (differs || self.is_wrong) && !is_being_written {
             let stages = files::replace_all(cx, io, data.folder(), self.segment.index_files());
-            data.run(cx, io, stages, LogPlan::IndexRebuilt(base));
+            data.run(cx, io, stages, plan);
         }
         let index = self.segment.index.take().unwrap_or_default();
         io.blocks

@@ -104,6 +104,10 @@ pub(super) fn is_damaged(case: &Case<'_>) -> bool {
         || cx.has_disk_faults && is_unusable
 }
 
+pub(super) fn has_stalled(case: &Case<'_>) -> bool {
+    case.cx.machine.has_stalled
+}
+
 pub(super) fn lacks_replicas(case: &Case<'_>) -> bool {
     if case.is(|request: ProduceRequest| request.acks != -1) && !imports::is_import(case) {
         return false;

@@ -135,6 +135,8 @@ const PARTITIONS: &[Cause] = rows! {
         => "a fault has hit the disk or the log", partitions::is_damaged;
     REPLICA_APIS; KAFKA_STORAGE_ERROR | NOT_LEADER_OR_FOLLOWER
         => "the node closes its logs", case::is_stopping;
+    &[Fetch]; KAFKA_STORAGE_ERROR | NOT_LEADER_OR_FOLLOWER
+        => "the disk has stalled", partitions::has_stalled;
     WRITES, &[ListOffsets, DeleteRecords]; KAFKA_STORAGE_ERROR
         => "the disk is full", case::is_disk_full;
     WRITES, &[ListOffsets, DeleteRecords]; REQUEST_TIMED_OUT

@@ -44,7 +44,7 @@ pub fn begin_outage(env: &mut Env, fault: &PlannedFault) -> Vec<MachineId> {
             }
             Fault::LastingIsolation => isolate(env, victim, INDEFINITELY),
             Fault::LastingSlowness => slow_down(env, victim),
-            Fault::LastingDiskFull => env.machines[victim].disk.set_full(true),
+            Fault::LastingDiskFull => fill_disk(env, victim, fault),
             Fault::LastingReserveGone => {
                 env.machines[victim].disk.set_contended();
                 env.machines[victim].contended_until = env.now + INDEFINITELY;
@@ -100,6 +100,16 @@ fn select_victims(env: &Env, fault: &PlannedFault) -> Vec<MachineId> {
         victims.extend(named.or(draws.choose(spare)));
     }
     victims
+}
+
+/// Half of these disks have a file system that cannot allocate the reserve again.
+fn fill_disk(env: &mut Env, victim: MachineId, fault: &PlannedFault) {
+    let lacks_allocation = draws_of(env, fault).one_in(2);
+    let disk = &mut env.machines[victim].disk;
+    disk.set_full(true);
+    if lacks_allocation {
+        disk.disable_allocation();
+    }
 }
 
 /// Stalls all log directories, or only the second. A broker can hand over a single directory only with directory ids (KIP-858).
