@@ -6,12 +6,15 @@
 
 pub mod cluster;
 pub mod configs;
+pub mod delegation_tokens;
 pub mod fetch;
 pub mod frames;
 pub mod groups;
 pub mod offsets;
 pub mod produce;
+pub mod strings;
 pub mod topics;
+pub mod transactional_ids;
 pub mod transactions;
 
 use crate::broker::{self, Broker, Kind, Setup};

@@ -60,3 +60,5 @@ pub mod tools;
 #[cfg(feature = "processes")]
 pub mod transactional;
 pub mod wait;
+#[cfg(feature = "processes")]
+pub mod windows_1252;

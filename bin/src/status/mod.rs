@@ -208,7 +208,7 @@ fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<P
         topics: Some(Vec::new()),
         ..Default::default()
     });
-    let is_kafka = mixed::is_kafka(&broker);
+    let is_kafka = id.is_some_and(|id| mixed::is_kafka(&mut broker, id));
     let id = id.filter(|_| !is_kafka && response.is_ok());
     let [disks, memory, replicas] = [
         disk_report::request,

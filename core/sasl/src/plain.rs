@@ -12,9 +12,10 @@ pub(crate) fn request(user: &str, password: &Secret) -> Secret {
 }
 
 pub(crate) fn verify(token: &[u8], passwords: &BTreeMap<String, Secret>) -> Outcome {
-    let text = std::str::from_utf8(token).unwrap_or_default();
+    // As in Kafka, invalid bytes are replaced.
+    let text = String::from_utf8_lossy(token);
     let [authorization_id, user, password] = text.splitn(4, '\0').collect::<Vec<_>>()[..] else {
-        return Outcome::failed("a PLAIN message must have three parts in UTF-8");
+        return Outcome::failed("a PLAIN message must have three parts");
     };
     if user.is_empty() {
         return Outcome::failed("username not specified");

@@ -108,6 +108,18 @@ fn log_in(
 }
 
 #[test]
+fn plain_replaces_invalid_bytes_as_kafka_does() {
+    let passwords = [("M\u{fffd}ller".to_owned(), "p\u{fffd}".to_owned().into())].into();
+    let verify = |token| crate::plain::verify(token, &passwords);
+    let outcome = verify(b"\0M\xfcller\0p\xe4");
+    assert!(matches!(outcome, Outcome::Done { principal, .. } if principal == "M\u{fffd}ller"));
+    assert!(matches!(
+        verify(b"\0M\xfcller\0\xe4"),
+        Outcome::Failed { .. }
+    ));
+}
+
+#[test]
 fn only_the_right_password_logs_in() {
     for mechanism in &Mechanism::ALL[..3] {
         let attempt = |user, password| log_in(*mechanism, user, password, str::to_owned);

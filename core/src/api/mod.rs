@@ -14,6 +14,7 @@ pub(crate) mod context;
 pub(crate) mod controller;
 pub(crate) mod coordinator_request;
 pub(crate) mod delayed;
+pub(crate) mod delegation_tokens;
 pub(crate) mod env;
 pub(crate) mod groups;
 pub(crate) mod id_reserve;
@@ -27,7 +28,9 @@ pub(crate) mod transactions;
 
 use trialog_base::config::Config;
 
-pub use configs::{disk_report, import_support, memory_report, replica_report, stray_report};
+pub use configs::{
+    disk_report, import_support, memory_report, replica_report, software_report, stray_report,
+};
 
 /// The state that handlers keep between requests. None of them knows another.
 #[derive(Clone, Debug)]

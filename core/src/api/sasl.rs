@@ -116,9 +116,14 @@ impl Logins {
         let mut response = SaslHandshakeResponse::default();
         let (listener, previous) = match (self.listener(ctx.listener), conns.access(ctx.conn)) {
             (Some(listener), Some(Access::Handshake)) => (listener, None),
-            (Some(listener), Some(Access::Session { mechanism, .. })) => {
-                (listener, Some(mechanism))
-            }
+            // As in Kafka, only a session that expires can be renewed.
+            (
+                Some(listener),
+                Some(Access::Session {
+                    mechanism,
+                    until: Some(_),
+                }),
+            ) => (listener, Some(mechanism)),
             _ => {
                 response.error_code = ErrorCode::ILLEGAL_SASL_STATE;
                 return conns.respond(cx, &ctx, &response);

@@ -17,11 +17,12 @@ use crate::api::cluster::{
 };
 use crate::api::configs::{
     alter, describe_quotas, disk_report, import_support, list_resources, memory_report,
-    replica_report, store_report, stray_report,
+    replica_report, software_report, store_report, stray_report,
 };
 use crate::api::context::Incoming;
 use crate::api::controller::commits::Decision;
 use crate::api::controller::{heartbeat, read_only_election};
+use crate::api::delegation_tokens;
 use crate::api::groups::share as share_group;
 use crate::api::groups::{find_coordinator, split, streams as streams_groups};
 use crate::api::quorum;
@@ -31,7 +32,7 @@ use crate::api::records::{
 };
 use crate::api::share::{describe_offsets, fetch as share_fetch, state as share_state};
 use crate::api::transactions::{
-    describe_producers, split as txn, txn_offset_commit, write_txn_markers,
+    add_offsets, describe_producers, split as txn, txn_offset_commit, write_txn_markers,
 };
 
 pub use crate::api::cluster::api_versions::served_versions;
@@ -58,6 +59,8 @@ enum Listeners {
 pub(super) enum Route {
     /// On this node, at once.
     Local,
+    /// As `Local`. Kafka's brokers forward the request, so it may also arrive in an Envelope.
+    LocalOrEnveloped,
     /// On this node, once its controller is free to change the metadata.
     Write,
     /// On the active controller, at once.
@@ -132,8 +135,7 @@ api_table! {
         // Producers and transactions
         InitProducerId(Broker, Local, transactions::INIT_PRODUCER_ID): node.init_producer_id(cx, ctx, request);
         AddPartitionsToTxn(Broker, Local, transactions::ADD_PARTITIONS): txn::add_partitions(request, ctx.version, &node.image) => coordinate;
-        AddOffsetsToTxn(Broker, Local, transactions::ADD_OFFSETS):
-            txn::add_offsets(cx, request, &node.image, &node.config, &mut node.api.auto_creation) => coordinate;
+        AddOffsetsToTxn(Broker, Local, transactions::ADD_OFFSETS): add_offsets::handle(cx, &mut handler_env!(node), &mut node.delayed, ctx, request);
         TxnOffsetCommit(Broker, Local, transactions::OFFSET_COMMIT): txn_offset_commit::handle(cx, &mut handler_env!(node), &mut node.delayed, ctx, request);
         EndTxn(Broker, Local, transactions::END): txn::end(request, ctx.version) => coordinate;
         WriteTxnMarkers(Broker, Local, transactions::WRITE_MARKERS):
@@ -204,6 +206,7 @@ api_table! {
                 .or_else(|| replica_report::handle(&request, node.config.node_id(), &node.store, &node.partitions))
                 .or_else(|| stray_report::handle(&request, (&node.config, node.image.broker_epoch(node.id)), &node.store, &node.followers))
                 .or_else(|| import_support::handle(&request, node.config.node_id()))
+                .or_else(|| software_report::handle(&request, node.config.node_id()))
             {
                 Some(response) => node.conns.respond(cx, &ctx, &response),
                 None => node.api.listings.describe_configs(cx, &mut node.conns, ctx, request),
@@ -242,6 +245,12 @@ api_table! {
         DeleteAcls(Both, ForwardWrite, Cluster(Alter)): Decision::admin(node.controller.delete_acls(&request)) => commit;
         DescribeAcls(Both, Local, Cluster(Describe)): describe_acls::handle(&request, &node.config, &node.image.acls) => respond;
 
+        // Delegation tokens
+        CreateDelegationToken(Both, LocalOrEnveloped, admin::CREATE_DELEGATION_TOKEN): delegation_tokens::create(&request, &ctx, &node.config) => respond;
+        RenewDelegationToken(Both, LocalOrEnveloped, Open): delegation_tokens::renew(&request, &ctx, &node.config) => respond;
+        ExpireDelegationToken(Both, LocalOrEnveloped, Open): delegation_tokens::expire(&request, &ctx, &node.config) => respond;
+        DescribeDelegationToken(Both, Local, Open): delegation_tokens::describe(&request, &ctx, &node.config) => respond;
+
         // From brokers to the controller
         Envelope(Controller, Local, Cluster(ClusterAction)): node.open_envelope(cx, &ctx, request);
         BrokerRegistration(Controller, Local, Cluster(ClusterAction)): {
@@ -279,7 +288,6 @@ api_table! {
         ControllerRegistration(Controller, Write, Cluster(ClusterAction)): Decision::broker(node.controller.register_controller(&request)) => commit;
     }
     unsupported {
-        CreateDelegationToken RenewDelegationToken ExpireDelegationToken DescribeDelegationToken
         GetTelemetrySubscriptions PushTelemetry
     }
 }
@@ -320,6 +328,10 @@ impl Route {
             self,
             Route::ForwardRead | Route::ForwardWrite | Route::ForwardToLeader
         )
+    }
+
+    pub fn accepts_envelope(self) -> bool {
+        self.forwards() || self == Route::LocalOrEnveloped
     }
 
     pub fn writes(self) -> bool {

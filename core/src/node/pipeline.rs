@@ -258,7 +258,7 @@ impl Node {
         request: EnvelopeRequest,
     ) {
         let is_forwardable = |inner: &Incoming| {
-            api_table::row(inner.ctx.api).is_some_and(|row| row.route.forwards())
+            api_table::row(inner.ctx.api).is_some_and(|row| row.route.accepts_envelope())
         };
         let error = match envelope::open(ctx, request, self.config.authorizer().is_some()) {
             _ if !self.controller.is_active() => ErrorCode::NOT_CONTROLLER,

@@ -120,6 +120,7 @@ error_fields! {
     ConsumerGroupHeartbeatRequest: [];
     ControllerRegistrationRequest: [];
     CreateAclsRequest: [results];
+    CreateDelegationTokenRequest: [];
     CreatePartitionsRequest: [results];
     CreateTopicsRequest: [topics];
     DeleteAclsRequest: [filter_results];
@@ -132,6 +133,7 @@ error_fields! {
     DescribeAclsRequest: [];
     DescribeClusterRequest: [];
     DescribeConfigsRequest: [results];
+    DescribeDelegationTokenRequest: [];
     DescribeGroupsRequest: [groups];
     DescribeLogDirsRequest: [] [results];
     DescribeProducersRequest: [topics.partitions];
@@ -144,6 +146,7 @@ error_fields! {
     EndQuorumEpochRequest: [] [topics.partitions];
     EndTxnRequest: [];
     EnvelopeRequest: [];
+    ExpireDelegationTokenRequest: [];
     FetchRequest: [] [responses.partitions];
     FetchSnapshotRequest: [] [topics.partitions];
     FindCoordinatorRequest: [] [coordinators];
@@ -167,6 +170,7 @@ error_fields! {
     ReadShareGroupStateRequest: [results.partitions];
     ReadShareGroupStateSummaryRequest: [results.partitions];
     RemoveRaftVoterRequest: [];
+    RenewDelegationTokenRequest: [];
     SaslAuthenticateRequest: [];
     SaslHandshakeRequest: [];
     ShareAcknowledgeRequest: [] [responses.partitions];

@@ -28,6 +28,7 @@ pub fn add(cases: &mut Cases) {
     describe_quotas(cases);
     alter_quotas(cases);
     scram(cases);
+    delegation_tokens(cases);
     replicas(cases);
     topics(cases);
 }
@@ -581,6 +582,30 @@ pub fn scram_upsertion(
         }
     )];
     message!(AlterUserScramCredentialsRequest { upsertions })
+}
+
+fn delegation_tokens(cases: &mut Cases) {
+    cases.fixed("own", message!(CreateDelegationTokenRequest {}));
+    for name in ["", "none", "other"] {
+        let request = message!(CreateDelegationTokenRequest {
+            owner_principal_type: Some("User".into()),
+            owner_principal_name: Some(name.into()),
+        });
+        cases.fixed(&format!("owner {name:?}"), request).since(3);
+    }
+    let renewers = vec![message!(
+        create_delegation_token_request::CreatableRenewers {
+            principal_type: "Group".into(),
+            principal_name: "g".into(),
+        }
+    )];
+    cases.fixed(
+        "a group renews",
+        message!(CreateDelegationTokenRequest { renewers }),
+    );
+    cases.fixed("unknown", message!(RenewDelegationTokenRequest {}));
+    cases.fixed("unknown", message!(ExpireDelegationTokenRequest {}));
+    cases.fixed("all", message!(DescribeDelegationTokenRequest {}));
 }
 
 fn scram(cases: &mut Cases) {

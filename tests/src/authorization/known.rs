@@ -14,18 +14,15 @@ pub fn is_known_difference(kafka: &Outcome, ours: &Outcome) -> bool {
         ApiKey::DescribeAcls => {
             kafka.response == NO_RESPONSE && ours.response == "{error_code: NONE, resources: []}"
         }
-        // Kafka's controller advertises this API, but has no handler for it.
-        ApiKey::DescribeUserScramCredentials => ours.listener == Listener::Controller && has_failed,
+        // Kafka's controller advertises these APIs, but has no handler for them.
+        ApiKey::DescribeUserScramCredentials | ApiKey::DescribeDelegationToken => {
+            ours.listener == Listener::Controller && has_failed
+        }
         // Kafka's controller stores a broker property unchecked. Trialog's checks it as a broker does.
         ApiKey::IncrementalAlterConfigs => {
             ours.listener == Listener::Controller
                 && ours.case == "type 4, invalid value"
                 && ours.response.replace("INVALID_REQUEST", "NONE") == kafka.response
-        }
-        // Kafka allows another login only in a session that expires.
-        ApiKey::SaslHandshake => {
-            kafka.response.contains("ILLEGAL_SASL_STATE")
-                && ours.response.contains("error_code: NONE")
         }
         // Kafka reveals the id of a denied topic.
         ApiKey::AlterShareGroupOffsets => {

@@ -19,6 +19,7 @@ pub mod code {
     pub const GROUP: i8 = 3;
     pub const CLUSTER: i8 = 4;
     pub const TRANSACTIONAL_ID: i8 = 5;
+    pub const USER: i8 = 7;
 
     pub const MATCH: i8 = 2;
     pub const LITERAL: i8 = 3;
@@ -49,15 +50,24 @@ enum Scope {
     /// All of those, by the wildcard.
     Wildcard,
     Cluster,
+    /// All owners of delegation tokens.
+    Users,
 }
-use Scope::{Cluster, Prefix, Wildcard};
+use Scope::{Cluster, Prefix, Users, Wildcard};
 
 const OK: Scope = Prefix("ok-");
 
 /// Each principal's permissions, scopes and operations. One principal for each operation shows exactly which one an API needs.
 const PRINCIPALS: &[(&str, &[(i8, Scope, i8)])] = &[
     (NONE, &[]),
-    (FULL, &[(ALLOW, Wildcard, ALL), (ALLOW, Cluster, ALL)]),
+    (
+        FULL,
+        &[
+            (ALLOW, Wildcard, ALL),
+            (ALLOW, Cluster, ALL),
+            (ALLOW, Users, ALL),
+        ],
+    ),
     (
         "denied",
         &[(ALLOW, Wildcard, ALL), (DENY, Prefix("no-"), ALL)],
@@ -124,6 +134,7 @@ pub fn acls() -> Vec<AclCreation> {
                 Prefix(prefix) => (named, PREFIXED, prefix),
                 Wildcard => (named, LITERAL, "*"),
                 Cluster => (&[CLUSTER][..], LITERAL, "kafka-cluster"),
+                Users => (&[USER][..], LITERAL, "*"),
             };
             creations.extend(types.iter().map(|&resource_type| {
                 message!(create_acls_request::AclCreation {

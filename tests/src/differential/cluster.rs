@@ -9,12 +9,11 @@ use kafka_protocol::messages::{
 
 /// API versions and the description of the cluster.
 pub fn versions_and_cluster(pair: &mut Pair) {
-    let keys: Vec<i16> = pair.advertised.keys().copied().collect();
+    // Clients guess the release from the APIs, so none may be missing.
     pair.every_version_fixed(
         "ApiVersions",
         |_, _| named(),
         |response| {
-            response.api_keys.retain(|api| keys.contains(&api.api_key));
             response.api_keys.sort_by_key(|api| api.api_key);
             // Features that only the group and share coordinators serve.
             response.supported_features.retain(|f| {
@@ -117,6 +116,15 @@ pub fn versions_and_cluster(pair: &mut Pair) {
             .with_transaction_timeout_ms(1000)
     });
     pair.at_controllers();
+    pair.every_version_fixed(
+        "a controller's ApiVersions",
+        |_, _| named(),
+        |response| {
+            response.api_keys.sort_by_key(|api| api.api_key);
+            response.supported_features.clear();
+            response.finalized_features.clear();
+        },
+    );
     for endpoint_type in [1, 2, 3] {
         pair.every_version(
             &format!("a controller's DescribeCluster of endpoints {endpoint_type}"),

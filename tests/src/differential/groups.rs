@@ -39,7 +39,7 @@ fn group(name: &str) -> GroupId {
 }
 
 /// Waits until groups are served.
-fn prepare(side: &mut Side) -> io::Result<()> {
+pub(super) fn prepare(side: &mut Side) -> io::Result<()> {
     side.client().create_topic("t", 3, &[])?;
     let find = FindCoordinatorRequest::default().with_coordinator_keys(vec![text("g")]);
     let beat = heartbeat("nobody", "x", 1);

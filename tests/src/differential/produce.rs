@@ -6,6 +6,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse, TransactionalId};
 use kafka_protocol::records::Compression;
+use trialog_core::wire::batch::{BatchHeader, CRC_COVERS_FROM, checksum};
 
 pub(super) fn produce(
     side: &Side,
@@ -47,6 +48,15 @@ fn says_why(response: &mut ProduceResponse) {
 fn with_byte(batch: &Bytes, at: usize, byte: u8) -> Bytes {
     let mut bytes = batch.to_vec();
     bytes[at] = byte;
+    bytes.into()
+}
+
+/// The batch with the timestamp type LogAppendTime, and a valid checksum.
+fn as_log_append_time(batch: &Bytes) -> Bytes {
+    let mut bytes = batch.to_vec();
+    bytes[CRC_COVERS_FROM + 1] |= 0x08;
+    let crc = checksum(&bytes);
+    bytes[CRC_COVERS_FROM - 4..CRC_COVERS_FROM].copy_from_slice(&crc.to_be_bytes());
     bytes.into()
 }
 
@@ -104,6 +114,8 @@ pub fn produce_errors_and_offsets(pair: &mut Pair) {
             .create_topic("now", 1, &[("message.timestamp.after.max.ms", "1000")])?;
         side.client()
             .create_topic("compacted", 1, &[("cleanup.policy", "compact")])?;
+        side.client()
+            .create_topic("stamped", 1, &[("message.timestamp.type", "LogAppendTime")])?;
         side.client().create_topic("ids", 1, &[])
     });
     let good = batch(
@@ -150,6 +162,13 @@ pub fn produce_errors_and_offsets(pair: &mut Pair) {
             1,
             -1,
             Some(with_byte(&good, 7, 9)),
+        ),
+        (
+            "marked as LogAppendTime",
+            "p",
+            1,
+            -1,
+            Some(as_log_append_time(&good)),
         ),
         ("an old magic", "p", 1, -1, Some(with_byte(&good, 16, 1))),
         (
@@ -199,6 +218,18 @@ pub fn produce_errors_and_offsets(pair: &mut Pair) {
             produce(side, version, "p", 0, -1, Some(intact.clone()))
         });
     }
+    let [expected, found] = [&mut pair.kafka, &mut pair.ours].map(|side| {
+        let client = side.client();
+        let stamped = client.produce("stamped", 0, -1, as_log_append_time(&good));
+        let stored = client.fetch("p", 1, 0).expect("a response").records;
+        let header = BatchHeader::decode(&stored.expect("records")).expect("a batch");
+        (
+            stamped.expect("a response").0,
+            header.attributes,
+            header.crc,
+        )
+    });
+    pair.note("a batch marked as LogAppendTime", &expected, &found);
     transactions(pair);
     pair.every_version_fixed(
         "Produce, a topic in three places, one of them empty",

@@ -35,6 +35,8 @@ fn no_rights_are_denied_and_full_rights_are_not() {
         ApiKey::ApiVersions,
         ApiKey::SaslHandshake,
         ApiKey::SaslAuthenticate,
+        ApiKey::RenewDelegationToken,
+        ApiKey::ExpireDelegationToken,
     ];
     let open = [Listener::Broker, Listener::Controller]
         .into_iter()

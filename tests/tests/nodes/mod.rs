@@ -31,3 +31,4 @@ mod transactions;
 mod typed_properties;
 mod versions;
 mod wildcards;
+mod windows_1252;

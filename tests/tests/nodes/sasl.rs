@@ -88,12 +88,18 @@ fn logins_succeed_or_fail_clearly_and_leave_no_secret_behind() {
         let lifetime_ms = log_in(&mut client, mechanism, "alice", secret).unwrap();
         assert_eq!(lifetime_ms > 0, mechanism == OAUTH);
         assert_eq!(client.produce("t", 0, -1, large.clone()).unwrap().0, 0);
-        log_in(&mut client, mechanism, "alice", secret).unwrap();
+        // Only a session that expires can be renewed.
+        let handshake = SaslHandshakeRequest::default().with_mechanism(text(mechanism.name()));
+        if lifetime_ms > 0 {
+            log_in(&mut client, mechanism, "alice", secret).unwrap();
+        } else {
+            let response = client.call(1, &handshake).unwrap();
+            assert_eq!(response.error_code, 34, "ILLEGAL_SASL_STATE");
+        }
         client.metadata().unwrap();
 
         // After SaslHandshake version 0, tokens have no header.
         let mut client = connect();
-        let handshake = SaslHandshakeRequest::default().with_mechanism(text(mechanism.name()));
         assert_eq!(client.call(0, &handshake).unwrap().error_code, 0);
         let send = |token: bytes::Bytes| {
             secrets.push(token[token.len() - 16..].to_vec());
@@ -149,11 +155,9 @@ fn logins_succeed_or_fail_clearly_and_leave_no_secret_behind() {
         assert!(client.metadata().is_err());
     }
     let mut client = connect();
-    log_in(&mut client, Mechanism::Plain, "alice", PASSWORD).unwrap();
-    assert!(
-        error(log_in(&mut client, Mechanism::Plain, "bob", PASSWORD))
-            .contains("Cannot change principals")
-    );
+    log_in(&mut client, OAUTH, "", &token).unwrap();
+    let message = error(log_in(&mut client, OAUTH, "", &issuer.token("bob", |_| {})));
+    assert!(message.contains("Cannot change principals"), "{message}");
     let mut client = connect();
     assert_eq!(
         log_in(

@@ -4,6 +4,7 @@
 //! `TRIALOG_TARGET=kafka` holds Apache Kafka to the same.
 
 mod acls;
+mod delegation_tokens;
 mod groups;
 mod quotas;
 mod replicas;
@@ -40,7 +41,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::Request;
 use kafka_protocol::records::Compression;
 use trialog_core::wire;
-use trialog_tests::broker::{Kind, Setup, target};
+use trialog_tests::broker::{Setup, target};
 use trialog_tests::client::{Client, PLAIN, batch, produce_request, records_of, text};
 use trialog_tests::differential::named;
 use trialog_tests::wait::until;
@@ -153,6 +154,7 @@ fn every_version_that_is_advertised_does_its_work() {
     check_cluster_and_node_id(&mut caller);
     want_sasl(&mut caller);
     scram::credentials(&mut caller);
+    delegation_tokens::not_allowed(&mut caller);
     create_topics(&mut caller);
     check_metadata(&mut caller);
     let values = produce(&mut caller);
@@ -173,9 +175,6 @@ fn every_version_that_is_advertised_does_its_work() {
     delete_records(&mut caller);
     give_producer_ids(&mut caller);
     delete_topics(&mut caller);
-    if target() == Kind::Kafka {
-        return; // It advertises more.
-    }
     let all = advertised
         .iter()
         .flat_map(|(key, (min, max))| (*min..=*max).map(|v| (*key, v)));

@@ -1,8 +1,8 @@
 //! The same requests to Apache Kafka and to the broker under test: errors, defaults, offsets and ends must be the same.
 
 use trialog_tests::differential::{
-    cluster, compare, compare_with, configs, fetch, frames, groups, offsets, produce, topics,
-    transactions,
+    cluster, compare, compare_with, configs, delegation_tokens, fetch, frames, groups, offsets,
+    produce, strings, topics, transactional_ids, transactions,
 };
 
 #[test]
@@ -54,8 +54,19 @@ fn configs_and_their_defaults() {
 
 #[test]
 #[ignore = "needs kafka"]
-fn unknown_versions_and_keys() {
-    compare(frames::unknown_versions_and_keys);
+fn unknown_versions_and_disabled_apis() {
+    compare(|pair| {
+        frames::unknown_versions_and_keys(pair);
+        pair.kafka.reconnect();
+        pair.ours.reconnect();
+        delegation_tokens::tokens_without_a_login(pair);
+    });
+}
+
+#[test]
+#[ignore = "needs kafka"]
+fn strings_in_windows_1252() {
+    compare_with(groups::PROPERTIES, strings::strings_in_windows_1252);
 }
 
 #[test]
@@ -65,6 +76,19 @@ fn transactions_in_the_log() {
         transactions::PROPERTIES,
         transactions::transactions_in_the_log,
     );
+}
+
+#[test]
+#[ignore = "needs kafka"]
+fn transactional_ids_of_a_new_cluster() {
+    let properties = [
+        ("offsets.topic.num.partitions", "1"),
+        ("transaction.state.log.num.partitions", "1"),
+    ];
+    compare_with(&properties, |pair| {
+        transactional_ids::offsets_before_any_group(pair);
+        transactional_ids::regular_expressions(pair);
+    });
 }
 
 #[test]

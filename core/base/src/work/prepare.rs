@@ -145,8 +145,9 @@ impl RecordsSummary {
     /// `None` unless `batch` is intact and uncompressed, and its header matches its records.
     fn add(&mut self, batch: &[u8]) -> Option<()> {
         let header = BatchHeader::decode(batch).ok()?;
-        let is_plain =
-            header.size() == batch.len() && header.compression() == Some(Compression::None);
+        let is_plain = header.size() == batch.len()
+            && header.compression() == Some(Compression::None)
+            && !header.is_log_append_time();
         if !is_plain || check_header(&header).is_err() || checksum(batch) != header.crc {
             return None;
         }

@@ -184,11 +184,6 @@ fn each_fault_has_its_error_code() {
             with_header(&batch, |h| h.attributes |= 0x20),
         ),
         (
-            "LogAppendTime",
-            32,
-            with_header(&batch, |h| h.attributes |= 0x08),
-        ),
-        (
             "invalid sequence number",
             87,
             with_header(&batch, |h| h.producer_id = ProducerId(4)),

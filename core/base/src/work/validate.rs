@@ -16,6 +16,9 @@ use super::codec::{compress, decoder_within};
 use super::records::{RecordError, Records, Source, Window};
 use super::{RecordsFault, RecordsFaultKind, TimestampType, ValidBatch, ValidateRules};
 
+/// The bit of a batch's attributes for its timestamp type.
+const LOG_APPEND_TIME: i16 = 0x08;
+
 fn fault(kind: RecordsFaultKind, message: impl Into<String>) -> RecordsFault {
     RecordsFault {
         kind,
@@ -49,6 +52,12 @@ pub fn validate(
         )
     })?;
     check_header(&header)?;
+    if header.is_log_append_time() && rules.timestamp_type == TimestampType::LogAppendTime {
+        return Err(fault(
+            RecordsFaultKind::InvalidTimestamp,
+            "producers may not set the timestamp type LogAppendTime",
+        ));
+    }
     let (payload, budget_before) = (records.slice(HEADER_LEN..), *budget);
     let max_timestamp = match source_codec {
         Compression::None => check_records(&header, payload.as_ref(), rules)?,
@@ -68,11 +77,12 @@ pub fn validate(
     let original = header;
     let log_append_time = match rules.timestamp_type {
         TimestampType::CreateTime => {
+            header.attributes &= !LOG_APPEND_TIME;
             header.max_timestamp = max_timestamp;
             NO_TIMESTAMP
         }
         TimestampType::LogAppendTime => {
-            header.attributes |= 0x08;
+            header.attributes |= LOG_APPEND_TIME;
             header.max_timestamp = rules.now.0;
             rules.now.0
         }
@@ -169,12 +179,6 @@ pub(super) fn check_header(header: &BatchHeader) -> Result<(), RecordsFault> {
         return invalid(format!(
             "invalid sequence number {} in a batch with producer id {}",
             header.base_sequence, header.producer_id
-        ));
-    }
-    if header.is_log_append_time() {
-        return Err(fault(
-            RecordsFaultKind::InvalidTimestamp,
-            "producers may not set the timestamp type LogAppendTime",
         ));
     }
     Ok(())

@@ -13,7 +13,7 @@ use trialog_base::event::RebalanceReason;
 use trialog_metadata::Image;
 use trialog_wire::{ErrorCode, Str};
 
-use super::{ConsumerContext, GroupTimer, Timer};
+use super::{ConsumerContext, GroupTimer, Timer, re2};
 use crate::RequestContext;
 use crate::epochs::{Rejection, reject};
 use crate::instrumentation::Mark;
@@ -304,10 +304,9 @@ impl ConsumerContext<'_, '_> {
     }
 }
 
-/// Compiles an expression that must match an entire topic name. The syntax is RE2's, as in Apache Kafka. `\p{…}` is not supported, because
-/// topic names are ASCII.
+/// Compiles an expression that must match an entire topic name. The syntax is RE2's, as in Apache Kafka.
 pub fn compile(expression: &str) -> Result<Regex, String> {
-    let expression = unquoted(expression);
+    let expression = re2::translate(expression);
     let build = |text: &str| {
         build(text, COMPILED_BYTES_MAX).map_err(|error| {
             let error = error.to_string();
@@ -323,36 +322,16 @@ pub fn compile(expression: &str) -> Result<Regex, String> {
 
 fn build(text: &str, bytes_max: usize) -> Result<Regex, regex::Error> {
     let mut builder = RegexBuilder::new(text);
-    builder.unicode(false).size_limit(bytes_max).build()
+    builder.unicode(false).octal(true);
+    builder.size_limit(bytes_max).build()
 }
 
 /// The cost of matching one topic name. A short expression can be large: `(.{0,40}){40}`.
 fn cost(expression: &str) -> usize {
-    match build(&unquoted(expression), SMALL_BYTES) {
+    match build(&re2::translate(expression), SMALL_BYTES) {
         Ok(_) => 1,
         Err(_) => LARGE_COST,
     }
-}
-
-/// Escapes the text between `\Q` and `\E`, which RE2 treats as a literal.
-fn unquoted(expression: &str) -> String {
-    let mut text = String::with_capacity(expression.len());
-    let mut rest = expression;
-    while let Some(at) = rest.find('\\') {
-        text.push_str(&rest[..at]);
-        rest = &rest[at..];
-        if let Some(quoted) = rest.strip_prefix(r"\Q") {
-            let (quoted, after) = quoted.split_once(r"\E").unwrap_or((quoted, ""));
-            text.push_str(&regex::escape(quoted));
-            rest = after;
-        } else {
-            let escape: String = rest.chars().take(2).collect();
-            text.push_str(&escape);
-            rest = &rest[escape.len()..];
-        }
-    }
-    text.push_str(rest);
-    text
 }
 
 #[cfg(test)]
@@ -372,6 +351,44 @@ mod tests {
         assert!(matches("(?i)ORDERS", "orders"));
         let names: Vec<String> = (1000..1409).map(|n| format!("{n}-{n}")).collect();
         assert!(matches(&names.join("|"), "1400-1400"), "a long list");
+    }
+
+    #[test]
+    fn the_syntax_is_that_of_re2() {
+        for (expression, matching, other) in [
+            (r"[\w-.]+", "a-b.c", "a+b"),
+            (r"[a-c-e]", "-", "d"),
+            (r"[+--]", "-", "."),
+            (r"[]a]", "]", "b"),
+            (r"[[a]", "[", "b"),
+            (r"[a&&b]", "a", "c"),
+            (r"[^[:digit:]-]", "a", "-"),
+            (r"[a-zä-ü]", "b", "B"),
+            (r"[\x41-\x{43}-E]", "-", "D"),
+            (r"\p{Lu}\pL\p{Nd}", "Ab1", "ab1"),
+            (r"[\p{L}\p{M}\pP]+", "a.b_c-d", "a1"),
+            (r"\P{L}\p{^N}\P{^Pd}\PM", "1a-x", "aa-x"),
+            (r"\pS\p{Po}\p{Ps}\p{Pe}\p{Common}", "^.[]1", "^.[]a"),
+            (r"a{2}{x}{,1}", "aa{x}{,1}", "aa{x}"),
+            (r"\<a\>", "<a>", "a"),
+        ] {
+            let regex = compile(expression).unwrap();
+            let matches = [matching, other].map(|name| regex.is_match(name.as_bytes()));
+            assert_eq!(matches, [true, false], "{expression}");
+        }
+        for invalid in [
+            "[",
+            "[^",
+            "[a-",
+            r"\",
+            r"\p",
+            r"\pä",
+            r"\p{L",
+            r"\p{Alpha}",
+            r"\xä",
+        ] {
+            assert!(compile(invalid).is_err(), "{invalid}");
+        }
     }
 
     #[test]

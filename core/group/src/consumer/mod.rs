@@ -14,6 +14,7 @@ mod invariants;
 mod member;
 mod membership;
 mod migration;
+mod re2;
 mod rebalance;
 mod records;
 mod settings;

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use trialog_base::acl::Operation::{
-    self, Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs,
+    self, Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe,
+    DescribeConfigs,
 };
 use trialog_base::acl::{Access, ResourceType};
 use trialog_base::mutant::Mutants;
@@ -19,7 +20,8 @@ use trialog_wire::{ErrorCode, Str, alter_configs_response, incremental_alter_con
 
 use super::denied::Order;
 use super::{Cluster, Gate, Permission, Rule};
-use crate::api::configs::describe;
+use crate::api::configs::{describe, software_report};
+use crate::api::delegation_tokens;
 use crate::instrumentation::Mutant;
 
 pub const DESCRIBE_CLUSTER: Rule<trialog_wire::DescribeClusterRequest> = Rule(
@@ -30,9 +32,27 @@ pub const DESCRIBE_CLUSTER: Rule<trialog_wire::DescribeClusterRequest> = Rule(
     },
 );
 
+#[allow(clippy::result_large_err, reason = "the error is the response")]
+pub const CREATE_DELEGATION_TOKEN: Rule<trialog_wire::CreateDelegationTokenRequest> = Rule(
+    "None; for another owner, CreateTokens on User",
+    |gate, request| {
+        let owner = delegation_tokens::other_owner(request, gate.ctx)
+            .filter(|_| delegation_tokens::is_authenticated(gate.ctx, gate.config));
+        let Some((kind, name)) = owner else {
+            return Ok(());
+        };
+        let owner = Str::sentence(format!("{kind}:{name}"));
+        gate.require(CreateTokens, ResourceType::User, &owner)
+            .map_err(|code| delegation_tokens::reject_creation(request, gate.ctx, code))
+    },
+);
+
 pub const DESCRIBE_CONFIGS: Rule<trialog_wire::DescribeConfigsRequest> = Rule(
     "DescribeConfigs on Topic, Group or Cluster",
     |gate, request| {
+        if software_report::handle(request, gate.config.node_id()).is_some() {
+            return Ok(());
+        }
         // With an unknown resource type, the handler fails every resource.
         if describe::request_error(request).is_none() {
             gate.remove(&mut request.resources, Order::Last, |gate, resource| {

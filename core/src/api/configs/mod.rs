@@ -10,5 +10,6 @@ pub mod list_resources;
 pub mod memory_report;
 pub mod replica_report;
 mod report;
+pub mod software_report;
 pub mod store_report;
 pub mod stray_report;

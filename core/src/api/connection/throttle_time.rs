@@ -2,9 +2,7 @@
 
 use bytes::Bytes;
 use trialog_wire::header::response_header_version;
-use trialog_wire::{
-    ApiKey, ApiVersionsRequest, Parts, ProduceRequest, Request, decode_response, response_frame,
-};
+use trialog_wire::{ApiKey, Parts, Request, decode_response, response_frame};
 
 /// The frame's length and the correlation id.
 const HEADER_BYTES: usize = 8;
@@ -22,13 +20,18 @@ pub fn read(api: ApiKey, version: i16, frame: &Parts) -> i32 {
 
 /// The frame with the field set; `None` if the response has no such field. Records stay shared.
 pub fn set(api: ApiKey, version: i16, frame: &Parts, millis: i32) -> Option<Parts> {
+    macro_rules! reencode {
+        ($request:ident) => {
+            reencode::<trialog_wire::$request>(version, frame, |response| {
+                response.throttle_time_ms = millis
+            })
+        };
+    }
     match api {
-        ApiKey::Produce => reencode::<ProduceRequest>(version, frame, |response| {
-            response.throttle_time_ms = millis
-        }),
-        ApiKey::ApiVersions => reencode::<ApiVersionsRequest>(version, frame, |response| {
-            response.throttle_time_ms = millis
-        }),
+        ApiKey::Produce => reencode!(ProduceRequest),
+        ApiKey::ApiVersions => reencode!(ApiVersionsRequest),
+        ApiKey::CreateDelegationToken => reencode!(CreateDelegationTokenRequest),
+        ApiKey::DescribeDelegationToken => reencode!(DescribeDelegationTokenRequest),
         _ => overwrite(frame, position(api, version)?, millis),
     }
 }
@@ -39,6 +42,7 @@ fn position(api: ApiKey, version: i16) -> Option<usize> {
     let (since, offset) = match api {
         Produce | ApiVersions | SaslHandshake | SaslAuthenticate | WriteTxnMarkers | Envelope
         | Vote | BeginQuorumEpoch | EndQuorumEpoch | DescribeQuorum => return None,
+        CreateDelegationToken | DescribeDelegationToken => return None,
         InitializeShareGroupState
         | ReadShareGroupState
         | WriteShareGroupState
@@ -50,6 +54,7 @@ fn position(api: ApiKey, version: i16) -> Option<usize> {
         JoinGroup | ListOffsets => (2, 0),
         Metadata | OffsetCommit | OffsetFetch => (3, 0),
         OffsetDelete => (0, size_of::<i16>()),
+        RenewDelegationToken | ExpireDelegationToken => (0, size_of::<i16>() + size_of::<i64>()),
         _ => (0, 0),
     };
     let tags = usize::from(response_header_version(api, version) >= 1);

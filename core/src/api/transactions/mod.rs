@@ -1,5 +1,6 @@
 //! APIs for idempotent and transactional producers.
 
+pub mod add_offsets;
 pub mod coordinator;
 pub mod describe_producers;
 pub mod init_producer_id;

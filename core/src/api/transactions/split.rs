@@ -4,8 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use regex::bytes::Regex;
 use trialog_base::collect::set_of;
-use trialog_base::config::Config;
-use trialog_base::io::Cx;
 use trialog_controller::is_internal_topic;
 use trialog_coordinator::partition_for;
 use trialog_group::consumer::compile_expression;
@@ -18,7 +16,6 @@ use trialog_wire::{
     ErrorCode, InitProducerIdRequest, ListTransactionsRequest, Str,
 };
 
-use crate::api::controller::auto_creation::AutoCreation;
 use crate::api::coordinator_request;
 
 /// From this version on, only brokers send AddPartitionsToTxn, and it has a list of transactions.
@@ -175,17 +172,9 @@ fn check_partitions(
     Err(errors.collect())
 }
 
-/// A transaction holds only partitions that this broker has seen, because the marker sender skips the others as deleted. So the client
-/// retries until `__consumer_offsets` exists.
-pub fn add_offsets(
-    cx: &mut Cx,
-    request: AddOffsetsToTxnRequest,
-    image: &Image,
-    config: &Config,
-    creation: &mut AutoCreation,
-) -> Split {
+/// The client retries if `__consumer_offsets` does not exist.
+pub(super) fn add_offsets(request: AddOffsetsToTxnRequest, image: &Image) -> Split {
     let Some(topic) = image.topics.by_name(OFFSETS_TOPIC) else {
-        creation.request(cx, config, image, vec![OFFSETS_TOPIC.into()]);
         let error = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
         return Split::single(Shape::AddOffsets, Part::Done(Err(error)));
     };

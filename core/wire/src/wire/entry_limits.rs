@@ -11,6 +11,10 @@ use super::reader::DecodeErrorKind;
 /// a topic name or a group id for each partition.
 pub const REPEATED_NAME_BYTES_MAX: usize = 128 << 20;
 
+/// The most bytes of one request's strings that are not UTF-8, after replacement. They are copies,
+/// of up to three times their size in the frame.
+pub const REPLACED_TEXT_BYTES_MAX: usize = 16 << 20;
+
 /// The limit that an array counts towards. All arrays of one kind in a request share it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EntryKind {
@@ -79,6 +83,7 @@ pub(super) struct EntryCounts {
     /// Indexed by [`EntryKind`].
     entries: [usize; 3],
     repeated_name_bytes: usize,
+    replaced_text_bytes: usize,
 }
 
 impl EntryCounts {
@@ -87,6 +92,7 @@ impl EntryCounts {
             api,
             entries: [0; 3],
             repeated_name_bytes: 0,
+            replaced_text_bytes: 0,
         }
     }
 
@@ -107,6 +113,14 @@ impl EntryCounts {
             true => Ok(()),
             false => Err(DecodeErrorKind::RepeatedNames),
         }
+    }
+
+    pub(super) fn add_replaced_text(&mut self, bytes: usize) -> Result<(), DecodeErrorKind> {
+        self.replaced_text_bytes += bytes;
+        if self.replaced_text_bytes > REPLACED_TEXT_BYTES_MAX {
+            return Err(DecodeErrorKind::ReplacedText);
+        }
+        Ok(())
     }
 
     pub(super) fn add(&mut self, kind: EntryKind, count: usize) -> Result<(), DecodeErrorKind> {

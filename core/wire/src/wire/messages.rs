@@ -13,7 +13,7 @@ use super::writer::{EncodeError, EncodeErrorKind, Writer};
 ///
 /// Decoding and encoding follow Kafka's own classes: fields that a version lacks get their default when read; when
 /// written, such a field must have its default unless the schema calls it ignorable; null only where the version
-/// allows it. Stricter than Kafka: text must be UTF-8, tags must ascend, the value of a known tag must fill its size,
+/// allows it. Stricter than Kafka: tags must ascend, the value of a known tag must fill its size,
 /// and the memory that a frame's arrays occupy is limited.
 pub trait Message: Clone + Debug + Default + PartialEq + Eq {
     /// Kafka's name of it.

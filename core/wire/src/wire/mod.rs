@@ -1,7 +1,7 @@
 //! The wire: bytes to messages and back.
 //!
 //! All messages and records of Kafka's protocol in all their versions, generated from the text in `core/wire/schema/`, and what
-//! is around them: frames, headers, the framing of records. Nothing here knows what a message means. No field is copied
+//! is around them: frames, headers, the framing of records. Nothing here knows what a message means. No valid field is copied
 //! on decode: [`Str`] and `Bytes` are slices of the frame. Bytes are never trusted: see [`reader`].
 //!
 //! Reading a request and responding to it:

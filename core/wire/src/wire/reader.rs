@@ -1,6 +1,6 @@
 //! Bounded reading of one frame.
 //!
-//! Every read is checked against the bytes left; strings, bytes and records are slices of the frame. A count is
+//! Every read is checked against the bytes left; bytes, records and valid strings are slices of the frame. A count is
 //! believed only as far as the bytes left could hold that many elements, and what all arrays of a frame together may
 //! occupy in memory is limited, so that a hostile frame costs a small multiple of its own size. A request also has
 //! [entry limits](super::entry_limits). The error path allocates nothing.
@@ -10,7 +10,9 @@ use std::fmt;
 use bytes::Bytes;
 
 use super::api_key::ApiKey;
-use super::entry_limits::{EntryCounts, EntryKind, REPEATED_NAME_BYTES_MAX};
+use super::entry_limits::{
+    EntryCounts, EntryKind, REPEATED_NAME_BYTES_MAX, REPLACED_TEXT_BYTES_MAX,
+};
 use super::error_code::ErrorCode;
 use super::str::Str;
 use super::types::{F64Bits, TaggedFields};
@@ -50,8 +52,8 @@ pub enum DecodeErrorKind {
     Null,
     /// A varint of more than five (or ten) bytes, or one that does not fit.
     Varint,
-    /// Not UTF-8.
-    Utf8,
+    /// The request has too much text that is not UTF-8.
+    ReplacedText,
     /// A tag that does not come after the one before it, or that this version does not have, or whose size is not its value's.
     Tag,
     /// An API key that Kafka does not have.
@@ -93,12 +95,18 @@ impl fmt::Display for DecodeError {
                     "the request's names, counted once for each entry under them, exceed the limit of {mib} MiB"
                 );
             }
+            DecodeErrorKind::ReplacedText => {
+                let mib = REPLACED_TEXT_BYTES_MAX >> 20;
+                return write!(
+                    f,
+                    "the request's strings that are not UTF-8 exceed the limit of {mib} MiB"
+                );
+            }
             DecodeErrorKind::Truncated => "the bytes end too early",
             DecodeErrorKind::TooLong => "a count or length is more than the bytes left can hold",
             DecodeErrorKind::TooMuchMemory => "the elements would occupy too much memory",
             DecodeErrorKind::Null => "null is not allowed in this version",
             DecodeErrorKind::Varint => "a varint is too long or does not fit",
-            DecodeErrorKind::Utf8 => "the text is not UTF-8",
             DecodeErrorKind::Tag => {
                 "a tagged field is out of order, not of this version, or of the wrong size"
             }
@@ -348,8 +356,24 @@ impl Reader {
         let bytes = self.slice(len, field)?;
         match Str::from_utf8(bytes) {
             Ok(text) => Ok(Some(text)),
-            Err(_) => Err(self.error(DecodeErrorKind::Utf8, field)),
+            Err(_) => self.replace_invalid_bytes(len, field).map(Some),
         }
+    }
+
+    /// The text of the last `len` bytes, which are not UTF-8. Kafka accepts such strings, and .NET
+    /// clients send them in the code page of Windows.
+    #[cold]
+    fn replace_invalid_bytes(
+        &mut self,
+        len: usize,
+        field: &'static str,
+    ) -> Result<Str, DecodeError> {
+        let text = Str::from_utf8_lossy(&self.frame[self.at - len..self.at]);
+        if let Some(entries) = &mut self.entries {
+            let counted = entries.add_replaced_text(text.as_bytes().len());
+            counted.map_err(|kind| self.error(kind, field))?;
+        }
+        Ok(text)
     }
 
     /// Text.
@@ -672,9 +696,20 @@ mod tests {
             DecodeErrorKind::TooLong
         );
         assert_eq!(
-            reader(&[2, 0xff]).string(true, "x").unwrap_err().kind,
-            DecodeErrorKind::Utf8
+            reader(&[3, b'a', 0xff]).string(true, "x"),
+            Ok("a\u{fffd}".into())
         );
+    }
+
+    #[test]
+    fn the_replaced_text_of_a_request_is_limited() {
+        let string = [&[0x20, 0][..], &[0xe9; 0x2000]].concat();
+        let fitting = REPLACED_TEXT_BYTES_MAX / (3 * 0x2000);
+        let mut reader = reader(&string.repeat(fitting + 1));
+        reader.limit_entries(ApiKey::OffsetCommit);
+        let mut read = || reader.nullable_string(false, true, "x");
+        assert!((0..fitting).all(|_| read().is_ok()));
+        assert_eq!(read().unwrap_err().kind, DecodeErrorKind::ReplacedText);
     }
 
     #[test]

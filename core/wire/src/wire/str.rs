@@ -1,6 +1,6 @@
-//! Text of a message: a slice of the frame that is known to be UTF-8.
+//! Text of a message, which is known to be UTF-8.
 //!
-//! Owns no decision; never copies on decode or clone.
+//! Valid text is a slice of its frame. Only text with invalid bytes is copied, to replace them.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -32,6 +32,31 @@ impl Str {
     pub fn from_utf8(bytes: Bytes) -> Result<Str, std::str::Utf8Error> {
         std::str::from_utf8(&bytes)?;
         Ok(Str(bytes))
+    }
+
+    /// Decodes `bytes` as Java does, with U+FFFD in place of each invalid sequence.
+    ///
+    /// A replacement takes three bytes, so the text can outgrow the protocol's limit. It is then
+    /// truncated, because whatever a request names may be stored or returned.
+    #[cold]
+    #[must_use]
+    pub fn from_utf8_lossy(mut bytes: &[u8]) -> Str {
+        let mut text = String::new();
+        while let Some(chunk) = bytes.utf8_chunks().next() {
+            text.push_str(chunk.valid());
+            bytes = &bytes[chunk.valid().len()..];
+            // Java replaces an encoded surrogate once, and Rust each of its bytes. A group must
+            // keep its id when it migrates from Kafka.
+            let invalid_len = match bytes {
+                [] => break,
+                [0xed, 0xa0..=0xbf, 0x80..=0xbf, ..] => 3,
+                [0xed, 0xa0..=0xbf, ..] => 2,
+                _ => chunk.invalid().len(),
+            };
+            text.push(char::REPLACEMENT_CHARACTER);
+            bytes = &bytes[invalid_len..];
+        }
+        Str::sentence(text).detached()
     }
 
     /// A message for people, which may quote a name from outside. It is truncated to the longest string that the protocol can carry.
@@ -173,5 +198,30 @@ mod tests {
         assert!(Str::from_static("hé") < text && text.clone() <= text);
         let map = BTreeMap::from([(text, 1)]);
         assert_eq!(map.get("héllo"), Some(&1));
+    }
+
+    /// The expected texts are those of `new String(bytes, UTF_8)`, with `?` for U+FFFD.
+    #[test]
+    fn invalid_bytes_are_replaced_as_in_java() {
+        let cases: [(&[u8], &str); 8] = [
+            (b"M\xfcller-\xc9\xe9", "M?ller-??"),
+            (b"\xc3\xa9\x80", "é?"),
+            (b"\xe2\x82a\xe2\x82", "?a?"),
+            (b"\xc0\xaf\xe0\x80\xaf", "?????"),
+            (b"\xf0\x9f\x98a\xf4\x90\x80\x80", "?a????"),
+            (b"\xed\xa0\xbd\xed\xb8\x80", "??"),
+            (b"\xed\xbba", "?a"),
+            (b"a\xed\xa0", "a?"),
+        ];
+        for (bytes, expected) in cases {
+            let text = Str::from_utf8_lossy(bytes).replace(char::REPLACEMENT_CHARACTER, "?");
+            assert_eq!(text, expected, "{bytes:x?}");
+        }
+    }
+
+    #[test]
+    fn replaced_text_still_fits_a_message() {
+        let text = Str::from_utf8_lossy(&[0xe9; STRING_BYTES_MAX]);
+        assert_eq!(text.as_str(), "\u{fffd}".repeat(STRING_BYTES_MAX / 3));
     }
 }

@@ -43,6 +43,16 @@ impl<'a> Mask<'a> {
         self.edit(part).fill(0);
     }
 
+    /// Erases a decoded string. One that was not UTF-8 is a copy, whose position is unknown, so
+    /// the entire buffer is erased.
+    pub(super) fn erase_text(&mut self, text: &str) {
+        if text.is_empty() || self.original.as_ptr_range().contains(&text.as_ptr()) {
+            self.erase(text.as_bytes());
+        } else {
+            self.erase(self.original);
+        }
+    }
+
     /// Erases a message body that failed to decode, so that it still fails: these bytes are an overlong varint in a flexible version, and
     /// a null array in an older one.
     pub(super) fn erase_malformed(&mut self, body: &[u8]) {

@@ -51,7 +51,7 @@ pub(in crate::recorder) fn has_secret(property: &str, value: &str) -> bool {
 
 pub(super) fn erase_if_secret(mask: &mut Mask<'_>, property: &str, value: Option<&Str>) {
     if let Some(value) = value.filter(|value| has_secret(property, value)) {
-        mask.erase(value.as_bytes());
+        mask.erase_text(value);
     }
 }
 

@@ -36,6 +36,10 @@ pub(super) fn rule(api: ApiKey) -> Option<Rule> {
         ApiKey::IncrementalAlterConfigs => incremental_alter_configs,
         ApiKey::CreateTopics => create_topics,
         ApiKey::Envelope => envelope,
+        ApiKey::RenewDelegationToken => renew_delegation_token,
+        ApiKey::ExpireDelegationToken => expire_delegation_token,
+        ApiKey::CreateDelegationToken => keep::<wire::CreateDelegationTokenRequest>,
+        ApiKey::DescribeDelegationToken => keep::<wire::DescribeDelegationTokenRequest>,
         ApiKey::AddOffsetsToTxn => keep::<wire::AddOffsetsToTxnRequest>,
         ApiKey::AddPartitionsToTxn => keep::<wire::AddPartitionsToTxnRequest>,
         ApiKey::AddRaftVoter => keep::<wire::AddRaftVoterRequest>,
@@ -193,6 +197,18 @@ fn alter_scram_credentials(body: &mut Body<'_, '_>) -> Result<(), DecodeError> {
         body.mask.erase(&upsertion.salt);
         body.mask.erase(&upsertion.salted_password);
     }
+    Ok(())
+}
+
+fn renew_delegation_token(body: &mut Body<'_, '_>) -> Result<(), DecodeError> {
+    let request: wire::RenewDelegationTokenRequest = body.decode()?;
+    body.mask.erase(&request.hmac);
+    Ok(())
+}
+
+fn expire_delegation_token(body: &mut Body<'_, '_>) -> Result<(), DecodeError> {
+    let request: wire::ExpireDelegationTokenRequest = body.decode()?;
+    body.mask.erase(&request.hmac);
     Ok(())
 }
 

@@ -102,6 +102,14 @@ fn a_redacted_request_does_not_depend_on_its_secret() {
         request_data: frame(2, &alter_configs(secret)),
         ..Default::default()
     });
+    assert_hidden(|secret| wire::RenewDelegationTokenRequest {
+        hmac: secret.into(),
+        ..Default::default()
+    });
+    assert_hidden(|secret| wire::ExpireDelegationTokenRequest {
+        hmac: secret.into(),
+        ..Default::default()
+    });
     assert_hidden(|secret| wire::SaslAuthenticateRequest {
         auth_bytes: secret.into(),
         ..Default::default()
@@ -204,6 +212,20 @@ fn a_topology_loses_its_secrets_in_requests_records_and_responses() {
         redactor.sent(conn, &response.unwrap())
     });
     assert!(one == other && one.windows(4).any(|window| window == b"jaas"));
+}
+
+#[test]
+fn a_secret_that_is_not_utf8_is_erased() {
+    let [one, other] = SECRETS.map(|secret| {
+        let mut bytes = frame(1, &alter_configs(secret)).to_vec();
+        // The value is followed only by `validate_only`.
+        let last_of_secret = bytes.len() - 2;
+        bytes[last_of_secret] = 0xe9;
+        let bytes = Bytes::from(bytes);
+        assert!(decodes::<wire::AlterConfigsRequest>(&bytes));
+        requests::redact(&bytes, false).0
+    });
+    assert_eq!(one, other);
 }
 
 #[test]

@@ -57,6 +57,8 @@ pub fn row(api: ApiKey) -> Option<Row> {
     match api {
         // Listings need no right, and are filtered.
         A::ApiVersions | A::SaslHandshake | A::SaslAuthenticate | A::ListGroups | A::ListTransactions => row(false, Rule::Constant(None)),
+        // No request succeeds, whatever the rights.
+        A::CreateDelegationToken | A::RenewDelegationToken | A::ExpireDelegationToken | A::DescribeDelegationToken => row(false, Rule::Constant(None)),
 
         A::Produce => local(produce),
         A::Fetch => local(fetch),

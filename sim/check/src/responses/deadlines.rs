@@ -32,6 +32,8 @@ const DISK_TIMEOUT: u64 = 5 * SECOND;
 const FORWARD_ATTEMPT: u64 = 10 * SECOND;
 /// InitProducerId waits this long for a block of producer ids.
 const PRODUCER_IDS_TIMEOUT: u64 = 2 * SECOND;
+/// AddOffsetsToTxn waits this long for the creation of `__consumer_offsets`.
+const OFFSETS_TOPIC_TIMEOUT: u64 = 5 * SECOND;
 /// A write is verified at most this often: again whenever a marker overtakes the verification.
 const VERIFICATIONS: u64 = 4;
 /// The longest wait of share consumers for their acknowledgements. It also covers the retries of one call to a share coordinator.
@@ -111,7 +113,8 @@ fn wait_of(request: &InFlight, is_cluster: bool, node_view: &NodeView<'_>, model
         (RequestKind::InitTransactions, _) | (_, ApiKey::EndTxn) => {
             Wait::Timeout(PRODUCER_IDS_TIMEOUT + decision())
         }
-        (_, ApiKey::AddPartitionsToTxn | ApiKey::AddOffsetsToTxn) => Wait::Timeout(decision()),
+        (_, ApiKey::AddPartitionsToTxn) => Wait::Timeout(decision()),
+        (_, ApiKey::AddOffsetsToTxn) => Wait::Timeout(OFFSETS_TOPIC_TIMEOUT + decision()),
         (_, ApiKey::TxnOffsetCommit) => Wait::Timeout(verification(node_view) + commit()),
         (RequestKind::Produce(produce), _) if produce.awaits_commit => {
             Wait::Timeout(produce.timeout)

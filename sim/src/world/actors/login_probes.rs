@@ -105,19 +105,12 @@ fn scripts(sasl: Sasl) -> Vec<(&'static str, Vec<Action>)> {
             "changes a security property",
             vec![Handshake, node, AlterMechanisms, ExpectRejection],
         ),
-        ("logs in twice", vec![Handshake, node, Handshake, node]),
-        (
-            "logs in again as another user",
-            vec![
-                Handshake,
-                node,
-                Handshake,
-                LogIn(OTHER_USER, PASSWORD, false),
-                Trespass,
-            ],
-        ),
     ];
     if sasl.session_ms > 0 {
+        scripts.push(("logs in twice", vec![Handshake, node, Handshake, node]));
+        let other = LogIn(OTHER_USER, PASSWORD, false);
+        let script = vec![Handshake, node, Handshake, other, Trespass];
+        scripts.push(("logs in again as another user", script));
         let script = vec![Handshake, node, OutliveSession, Trespass];
         scripts.push(("lets its session expire", script));
         let script = vec![Handshake, node, Stall, QueueTrespass, Read, ExpectSilence];

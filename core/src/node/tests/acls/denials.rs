@@ -385,6 +385,11 @@ fn every_version_of_every_api_denies_a_client_without_rights() {
         DescribeCluster,
         ListGroups,
         ListTransactions,
+        // They fail for every client. A denial needs SASL or TLS.
+        CreateDelegationToken,
+        RenewDelegationToken,
+        ExpireDelegationToken,
+        DescribeDelegationToken,
     ];
     let served = [api_table::apis(false), api_table::apis(true)].concat();
     let untested: Vec<_> = served

@@ -64,13 +64,13 @@ pub(super) fn has_invalid_timestamp(case: &Case<'_>) -> bool {
     let ages = Vec::from_iter(
         stamped.flat_map(|record| walls.map(|wall| wall.saturating_sub(record.timestamp))),
     );
-    header.is_log_append_time()
-        || case.configs().any(|config| {
-            let valid =
-                -config.message_timestamp_after_max_ms..=config.message_timestamp_before_max_ms;
-            config.message_timestamp_type == TimestampType::CreateTime
-                && ages.iter().any(|age| !valid.contains(age))
-        })
+    case.configs().any(|config| {
+        let valid = -config.message_timestamp_after_max_ms..=config.message_timestamp_before_max_ms;
+        match config.message_timestamp_type {
+            TimestampType::CreateTime => ages.iter().any(|age| !valid.contains(age)),
+            TimestampType::LogAppendTime => header.is_log_append_time(),
+        }
+    })
 }
 
 pub(super) fn has_producer_id(case: &Case<'_>) -> bool {

@@ -13,6 +13,8 @@ use super::targets::Target;
 
 /// A request waits this long for a block of producer ids.
 const PRODUCER_ID_TIMEOUT_MS: i64 = 2_000;
+/// AddOffsetsToTxn waits this long for the creation of `__consumer_offsets`.
+const OFFSETS_TOPIC_TIMEOUT_MS: i64 = 5000;
 
 /// The partitions of an internal topic that the request needs; none if it is not for a coordinator.
 pub(super) fn targets(case: &Case<'_>) -> Vec<Target> {
@@ -62,8 +64,10 @@ pub(super) fn has_awaited_producer_id(case: &Case<'_>) -> bool {
 }
 
 pub(super) fn lacks_offsets_topic(case: &Case<'_>) -> bool {
-    case.images()
-        .any(|image| image.topics.id(OFFSETS_TOPIC).is_none())
+    case.has_waited(OFFSETS_TOPIC_TIMEOUT_MS)
+        && case
+            .images()
+            .any(|image| image.topics.id(OFFSETS_TOPIC).is_none())
 }
 
 /// The internal topic of a request's coordinator, and the keys that select its partitions.

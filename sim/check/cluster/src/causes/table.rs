@@ -118,6 +118,12 @@ const TOPIC_ADMIN: &[ApiKey] = &[
     ElectLeaders,
     AlterPartitionReassignments,
 ];
+const TOKENS: &[ApiKey] = &[
+    CreateDelegationToken,
+    RenewDelegationToken,
+    ExpireDelegationToken,
+    DescribeDelegationToken,
+];
 const CONFIG_ADMIN: &[ApiKey] = &[AlterConfigs, IncrementalAlterConfigs, DescribeConfigs];
 
 const PARTITIONS: &[Cause] = rows! {
@@ -276,7 +282,7 @@ const COORDINATORS: &[Cause] = rows! {
     &[InitProducerId, EndTxn]; COORDINATOR_LOAD_IN_PROGRESS
         => "the wait for a producer id has timed out", coordinators::has_awaited_producer_id;
     &[AddOffsetsToTxn]; COORDINATOR_LOAD_IN_PROGRESS
-        => "the offsets topic does not exist", coordinators::lacks_offsets_topic;
+        => "the wait for the offsets topic has timed out", coordinators::lacks_offsets_topic;
 };
 
 /// What a client does before its other requests.
@@ -291,6 +297,9 @@ const CLIENTS: &[Cause] = rows! {
     &[SaslHandshake, SaslAuthenticate, ApiVersions];
         SASL_AUTHENTICATION_FAILED | UNSUPPORTED_SASL_MECHANISM | ILLEGAL_SASL_STATE
         => "the login has not succeeded", case::may_fail_login;
+    TOKENS; DELEGATION_TOKEN_AUTH_DISABLED | DELEGATION_TOKEN_REQUEST_NOT_ALLOWED
+        | DELEGATION_TOKEN_AUTHORIZATION_FAILED | INVALID_PRINCIPAL_TYPE
+        => "no node issues delegation tokens", case::always;
 };
 
 /// Another checker decides these.
