@@ -246,8 +246,11 @@ impl DirectoryReports {
         if view.is_corrupt && repair::can_be_spared(known, node, min_isr(logs, topic)) {
             return lost;
         }
-        // A leader keeps sending the consumers of a rack to its in-sync follower there.
-        let serves_consumers = known.leader == node || logs.config.selects_replicas_by_rack();
+        // A leader keeps sending the consumers of another rack to its in-sync follower there.
+        let rack_of = |id: NodeId| logs.image.brokers.get(&id.0)?.rack.as_ref();
+        let serves_consumers = known.leader == node
+            || (logs.config.selects_replicas_by_rack()
+                && rack_of(node).is_some_and(|rack| Some(rack) != rack_of(known.leader)));
         mutate!(cx.mutants, Mutant::FollowWithUnreadableBatch if view.has_failed_read
             => let serves_consumers = known.leader == node);
         let must_hand_over = view.has_failed_read

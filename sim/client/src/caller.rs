@@ -72,6 +72,8 @@ pub enum Call {
         tp: (String, i32),
         /// The fetch offset.
         from: i64,
+        /// The consumer's `client.rack`; empty for none.
+        rack: String,
     },
     /// Request a fetch session with this partition, as a consumer.
     OpenSession((String, i32)),

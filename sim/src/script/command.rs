@@ -327,14 +327,7 @@ fn parse(words: &[&str], nodes: usize) -> Option<Command> {
         ["grow", topic, count] => call(Call::Grow((*topic).to_owned(), count.parse().ok()?)),
         ["list"] => call(Call::List),
         ["produce", tp, options @ ..] => produce(partition(tp)?, options),
-        ["read", tp] => call(Call::Read {
-            tp: partition(tp)?,
-            from: 0,
-        }),
-        ["read", tp, from] => call(Call::Read {
-            tp: partition(tp)?,
-            from: from.strip_prefix("from=")?.parse().ok()?,
-        }),
+        ["read", tp, options @ ..] => read(partition(tp)?, options),
         ["offset", tp, query] => call(Call::Offset {
             tp: partition(tp)?,
             timestamp: match *query {
@@ -458,6 +451,21 @@ fn parse(words: &[&str], nodes: usize) -> Option<Command> {
         words if nodes > 1 => cluster_command(words, nodes),
         _ => None,
     }
+}
+
+/// The words after `read PARTITION`: `[from=OFFSET | rack=RACK]`.
+fn read(tp: (String, i32), options: &[&str]) -> Option<Command> {
+    let (from, rack) = match options {
+        [] => (0, ""),
+        [option] => match option.split_once('=')? {
+            ("from", offset) => (offset.parse().ok()?, ""),
+            ("rack", rack) => (0, rack),
+            _ => return None,
+        },
+        _ => return None,
+    };
+    let rack = rack.to_owned();
+    Some(Command::Call(Call::Read { tp, from, rack }))
 }
 
 /// `nodes COUNT [[static] voters COUNT | controllers COUNT] [directories COUNT] [off] [PROPERTY=VALUE...]`.

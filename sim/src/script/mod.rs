@@ -43,7 +43,7 @@ A scenario is a list of blocks: commands (one per line), `----`, the expected ou
 begin with # before a block are comments. Without `nodes`, it runs on one node.
 
   nodes 3 [off] [PROPERTY=VALUE...]   a new cluster of 3, 4 or 5 nodes; the first is the active controller, or all are
-                                      off
+                                      off. {node} in a value is each node's id
   nodes 5 [static] voters 3 ...       the same with a dynamic quorum of the first nodes; `feature kraft.version 1`
                                       upgrades a static one
   nodes 3 controllers 1 ...           the same with a static quorum of the first nodes; the others are only brokers
@@ -54,7 +54,7 @@ begin with # before a block are comments. Without `nodes`, it runs on one node.
                                       replicas=N
   delete TOPIC | grow TOPIC PARTITIONS | list | init
   produce TOPIC-N [acks=all|1|0] [timeout=MS] [at=MS] [step=MS] [by=PRODUCER/EPOCH/SEQUENCE] VALUE...
-  read TOPIC-N [from=OFFSET] | trim TOPIC-N OFFSET | epoch TOPIC-N EPOCH
+  read TOPIC-N [from=OFFSET | rack=RACK] | trim TOPIC-N OFFSET | epoch TOPIC-N EPOCH
   offset TOPIC-N earliest|latest|greatest|@MS
   relocate TOPIC-N DIR                move the replica to another log directory, such as /data/1
   configure broker default PROPERTY=[VALUE]...

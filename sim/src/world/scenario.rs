@@ -100,9 +100,12 @@ impl Runner {
                 dynamic_quorum,
                 is_broker: true,
             };
+            let node_id = (index + 1).to_string();
+            let properties = (properties.iter())
+                .map(|(name, value)| (name.clone(), value.replace("{node}", &node_id)));
             Machine::new(
                 &identity,
-                properties,
+                &properties.collect(),
                 sizes,
                 log_dirs,
                 hardware,

@@ -114,7 +114,7 @@ fn short_responses_rotate_behind_the_first_partition_and_ignore_min_bytes() {
         let partitions = response.responses[0].partitions.iter();
         Vec::from_iter(partitions.map(|partition| bytes(partition) / 50_000))
     });
-    assert_eq!(served, [[1, 0, 0], [1, 1, 0], [1, 0, 1], [1, 1, 0]]);
+    assert_eq!(served, [[1, 0, 0], [1, 1, 0], [1, 0, 1], [1, 0, 0]]);
 }
 
 #[test]

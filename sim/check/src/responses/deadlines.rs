@@ -47,8 +47,8 @@ enum Wait {
     Controller(u64),
     /// Other members of a group.
     Rebalance,
-    /// The object store.
-    Download,
+    /// The object store. While that works, the request takes at most this long.
+    Download(u64),
 }
 
 pub(super) fn nanos(ms: impl TryInto<u64>) -> u64 {
@@ -69,15 +69,14 @@ fn wait_of(request: &InFlight, is_cluster: bool, node_view: &NodeView<'_>, model
         nanos(node_view.property(broker_key::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MAX_MS)) + commit()
     };
     match (&request.kind, request.api) {
-        (RequestKind::Fetch(fetch), _)
-            if fetch.may_read_remote(node_view, model) && fetch.awaits_download(node_view) =>
-        {
-            Wait::Download
-        }
         (RequestKind::Fetch(fetch), _) if fetch.may_read_remote(node_view, model) => {
-            Wait::Timeout(fetch.max_wait().max(nanos(
-                node_view.property(broker_key::REMOTE_FETCH_MAX_WAIT_MS),
-            )))
+            let remote_wait = nanos(node_view.property(broker_key::REMOTE_FETCH_MAX_WAIT_MS));
+            let timeout = fetch.max_wait().max(remote_wait);
+            if fetch.awaits_download(node_view) {
+                Wait::Download(timeout)
+            } else {
+                Wait::Timeout(timeout)
+            }
         }
         (RequestKind::Offsets(body), _) if super::offsets::may_search_remote(body, model) => {
             Wait::Timeout(nanos(
@@ -171,7 +170,7 @@ fn space_timeout(request: &InFlight, node_view: &NodeView<'_>, model: &Model) ->
         }
         (RequestKind::Produce(_), _) => 0,
         (_, Wait::Timeout(timeout)) => timeout,
-        (_, Wait::Controller(_) | Wait::Rebalance | Wait::Download) => u64::MAX,
+        (_, Wait::Controller(_) | Wait::Rebalance | Wait::Download(_)) => u64::MAX,
     }
 }
 
@@ -255,7 +254,10 @@ impl Responses {
                     .and(Some(late))
             }
             Wait::Timeout(timeout) => overdue(response.within(timeout)),
-            Wait::Download => None,
+            Wait::Download(timeout) => {
+                let download = Debtor::Cluster.owes_since(request.arrived);
+                overdue(download.needing_store().within(timeout))
+            }
             Wait::Controller(timeout) => {
                 let mut commit =
                     Obligation::metadata_commit(node_view.machines.len(), request.arrived);

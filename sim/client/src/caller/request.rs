@@ -169,8 +169,9 @@ impl Caller {
                     self.session.request(cx, &body, call);
                 }
             }
-            Call::Read { tp, from } => {
+            Call::Read { tp, from, rack } => {
                 let body = FetchRequest {
+                    rack_id: rack.into(),
                     replica_id: -1,
                     max_wait_ms: 0,
                     max_bytes: 1 << 20,

@@ -88,6 +88,9 @@ impl Caller {
                     return Some(response.error_code.to_string());
                 }
                 let result = response.responses.first()?.partitions.first()?;
+                if result.preferred_read_replica >= 0 {
+                    return Some(format!("redirected to {}", result.preferred_read_replica));
+                }
                 let block = result.records.as_ref().map(|records| records.to_bytes());
                 let mut lines = values(&block.unwrap_or_default(), *from);
                 lines.push(format!("high watermark {}", result.high_watermark));

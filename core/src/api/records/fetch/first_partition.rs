@@ -50,7 +50,9 @@ impl PendingFetch {
         let has_records = |slot: &Slot| !slot.result.records.is_empty();
         if self.must_return_records() && self.slots[0].awaits_remote(logs) {
             mutate!(cx.mutants, Mutant::SucceedEmptyBeforeDownload => return None);
-            return (!has_records(&self.slots[0])).then_some(Obstacle::Download);
+            // A fetch that is redirected to a follower has started no download.
+            let is_complete = has_records(&self.slots[0]) || self.slots[0].is_urgent();
+            return (!is_complete).then_some(Obstacle::Download);
         }
         if !self.reader.is_client() || self.memory.has_grant() {
             return None;

@@ -49,7 +49,12 @@ impl DelayedOperation for PendingFetch {
                     {
                         self.on_fruitless_read(cx, index);
                     }
-                    Ok(records) => slot.set_records(cx, &env.logs, self.reader, records),
+                    Ok(records) => {
+                        slot.set_records(cx, &env.logs, self.reader, records);
+                        if slot.result.error != ErrorCode::NONE {
+                            self.on_fruitless_read(cx, index);
+                        }
+                    }
                     // The segment has left the disk meanwhile. The second read requests its copy.
                     Err(ReadError::Remote) => self.memory.stage = Stage::Misjudged,
                     Err(ReadError::LargeBatch(bytes)) => {

@@ -42,6 +42,8 @@ pub(super) struct FetchMemory {
     grant: Option<u64>,
     /// The slot that it began with.
     first_slot: usize,
+    /// The slot that got only one batch, because it precedes `first_slot`.
+    one_batch_slot: Option<usize>,
     /// It has left the blocks of some partitions in the object store to a later fetch.
     has_skipped_loads: bool,
 }
@@ -66,6 +68,7 @@ impl Default for FetchMemory {
             hints: Hints::default(),
             grant: None,
             first_slot: 0,
+            one_batch_slot: None,
             has_skipped_loads: false,
         }
     }
@@ -96,8 +99,9 @@ impl PendingFetch {
     /// The disk read of a slot has failed, or has found no batch. As in Kafka, that slot spends neither the
     /// response's bytes nor its right to one batch of any size. Otherwise a corrupt batch would starve later partitions.
     pub(super) fn on_fruitless_read(&mut self, cx: &mut Cx, index: usize) {
-        let is_unserved = |slot: &Slot| slot.result.more && slot.bytes == 0;
-        if self.slots.iter().any(is_unserved) {
+        let is_unserved = |slot: &Slot| slot.result.more && slot.result.records.is_empty();
+        let mut slots = self.slots.iter().enumerate();
+        if slots.any(|(other, slot)| other != index && is_unserved(slot)) {
             mutate!(cx.mutants, Mutant::SpendFetchOnFailedRead => return);
             let slot = &mut self.slots[index];
             slot.log = None;
@@ -156,12 +160,13 @@ impl PendingFetch {
         if !self.is_shortened() && !self.memory.has_skipped_loads {
             return None;
         }
-        let slots = self.reading_order().map(|index| &self.slots[index]);
         // With a grant, the first slot has had its turn, even if it could return nothing.
-        let mut slots = slots.skip(usize::from(self.memory.grant.is_some()));
-        slots
-            .find(|slot| slot.result.more && slot.result.records.is_empty())?
-            .log
+        let mut later = (self.reading_order()).skip(usize::from(self.memory.grant.is_some()));
+        let unserved = later.find(|&index| {
+            let result = &self.slots[index].result;
+            result.more && (result.records.is_empty() || Some(index) == self.memory.one_batch_slot)
+        });
+        self.slots[unserved?].log
     }
 
     fn reading_order(&self) -> impl Iterator<Item = usize> + use<> {
@@ -217,6 +222,7 @@ impl Fetches {
             is_recorded,
         };
         let first = reading.read_first_partition(cx, logs, fetch);
+        fetch.memory.one_batch_slot = first;
         let mut portion = first.map_or(Portion::Remainder, |_| Portion::Turn);
         for index in fetch.reading_order().filter(|index| Some(*index) != first) {
             if reading.read_slot(cx, logs, fetch, index, portion) > 0 {
@@ -314,7 +320,8 @@ impl Reading<'_> {
                 continue;
             }
             mutate!(cx.mutants, Mutant::RotatePastFirstPartition => return None);
-            if self.read_slot(cx, logs, fetch, index, Portion::OneBatch) > 0 {
+            let bytes = self.read_slot(cx, logs, fetch, index, Portion::OneBatch);
+            if bytes > 0 || fetch.slots[index].is_shortened {
                 return Some(index);
             }
         }
