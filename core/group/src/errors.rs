@@ -63,7 +63,11 @@ impl Request {
                 ..Default::default()
             }),
             Request::SyncGroup(_) => Response::SyncGroup(SyncGroupResponse {
-                error_code,
+                // Java's consumer throws on the first code. Kafka 3 replaces it too.
+                error_code: match error_code {
+                    ErrorCode::COORDINATOR_LOAD_IN_PROGRESS => ErrorCode::REBALANCE_IN_PROGRESS,
+                    error_code => error_code,
+                },
                 ..Default::default()
             }),
             Request::Heartbeat(_) => Response::Heartbeat(HeartbeatResponse {

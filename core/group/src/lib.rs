@@ -595,7 +595,8 @@ impl Machine for Groups {
     fn time_out(response: Response) -> Response {
         let error = match response {
             // Consumers before Kafka 3.9 do not retry an OffsetFetch after COORDINATOR_NOT_AVAILABLE.
-            Response::OffsetFetch(_) => ErrorCode::NOT_COORDINATOR,
+            // Neither do sarama and KafkaJS retry a JoinGroup, which rarely times out in Kafka.
+            Response::OffsetFetch(_) | Response::JoinGroup(_) => ErrorCode::NOT_COORDINATOR,
             _ => ErrorCode::COORDINATOR_NOT_AVAILABLE,
         };
         response.fail(error)

@@ -66,6 +66,11 @@ pub(super) fn sync_group(
     response: &SyncGroupResponse,
     _: Context<'_>,
 ) -> Checked {
+    ensure!(
+        response.error_code != ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+        "has the error {}, on which Java's consumer throws",
+        response.error_code
+    );
     if response.error_code != ErrorCode::NONE {
         return Ok(());
     }

@@ -142,7 +142,7 @@ const PARTITIONS: &[Cause] = rows! {
     REPLICA_APIS; KAFKA_STORAGE_ERROR | NOT_LEADER_OR_FOLLOWER
         => "the node closes its logs", case::is_stopping;
     &[Fetch]; KAFKA_STORAGE_ERROR | NOT_LEADER_OR_FOLLOWER
-        => "the disk has stalled", partitions::has_stalled;
+        => "the disk of the log has stalled", partitions::has_stalled;
     WRITES, &[ListOffsets, DeleteRecords]; KAFKA_STORAGE_ERROR
         => "the disk is full", case::is_disk_full;
     WRITES, &[ListOffsets, DeleteRecords]; REQUEST_TIMED_OUT
@@ -278,7 +278,8 @@ const COORDINATORS: &[Cause] = rows! {
         => "the ISR is below its minimum, or the disk is full or faulty", coordinators::cannot_append;
     GROUPS, TRANSACTIONS, SHARE_GROUPS, SHARE_STATES; COORDINATOR_NOT_AVAILABLE
         => "the write timeout has passed", coordinators::has_timed_out;
-    &[OffsetFetch]; NOT_COORDINATOR => "the write timeout has passed", coordinators::has_timed_out;
+    &[OffsetFetch, JoinGroup]; NOT_COORDINATOR
+        => "the write timeout has passed", coordinators::has_timed_out;
     &[InitProducerId, EndTxn]; COORDINATOR_LOAD_IN_PROGRESS
         => "the wait for a producer id has timed out", coordinators::has_awaited_producer_id;
     &[AddOffsetsToTxn]; COORDINATOR_LOAD_IN_PROGRESS

@@ -476,6 +476,10 @@ impl NodeModel {
             Some(shard) if shard.phase == Phase::Serving => Stage::Undecided,
             // Kafka's `GroupCoordinatorService.heartbeat` accepts any heartbeat during a load.
             Some(_) if api == ApiKey::Heartbeat => Stage::Ready(Outcome::OK),
+            // As `GroupCoordinator.handleSyncGroup` in Kafka 3.
+            Some(_) if api == ApiKey::SyncGroup => {
+                Stage::Rejected(ErrorCode::REBALANCE_IN_PROGRESS)
+            }
             Some(_) => Stage::Rejected(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
         };
         self.open.insert(

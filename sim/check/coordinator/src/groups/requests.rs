@@ -50,7 +50,7 @@ impl OpenRequest {
         high_watermark: Option<Offset>,
     ) -> Result<(), String> {
         let timeout_error = match self.api {
-            ApiKey::OffsetFetch => ErrorCode::NOT_COORDINATOR,
+            ApiKey::OffsetFetch | ApiKey::JoinGroup => ErrorCode::NOT_COORDINATOR,
             _ => ErrorCode::COORDINATOR_NOT_AVAILABLE,
         };
         // An OffsetCommit whose partitions were all rejected looks the same after a failure.
