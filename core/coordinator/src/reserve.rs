@@ -159,6 +159,10 @@ impl Reserve {
         }
     }
 
+    pub fn loan_count(&self) -> usize {
+        self.loans.len()
+    }
+
     /// Returns the ids with a loan in turn. Timers and transaction markers shrink an id without a
     /// request for it.
     pub fn next_to_measure(&mut self) -> Option<Id> {

@@ -148,7 +148,7 @@ impl<M: Machine> Coordinator<M> {
         reserve.bytes = capacity / RESERVE_DIVISOR;
         reserve.spent_bytes = used - full.start_bytes;
         reserve.counts_ids = counts_ids;
-        for _ in 0..LOANS_PER_REQUEST {
+        for _ in 0..LOANS_PER_REQUEST.min(reserve.loan_count()) {
             let Some(id) = reserve.next_to_measure() else {
                 break;
             };

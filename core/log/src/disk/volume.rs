@@ -30,7 +30,7 @@ pub struct Volume {
     pub commit_path: CommitPath,
     pub round_spacing: RoundSpacing,
     pub waits: DiskWaits,
-    /// While the directory is stalled: the logs with a read that waits for its end. Fetches read nothing more from their files.
+    /// While the directory is stalled: the logs with a read that waits for its end. Fetches open no more of their files.
     pub blocked_logs: BTreeSet<LogId>,
     /// The bytes of the writeback's writes in flight.
     pub filling_bytes: u64,

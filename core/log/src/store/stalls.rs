@@ -37,7 +37,7 @@ impl LogStore {
         self.is_stalled(self.io.config.metadata_dir)
     }
 
-    /// Whether fetches cannot read the files of a log until its directory resumes.
+    /// Whether fetches cannot read some files of a log until its directory resumes.
     #[must_use]
     pub fn has_blocked_reads(&self, id: LogId) -> bool {
         let log = self.logs.get(id);

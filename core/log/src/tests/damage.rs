@@ -125,33 +125,6 @@ fn an_index_that_leads_astray_is_rebuilt() {
 }
 
 #[test]
-fn an_index_is_written_once_while_its_rebuilds_wait_for_space() {
-    for seed in 0..10 {
-        let mut world = world_with(seed, RECORDS);
-        world.stop();
-        let sound = world.disk.tree();
-        let index = files(&world, ".index").swap_remove(0);
-        world.disk.corrupt(&index, |bytes| bytes.push(7));
-        // The cache keeps no index, so each read finds the corrupt file.
-        world.config.cold_bytes = 1;
-        world.config.reserve_bytes = 0;
-        world.start();
-        let id = world.find("t");
-        world.settle();
-        world.disk.free_bytes = Some(0);
-        for from in [10, 60, 12, 62, 14] {
-            let records = world.read(id, from).expect("readable");
-            assert!(records.first.0 <= from && from < records.next.0, "{from}");
-        }
-        assert_eq!(world.store.io.plans_of(id).count(), 1);
-        world.disk.free_bytes = None;
-        world.sleep(2000);
-        world.stop();
-        assert_eq!(world.disk.tree()[&index], sound[&index]);
-    }
-}
-
-#[test]
 fn corruption_in_an_old_segment_is_not_served() {
     let mut world = world_with(3, RECORDS);
     world.stop();

@@ -55,6 +55,8 @@ struct History {
     rollbacks: BTreeMap<i32, (Cause, i64)>,
     /// The winners of the last unclean election, until one leads. Each may still be truncating for its former leader.
     unclean_winners: Vec<MachineId>,
+    /// The replicas that were truncating when they were last seen, perhaps before a restart.
+    truncating: BTreeSet<MachineId>,
     /// Its topic has permitted unclean elections.
     may_elect_uncleanly: bool,
     /// The epoch and the log end of each leader that can commit alone, after its last step.
@@ -432,9 +434,11 @@ impl Replicas {
         if before.map(committed) == Some(committed(after)) {
             return;
         }
-        let is_emptied = before.is_none_or(|before| before.is_truncating)
-            && view.config.tiering.is_some()
-            && view.start == view.end;
+        let was_truncating = history.truncating.remove(&machine);
+        let is_emptied = was_truncating && view.config.tiering.is_some() && view.start == view.end;
+        if after.is_truncating {
+            history.truncating.insert(machine);
+        }
         if history.has_emptied_winner(machine, is_emptied, replica.leads()) {
             history.roll_back(Cause::UncleanElection, &[machine], model);
         }

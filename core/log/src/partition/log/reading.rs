@@ -85,7 +85,10 @@ impl Log {
         if io.stopping && !self.is_recovering() {
             return Err(ReadError::Stopping);
         }
-        if read.component == Component::Api && self.has_blocked_reads(io) {
+        if read.component == Component::Api
+            && self.has_blocked_reads(io)
+            && self.would_block(io, read.from)
+        {
             return Err(self.stall_error(io));
         }
         if !self.parks_reads()
@@ -114,6 +117,19 @@ impl Log {
         io.volumes[self.dir()]
             .blocked_logs
             .contains(&self.data.id())
+    }
+
+    /// Whether a read from `from` has to open a file, or would join a read that has not ended.
+    fn would_block(&self, io: &Io, from: Offset) -> bool {
+        let data = &self.data;
+        let is_open = data.segment_at(from).is_some_and(|index| {
+            let (segment, id) = (&data.segments[index], data.id());
+            segment.file.is_some()
+                && (segment.index.is_some()
+                    || io.blocks.index(id, segment.base).is_some()
+                    || io.blocks.position_after(id, segment.base, from).is_some())
+        });
+        !is_open || self.reads.is_ahead_at(from)
     }
 
     fn stall_error(&self, io: &Io) -> ReadError {

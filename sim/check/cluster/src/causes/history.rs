@@ -33,6 +33,8 @@ pub(super) enum ReplicaCondition {
     Verifying,
     /// Its high watermark is below the start of its leader epoch (KIP-207).
     NewEpoch,
+    /// Its directory has stopped completing writes.
+    Stalled,
     /// Its coordinator replays it.
     Loading,
     /// Its topic is being imported, and its log ends at this offset.
@@ -177,6 +179,8 @@ impl History {
     }
 
     fn observe_replicas(&mut self, node: &Node) {
+        let store = node.store();
+        let has_stall = (0..node.config().log_dirs().len()).any(|dir| store.is_stalled(dir));
         for replica in node.partitions().iter() {
             let is_importing = self.has_imports && node.image().is_importing(&replica.topic);
             let mut note = |state| {
@@ -195,6 +199,10 @@ impl History {
             }
             if is_importing && let Some(view) = node.store().view(replica.log) {
                 note(ReplicaCondition::ImportsAt(view.end.0));
+            }
+            if has_stall && (store.view(replica.log)).is_some_and(|view| store.is_stalled(view.dir))
+            {
+                note(ReplicaCondition::Stalled);
             }
             if replica.is_truncating() {
                 note(ReplicaCondition::Truncating);

@@ -104,8 +104,9 @@ pub(super) fn is_damaged(case: &Case<'_>) -> bool {
         || cx.has_disk_faults && is_unusable
 }
 
+/// Kafka returns the same errors once its file system fails such a read (`ReplicaManager.readFromLog`).
 pub(super) fn has_stalled(case: &Case<'_>) -> bool {
-    case.cx.machine.has_stalled
+    case.cx.machine.has_stalled && case.replica_was(ReplicaCondition::Stalled)
 }
 
 pub(super) fn lacks_replicas(case: &Case<'_>) -> bool {
