@@ -449,7 +449,15 @@ mod tests {
             };
             let is_open = matches!(
                 api,
-                ApiVersions | ListGroups | ListTransactions | SaslAuthenticate | SaslHandshake
+                ApiVersions
+                    | ListGroups
+                    | ListTransactions
+                    | SaslAuthenticate
+                    | SaslHandshake
+                    | CreateDelegationToken
+                    | RenewDelegationToken
+                    | ExpireDelegationToken
+                    | DescribeDelegationToken
             );
             assert_eq!(
                 requests.iter().any(is_denied),

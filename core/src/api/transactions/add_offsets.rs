@@ -108,7 +108,7 @@ impl DelayedOperation for TopicWait {
         submit(cx, env, delayed, self.ctx, self.request);
     }
 
-    /// A client that has given up may be in its next transaction by the time the topic exists.
+    /// A client whose connection has failed may be in its next transaction by the time the topic exists.
     fn is_cancellable(&self) -> bool {
         true
     }

@@ -19,6 +19,7 @@ pub(super) const BUILDERS: &[Builder] = &[
     log_dirs,
     unknown_log_dir,
     producers,
+    delegation_tokens,
     invalid,
 ];
 
@@ -327,6 +328,19 @@ fn open_log<'a>(target: &mut Target<'a>) -> Option<(LogId, LogView<'a>)> {
         )?
         .log;
     Some((id, target.node.store().view(id).filter(|log| log.online)?))
+}
+
+fn delegation_tokens(target: &mut Target<'_>) -> Option<Probe> {
+    let (case, code) = (
+        "a plaintext listener",
+        ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED,
+    );
+    Some(match target.below(4) {
+        0 => Probe::new(&message!(CreateDelegationTokenRequest {}), case, code),
+        1 => Probe::new(&message!(RenewDelegationTokenRequest {}), case, code),
+        2 => Probe::new(&message!(ExpireDelegationTokenRequest {}), case, code),
+        _ => Probe::new(&message!(DescribeDelegationTokenRequest {}), case, code),
+    })
 }
 
 /// Requests that are invalid in any state.

@@ -40,7 +40,7 @@ fn a_backup_of_the_previous_release_continues() {
     node.append("t", 2..4);
     let location = backup.path("").display().to_string();
     let verdict = trialog(&["backup", "verify", &location]).stdout;
-    assert!(verdict.contains("may be split"), "{verdict}");
+    assert!(verdict.contains("The point is intact"), "{verdict}");
     let point = backup.run_once(&node);
     assert!(
         point["point"] == 2 && point["unknown_splits"] == false,
