@@ -14,6 +14,7 @@ trialog_base::mutants! {
     WithdrawReplicaWithoutLog = 699,
     LeadWithUnreadableBatch = 811,
     FollowWithUnreadableBatch = 787,
+    ServeLastEmptyBatchAlone = 788,
     StopFailsWithoutRoom = 12,
     WaitForSpaceToProduce = 457,
     WaitForSpaceToListOffsets = 552,

@@ -1,5 +1,7 @@
 //! Lists the batches of a block from a segment or the object store, and selects those of one read.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
@@ -7,7 +9,6 @@ use trialog_base::work::ScannedBatch;
 use trialog_wire::Parts;
 use trialog_wire::ids::Offset;
 
-use crate::cache::part_of;
 use crate::instrumentation::Mutant;
 use crate::types::{Buffer, READ_AHEAD_FACTOR, Read, Records, Source};
 
@@ -29,7 +30,7 @@ pub struct BlockBatch {
 impl BlockBatch {
     /// Its bytes in the block.
     #[must_use]
-    pub fn span(&self) -> std::ops::Range<usize> {
+    pub fn span(&self) -> Range<usize> {
         self.at as usize..self.at as usize + self.len as usize
     }
 }
@@ -43,6 +44,14 @@ impl From<&ScannedBatch> for BlockBatch {
             last: batch.header.last_offset(),
             is_empty: batch.header.count == 0,
         }
+    }
+}
+
+/// Slices a block. Copies the part if the block is more than `factor_max` times as large, because a slice keeps all of it in memory.
+pub fn part_of(block: &Bytes, part: Range<usize>, factor_max: usize) -> Bytes {
+    match part.len() < block.len() / factor_max {
+        true => Bytes::copy_from_slice(&block[part]),
+        false => block.slice(part),
     }
 }
 

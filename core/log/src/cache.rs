@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use trialog_base::mutant::Mutants;
 use trialog_base::time::Instant;
+use trialog_wire::Parts;
 use trialog_wire::ids::{LogId, Offset};
 
 use crate::batch_list::{BlockBatch, batches_from, select};
@@ -67,14 +68,6 @@ const RESERVATION_TIMEOUT: Duration = Duration::from_secs(5);
 const RESERVATIONS_MAX: u64 = 256;
 const EXTENTS_PER_LOG: usize = 16;
 
-/// Slices a block. Copies the part if the block is more than `factor_max` times as large, because a slice keeps all of it in memory.
-pub fn part_of(block: &Bytes, part: Range<usize>, factor_max: usize) -> Bytes {
-    match part.len() < block.len() / factor_max {
-        true => Bytes::copy_from_slice(&block[part]),
-        false => block.slice(part),
-    }
-}
-
 impl BlockCache {
     pub fn bytes(&self) -> u64 {
         self.bytes
@@ -89,6 +82,9 @@ impl BlockCache {
     /// As [`BlockCache::read`], and adds the cached segments that follow. See [`Read::rest`].
     pub fn read_segments(&self, mutants: &mut Mutants, log: LogId, read: Read) -> Option<Records> {
         let mut records = self.read(mutants, log, read)?;
+        if read.skips_empty && records.first < read.from {
+            self.continue_in_segment(mutants, log, read, &mut records);
+        }
         while let Some(rest) = read.rest(&records)
             && self
                 .block_of(log, rest.from)
@@ -100,6 +96,31 @@ impl BlockCache {
             records.extend(more);
         }
         Some(records)
+    }
+
+    /// Adds the segment's next block to the `records` of a consumer that resumes within the last batch
+    /// of a block, as Kafka reads on to the end of a segment.
+    ///
+    /// For example, compaction has left offsets 10 and 11 of a compressed batch from 10 to 12. kafka-go
+    /// then fetches offset 12, and would repeat that for as long as it gets only this batch.
+    fn continue_in_segment(
+        &self,
+        mutants: &mut Mutants,
+        log: LogId,
+        read: Read,
+        records: &mut Records,
+    ) {
+        if let Some(block) = self.block_of(log, read.from)
+            && batches_from(&block.batches, read.from).len() == 1
+            && let Some(rest) = read.remainder(records)
+            && (self.block_of(log, rest.from)).is_some_and(|next| next.segment == block.segment)
+            && let Some(more) = self.read(mutants, log, rest)
+            && !more.parts.is_empty()
+        {
+            records.extend(more);
+            // The budgets count only the length of records without a single buffer.
+            records.parts = Parts::from(records.parts.to_bytes());
+        }
     }
 
     /// Moves the start of a read past the cached batches that it [skips](Read::skips_empty).

@@ -50,6 +50,7 @@
 //! | `partition` | One log: append, read, recovery, truncation, retention, compaction |
 //! | `disk` | File operations in flight, multi-step plans, timers |
 //! | `cache` | The memory budgets that all logs share |
+//! | `batch_list` | The batches of a block, and those that one read selects |
 //! | `verdict` | The walk over a log's batches, and whether a finding is a torn write or corruption. No I/O. |
 //! | `format` | File names and contents, as pure functions |
 //! | `types`, `config` | The values in the public interface |

@@ -241,14 +241,19 @@ impl Read {
     /// cleaner may drop meanwhile.
     pub(super) fn rest(self, records: &Records) -> Option<Read> {
         let may_span = self.component == Component::Api && !self.skips_empty;
+        self.remainder(records)
+            .filter(|_| may_span && records.parts.slices().len() < SEGMENTS_PER_READ)
+    }
+
+    /// The read of the batches that fit behind `records`.
+    pub(super) fn remainder(self, records: &Records) -> Option<Read> {
         let max_bytes = (self.max_bytes as usize).saturating_sub(records.parts.len()) as u32;
-        let rest = Read {
+        let remainder = Read {
             max_bytes,
             at_least_one: false,
             ..self.starting_at(records.first).after(records)?
         };
-        (may_span && max_bytes > 0 && records.parts.slices().len() < SEGMENTS_PER_READ)
-            .then_some(rest)
+        (max_bytes > 0).then_some(remainder)
     }
 
     /// Whether a result of `taken` bytes may grow by a batch of `len` bytes whose last offset is `last`.

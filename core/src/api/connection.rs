@@ -105,6 +105,8 @@ struct Connection {
     admitted: bool,
     /// Its one ApiVersions request that no quota counts has been served.
     has_versions: bool,
+    /// It has carried a JoinGroup request, and so may carry heartbeats.
+    has_joined_group: bool,
     /// When bytes last moved in either direction.
     active: Instant,
     /// Its key in [`Connections::checks`].
@@ -112,6 +114,10 @@ struct Connection {
     peer_state: PeerState,
     /// This node is closing it, so no further request starts.
     closing: bool,
+}
+
+fn is_produce(request: &Received) -> bool {
+    request.frame().first_chunk() == Some(&ApiKey::Produce.code().to_be_bytes())
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -252,6 +258,7 @@ impl Connections {
             active: now,
             check_at: now + self.limits.idle,
             peer_state: PeerState::Open,
+            has_joined_group: false,
             closing: false,
         };
         self.connections.insert(conn, connection);
@@ -428,6 +435,12 @@ impl Connections {
             .is_none_or(Connection::is_gone)
     }
 
+    /// Whether a member of a group may send its heartbeats on `conn`.
+    pub fn has_joined_group(&self, conn: ConnId) -> bool {
+        let connection = self.connections.get(&conn);
+        connection.is_some_and(|connection| connection.has_joined_group)
+    }
+
     /// The memory of queued and running requests.
     pub fn requests(&self) -> Reservations {
         self.requests
@@ -501,8 +514,7 @@ impl Connections {
         }
         let (next, _) = connection.queued.front()?;
         let access = connection.access;
-        let produce = access.is_granted()
-            && next.frame().first_chunk() == Some(&ApiKey::Produce.code().to_be_bytes());
+        let produce = access.is_granted() && is_produce(next);
         // Any other request runs alone, so it is enough to check the last one.
         let overlaps = |last: &Running| last.produce && produce;
         if !connection.running.back().is_none_or(overlaps) {
@@ -563,6 +575,7 @@ impl Connections {
         if connection.client.id != client_id {
             connection.client.id = client_id.detached();
         }
+        connection.has_joined_group |= header.api == ApiKey::JoinGroup;
         let ctx = RequestContext {
             id,
             conn,

@@ -105,6 +105,8 @@ pub(crate) struct Responses {
     follower_starts: BTreeMap<(Log, i32), i64>,
     /// Connections on which a node fetches the metadata log.
     quorum_conns: BTreeSet<ConnId>,
+    /// Connections that have carried a JoinGroup request.
+    member_conns: BTreeSet<ConnId>,
     /// When the network last dropped a connection between nodes without notifying them.
     silent_drop: Option<u64>,
     /// When the last response on each connection was sent. The next one cannot be sent earlier.
@@ -323,8 +325,15 @@ impl Responses {
         };
         let version = header.version;
         let kind = match header.api {
-            ApiKey::Fetch => body(&mut reader, version)
-                .map(|body| RequestKind::Fetch(fetch::FetchParams::of(&body))),
+            ApiKey::Fetch => body(&mut reader, version).map(|body| {
+                let mut params = fetch::FetchParams::of(&body);
+                params.is_from_member = self.member_conns.contains(&conn);
+                RequestKind::Fetch(params)
+            }),
+            ApiKey::JoinGroup => {
+                self.member_conns.insert(conn);
+                None
+            }
             ApiKey::Produce => match body::<ProduceRequest>(&mut reader, version) {
                 // acks=0 gets no response.
                 Some(body) if body.acks == 0 => return,
@@ -387,6 +396,7 @@ impl Responses {
     /// A connection has closed, so its requests in flight get no response.
     fn connection_ends(&mut self, conn: ConnId, model: &mut Model) {
         self.last_response_at.remove(&conn);
+        self.member_conns.remove(&conn);
         self.quotas.pauses.remove(&conn);
         self.fetches.omissions.remove(&conn);
         let waiting = self.waiting.remove(&conn);

@@ -6,12 +6,13 @@ use super::code::{code_only, group_heads, is_word, without_tests};
 use super::{Complaint, complaint};
 
 /// Top layer first.
-const LAYERS: [&str; 10] = [
+const LAYERS: [&str; 11] = [
     "store",
     "directory",
     "partition",
     "disk",
     "cache",
+    "batch_list",
     "verdict",
     "format",
     "types",

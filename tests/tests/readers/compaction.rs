@@ -5,9 +5,10 @@
 use std::fs;
 
 use bytes::Bytes;
-use trialog_core::wire::batch::batches;
+use trialog_core::rng::keyed;
+use trialog_core::wire::batch::{BatchOptions, RecordToWrite, batches, encode_batch};
 use trialog_tests::broker::{Broker, Kind, Setup, previous_release};
-use trialog_tests::client::{PLAIN, Producer};
+use trialog_tests::client::{PLAIN, Producer, now_ms};
 use trialog_tests::compaction::{EAGER_CLEANER, closed_segments, survivors, wait_until_clean};
 
 use super::expected::{Expected, Record};
@@ -43,6 +44,46 @@ fn a_topic_that_the_previous_release_has_compacted_is_read() {
         compact(Setup::temporary(Kind::Trialog).with_binary(&previous_release()));
     node.stop_cleanly();
     node.restart_with(|setup| setup.as_kind(Kind::Trialog));
+    Readers::build().check(&node.bootstrap(), &expected);
+}
+
+/// kafka-go fetches a compressed batch again if its last record is gone, until another one follows it.
+#[test]
+#[ignore = "needs go"]
+fn compressed_batches_without_their_last_record_are_read() {
+    let setup = Setup::temporary(Kind::Trialog).with_all(&EAGER_CLEANER);
+    let node = setup.format_and_start();
+    let client = &mut node.client();
+    // The segment takes several reads from disk.
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("compression.type", "lz4"),
+        ("segment.bytes", "3000000"),
+    ];
+    client.create_topic("t", 1, &configs).expect("a topic");
+    let mut written = Vec::new();
+    for nth in 0..80 {
+        let noise = String::from_iter(
+            (0..2500).map(|at| format!("{:x}", keyed(nth << 32 | at, 0, [0; 4]))),
+        );
+        let pairs = [(nth.to_string(), noise), ("key".into(), nth.to_string())];
+        let records = pairs.map(|(key, text)| {
+            let value = Bytes::from(format!("{key} {text}"));
+            written.push(Record::new(written.len() as i64, &value));
+            RecordToWrite {
+                timestamp: now_ms(),
+                key: Some(key.into()),
+                value: Some(value),
+                ..Default::default()
+            }
+        });
+        let batch = encode_batch(BatchOptions::default(), &records);
+        assert_eq!(client.produce("t", 0, -1, batch).expect("a response").0, 0);
+    }
+    let clean_end = wait_until_clean(node.data(), "t");
+    assert!(clean_end > 100, "{clean_end}");
+    let mut expected = Expected::default();
+    *expected.records("t", 0) = survivors(&written, clean_end, offset_and_key);
     Readers::build().check(&node.bootstrap(), &expected);
 }
 

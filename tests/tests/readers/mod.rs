@@ -5,5 +5,6 @@ mod compaction;
 mod expected;
 mod memory;
 mod programs;
+mod release;
 mod rewritten;
 mod strict;

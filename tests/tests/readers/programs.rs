@@ -40,6 +40,13 @@ impl Readers {
         });
     }
 
+    /// The release of Kafka that franz-go takes a broker for.
+    pub fn guess_release(&self, broker: &str) -> String {
+        let mut command = Command::new(self.0.path().join("reader"));
+        let guess = run(command.args(["guess", broker]), TIMEOUT);
+        guess.trim_end().to_owned()
+    }
+
     fn read(
         &self,
         library: &str,

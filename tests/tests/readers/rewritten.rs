@@ -1,11 +1,12 @@
 //! Logs that a repair, an import or `trialog recover` has written. The last two fill their gaps with
 //! empty batches.
 
-use std::fs;
+use std::time::Duration;
+use std::{fs, thread};
 
 use trialog_tests::broker::{Kind, Setup};
 use trialog_tests::cli::trialog;
-use trialog_tests::client::{Client, PLAIN};
+use trialog_tests::client::{Client, PLAIN, batch_at, now_ms};
 use trialog_tests::cluster::Cluster;
 use trialog_tests::compaction::closed_segments;
 use trialog_tests::wait::until;
@@ -103,6 +104,20 @@ fn a_log_is_read_after_its_losses_are_accepted() {
     ];
     let is_lost = |record: &Record| lost.iter().any(|range| range.contains(&record.offset));
     expected.records("t", 0).retain(|record| !is_lost(record));
-    expected.write(&mut node.client(), ("t", 0), PLAIN, "key", 100);
-    Readers::build().check(&node.bootstrap(), &expected);
+
+    // The readers wait for a while in the gap that ends the log.
+    let client = &mut node.client();
+    let (_, end) = client.offset_of("t", 0, -1).expect("a response");
+    assert!(end > active_base, "{end}");
+    expected.records("t", 0).push(Record::new(end, b"late"));
+    let readers = Readers::build();
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            thread::sleep(Duration::from_secs(3));
+            let late = batch_at(now_ms(), &[b"late".to_vec()], PLAIN);
+            let response = client.produce("t", 0, -1, late).expect("a response");
+            assert_eq!(response, (0, end));
+        });
+        readers.check(&node.bootstrap(), &expected);
+    });
 }

@@ -1,4 +1,4 @@
-//! A reader that fetches as Erlang's brod does, and fails where brod would skip a record or crash.
+//! A reader that fetches as Erlang's brod does, and so skips a record or fails where brod would.
 
 use std::collections::BTreeMap;
 
@@ -86,11 +86,8 @@ fn fetch(
     let bytes = partition.records.as_ref().expect("records").to_bytes();
     let Some(last) = batches(&bytes).last() else {
         let stable = partition.last_stable_offset.min(partition.high_watermark);
-        assert!(
-            offset >= stable,
-            "brod would skip offset {offset} of {topic}-{index}: no error and no batch, below {stable}"
-        );
-        return None;
+        // brod takes the offset for a compacted one. If it has a record, that is missing in the end.
+        return (offset < stable).then_some(offset + 1);
     };
     let header = last.expect("a complete batch").header;
     let fetched = records_of(bytes.clone())

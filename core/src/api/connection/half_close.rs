@@ -14,7 +14,7 @@ use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_wire::ids::ConnId;
 
-use super::{Connections, IDLE_CHECKS_PER_STEP, PeerState};
+use super::{Connections, IDLE_CHECKS_PER_STEP, PeerState, is_produce};
 use crate::instrumentation::{Mark, Mutant};
 
 /// This many half-closed connections may wait until `connections.max.idle.ms`.
@@ -75,9 +75,13 @@ impl Connections {
             }
             let (since, conn) = self.half_closed.pop_first().expect("one is due");
             let connection = self.connections.get_mut(&conn).expect("it has not ended");
-            if connection.active > since {
-                connection.peer_state = PeerState::HalfClosed(connection.active);
-                self.half_closed.insert((connection.active, conn));
+            // A producer with `acks=0` has left for good, and its quota may still delay its records.
+            let mut queued = connection.queued.iter();
+            let has_records = queued.any(|(request, _)| is_produce(request));
+            let active = if has_records { now } else { connection.active };
+            if active > since {
+                connection.peer_state = PeerState::HalfClosed(active);
+                self.half_closed.insert((active, conn));
             } else {
                 self.close(conn, CloseWhy::Abandoned, out);
             }

@@ -416,3 +416,22 @@ fn connections_that_clients_leave_behind_do_not_pile_up() {
     world.pass(Duration::from_secs(600));
     assert_eq!(open(&world), 0);
 }
+
+#[test]
+fn a_connection_that_is_left_behind_keeps_its_queued_records() {
+    let mut world = World::ready();
+    let admin = world.connect();
+    let [polled, written] = ["p", "w"].map(|name| create_topic(&mut world, admin, name, 1));
+    let mut long_poll = fetch(polled, 0);
+    long_poll.min_bytes = 1;
+    long_poll.max_wait_ms = 20_000;
+    for _ in 0..100 {
+        let conn = world.connect();
+        world.send(conn, 17, &long_poll);
+        world.send(conn, 13, &produce(0, written, 0, &["a"]));
+        world.step(Input::HalfClosed { conn });
+    }
+    world.pass(Duration::from_secs(30));
+    let response = world.call(admin, 13, &produce(-1, written, 0, &["b"]));
+    assert_eq!(produced(&response).base_offset, 100);
+}

@@ -7,7 +7,7 @@ use trialog_base::io::{CloseWhy, DiskOp, Effect};
 use trialog_log::Sizes;
 use trialog_wire::fetch_request::FetchPartition;
 use trialog_wire::ids::{ConnId, Uuid};
-use trialog_wire::{ErrorCode, FetchRequest, FetchResponse, MetadataRequest};
+use trialog_wire::{ErrorCode, FetchRequest, FetchResponse, JoinGroupRequest, MetadataRequest};
 
 use super::clients::{bytes, create_topic, fetch, produce, produced};
 use super::world::World;
@@ -87,6 +87,17 @@ fn a_fetch_of_one_partition_waits_for_memory_beyond_its_deadline() {
     assert!(!world.has_response(waiter));
     world.hang_up(holder);
     assert!(total(&world.receive::<FetchRequest>(waiter, id)) > LIMIT);
+}
+
+#[test]
+fn a_fetch_of_one_partition_does_not_delay_the_heartbeats_of_its_connection() {
+    let (mut world, topic) = backlog(2, 1, LIMIT, Sizes::default());
+    start(&mut world, &fetch(topic, 0));
+    let member = world.connect();
+    world.call(member, 5, &JoinGroupRequest::default());
+    let id = world.send(member, 17, &fetch_of(topic, 1..2));
+    world.pass(SECOND);
+    assert_eq!(world.receive::<FetchRequest>(member, id).responses, []);
 }
 
 #[test]

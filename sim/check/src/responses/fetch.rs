@@ -41,6 +41,8 @@ pub(super) struct FetchParams {
     follower: Option<(i32, i64)>,
     /// `read_committed`: an open transaction may hold back committed records.
     is_isolated: bool,
+    /// Its connection has carried a JoinGroup request.
+    pub(super) is_from_member: bool,
     rack: Str,
     session: i32,
     epoch: i32,
@@ -90,6 +92,7 @@ impl FetchParams {
         FetchParams {
             follower: (node >= 0).then_some((node, body.replica_state.replica_epoch)),
             is_isolated: body.isolation_level == 1,
+            is_from_member: false,
             rack: body.rack_id.clone(),
             session: body.session_id,
             epoch: body.session_epoch,
@@ -304,12 +307,16 @@ impl Responses {
             batches: &totals.batches,
             node_view,
         };
-        self.check_assumptions(&exchange, response, model);
+        let final_gap = self.check_assumptions(&exchange, response, model);
         let shortage = self.check_fetch_memory(&exchange, model);
         let mut omitted = Vec::new();
         for (log, partition) in &all {
             let topic_exists = || node_view.image.topics.by_id(log.topic).is_some();
-            if fits(partition) && !served_logs.contains(log) && topic_exists() {
+            if fits(partition)
+                && !served_logs.contains(log)
+                && topic_exists()
+                && final_gap != Some(*log)
+            {
                 self.check_wakeup(request, params, *log, *partition, node_view, model);
                 if shortage.is_some_and(|shortage| self.may_omit(&exchange, *log, shortage)) {
                     omitted.push(*log);

@@ -285,7 +285,7 @@ fn a_delayed_fetch_returns_a_new_record_at_once() {
     node.fetched(SECOND, 2, &[]);
     assert_eq!(
         violated(&node.checker),
-        Some(Invariant::Late),
+        Some(Invariant::Protocol),
         "it was there"
     );
 }

@@ -1,9 +1,11 @@
 // The reader of the suite's group `readers`:
 //
 //	reader kafka-go|franz-go SERVERS 'TOPIC PARTITION LAST_OFFSET'...
+//	reader guess SERVERS
 //
-// It prints each partition's records from the start up to that offset. It fails on any error that
-// reaches an application, and when an offset goes back.
+// The first form prints each partition's records from the start up to that offset. It fails on any
+// error that reaches an application, and when an offset goes back. The second prints the release
+// that franz-go takes the broker for.
 package main
 
 import (
@@ -18,6 +20,8 @@ import (
 
 	"github.com/segmentio/kafka-go"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 )
 
 // Shorter than the defaults, so that a fetch expires while it waits for the broker's memory.
@@ -47,6 +51,8 @@ func main() {
 		readers.Wait()
 	case "franz-go":
 		readWithFranzGo(servers, partitions)
+	case "guess":
+		printGuess(servers)
 	default:
 		log.Fatalf("unknown library %s", os.Args[1])
 	}
@@ -84,6 +90,16 @@ func readWithFranzGo(servers []string, partitions []*partition) {
 			isDone = isDone && p.next > p.last
 		}
 	}
+}
+
+func printGuess(servers []string) {
+	client, err := kgo.NewClient(kgo.SeedBrokers(servers...))
+	check(err)
+	request := kmsg.NewPtrApiVersionsRequest()
+	request.ClientSoftwareName, request.ClientSoftwareVersion = "reader", "1"
+	response, err := request.RequestWith(context.Background(), client)
+	check(err)
+	fmt.Println(kversion.FromApiVersionsResponse(response).VersionGuess())
 }
 
 // deliver prints a record. Dots pad its value.

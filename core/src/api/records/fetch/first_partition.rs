@@ -7,7 +7,8 @@
 //! So a fetch whose first partition has to wait for memory never succeeds without it:
 //!
 //! - A fetch of one partition without a session waits as long as it takes, also for the object
-//!   store. Such clients fail on a response that lacks their partition.
+//!   store. Such clients fail on a response that lacks their partition. The exception is a
+//!   connection that has joined a group: sarama sends no heartbeat while its fetch waits there.
 //! - Any other fetch gives up at its deadline, so that its client does not time out. It gets the
 //!   response of an exceeded quota, which has no partitions, and keeps its position in the queue.
 //!
@@ -43,6 +44,7 @@ impl PendingFetch {
         self.reader.is_client()
             && self.session == FetchContext::Sessionless
             && self.slots.len() == 1
+            && !self.delays_heartbeats
     }
 
     /// `None` if the results may be sent as they are.

@@ -137,6 +137,7 @@ impl Fetches {
         };
         let max_bytes = quota_bytes.min(logs.config.fetch_max_bytes());
         let mut fetch = PendingFetch::new(cx.now.mono, max_bytes, ctx, session, reader, request);
+        fetch.delays_heartbeats = conns.has_joined_group(fetch.ctx.conn);
         if may_redirect {
             fetch.rack = Some(request.rack_id.detached());
             mutate!(cx.mutants, Mutant::IgnoreClientRack => fetch.rack = None);

@@ -11,6 +11,8 @@ use crate::api::records::READ_COMMITTED;
 
 /// The first version in which consumers read followers, too. KIP-392.
 const ANY_REPLICA_SINCE: i16 = 11;
+/// kafka-go's reader fetches one partition without a session, in at most this version.
+const KAFKA_GO_VERSION_MAX: i16 = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reader {
@@ -21,6 +23,8 @@ pub(super) enum Reader {
         anywhere: bool,
         /// See [`Reader::checks_stray`].
         checks_stray: bool,
+        /// See [`Reader::rewinds_at_empty_batch`].
+        may_be_kafka_go: bool,
     },
     /// A broker and its broker epoch, which is -1 in old versions.
     Follower(NodeId, i64, Software),
@@ -53,6 +57,9 @@ impl Reader {
                 committed_only: request.isolation_level == READ_COMMITTED,
                 anywhere: ctx.version >= ANY_REPLICA_SINCE,
                 checks_stray: is_fetcher(&ctx.client.id) && is_node(),
+                may_be_kafka_go: ctx.version <= KAFKA_GO_VERSION_MAX
+                    && request.session_epoch == -1
+                    && matches!(&request.topics[..], [topic] if topic.partitions.len() == 1),
             },
         }
     }
@@ -72,6 +79,15 @@ impl Reader {
     /// A cache would hide a corrupt segment file here, and the stray may have the last intact copy.
     pub(super) fn checks_stray(self) -> bool {
         matches!(self, Reader::Consumer { checks_stray, .. } if checks_stray)
+    }
+
+    /// Whether it must not get even the empty batch that ends a log, if there is no record before it.
+    ///
+    /// After such a response kafka-go continues at offset 1, and so delivers the whole log again and
+    /// again until the next write. An import and `trialog recover` leave such logs. Other consumers
+    /// need that batch: without it, `kcat -e` would never see the end.
+    pub(super) fn rewinds_at_empty_batch(self) -> bool {
+        matches!(self, Reader::Consumer { may_be_kafka_go, .. } if may_be_kafka_go)
     }
 
     /// The most bytes that it accepts for `log`. Before KAFKA-17375, Kafka's follower rejects more

@@ -41,6 +41,8 @@ pub struct PendingFetch {
     pub(super) max_bytes: i64,
     pub(super) deadline: Instant,
     pub(super) may_wait: bool,
+    /// Its connection also serves a member of a group.
+    pub(super) delays_heartbeats: bool,
     pub(super) slots: Vec<Slot>,
     /// The slot of each disk read in flight.
     pub(super) reads: BTreeMap<ReadId, usize>,
@@ -88,6 +90,7 @@ impl PendingFetch {
             max_bytes,
             deadline: now + millis(request.max_wait_ms),
             may_wait: request.max_wait_ms > 0,
+            delays_heartbeats: false,
             slots: Vec::new(),
             reads: BTreeMap::new(),
             memory: FetchMemory::default(),

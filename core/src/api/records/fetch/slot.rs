@@ -7,6 +7,7 @@ use trialog_partition::LocalLogs;
 use trialog_partition::fetch::{FetchKey, FetchPosition, FetchResult, TopicRef};
 use trialog_partition::read::{Isolation, ReadRequest, read};
 use trialog_partition::throttle::Reservation;
+use trialog_wire::batch::HEADER_LEN;
 use trialog_wire::ids::{LogId, Offset, PartitionIndex, Uuid};
 use trialog_wire::{ErrorCode, Parts, Str};
 
@@ -155,6 +156,14 @@ impl Slot {
         if records.parts.len() as i64 > bytes_max {
             self.bytes = 0;
             self.result.more = true;
+            return;
+        }
+        let is_withheld = records.parts.len() == HEADER_LEN && reader.rewinds_at_empty_batch();
+        mutate!(cx.mutants, Mutant::ServeLastEmptyBatchAlone if is_withheld
+            => let is_withheld = false);
+        if is_withheld {
+            (self.bytes, self.readable) = (0, 0);
+            self.result.more = false;
             return;
         }
         let filters = reader.reads_committed_only() && !records.parts.is_empty();

@@ -5,16 +5,20 @@
 //! | The first partition with readable records has a batch. | brod skips a record. | `minOneMessage` in `ReplicaManager.readFromLog` |
 //! | A full response has each requested partition once, or none and a throttle time. | Java discards it, and librdkafka aborts on a foreign one. | `FetchContext` |
 //! | A fetch of one partition without a session gets that partition, unless it exceeds a quota. | `brod:fetch` crashes. | `KafkaApis.handleFetchRequest` |
+//! | On the connection of a group's member, that fetch keeps its deadline instead. | sarama misses its heartbeats. | `DelayedFetch` |
 //! | Records are not null. | librdkafka and sarama reject the response. | `FetchResponse.recordsOrFail` |
 //! | An error has no high watermark. | librdkafka may report the end of the partition. | `LogReadResult` |
 //! | Every batch is complete, and reaches the fetch offset. | sarama and KafkaJS skip a record. | `LogSegment.read`, except for its last batch |
 //! | An empty batch ends the readable log. | kafka-go panics or starts over, and KafkaJS never advances. | Its cleaner leaves far fewer of them. |
+//! | Up to version 10, a fetch of one partition without a session never gets only that batch. | kafka-go starts over. | Its logs hardly ever end with one. |
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use trialog_core::ids::Offset;
+use trialog_core::log::format::names::LOG;
 use trialog_core::wire::fetch_response::PartitionData;
-use trialog_core::wire::{ErrorCode, FetchResponse, batch};
+use trialog_core::wire::{ErrorCode, FetchResponse, Parts, batch};
 use trialog_sim_base::Invariant;
 use trialog_sim_model::Model;
 use trialog_sim_model::exemptions::Exemption;
@@ -23,9 +27,17 @@ use super::FetchParams;
 use super::memory::Exchange;
 use crate::responses::{Log, Responses};
 
+/// The last version of kafka-go's reader.
+const KAFKA_GO_VERSION_MAX: i16 = 10;
+
 impl FetchParams {
-    /// Whether a consumer fetches one partition without a session.
+    /// Whether it must return its partition, however long that takes.
     pub(in crate::responses) fn is_lone(&self) -> bool {
+        self.has_one_partition() && !self.is_from_member
+    }
+
+    /// Whether a consumer fetches one partition without a session.
+    fn has_one_partition(&self) -> bool {
         self.follower.is_none() && self.epoch == -1 && self.partitions.len() == 1
     }
 
@@ -46,6 +58,34 @@ impl Exchange<'_> {
         self.params.follower.is_none() && !client_id.is_some_and(|id| id.ends_with("-fetcher"))
     }
 
+    fn may_be_from_kafka_go(&self) -> bool {
+        self.params.has_one_partition() && self.request.version <= KAFKA_GO_VERSION_MAX
+    }
+
+    /// Whether the fetch may be kafka-go's, and the files of `log` have only empty batches from
+    /// `from` up to what it may read. Kafka returns nothing either for offsets without a batch at the
+    /// end of a log (`LocalLog.read`).
+    fn is_at_final_gap(&self, log: Log, from: i64, data: &PartitionData) -> bool {
+        let node_view = self.node_view;
+        let Some((root, dir)) = (self.may_be_from_kafka_go())
+            .then(|| node_view.location(log))
+            .flatten()
+        else {
+            return false;
+        };
+        let files = node_view.disk.list(root, &[&dir]).unwrap_or_default();
+        let mut headers = Vec::new();
+        for file in files.iter().filter(|file| file.ends_with(LOG)) {
+            let content = node_view.disk.content(root, &[&dir], file);
+            let content = Bytes::copy_from_slice(content.unwrap_or_default());
+            headers.extend(batch::batches(&content).flatten().map(|batch| batch.header));
+        }
+        let end = self.params.readable_end(data);
+        headers.retain(|header| (from..end).contains(&header.last_offset().0));
+        headers.iter().all(|header| header.count == 0)
+            && headers.iter().any(|header| header.next_offset().0 == end)
+    }
+
     /// Whether Kafka may return nothing for `log`, because its read from the object store has not
     /// ended (`DelayedRemoteFetch.onComplete`). A lone partition must wait for that read.
     fn may_await_download(&self, log: Log, from: i64) -> bool {
@@ -56,15 +96,17 @@ impl Exchange<'_> {
 }
 
 impl Responses {
+    /// Returns the partition that has rightly got nothing for the offsets at the end of its log.
     pub(super) fn check_assumptions(
         &mut self,
         fetch: &Exchange<'_>,
         response: &FetchResponse,
         model: &mut Model,
-    ) {
+    ) -> Option<Log> {
         if !fetch.is_from_client() {
-            return;
+            return None;
         }
+        let mut final_gap = None;
         if let Some(problem) = self.wrong_partitions(fetch, response) {
             model.violate(Invariant::Protocol, format!("a Fetch response {problem}"));
         }
@@ -85,8 +127,18 @@ impl Responses {
                 };
                 let from = partition.offset;
                 let is_starved = is_first && lacks_records(fetch.params, from, data);
-                let problem = if !is_starved {
+                let is_empty_batch = |all: &Parts| all.len() == batch::HEADER_LEN;
+                let problem = if fetch.may_be_from_kafka_go()
+                    && data.records.as_ref().is_some_and(is_empty_batch)
+                {
+                    Some(
+                        "returned only an empty batch, after which kafka-go starts over".to_owned(),
+                    )
+                } else if !is_starved {
                     wrong_result(fetch.params, from, data)
+                } else if fetch.is_at_final_gap(*log, from, data) {
+                    final_gap = Some(*log);
+                    None
                 } else if fetch.may_await_download(*log, from) {
                     model.exempt(Exemption::ShortResponse);
                     None
@@ -106,6 +158,7 @@ impl Responses {
                 }
             }
         }
+        final_gap
     }
 
     fn wrong_partitions(
