@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use trialog_core::config::properties::{self, Entry};
+use trialog_core::config::unknown;
 use trialog_core::wire::Str;
 use trialog_core::wire::reader::STRING_BYTES_MAX;
 use trialog_tls::{CLIENT_PROPERTIES, Context};
@@ -94,6 +95,7 @@ impl Connector {
         // The prefixes in the file count even if its addresses are overridden, as its security.protocol would.
         let all = [addresses, &listed].concat();
         let protocol = Protocol::select(configured_protocol(&file)?, &all)?;
+        reject_misspelled_protocol(&entries, protocol)?;
         file.add_security(protocol)?;
 
         let used = ["bootstrap.servers", "security.protocol"].map(str::to_owned);
@@ -191,6 +193,27 @@ fn configured_protocol(file: &Translation) -> Result<Option<Protocol>, String> {
         })
     });
     protocol.transpose()
+}
+
+/// Without the intended protocol, records would travel in clear text.
+fn reject_misspelled_protocol(entries: &[Entry], protocol: Protocol) -> Result<(), String> {
+    const NAME: &str = "security.protocol";
+    let misspelled = entries.iter().find(|entry| {
+        let intended = Protocol::parse(entry.value.trim());
+        entry.name != NAME
+            && unknown::resembles(&entry.name, NAME)
+            && intended.is_some_and(|intended| {
+                (intended.has_tls && !protocol.has_tls) || (intended.has_sasl && !protocol.has_sasl)
+            })
+    });
+    misspelled.map_or(Ok(()), |entry| {
+        Err(format!(
+            "line {}: unknown property {}. Write {NAME}, or the connection uses {}",
+            entry.line,
+            entry.name,
+            protocol.name()
+        ))
+    })
 }
 
 fn require_used(name: &str, used: &BTreeSet<String>, protocol: Protocol) -> Result<(), String> {

@@ -4,6 +4,7 @@
 mod directories;
 mod environment;
 mod literals;
+mod near_misses;
 mod secrets;
 
 use std::collections::BTreeMap;
@@ -237,7 +238,7 @@ impl Properties {
                 Failure::config(format_args!("the configuration is invalid:\n{why}."))
             })?;
         let errors = match Config::parse(&self.values) {
-            Ok(config) => return Ok(config),
+            Ok(config) => return self.reject_near_misses(&config).map(|()| config),
             Err(errors) => errors.0,
         };
         let has_zookeeper = zookeeper::is_configured(&self.values);
@@ -261,6 +262,20 @@ impl Properties {
         Err(Failure::config(format_args!(
             "the configuration is invalid:\n{}\nCorrect it there, or override a property with -X name=value.",
             faults.join("\n")
+        )))
+    }
+
+    fn reject_near_misses(&self, config: &Config) -> Result<(), Failure> {
+        let unknown = (self.values.iter()).filter(|(name, _)| Config::is_unknown(name));
+        let faults = Vec::from_iter(unknown.filter_map(|(name, value)| {
+            Some(self.at(name, &near_misses::error(config, name, value)?))
+        }));
+        if faults.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::config(format_args!(
+            "the configuration is invalid:\n{}.",
+            faults.join(".\n")
         )))
     }
 

@@ -29,6 +29,7 @@ mod symlinks;
 mod tls;
 mod transactions;
 mod typed_properties;
+mod unsafe_settings;
 mod versions;
 mod wildcards;
 mod windows_1252;

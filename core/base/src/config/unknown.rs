@@ -1,6 +1,6 @@
 //! Suggestions for unknown property names.
 //!
-//! As in Kafka, an unknown property is ignored.
+//! As in Kafka, an unknown property is ignored. The command rejects those whose loss is dangerous.
 
 use super::table;
 
@@ -48,17 +48,33 @@ fn suggestion(name: &str) -> Option<String> {
     if let Some((_, became)) = FORMER.iter().find(|(former, _)| *former == name) {
         return Some((*became).to_owned());
     }
+    let meant = intended(name)?;
+    Some(match table::position(&table::TOPIC, name) {
+        Some(_) => format!("this is a topic property; the broker-wide default is {meant}"),
+        None => format!("did you mean {meant}?"),
+    })
+}
+
+/// The broker property that the unknown `name` probably stands for.
+#[must_use]
+pub fn intended(name: &str) -> Option<String> {
     // For example retention.ms, a topic property whose default is a broker property.
-    if let Some(at) = table::position(&table::TOPIC, name)
-        && let Some(default) = table::TOPIC[at].fallbacks.first()
-    {
-        let default = default.name;
-        return Some(format!(
-            "this is a topic property; the broker-wide default is {default}"
-        ));
+    if let Some(at) = table::position(&table::TOPIC, name) {
+        return Some(table::TOPIC[at].fallbacks.first()?.name.to_owned());
     }
-    let near = nearest(name)?;
-    Some(format!("did you mean {near}?"))
+    let of_listener = name.strip_prefix("listener.name.");
+    match of_listener.and_then(|rest| rest.split_once('.')) {
+        Some((listener, property)) => nearest(property)
+            .map(|near| format!("listener.name.{listener}.{near}"))
+            .filter(|meant| meant != name),
+        None => nearest(name).map(str::to_owned),
+    }
+}
+
+/// Whether `name` is `property`, apart from a typo, its case or its separators.
+#[must_use]
+pub fn resembles(name: &str, property: &str) -> bool {
+    edit_distance(&letters(name), &letters(property)) <= TYPOS_MAX
 }
 
 /// The property that is spelt most like `name`, if `name` may be a typo of it.
@@ -113,6 +129,10 @@ mod tests {
             (
                 "retention.ms",
                 "this is a topic property; the broker-wide default is log.retention.ms",
+            ),
+            (
+                "listener.name.out.ssl.client.auht",
+                "did you mean listener.name.out.ssl.client.auth?",
             ),
             ("port", "use listeners"),
             ("zookeeper.session.timeout.ms", "ZooKeeper is not supported"),

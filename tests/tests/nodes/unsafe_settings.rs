@@ -1,0 +1,62 @@
+//! Settings with which a node would lose records or admit strangers stop it, with exit code 78.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use trialog_tests::broker::{binary, free_address};
+use trialog_tests::cli::{Process, trialog};
+use trialog_tests::wait::until;
+
+const CONFIG_ERROR: i32 = 78;
+
+/// `trialog start` of a single node in `home`, whose file ends with `lines`. It formats the node.
+fn start(home: &Path, lines: &str) -> Process {
+    let [broker, controller] = [(); 2].map(|()| free_address());
+    let text = format!(
+        "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\
+         listeners=PLAINTEXT://{broker},CONTROLLER://{controller}\ncontroller.quorum.voters=1@{controller}\n{lines}\n"
+    );
+    fs::write(home.join("server.properties"), text).expect("a file");
+    let mut command = Command::new(binary());
+    command
+        .args(["start", "server.properties"])
+        .current_dir(home);
+    Process::spawn(command.env("CLUSTER_ID", "dHJpYWxvZy10ZXN0cy0wMQ"))
+}
+
+fn await_listeners(node: &Process) {
+    until("the node listens", || {
+        node.stderr().contains("Advertised listeners")
+    });
+}
+
+#[test]
+fn a_near_miss_of_a_safer_setting_stops_a_node() {
+    let home = tempfile::tempdir().expect("a directory");
+    for (line, meant) in [
+        ("ssl.client.auht=required", "ssl.client.auth"),
+        ("authorizer.class.nam=a.Class", "authorizer.class.name"),
+        ("log.retention.hour=-1", "log.retention.hours"),
+        ("retention.ms=-1", "log.retention.ms"),
+    ] {
+        let mut node = start(home.path(), &format!("log.dirs=data\n{line}"));
+        node.fails(CONFIG_ERROR, &format!("write {meant},"));
+        assert!(node.stderr().contains("line 7"), "{}", node.stderr());
+    }
+    assert!(!home.path().join("data").exists());
+    let node = start(home.path(), "log.dirs=data\nretention.ms=1000\nmy.plugin=1");
+    await_listeners(&node);
+    assert!(node.stderr().contains("unknown property retention.ms"));
+}
+
+#[test]
+fn a_near_miss_of_the_security_protocol_stops_a_command() {
+    let home = tempfile::tempdir().expect("a directory");
+    let file = home.path().join("client.properties");
+    fs::write(&file, "security.protocl=SSL\n").expect("a file");
+    let (file, address) = (file.display().to_string(), free_address());
+    let outcome = trialog(&["topic", "list", "-b", &address, "--command-config", &file]);
+    assert_eq!(outcome.code, CONFIG_ERROR, "{}", outcome.text());
+    assert!(outcome.stderr.contains("Write security.protocol"));
+}
