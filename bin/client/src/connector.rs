@@ -183,7 +183,7 @@ impl Connector {
 fn read_entries(path: &Path) -> Result<Vec<Entry>, String> {
     let bytes = std::fs::read(path).map_err(|error| format!("cannot read the file: {error}"))?;
     properties::entries(&librdkafka::protect_backslashes(&text::decode(&bytes)?))
-        .map_err(|error| format!("line {} has a malformed \\u escape", error.line))
+        .map_err(|error| format!("line {} {}", error.line, error.problem()))
 }
 
 fn configured_protocol(file: &Translation) -> Result<Option<Protocol>, String> {

@@ -60,3 +60,16 @@ fn a_near_miss_of_the_security_protocol_stops_a_command() {
     assert_eq!(outcome.code, CONFIG_ERROR, "{}", outcome.text());
     assert!(outcome.stderr.contains("Write security.protocol"));
 }
+
+#[test]
+fn a_pem_key_without_backslashes_stays_out_of_the_log() {
+    let home = tempfile::tempdir().expect("a directory");
+    let key = "-----BEGIN PRIVATE KEY-----\nTUlHSEFnRUFNQk1H\nc2VjcmV0\n-----END PRIVATE KEY-----";
+    let mut node = start(
+        home.path(),
+        &format!("log.dirs=data\nssl.keystore.key={key}"),
+    );
+    node.fails(CONFIG_ERROR, "line 7, which has only a part of a PEM key");
+    let log = node.stderr();
+    assert!(key.lines().all(|line| !log.contains(line)), "{log}");
+}

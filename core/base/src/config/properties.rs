@@ -18,38 +18,61 @@ pub struct Entry {
     pub value: String,
 }
 
-/// A line with a `\u` that is not followed by four hexadecimal digits. Java rejects the entire file for it.
+/// A line for which the entire file is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MalformedEscape {
+pub struct Malformed {
     /// The line on which it stands, from 1.
     pub line: usize,
-    text: String,
+    /// The line, or only its name if its value is a node's secret. `None` for a PEM block.
+    text: Option<String>,
 }
 
-impl fmt::Display for MalformedEscape {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = self
-            .text
-            .split(['=', ':', ' ', '\t'])
-            .next()
-            .unwrap_or_default();
+impl Malformed {
+    /// A `\u` without four hexadecimal digits. Java rejects it too.
+    fn escape(line: usize, text: &str) -> Malformed {
+        let name = text.split(['=', ':', ' ', '\t']).next().unwrap_or_default();
         let mut passwords = BROKER.iter().filter(|row| row.kind == Kind::Password);
         let is_secret = name.ends_with(".url") || passwords.any(|row| name.ends_with(row.name));
-        write!(
-            f,
-            "`{}`: four hexadecimal digits must follow \\u; a backslash itself is written twice",
-            if is_secret { name } else { &self.text }
-        )
+        let text = Some(if is_secret { name } else { text }.to_owned());
+        Malformed { line, text }
+    }
+
+    /// Java takes each further line of such a block for a property's name, which a warning would print.
+    fn pem(line: usize) -> Malformed {
+        Malformed { line, text: None }
+    }
+
+    /// What the line does wrong, without any of its text.
+    #[must_use]
+    pub fn problem(&self) -> &'static str {
+        match self.text {
+            Some(_) => "has a malformed \\u escape",
+            None => {
+                "has only a part of a PEM key or certificate: end each of its lines but the last with a backslash"
+            }
+        }
     }
 }
 
-impl std::error::Error for MalformedEscape {}
+impl fmt::Display for Malformed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.text {
+            Some(text) => write!(
+                f,
+                "`{text}`: four hexadecimal digits must follow \\u; a backslash itself is written twice"
+            ),
+            None => write!(f, "which {}", self.problem()),
+        }
+    }
+}
+
+impl std::error::Error for Malformed {}
 
 /// Reads the keys and values of `text`; a key that comes twice has its last value. A text without `=` is a key with an empty value.
 ///
 /// # Errors
-/// The first line with a malformed escape.
-pub fn read(text: &str) -> Result<BTreeMap<String, String>, MalformedEscape> {
+/// The first malformed line.
+pub fn read(text: &str) -> Result<BTreeMap<String, String>, Malformed> {
     let entries = entries(text)?.into_iter();
     Ok(entries.map(|entry| (entry.name, entry.value)).collect())
 }
@@ -57,13 +80,16 @@ pub fn read(text: &str) -> Result<BTreeMap<String, String>, MalformedEscape> {
 /// The same with each key's line, in the order of the text.
 ///
 /// # Errors
-/// The first line with a malformed escape.
-pub fn entries(text: &str) -> Result<Vec<Entry>, MalformedEscape> {
+/// The first malformed line.
+pub fn entries(text: &str) -> Result<Vec<Entry>, Malformed> {
     let lines = logical_lines(text).into_iter();
     lines
-        .map(|(line, text)| match entry(&text) {
-            Some((name, value)) => Ok(Entry { line, name, value }),
-            None => Err(MalformedEscape { line, text }),
+        .map(|(line, text)| {
+            if text.matches("-----BEGIN ").count() != text.matches("-----END ").count() {
+                return Err(Malformed::pem(line));
+            }
+            let (name, value) = entry(&text).ok_or_else(|| Malformed::escape(line, &text))?;
+            Ok(Entry { line, name, value })
         })
         .collect()
 }
@@ -189,6 +215,19 @@ mod tests {
             entry(7, "a", "b"),
         ];
         assert_eq!(entries(text).as_deref(), Ok(&want[..]));
+    }
+
+    #[test]
+    fn a_pem_block_must_be_one_value() {
+        let key = |[first, second]: [&str; 2]| {
+            format!("a=b\nkey=-----BEGIN KEY-----{first}\nc2VjcmV0{second}\n-----END KEY-----\n")
+        };
+        assert!(read(&key([" \\", " \\"])).is_ok());
+        for ends in [["", ""], [" \\", ""], ["", " \\"]] {
+            assert_eq!(read(&key(ends)), Err(Malformed::pem(2)));
+        }
+        let commented = key(["", ""]).replace("key=", "#key=");
+        assert_eq!(read(&commented), Err(Malformed::pem(4)));
     }
 
     #[test]
