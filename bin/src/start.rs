@@ -9,7 +9,7 @@ use trialog_net::platform;
 use crate::exit::Failure;
 use crate::properties::Properties;
 use crate::serve::{self, Serve};
-use crate::{format, logging, profile};
+use crate::{format, listeners, logging, profile};
 
 /// The arguments of `trialog start`.
 #[derive(clap::Args)]
@@ -40,6 +40,9 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     let file = args.config.as_deref();
     let mut properties = Properties::gather(file, &args.overrides)?;
     let config = properties.check()?;
+    if let Some(why) = listeners::open_controller(&config, args.bind_all) {
+        return Err(Failure::config(format_args!("{why}.")));
+    }
     format::on_first_start(&config, file.is_some())?;
     // The nodes of `trialog dev` are not for production anyway.
     if let Some(warning) = profile::warning()

@@ -45,5 +45,7 @@ log_dir=${log_dir%%,*}
 
 [ -z "${KAFKA_ZOOKEEPER_CONNECT:-}" ] || drop_embedded_zookeeper
 has_own_topology || configure_single_node
+# Test setups secure only the clients' listeners.
+export KAFKA_TRIALOG_ALLOW_OPEN_CONTROLLER=${KAFKA_TRIALOG_ALLOW_OPEN_CONTROLLER:-true}
 # Compose files for Apache's image omit the id, because all its containers have the same default.
 [ -e "$log_dir/meta.properties" ] || export CLUSTER_ID=${CLUSTER_ID:-dHJpYWxvZy1pbi10ZXN0cw}

@@ -94,7 +94,7 @@ impl Context {
             && settings.client_auth != ClientAuth::None
             && settings.trust_store.is_none()
         {
-            settings.warnings.push("ssl.client.auth has no trust store, so any public authority can issue a client certificate. Set ssl.truststore.location".to_owned());
+            return Err(ConfigError("ssl.client.auth has no trust store, so any public authority could issue a client certificate. Set ssl.truststore.location".to_owned()));
         }
         if listener.accepts && settings.key_store.is_none() {
             return Err(ConfigError("it has no certificate. Set ssl.keystore.location, or ssl.keystore.key and ssl.keystore.certificate.chain".to_owned()));

@@ -485,6 +485,36 @@ fn the_chart_has_the_binarys_version_and_rejects_mistakes() {
 
 #[test]
 #[ignore = "needs helm"]
+fn only_the_pods_reach_the_ports_between_nodes() {
+    let objects = render(SECURED);
+    let (policy, pods) = (
+        &objects["NetworkPolicy"]["spec"],
+        &objects["StatefulSet"]["spec"]["selector"],
+    );
+    assert_eq!(&policy["podSelector"], pods);
+    let sources = |port: u64| {
+        let has_port = |range: &Value| {
+            let first = range["port"].as_u64().unwrap();
+            (first..=range["endPort"].as_u64().unwrap_or(first)).contains(&port)
+        };
+        let rules = items(&policy["ingress"]).iter();
+        Vec::from_iter(
+            rules
+                .filter(|rule| items(&rule["ports"]).iter().any(has_port))
+                .map(|rule| rule["from"].clone()),
+        )
+    };
+    for port in [9093, 9094] {
+        assert_eq!(sources(port), [json!([{"podSelector": pods}])]);
+    }
+    for port in [9092, 9095, 9404] {
+        assert_eq!(sources(port), [Value::Null]);
+    }
+    assert!(!render("networkPolicy.enabled=false").contains_key("NetworkPolicy"));
+}
+
+#[test]
+#[ignore = "needs helm"]
 fn the_short_timeouts_are_those_of_the_manual() {
     let expected = guide::properties("failover.md", "Every node");
     for (values, is_short) in [("shortTimeouts=true", true), ("replicas=3", false)] {

@@ -4,8 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use trialog_tests::broker::{binary, free_address};
+use trialog_tests::broker::{binary, free_address, free_port};
 use trialog_tests::cli::{Process, trialog};
+use trialog_tests::tls::fixture;
 use trialog_tests::wait::until;
 
 const CONFIG_ERROR: i32 = 78;
@@ -72,4 +73,36 @@ fn a_pem_key_without_backslashes_stays_out_of_the_log() {
     node.fails(CONFIG_ERROR, "line 7, which has only a part of a PEM key");
     let log = node.stderr();
     assert!(key.lines().all(|line| !log.contains(line)), "{log}");
+}
+
+#[test]
+fn client_certificates_need_a_trust_store() {
+    let home = tempfile::tempdir().expect("a directory");
+    let lines = format!(
+        "log.dirs=data\nlistener.security.protocol.map=PLAINTEXT:SSL,CONTROLLER:PLAINTEXT\n\
+         ssl.keystore.type=PEM\nssl.keystore.location={}\nssl.client.auth=required",
+        fixture("node.pem")
+    );
+    start(home.path(), &lines).fails(CONFIG_ERROR, "has no trust store");
+}
+
+#[test]
+fn an_open_controller_beside_a_secured_listener_needs_consent() {
+    let home = tempfile::tempdir().expect("a directory");
+    let with_controller_on = |host: &str, consent: &str| {
+        let (broker, port) = (free_address(), free_port());
+        let lines = format!(
+            "log.dirs=data\nlisteners=CLIENT://{broker},CONTROLLER://{host}:{port}\n\
+             controller.quorum.voters=1@127.0.0.1:{port}\ninter.broker.listener.name=CLIENT\n\
+             listener.security.protocol.map=CLIENT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT\n\
+             sasl.enabled.mechanisms=PLAIN\nsasl.mechanism.inter.broker.protocol=PLAIN\n\
+             listener.name.client.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule \
+             required username=\"node\" password=\"secret\" user_node=\"secret\";\n{consent}"
+        );
+        start(home.path(), &lines)
+    };
+    let consent = "trialog.allow.open.controller=true";
+    with_controller_on("0.0.0.0", "").fails(CONFIG_ERROR, consent);
+    await_listeners(&with_controller_on("0.0.0.0", consent));
+    await_listeners(&with_controller_on("127.0.0.1", ""));
 }

@@ -95,6 +95,11 @@ recover:
   pod: ""
   args: [--dry-run]
 
+# Only the cluster's own pods reach the ports between nodes, and anyone reaches the others. Policies
+# add up, so disable this one if a policy of yours restricts the clients.
+networkPolicy:
+  enabled: true
+
 podDisruptionBudget:
   enabled: true
 

@@ -1,7 +1,6 @@
 //! Runs the properties of brokers and topics through the validation of a starting node. Pure, except that TLS reads the system's CAs.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use trialog_core::config::log::{Source, check_topic};
 use trialog_core::config::table::{self, Kind as ValueKind};
@@ -91,7 +90,8 @@ pub fn check_brokers(cluster: &Inventory, report: &mut Report) {
         let unreachable = config
             .iter()
             .flat_map(|config| unreachable_listeners(config, broker));
-        for error in errors.into_iter().chain(unreachable) {
+        let leaks = config.iter().flat_map(|config| leaks(config, broker));
+        for error in errors.into_iter().chain(unreachable).chain(leaks) {
             blockers
                 .entry((error.name, error.message))
                 .or_default()
@@ -259,8 +259,7 @@ fn unreachable_listeners(config: &Config, broker: &Broker) -> Vec<ConfigError> {
             .into_iter()
             .chain(advertised)
             .find(|host| !host.is_empty());
-        let host = host.unwrap_or(&broker.host);
-        host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+        listeners::is_loopback(host.unwrap_or(&broker.host))
     };
     let on_loopback = listeners::to_bind(config, false)
         .into_iter()
@@ -274,6 +273,39 @@ fn unreachable_listeners(config: &Config, broker: &Broker) -> Vec<ConfigError> {
     on_loopback
         .map(|listen| error(&listen.name, listen.port))
         .collect()
+}
+
+/// The listeners that admit strangers by mistake, for which a node does not start.
+fn leaks(config: &Config, broker: &Broker) -> Vec<ConfigError> {
+    let error = |name: &str, message| ConfigError {
+        name: name.to_owned(),
+        message,
+    };
+    // Kafka hides the values of a trust store, so only the names show one.
+    let has_trust_store = |listener: &str| {
+        let prefix = format!("listener.name.{}.", listener.to_ascii_lowercase());
+        (broker.properties.keys())
+            .map(|name| name.strip_prefix(&prefix).unwrap_or(name))
+            .any(|name| ["ssl.truststore.location", "ssl.truststore.certificates"].contains(&name))
+    };
+    let untrusting = config.listeners().iter().filter(|listener| {
+        let client_auth = match listener.protocol.has_sasl() {
+            true => config.prefixed_property(&listener.name, "ssl.client.auth"),
+            false => config.listener_property(&listener.name, "ssl.client.auth"),
+        };
+        listener.protocol.has_tls()
+            && client_auth.is_some_and(|value| !value.eq_ignore_ascii_case("none"))
+            && !has_trust_store(&listener.name)
+    });
+    let untrusting = untrusting.map(|listener| {
+        let name = &listener.name;
+        let message = format!(
+            "listener {name} has ssl.client.auth, but no trust store; set ssl.truststore.location"
+        );
+        error("ssl.truststore.location", message)
+    });
+    let open = listeners::open_controller(config, true).map(|why| error("listeners", why));
+    untrusting.chain(open).collect()
 }
 
 /// Pairs of what changes and what to do.

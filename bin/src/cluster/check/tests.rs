@@ -168,6 +168,23 @@ fn all_rejected_broker_properties_are_listed_at_once() {
 }
 
 #[test]
+fn client_certificates_need_a_trust_store() {
+    let listeners = [
+        ("listeners", "SSL://kafka:9092,CONTROLLER://kafka:9093"),
+        ("listener.security.protocol.map", "SSL:SSL,CONTROLLER:SSL"),
+        ("inter.broker.listener.name", "SSL"),
+        ("ssl.client.auth", "required"),
+        ("listener.name.controller.ssl.truststore.certificates", ""),
+    ];
+    assert_blockers(&cluster(&listeners), &["listener SSL has ssl.client.auth"]);
+    let trusting = [&listeners[..], &[("ssl.truststore.location", "ca.pem")]].concat();
+    assert_blockers(&cluster(&trusting), &[]);
+    let open = [("listener.name.controller.ssl.client.auth", "none")];
+    let open = cluster(&[&trusting[..], &open].concat());
+    assert_blockers(&open, &["trialog.allow.open.controller=true"]);
+}
+
+#[test]
 fn a_dynamic_property_comes_with_the_command_that_deletes_it() {
     let mut cluster = cluster(&[]);
     let property = Property {
