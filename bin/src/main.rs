@@ -18,6 +18,7 @@ mod listeners;
 mod logging;
 mod output;
 mod perf;
+mod permissions;
 mod profile;
 mod properties;
 mod recover;
@@ -190,6 +191,10 @@ fn prepare_process() -> Result<(), Failure> {
 }
 
 fn run(command: Command) -> Result<(), Failure> {
+    if let Command::Dev(_) | Command::Format(_) | Command::Start(_) | Command::Recover(_) = command
+    {
+        permissions::restrict_new_files();
+    }
     match command {
         Command::Dev(args) => dev::run(args),
         Command::Format(args) => format::run(&args),

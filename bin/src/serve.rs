@@ -31,7 +31,7 @@ use crate::exit::{self, Failure};
 use crate::logging::LogFormat;
 use crate::recover::{corrupt_metadata, lost_metadata};
 use crate::runtime::{self, IoDriver};
-use crate::{format, listeners, security, signals, systemd};
+use crate::{format, listeners, permissions, security, signals, systemd};
 
 /// The end of the recording, if there is one.
 static LAST_PAGE: OnceLock<LastPage> = OnceLock::new();
@@ -195,6 +195,7 @@ async fn node(serve: Serve) -> Result<(), Failure> {
         tuning.disk,
     )
     .map_err(Failure::failed)?;
+    permissions::restrict_directories(&config);
     for (_, root) in &roots {
         format::directory_id::add_if_missing(root, config.node_id());
     }

@@ -1,13 +1,15 @@
 //! Settings with which a node would lose records or admit strangers stop it, with exit code 78.
+//! Its files are closed to other local users.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-use trialog_tests::broker::{binary, free_address, free_port};
+use trialog_tests::broker::{binary, free_address, free_port, run};
 use trialog_tests::cli::{Process, trialog};
 use trialog_tests::tls::fixture;
-use trialog_tests::wait::until;
+use trialog_tests::wait::{TIMEOUT, until};
 
 const CONFIG_ERROR: i32 = 78;
 
@@ -105,4 +107,24 @@ fn an_open_controller_beside_a_secured_listener_needs_consent() {
     with_controller_on("0.0.0.0", "").fails(CONFIG_ERROR, consent);
     await_listeners(&with_controller_on("0.0.0.0", consent));
     await_listeners(&with_controller_on("127.0.0.1", ""));
+}
+
+#[test]
+fn other_users_cannot_read_the_files_of_a_node() {
+    let home = tempfile::tempdir().expect("a directory");
+    let data = home.path().join("data");
+    fs::create_dir(&data).expect("a directory");
+    fs::set_permissions(&data, fs::Permissions::from_mode(0o755)).expect("its owner");
+    let node = start(home.path(), "log.dirs=data");
+    until("the node has a metadata log", || {
+        data.join("__cluster_metadata-0/00000000000000000000.log")
+            .exists()
+    });
+    node.pause_during(|| {
+        let open = run(
+            Command::new("find").arg(&data).args(["-perm", "/007"]),
+            TIMEOUT,
+        );
+        assert_eq!(open, "");
+    });
 }
