@@ -143,6 +143,7 @@ fn feature(text: &str) -> Result<(String, i16), String> {
 pub fn run(args: &Args) -> Result<(), Failure> {
     let mut properties = Properties::gather(args.config.as_deref(), &args.overrides)?;
     let config = properties.check()?;
+    properties.require_log_dir(&config)?;
     for note in properties.notes(&config) {
         exit::say(format_args!("{note}."));
     }

@@ -40,6 +40,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     let file = args.config.as_deref();
     let mut properties = Properties::gather(file, &args.overrides)?;
     let config = properties.check()?;
+    properties.require_log_dir(&config)?;
     if let Some(why) = listeners::open_controller(&config, args.bind_all) {
         return Err(Failure::config(format_args!("{why}.")));
     }

@@ -14,6 +14,7 @@ use trialog_client::properties::{Override, providers, text};
 use trialog_core::config::{Config, LogConfig, flush, properties, unknown, zookeeper};
 
 use crate::exit::Failure;
+use crate::format;
 
 pub use environment::{name_of, variables};
 
@@ -263,6 +264,22 @@ impl Properties {
             "the configuration is invalid:\n{}\nCorrect it there, or override a property with -X name=value.",
             faults.join("\n")
         )))
+    }
+
+    /// Fails if a new node would use Kafka's default log directory, which a reboot empties.
+    pub fn require_log_dir(&self, config: &Config) -> Result<(), Failure> {
+        let is_set = ["log.dir", "log.dirs"]
+            .iter()
+            .any(|name| self.get(name).is_some());
+        let mut dirs = config.log_dirs().iter().filter(|_| !is_set);
+        let default = dirs.find(|dir| self.get("metadata.log.dir") != Some(dir));
+        let Some(dir) = default.filter(|dir| !format::is_formatted(Path::new(dir))) else {
+            return Ok(());
+        };
+        let why = format!(
+            "log.dirs is not set, and a reboot can empty Kafka's default, {dir}. Set it to a directory that lasts, or try `trialog dev`."
+        );
+        Err(Failure::config(self.at("log.dirs", &why)))
     }
 
     fn reject_near_misses(&self, config: &Config) -> Result<(), Failure> {

@@ -128,3 +128,11 @@ fn other_users_cannot_read_the_files_of_a_node() {
         assert_eq!(open, "");
     });
 }
+
+#[test]
+fn a_new_node_needs_a_log_directory() {
+    let home = tempfile::tempdir().expect("a directory");
+    start(home.path(), "").fails(CONFIG_ERROR, "log.dirs is not set");
+    let file = home.path().join("server.properties").display().to_string();
+    assert_eq!(trialog(&["format", "-c", &file]).code, CONFIG_ERROR);
+}
