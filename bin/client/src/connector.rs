@@ -30,7 +30,7 @@ const REPLACEMENTS: [(&[&str], &str); 11] = [
     (&["group.id"], "Use `consume --group`"),
     (
         &["isolation.level"],
-        "`consume` reads uncommitted records unless you pass --read-committed",
+        "`consume` reads committed records unless you pass --read-uncommitted",
     ),
     (
         &[

@@ -63,7 +63,7 @@ pub struct Args {
     group: Option<Str>,
     /// Join this share group: its members divide the records, even those of one partition. A new group starts at the end, unless
     /// `trialog group reset --share` or its properties say otherwise.
-    #[arg(long, value_name = "GROUP", value_parser = name, conflicts_with_all = ["group", "offset", "from_beginning", "until", "exit", "partition", "read_committed"])]
+    #[arg(long, value_name = "GROUP", value_parser = name, conflicts_with_all = ["group", "offset", "from_beginning", "until", "exit", "partition", "read_committed", "read_uncommitted"])]
     share: Option<Str>,
     /// How to print a record: %t topic, %p partition, %o offset, %k key, %v value, %h headers, %T epoch milliseconds, %d UTC time.
     #[arg(short, long, default_value = r"%v\n", conflicts_with = "json")]
@@ -71,9 +71,12 @@ pub struct Args {
     /// Print this for a null key or value. Default: nothing.
     #[arg(long, value_name = "TEXT", conflicts_with = "json")]
     null: Option<String>,
-    /// Skip the records of aborted transactions, and wait for open ones.
+    /// Skip the records of aborted transactions, and wait for open ones. That is the default.
     #[arg(long)]
     read_committed: bool,
+    /// Also print the records of open and aborted transactions, as Kafka's consumers do by default.
+    #[arg(long, conflicts_with = "read_committed")]
+    read_uncommitted: bool,
     #[command(flatten)]
     options: Options,
 }
@@ -125,10 +128,10 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         return share::run(args, group);
     }
     let mut client = args.options.connect()?;
-    let isolation = if args.read_committed {
-        Isolation::ReadCommitted
-    } else {
+    let isolation = if args.read_uncommitted {
         Isolation::ReadUncommitted
+    } else {
+        Isolation::ReadCommitted
     };
     let initial = client.partitions(&args.topics, &args.partition)?;
     let limits = limits(&mut client, args, &initial, isolation)?;

@@ -115,6 +115,6 @@ fn the_transactional_message_copier_copies_each_record_once() {
         cli.text("consume output --read-committed --count 2000"),
         input
     );
-    let all = cli.text("consume output --exit");
+    let all = cli.text("consume output --read-uncommitted --exit");
     assert!(all.len() > input.len(), "no transaction was aborted");
 }

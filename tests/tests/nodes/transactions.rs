@@ -66,10 +66,9 @@ fn status_prints_the_commands_that_end_hanging_transactions() {
         cli.spawn(command).fails(1, "none is open there");
     }
     assert_eq!(cli.status(&[]).code, 0);
-    assert_eq!(
-        cli.text("consume t --read-committed --exit"),
-        "known\nplain\n"
-    );
+    assert_eq!(cli.text("consume t --exit"), "known\nplain\n");
+    let all = cli.text("consume t --read-uncommitted --exit");
+    assert!(all.lines().count() > 2, "{all}");
     assert_eq!(stray.stable_offset(), Ok(-1));
 
     assert_eq!(known.produce(12, 0, 0, "fenced"), OK);

@@ -61,7 +61,7 @@ impl Pair {
     pub fn await_copy(&self, topic: &str) {
         self.await_same_offsets(topic);
         let [original, copy] = [&self.source, &self.target].map(|cli| {
-            let output = cli.text(&format!("consume {topic} -e --json"));
+            let output = cli.text(&format!("consume {topic} --read-uncommitted -e --json"));
             let mut records = Vec::from_iter(output.lines().map(str::to_owned));
             records.sort();
             records

@@ -82,7 +82,10 @@ fn a_forced_promotion_aborts_open_transactions() {
     );
     produce(&target.cli(), "t", "c");
     assert_eq!(consume(&target.cli(), "t --read-committed"), "0=a 3=b 6=c");
-    assert_eq!(consume(&target.cli(), "t"), "0=a 1=first 2=second 3=b 6=c");
+    assert_eq!(
+        consume(&target.cli(), "t --read-uncommitted"),
+        "0=a 1=first 2=second 3=b 6=c"
+    );
 }
 
 #[test]
