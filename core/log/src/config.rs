@@ -43,7 +43,7 @@ pub struct LogConfig {
     pub min_cleanable_ratio_ppm: u32,
     /// `flush.messages` if it was set to more than 1: appends do not wait for a sync, one follows after so many records.
     pub flush_messages: Option<i64>,
-    /// `flush.ms` if it was set, unless `flush.messages` is 1: appends do not wait for a sync, one follows after so long.
+    /// `flush.ms` if it is above 0, unless `flush.messages` is 1: appends do not wait for a sync, one follows after so long.
     pub flush_ms: Option<i64>,
     /// `max.message.bytes`.
     pub max_message_bytes: i32,
@@ -351,8 +351,8 @@ impl Default for StoreConfig {
 }
 
 impl From<&trialog_base::config::LogConfig> for LogConfig {
-    /// `flush.messages=1` is the same as the default: every append waits for its sync. As in Kafka,
-    /// where either limit causes a sync, no `flush.ms` relaxes that.
+    /// `flush.messages=1` and `flush.ms=0` are the same as the default: every append waits for its
+    /// sync. As in Kafka, where either limit causes a sync, the other does not relax that.
     fn from(topic: &trialog_base::config::LogConfig) -> LogConfig {
         use trialog_base::config::{CompressionType, TimestampType as Stamp};
         let (compression, compression_level) = match topic.compression_type {
@@ -363,7 +363,8 @@ impl From<&trialog_base::config::LogConfig> for LogConfig {
             CompressionType::Lz4 => (Some(Compression::Lz4), topic.compression_lz4_level),
             CompressionType::Zstd => (Some(Compression::Zstd), topic.compression_zstd_level),
         };
-        let looser = |value: i64| (value != i64::MAX && topic.flush_messages > 1).then_some(value);
+        let looser =
+            |value: i64| (value != i64::MAX && !topic.syncs_each_record()).then_some(value);
         LogConfig {
             segment_bytes: topic.segment_bytes,
             segment_ms: topic.max_segment_ms(),

@@ -82,7 +82,9 @@ fn wrong_number(
     };
     numbers.into_iter().find_map(|(name, actual)| {
         // A log that syncs each record has no use for an interval.
-        let expected = if name == "flush.ms" && resolve("flush.messages") == Value::Int(1) {
+        let syncs_each_record =
+            resolve("flush.messages") == Value::Int(1) || resolve("flush.ms") == Value::Int(0);
+        let expected = if name == "flush.ms" && syncs_each_record {
             Value::Int(i64::MAX)
         } else {
             resolve(name)

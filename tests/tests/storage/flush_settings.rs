@@ -1,4 +1,4 @@
-//! As in Kafka, `flush.messages=1` syncs every write, whatever `flush.ms` is.
+//! As in Kafka, `flush.messages=1` syncs every write, whatever `flush.ms` is. So does `flush.ms=0`.
 
 use trialog_tests::broker::{Broker, Kind, Setup};
 
@@ -31,6 +31,8 @@ fn the_stricter_flush_setting_wins() {
     let mut node = setup.format_and_start();
     assert!(commits_of_writes(&node, "relaxed", &[]) < WRITES);
     assert!(commits_of_writes(&node, "own-count", &[("flush.messages", "1")]) >= WRITES);
+    let no_delay = [("flush.ms", "0"), ("flush.messages", "1000")];
+    assert!(commits_of_writes(&node, "no-delay", &no_delay) >= WRITES);
 
     node.restart_with(|setup| setup.with("log.flush.interval.messages", "1"));
     assert!(commits_of_writes(&node, "inherited", &[]) >= WRITES);

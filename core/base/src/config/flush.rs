@@ -6,7 +6,7 @@ pub fn warning(name: &str, value: &str) -> Option<String> {
     let number = value.trim().parse::<i64>().ok();
     let number = number.filter(|number| *number != i64::MAX)?;
     let condition = match name {
-        "flush.ms" | "log.flush.interval.ms" | "log.flush.scheduler.interval.ms" => {
+        "flush.ms" | "log.flush.interval.ms" | "log.flush.scheduler.interval.ms" if number > 0 => {
             " unless flush.messages is 1"
         }
         "flush.messages" | "log.flush.interval.messages" if number > 1 => "",

@@ -126,6 +126,12 @@ impl LogConfig {
         }
         self.segment_ms
     }
+
+    /// Whether a flush property demands a sync for every record.
+    #[must_use]
+    pub fn syncs_each_record(&self) -> bool {
+        self.flush_messages <= 1 || self.flush_ms == 0
+    }
 }
 
 impl Config {

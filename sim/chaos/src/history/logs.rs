@@ -241,7 +241,7 @@ impl Logs {
             self.ids.insert(topic.name.to_string(), topic.id);
             let resource = Resource::topic(topic.name.clone());
             let config = LogConfig::resolve(view.config(), image.config(&resource));
-            let is_relaxed = config.flush_messages > 1
+            let is_relaxed = !config.syncs_each_record()
                 && (config.flush_messages < i64::MAX || config.flush_ms < i64::MAX);
             for &index in topic.partitions.keys() {
                 let log = self

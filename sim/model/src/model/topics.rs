@@ -40,7 +40,7 @@ pub struct TopicRules {
     pub min_compaction_lag_ms: i64,
     /// Its partitions have several replicas, so their leaders may change at any time.
     pub replicated: bool,
-    /// `flush.ms` or `flush.messages` is set, and the latter is not 1: a power loss may lose committed
+    /// `flush.ms` or `flush.messages` is set, and neither demands every sync: a power loss may lose committed
     /// records. Kafka's `UnifiedLog.append` syncs at `flush.messages`, whatever `flush.ms` is.
     pub loose_flush: bool,
     /// `unclean.leader.election.enable`.
@@ -91,8 +91,8 @@ impl TopicRules {
                 .and_then(|bytes| bytes.parse().ok()),
             replicated: false,
             tiered: value("remote.storage.enable") == Some("true"),
-            loose_flush: number("flush.messages")
-                .map_or(number("flush.ms").is_some(), |count| count > 1),
+            loose_flush: value("flush.ms") != Some("0")
+                && number("flush.messages").map_or(number("flush.ms").is_some(), |count| count > 1),
             unclean: value("unclean.leader.election.enable")
                 .is_some_and(|flag| flag.eq_ignore_ascii_case("true")),
         }
