@@ -216,6 +216,8 @@ pub enum CloseWhy {
     LoginTimeout,
     /// The client sent a request after its session had expired.
     SessionExpired,
+    /// The client has logged in as a user whose SCRAM credentials are now deleted.
+    UserDeleted,
     /// The peer does not read its responses.
     Stalled,
     /// A large response was dropped, because unsent responses have used up their memory.

@@ -40,6 +40,8 @@ pub struct Delta {
     pub features: bool,
     /// ACLs were created or deleted.
     pub acls: bool,
+    /// SCRAM credentials were deleted.
+    pub credentials_removed: bool,
     /// A record changed `trialog.balance.state`. That happens several times a second and configures
     /// nothing, so it does not count in `configs`.
     pub balance_state: bool,
@@ -73,6 +75,7 @@ impl Delta {
             cluster: before.brokers != after.brokers || before.controllers != after.controllers,
             features: before.features != after.features,
             acls: before.acls != after.acls,
+            credentials_removed: (before.scram.keys()).any(|key| !after.scram.contains_key(key)),
             ..Delta::default()
         };
         for topic in before.topics.iter() {

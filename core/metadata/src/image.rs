@@ -367,6 +367,7 @@ impl Image {
                     .insert((record.name.clone(), record.mechanism), record);
             }
             MetadataRecord::RemoveUserScramCredential(record) => {
+                delta.credentials_removed = true;
                 self.scram.remove(&(record.name, record.mechanism));
             }
             MetadataRecord::DelegationToken(record) => {

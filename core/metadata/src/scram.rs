@@ -7,6 +7,15 @@ use trialog_wire::{Str, UserScramCredentialRecord};
 use super::Image;
 
 impl Image {
+    /// Whether `user` has a credential for any SCRAM mechanism.
+    #[must_use]
+    pub fn has_scram_user(&self, user: &Str) -> bool {
+        let mut credentials = self
+            .scram
+            .range((user.clone(), i8::MIN)..=(user.clone(), i8::MAX));
+        credentials.next().is_some()
+    }
+
     /// The credential of `user`, if `mechanism` is a SCRAM mechanism.
     #[must_use]
     pub fn scram_credential(&self, user: &str, mechanism: Mechanism) -> Option<Credential> {

@@ -76,6 +76,8 @@ impl Serving {
 struct Running {
     id: RequestId,
     produce: bool,
+    /// It may delete its own user.
+    alters_users: bool,
     /// Its share of the request budget.
     bytes: u64,
     /// Set once it has completed and waits for earlier requests.
@@ -107,6 +109,8 @@ struct Connection {
     has_versions: bool,
     /// It has carried a JoinGroup request, and so may carry heartbeats.
     has_joined_group: bool,
+    /// It has carried a request that only nodes send.
+    is_from_node: bool,
     /// When bytes last moved in either direction.
     active: Instant,
     /// Its key in [`Connections::checks`].
@@ -259,6 +263,7 @@ impl Connections {
             check_at: now + self.limits.idle,
             peer_state: PeerState::Open,
             has_joined_group: false,
+            is_from_node: false,
             closing: false,
         };
         self.connections.insert(conn, connection);
@@ -535,6 +540,7 @@ impl Connections {
         connection.running.push_back(Running {
             id,
             produce,
+            alters_users: false,
             bytes: frame.len() as u64,
             response: None,
             charge: None,
@@ -593,6 +599,7 @@ impl Connections {
             records,
         };
         if let Some(running) = connection.running.back_mut() {
+            running.alters_users = ctx.api == ApiKey::AlterUserScramCredentials;
             running.query = Query::of(&ctx, &frame).map(Box::new);
         }
         self.charge_start(cx, &ctx);

@@ -261,6 +261,14 @@ impl Logins {
                 principal,
                 expires_ms,
             } => {
+                let is_deleted = matches!(mechanism, Mechanism::Scram(_))
+                    && !ctx.on_controller_listener
+                    && !credentials.image.has_scram_user(&principal.clone().into());
+                if is_deleted {
+                    let reason = "the user was deleted during the login".to_owned();
+                    login.report(cx, conn, reason.clone());
+                    return self.reject(cx, login, ctx, reason);
+                }
                 let changes_user = login.is_renewal && ctx.client.principal.0 != *principal;
                 mutate!(cx.mutants, Mutant::RenewAsAnotherUser => let changes_user = false);
                 if changes_user {

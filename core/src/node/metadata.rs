@@ -206,6 +206,9 @@ impl Node {
             self.conns.reconfigure(cx.now.mono, &self.config, cx.out);
         }
         self.conns.update_quotas(cx.now.mono, &self.image, &delta);
+        if delta.credentials_removed {
+            self.conns.close_deleted_users(cx, &self.image);
+        }
         if self.phase == Phase::Ready {
             self.changes.report(cx, &self.image, &delta);
             if delta.features

@@ -421,6 +421,10 @@ impl EventLog {
                 ConnectionWarning::NotAuthenticated,
                 format_args!("Closed connection {conn} with {peer}: its SASL session has expired, and the client did not log in again."),
             ),
+            CloseWhy::UserDeleted => self.warn(
+                ConnectionWarning::NotAuthenticated,
+                format_args!("Closed connection {conn} with {peer}: its user was deleted."),
+            ),
             CloseWhy::ResponseBudget => self.warn(
                 ConnectionWarning::ResponseBudget,
                 format_args!("Closed connection {conn} with {peer}: its response is large, and unsent responses have used up their memory. Look for clients that do not read theirs."),

@@ -390,6 +390,7 @@ impl RollingHash {
             | CloseWhy::ResponseBudget
             | CloseWhy::HalfClosed
             | CloseWhy::Abandoned
+            | CloseWhy::UserDeleted
             | CloseWhy::SessionExpired => self.shown(why),
         }
     }

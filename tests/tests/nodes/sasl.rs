@@ -421,3 +421,36 @@ fn arbitrary_sasl_input_never_panics_or_logs_in() {
         }
     });
 }
+
+#[test]
+fn deleting_a_user_closes_its_connections_and_a_new_password_closes_none() {
+    let (home, issuer) = (tempfile::tempdir().unwrap(), Issuer::start());
+    let (setup, address) = setup(home.path());
+    let setup = sasl::with_all_mechanisms(setup, "sasl", &issuer);
+    let node = sasl::with_scram_users(setup, &["alice", "bob"]).format_and_start();
+    let [mut alice, mut bob, mut idle_bob] = ["alice", "bob", "bob"].map(|user| {
+        let mut client = Client::connect(&address).unwrap();
+        log_in(&mut client, SCRAM, user, PASSWORD).unwrap();
+        client
+    });
+    node.cli().pipe("user set alice", "another password\n");
+    alice.metadata().unwrap();
+    node.cli().text("user delete alice");
+    assert_ne!(alice.frame().unwrap_err().kind(), io::ErrorKind::WouldBlock);
+
+    // A user that deletes itself gets that response, and no other.
+    let deletions = [Hash::Sha256, Hash::Sha512].map(|hash| {
+        let deletion = ScramCredentialDeletion::default().with_name(text("bob"));
+        deletion.with_mechanism(hash.code())
+    });
+    for deletion in deletions {
+        idle_bob.metadata().unwrap();
+        let request = AlterUserScramCredentialsRequest::default().with_deletions(vec![deletion]);
+        assert_eq!(bob.call(0, &request).unwrap().results[0].error_code, 0);
+    }
+    assert_ne!(
+        idle_bob.frame().unwrap_err().kind(),
+        io::ErrorKind::WouldBlock
+    );
+    assert!(bob.metadata().is_err());
+}

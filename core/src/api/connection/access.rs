@@ -5,12 +5,14 @@ use trialog_base::io::{CloseWhy, Cx, Effect};
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
 use trialog_base::time::Instant;
+use trialog_metadata::Image;
 use trialog_sasl::Mechanism;
 use trialog_wire::ids::ConnId;
 use trialog_wire::{ApiKey, Reader, RequestHeader};
 
-use super::Connections;
-use crate::api::context::Principal;
+use super::throttling::is_from_node;
+use super::{Connections, Response};
+use crate::api::context::{Principal, RequestContext};
 use crate::instrumentation::Mutant;
 
 /// The stage of a connection's authentication.
@@ -95,6 +97,47 @@ impl Connections {
         if access.is_granted() && connection.is_open() {
             let limit = self.limits.frame_bytes;
             cx.out.push(Effect::FrameLimit { conn, limit });
+        }
+    }
+
+    /// Remembers that the connection is a node's, if the `response` to its request shows that.
+    pub(super) fn note_node_request(&mut self, ctx: &RequestContext, response: &Response) {
+        if let Response::Frame(_, errors) = response
+            && is_from_node(ctx, errors)
+            && let Some(connection) = self.connections.get_mut(&ctx.conn)
+        {
+            connection.is_from_node = true;
+        }
+    }
+
+    /// Closes the connections of the clients whose user has no SCRAM credential any more.
+    ///
+    /// Those between nodes stay, or a mistaken deletion would stop the cluster before it can be
+    /// undone. A client that deletes its own user still gets that response.
+    pub fn close_deleted_users(&mut self, cx: &mut Cx, image: &Image) {
+        let mut deleted = Vec::new();
+        for (conn, connection) in self.connections.iter_mut() {
+            if let Access::Session {
+                mechanism: Mechanism::Scram(_),
+                until,
+            } = &mut connection.access
+                && !connection.on_controller_listener
+                && !connection.is_from_node
+                && !image.has_scram_user(&connection.client.principal.0)
+            {
+                if connection
+                    .running
+                    .iter()
+                    .any(|running| running.alters_users)
+                {
+                    *until = Some(Instant::default());
+                } else {
+                    deleted.push(*conn);
+                }
+            }
+        }
+        for conn in deleted {
+            self.close(conn, CloseWhy::UserDeleted, cx.out);
         }
     }
 

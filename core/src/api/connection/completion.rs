@@ -160,6 +160,7 @@ impl Connections {
             response = Response::Close(CloseWhy::ResponseBudget);
         }
         self.charge_response(cx, ctx, &mut response);
+        self.note_node_request(ctx, &response);
         let response = response.wrap(cx, ctx);
         let (bytes, errors) = match &response {
             Response::Frame(frame, errors) => (frame.len(), *errors),

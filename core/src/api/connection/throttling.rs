@@ -329,7 +329,7 @@ impl Connections {
 }
 
 /// Requests between nodes are exempt, unless their sender was not allowed to act as a node.
-fn is_from_node(ctx: &RequestContext, errors: &ErrorCounts) -> bool {
+pub(super) fn is_from_node(ctx: &RequestContext, errors: &ErrorCounts) -> bool {
     use ApiKey::*;
     let is_internal = match ctx.api {
         Fetch => ctx.from_replica || ctx.on_controller_listener,

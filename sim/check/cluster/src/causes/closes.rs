@@ -93,6 +93,7 @@ fn cause(
                     .session
                     .is_some_and(|(since, lifetime_ms)| cx.has_elapsed(since, lifetime_ms)),
         ),
+        CloseWhy::UserDeleted => ("only nodes log in with SCRAM, and they stay", false),
         CloseWhy::Stalled | CloseWhy::ResponseBudget => (
             "it is inbound, so `memory` checks it",
             conn_role(conn) != ConnRole::Outbound,
