@@ -24,7 +24,8 @@ bank! {
         missed "the disk must fill for good while the follower is joining; the scenario cluster_full_disk covers it",
 
     /// A reserve that the file system cannot allocate counts as held. A full disk seems to have space after each second.
-    TrustUnallocatedReserve: on 3 [Progress],
+    TrustUnallocatedReserve: on 3 [Progress]
+        missed "the follower leaves again at its next write; the scenario cluster_full_disk covers it",
 
     /// A fetch waits for a read from a stalled directory. Its follower replicates no other partition of that leader meanwhile.
     AwaitReadFromStalledDirectory: on 3 [Progress]

@@ -8,7 +8,8 @@ bank! {
     /// Uploaded segments stay on the local disk.
     KeepUploadedSegments: on 1 [Retained, Progress],
     /// A fetch of one partition succeeds without records if the object store is slow. brod then skips one.
-    SucceedEmptyBeforeDownload: on 3 [Protocol],
+    SucceedEmptyBeforeDownload: on 3 [Protocol]
+        missed "a consumer without a session must read only one remote partition; the scenario tiered_slow_download covers it",
 
     /// A fetch of a remote offset gets OFFSET_OUT_OF_RANGE.
     RemoteOffsetOutOfRange: on 1 [Lost, Unexplained],

@@ -274,6 +274,13 @@ impl Disk {
         }
     }
 
+    /// The same without the batches that only the journal has.
+    #[must_use]
+    pub fn written_content(&self, root: usize, path: &[&str], name: &str) -> Option<&[u8]> {
+        let inode = *self.walk(root, path)?.now.get(&Name::new(name)?)?;
+        Some(&self.file(inode)?.cache)
+    }
+
     /// The durable content of a directory's files, by name. It survives any power loss.
     #[must_use]
     pub fn durable_files(&self, root: usize, dir: &str) -> BTreeMap<&str, &[u8]> {

@@ -153,11 +153,14 @@ fn batches_in(
     for root in 0..disk.roots() {
         let files = disk.list(root, &[folder]).unwrap_or_default();
         for file in files.iter().filter(|file| is_selected(file)) {
-            batches.extend(scan(
-                disk,
-                file,
-                disk.content(root, &[folder], file).unwrap_or_default(),
-            ));
+            // The log of a stray may never have been recovered. Deleting its segment then leaves the
+            // batches in the journal where they are.
+            let content = if folder.ends_with(STRAY_SUFFIX) {
+                disk.written_content(root, &[folder], file)
+            } else {
+                disk.content(root, &[folder], file)
+            };
+            batches.extend(scan(disk, file, content.unwrap_or_default()));
         }
     }
     batches

@@ -105,7 +105,9 @@ fn cause(
                 && cases.all(|case| case.is(|request: ProduceRequest| request.acks == 0)),
         ),
         CloseWhy::Abandoned
-            if cx.machine.stopping || cases.clone().any(|case| case.was(Condition::NotReady)) =>
+            if cx.machine.stopping
+                || !cx.node.is_ready()
+                || cases.clone().any(|case| case.was(Condition::NotReady)) =>
         {
             ("the peer has half-closed", connection.is_half_closed)
         }
