@@ -106,7 +106,7 @@ impl Expired {
             );
             deletion = deletion.excused_until(
                 model.tiers.metadata_stalled_at,
-                "a dropped connection of a follower of the remote metadata",
+                "a stalled commit of the remote metadata",
             );
             deletion = deletion.excused_until(
                 self.metadata_blocked_until,

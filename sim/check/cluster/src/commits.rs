@@ -173,11 +173,11 @@ fn writes(api: ApiKey, record: &Record) -> bool {
     apis.contains(&api)
 }
 
-/// Self-healing may move a replica in the step of any request. It stores its state in that batch.
+/// Self-healing may store its state in the step of any request, alone or in the batch of its moves.
 fn is_of_healer(records: &[Record]) -> bool {
     let is_move = |record: &Record| matches!(record, Record::PartitionChange(_));
     let is_state = |record: &Record| matches!(record, Record::Config(config) if config.name == "trialog.balance.state");
-    records.iter().any(is_move) && records.iter().any(is_state)
+    records.iter().any(is_state) && (records.len() == 1 || records.iter().any(is_move))
 }
 
 /// The node's own broker sends no frame, and may register in the step of another's request.

@@ -48,6 +48,7 @@
 //! |---|---|---|
 //! | A segment reaches above the high watermark, as on a follower that a throttle holds | Its deletion by retention | `UnifiedLog.deletableSegments` |
 //! | A commit of `__remote_log_metadata` waits for a stuck follower in the ISR, which has a silently dropped connection to the leader | The deletion of an uploaded segment, whose copy may need a repair | `Partition.maybeIncrementLeaderHW` |
+//! | The minimum ISR of `__remote_log_metadata` needs a replica whose reserve is gone | The same | `Partition.appendRecordsToLeader` |
 //! | `controlled.shutdown.enable` is false | Write gaps in a clean shutdown; the failover may take a broker session | `BrokerServer.shutdown` |
 //! | The leader epoch changes | That the high watermark is as high at once; the wake-up of a fetch that spans the change | `Partition.makeLeader` |
 //! | A fetch needs a remote block that is not cached | That it returns records. It may wait for `remote.fetch.max.wait.ms`. | `DelayedRemoteFetch.onComplete` |

@@ -17,7 +17,8 @@ pub struct Tiers {
     pub loaded_at: BTreeMap<MachineId, u64>,
     /// When a follower of `__remote_log_metadata` last reduced its lag.
     pub metadata_backlog_at: u64,
-    /// When a commit of that topic last waited for a follower with a silently dropped connection.
+    /// When a commit of that topic last waited for a follower with a silently dropped connection, or
+    /// needed a replica without any disk space.
     pub metadata_stalled_at: u64,
     /// The topics whose tiering properties an operator has changed.
     pub toggled: BTreeSet<String>,

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use trialog_core::config::tiering::METADATA_TOPIC;
 use trialog_core::ids::{PartitionIndex, Uuid};
+use trialog_core::metadata::Resource;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::machine::{Machine, machine_of};
 use trialog_sim_base::net::Net;
@@ -43,6 +44,9 @@ impl Lags {
         self.next_sample_at = model.now + INTERVAL;
         let before = std::mem::replace(&mut self.ends, log_ends(machines));
         let remote_metadata = newest(machines).and_then(|image| image.topics.id(METADATA_TOPIC));
+        if remote_metadata_needs_full_disk(machines, model.now) {
+            model.tiers.metadata_stalled_at = model.now;
+        }
         let mut any_trails = false;
         for (follower, (end, leader_end)) in &self.ends {
             let lag = (leader_end - end).max(0).unsigned_abs();
@@ -106,6 +110,27 @@ fn holds_commits((topic, index, node): Follower, machines: &[Machine], net: &Net
         .filter(|partition| partition.isr.contains(&node))
         .and_then(|partition| machine_of(node).zip(machine_of(partition.leader.0)))
         .is_some_and(|(follower, leader)| net.uses_lost(follower, leader))
+}
+
+/// Whether an ISR of the remote metadata cannot spare a member whose disk has no space, not even in
+/// its reserve. Kafka takes that replica offline, and `Partition.appendRecordsToLeader` rejects writes.
+fn remote_metadata_needs_full_disk(machines: &[Machine], now: u64) -> bool {
+    let Some((image, topic)) =
+        newest(machines).and_then(|image| Some((image, image.topics.by_name(METADATA_TOPIC)?)))
+    else {
+        return false;
+    };
+    let configs = image.config(&Resource::topic(topic.name.clone()));
+    let min_isr = configs
+        .get("min.insync.replicas")
+        .and_then(|count| count.parse().ok());
+    let is_full = |node: &i32| {
+        let machine = machine_of(*node).and_then(|at| machines.get(at));
+        machine.is_some_and(|machine| machine.contended_until > now)
+    };
+    topic.partitions.values().any(|partition| {
+        partition.isr.len() <= min_isr.unwrap_or(1) && partition.isr.iter().any(is_full)
+    })
 }
 
 fn log_ends(machines: &[Machine]) -> BTreeMap<Follower, (i64, i64)> {
