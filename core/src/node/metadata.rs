@@ -207,7 +207,8 @@ impl Node {
         }
         self.conns.update_quotas(cx.now.mono, &self.image, &delta);
         if delta.credentials_removed {
-            self.conns.close_deleted_users(cx, &self.image);
+            self.conns
+                .close_deleted_users(cx, &self.config, &self.image);
         }
         if self.phase == Phase::Ready {
             self.changes.report(cx, &self.image, &delta);

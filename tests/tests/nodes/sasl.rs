@@ -11,9 +11,11 @@ use kafka_protocol::messages::alter_user_scram_credentials_request::{
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::{
     AlterUserScramCredentialsRequest, DescribeConfigsRequest, SaslHandshakeRequest,
+    WriteTxnMarkersRequest,
 };
 use kafka_protocol::records::Compression;
 use serde_json::json;
+use trialog_core::config::authorizer;
 use trialog_core::sasl::jwt::{self, KeySet};
 use trialog_core::sasl::scram::{self, Hash};
 use trialog_core::sasl::{Lookup, Mechanism, Outcome, Secret, Server, Step, jaas};
@@ -427,6 +429,8 @@ fn deleting_a_user_closes_its_connections_and_a_new_password_closes_none() {
     let (home, issuer) = (tempfile::tempdir().unwrap(), Issuer::start());
     let (setup, address) = setup(home.path());
     let setup = sasl::with_all_mechanisms(setup, "sasl", &issuer);
+    let setup = (setup.with("authorizer.class.name", authorizer::STANDARD))
+        .with("super.users", "User:ANONYMOUS;User:bob");
     let node = sasl::with_scram_users(setup, &["alice", "bob"]).format_and_start();
     let [mut alice, mut bob, mut idle_bob] = ["alice", "bob", "bob"].map(|user| {
         let mut client = Client::connect(&address).unwrap();
@@ -435,6 +439,8 @@ fn deleting_a_user_closes_its_connections_and_a_new_password_closes_none() {
     });
     node.cli().pipe("user set alice", "another password\n");
     alice.metadata().unwrap();
+    // A request of a node does not make its sender one.
+    alice.call(1, &WriteTxnMarkersRequest::default()).unwrap();
     node.cli().text("user delete alice");
     assert_ne!(alice.frame().unwrap_err().kind(), io::ErrorKind::WouldBlock);
 

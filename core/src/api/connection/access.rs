@@ -1,6 +1,8 @@
 //! The requests that a connection may send, according to its authentication. `api/sasl` runs the exchange.
 
 use bytes::{BufMut, Bytes};
+use trialog_base::acl::Operation;
+use trialog_base::config::Config;
 use trialog_base::io::{CloseWhy, Cx, Effect};
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
@@ -114,15 +116,20 @@ impl Connections {
     ///
     /// Those between nodes stay, or a mistaken deletion would stop the cluster before it can be
     /// undone. A client that deletes its own user still gets that response.
-    pub fn close_deleted_users(&mut self, cx: &mut Cx, image: &Image) {
+    pub fn close_deleted_users(&mut self, cx: &mut Cx, config: &Config, image: &Image) {
         let mut deleted = Vec::new();
         for (conn, connection) in self.connections.iter_mut() {
+            // A request without entries is denied nothing, so it proves no right.
+            let client = &connection.client;
+            let is_from_node = connection.is_from_node
+                && (client.access(config, Some(&image.acls)))
+                    .allows_on_cluster(Operation::ClusterAction);
             if let Access::Session {
                 mechanism: Mechanism::Scram(_),
                 until,
             } = &mut connection.access
                 && !connection.on_controller_listener
-                && !connection.is_from_node
+                && !is_from_node
                 && !image.has_scram_user(&connection.client.principal.0)
             {
                 if connection
