@@ -2,6 +2,8 @@
 //!
 //! The group keeps what the umask gives it, for backup agents and for Kubernetes' `fsGroup`.
 
+use std::os::unix::fs::MetadataExt;
+
 use rustix::fs::Mode;
 use trialog_core::config::Config;
 
@@ -15,16 +17,24 @@ pub fn restrict_new_files() {
 pub fn restrict_directories(config: &Config) {
     let log_dirs = config.log_dirs().iter().map(String::as_str);
     for dir in log_dirs.chain(config.journal_dir()) {
-        let mode = rustix::fs::stat(dir).map(|stat| Mode::from_raw_mode(stat.st_mode));
-        // Others depend on a directory such as /tmp.
-        if let Ok(mode) = mode
+        // Others depend on a directory such as /tmp. The root of a volume may belong to another
+        // user, which does no harm while its files are closed.
+        if let Ok(stat) = rustix::fs::stat(dir)
+            && let mode = Mode::from_raw_mode(stat.st_mode)
             && mode.intersects(Mode::RWXO)
             && !mode.contains(Mode::SVTX)
             && let Err(error) = rustix::fs::chmod(dir, mode - Mode::RWXO)
+            && has_open_entry(dir)
         {
             tracing::warn!(
                 "Every local user can enter {dir}, and the node cannot change that: {error}. Run `chmod o-rwx` on it."
             );
         }
     }
+}
+
+fn has_open_entry(dir: &str) -> bool {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    let mut all = entries.filter_map(|entry| entry.metadata().ok());
+    all.any(|entry| Mode::from_raw_mode(entry.mode() as _).intersects(Mode::RWXO))
 }

@@ -7,8 +7,10 @@
 use trialog_core::config::{Config, LogConfig, unknown};
 
 /// The value of such a property matters unless it is empty, `none`, or the one in effect.
-const PROTECTING: [&str; 16] = [
+const PROTECTING: [&str; 18] = [
     "authorizer.class.name",
+    "connections.max.reauth.ms",
+    "delete.topic.enable",
     "inter.broker.listener.name",
     "listener.security.protocol.map",
     "listeners",
@@ -40,29 +42,82 @@ const KEEPING: [&str; 10] = [
     "transaction.state.log.replication.factor",
 ];
 
+/// The units that a name such as `log.retention.days` may have, by their beginnings, in milliseconds.
+const UNITS: [(&str, u64); 7] = [
+    ("ms", 1),
+    ("mil", 1),
+    ("m", 60_000),
+    ("s", 1_000),
+    ("h", 3_600_000),
+    ("d", 86_400_000),
+    ("w", 604_800_000),
+];
+
 /// The error for the unknown property `name`, if the node must not start without its `value`.
 pub fn error(config: &Config, name: &str, value: &str) -> Option<String> {
-    let meant = unknown::intended(name)?;
-    would_be_safer(config, &meant, value.trim()).then(|| {
-        format!(
-            "unknown property {name}: write {meant}, or remove it. If the node ignored it, it could lose records or admit strangers"
-        )
-    })
+    let value = value.trim();
+    let meant = if let Some(unit_ms) = retention_unit(name) {
+        let meant = if unit_ms == 1 {
+            "log.retention.ms"
+        } else {
+            "log.retention.hours"
+        };
+        keeps_longer(config, value, unit_ms).then(|| meant.to_owned())
+    } else if name.starts_with("authorizer.class") {
+        Some("authorizer.class.name".to_owned())
+            .filter(|meant| would_be_safer(config, meant, value))
+    } else {
+        unknown::intended(name).filter(|meant| would_be_safer(config, meant, value))
+    }?;
+    Some(format!(
+        "unknown property {name}: write {meant}, or remove it. If the node ignored it, it could lose records or admit strangers"
+    ))
+}
+
+/// The unit of a name such as `retention.hours`. Its nearest property may have another one.
+fn retention_unit(name: &str) -> Option<u64> {
+    let suffix = name
+        .strip_prefix("log.")
+        .unwrap_or(name)
+        .strip_prefix("retention")?;
+    let unit = if suffix.is_empty() {
+        "hours"
+    } else {
+        suffix.strip_prefix('.')?
+    };
+    let known = UNITS.iter().find(|(start, _)| unit.starts_with(start));
+    known
+        .filter(|_| !unit.contains('.') && unit != "size")
+        .map(|(_, ms)| *ms)
+}
+
+fn keeps_longer(config: &Config, value: &str, unit_ms: u64) -> bool {
+    let in_effect = LogConfig::resolve(config, &Default::default()).retention_ms;
+    limit(value, unit_ms) > limit(&in_effect.to_string(), 1)
 }
 
 fn would_be_safer(config: &Config, name: &str, value: &str) -> bool {
     let of_listener = (name.strip_prefix("listener.name.")).and_then(|rest| rest.split_once('.'));
     let base = of_listener.map_or(name, |(_, base)| base);
+    let has_sasl = |name: &str| {
+        let mut listeners = config.listeners().iter();
+        listeners.any(|listener| {
+            listener.name.eq_ignore_ascii_case(name) && listener.protocol.has_sasl()
+        })
+    };
     let in_effect = match of_listener {
+        // The general `ssl.client.auth` does not apply to a listener with SASL.
+        Some((listener, "ssl.client.auth")) if has_sasl(listener) => {
+            config.prefixed_property(listener, base).map(str::to_owned)
+        }
         Some((listener, _)) => config.listener_property(listener, base).map(str::to_owned),
         None => config.value(name).and_then(|value| value.text()),
     };
     let log = LogConfig::resolve(config, &Default::default());
-    let keeps_longer = |unit_ms| limit(value, unit_ms) > limit(&log.retention_ms.to_string(), 1);
     match base {
-        "log.retention.hours" => keeps_longer(3_600_000),
-        "log.retention.minutes" => keeps_longer(60_000),
-        "log.retention.ms" => keeps_longer(1),
+        "log.retention.hours" => keeps_longer(config, value, 3_600_000),
+        "log.retention.minutes" => keeps_longer(config, value, 60_000),
+        "log.retention.ms" => keeps_longer(config, value, 1),
         "log.cleanup.policy" => log.delete && !value.contains("delete"),
         _ if KEEPING.contains(&base) => limit(value, 1) > limit(&in_effect.unwrap_or_default(), 1),
         _ if PROTECTING.contains(&base) => ["", "none", &in_effect.unwrap_or_default()]
@@ -97,6 +152,13 @@ mod tests {
             "log.retention.hour=169",
             "retention.ms=-1",
             "retention.ms=30d",
+            "log.retention.mins=525600",
+            "log.retention.days=30",
+            "log.retention=720",
+            "retention.hours=720",
+            "authorizer.class=a.b",
+            "delete.topics.enable=false",
+            "connection.max.reauth.ms=60000",
             "cleanup.policy=compact",
             "min.insync.replica=2",
             "log.dris=/other",
@@ -108,6 +170,8 @@ mod tests {
             "authorizer.class.nam=",
             "log.retention.hour=168",
             "retention.ms=1000",
+            "log.retention.days=7",
+            "log.retention.size=1000000000",
             "retention.bytes=-1",
             "cleanup.policy=compact,delete",
             "offset.topic.replication.factor=1",

@@ -304,7 +304,11 @@ fn leaks(config: &Config, broker: &Broker) -> Vec<ConfigError> {
         );
         error("ssl.truststore.location", message)
     });
-    let open = listeners::open_controller(config, true).map(|why| error("listeners", why));
+    // Kafka and earlier releases hide the value of a property that they do not know.
+    let consent = broker.properties.get("trialog.allow.open.controller");
+    let open = listeners::open_controller(config, true)
+        .filter(|_| consent.is_none_or(|consent| consent.value.is_some()))
+        .map(|why| error("listeners", why));
     untrusting.chain(open).collect()
 }
 

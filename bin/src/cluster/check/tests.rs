@@ -180,8 +180,10 @@ fn client_certificates_need_a_trust_store() {
     let trusting = [&listeners[..], &[("ssl.truststore.location", "ca.pem")]].concat();
     assert_blockers(&cluster(&trusting), &[]);
     let open = [("listener.name.controller.ssl.client.auth", "none")];
-    let open = cluster(&[&trusting[..], &open].concat());
-    assert_blockers(&open, &["trialog.allow.open.controller=true"]);
+    let open = [&trusting[..], &open].concat();
+    assert_blockers(&cluster(&open), &["trialog.allow.open.controller=true"]);
+    let accepted = [&open[..], &[("trialog.allow.open.controller", "")]].concat();
+    assert_blockers(&cluster(&accepted), &[]);
 }
 
 #[test]
