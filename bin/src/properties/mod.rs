@@ -283,8 +283,7 @@ impl Properties {
     }
 
     fn reject_near_misses(&self, config: &Config) -> Result<(), Failure> {
-        let unknown = (self.values.iter()).filter(|(name, _)| Config::is_unknown(name));
-        let faults = Vec::from_iter(unknown.filter_map(|(name, value)| {
+        let faults = Vec::from_iter(self.values.iter().filter_map(|(name, value)| {
             Some(self.at(name, &near_misses::error(config, name, value)?))
         }));
         if faults.is_empty() {

@@ -53,10 +53,12 @@ const UNITS: [(&str, u64); 7] = [
     ("w", 604_800_000),
 ];
 
-/// The error for the unknown property `name`, if the node must not start without its `value`.
+/// The error for the property `name`, if it is unknown and the node must not start without its `value`.
 pub fn error(config: &Config, name: &str, value: &str) -> Option<String> {
     let value = value.trim();
-    let meant = if let Some(unit_ms) = retention_unit(name) {
+    let meant = if !Config::is_unknown(name) {
+        client_auth_of_unknown_listener(config, name, value)
+    } else if let Some(unit_ms) = retention_unit(name) {
         let meant = if unit_ms == 1 {
             "log.retention.ms"
         } else {
@@ -72,6 +74,26 @@ pub fn error(config: &Config, name: &str, value: &str) -> Option<String> {
     Some(format!(
         "unknown property {name}: write {meant}, or remove it. If the node ignored it, it could lose records or admit strangers"
     ))
+}
+
+/// The property that would require certificates on a listener that admits anyone, if `name` requires
+/// them on a listener that no node has. A listener's name must be in lower case there.
+fn client_auth_of_unknown_listener(config: &Config, name: &str, value: &str) -> Option<String> {
+    let named = (name.strip_prefix("listener.name."))?.strip_suffix(".ssl.client.auth")?;
+    let map = config.listener_security_protocol_map().to_ascii_lowercase();
+    let mut defined = map.split(',').filter_map(|item| item.split(':').next());
+    if !value.eq_ignore_ascii_case("required") || defined.any(|it| it.trim() == named) {
+        return None;
+    }
+    let listeners = config.listeners().iter().filter(|listener| {
+        let may_be_meant =
+            !listener.protocol.has_sasl() || listener.name.eq_ignore_ascii_case(named);
+        listener.protocol.has_tls() && may_be_meant
+    });
+    listeners
+        .map(|listener| format!("listener.name.{}.ssl.client.auth", listener.name))
+        .map(|meant| meant.to_ascii_lowercase())
+        .find(|meant| would_be_safer(config, meant, value))
 }
 
 /// The unit of a name such as `retention.hours`. Its nearest property may have another one.
@@ -136,6 +158,27 @@ fn limit(value: &str, unit: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn certificates_that_are_required_on_no_listener_are_an_error() {
+        let error = |general: &str, listener: &str| {
+            let map = "PLAINTEXT:SSL,CONTROLLER:PLAINTEXT,OF_OTHERS:SSL";
+            let properties = [
+                ("listener.security.protocol.map", map),
+                ("ssl.client.auth", general),
+            ];
+            let config = Config::single(1, &["/data"], &properties).expect("a valid file");
+            let name = format!("listener.name.{listener}.ssl.client.auth");
+            error(&config, &name, "required")
+        };
+        for listener in ["PLAINTEXT", "plaintxt"] {
+            let message = error("none", listener).expect("an error");
+            assert!(message.contains("write listener.name.plaintext.ssl.client.auth,"));
+            assert_eq!(error("required", listener), None);
+        }
+        assert_eq!(error("none", "plaintext"), None);
+        assert_eq!(error("none", "of_others"), None);
+    }
 
     #[test]
     fn only_a_near_miss_that_asks_for_more_is_an_error() {

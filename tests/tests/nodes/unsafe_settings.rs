@@ -86,6 +86,9 @@ fn client_certificates_need_a_trust_store() {
         fixture("node.pem")
     );
     start(home.path(), &lines).fails(CONFIG_ERROR, "has no trust store");
+    let misnamed = lines.replace("ssl.client", "listener.name.PLAINTEXT.ssl.client");
+    let meant = "write listener.name.plaintext.ssl.client.auth,";
+    start(home.path(), &misnamed).fails(CONFIG_ERROR, meant);
 }
 
 #[test]
