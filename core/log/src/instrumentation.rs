@@ -39,6 +39,7 @@ trialog_base::mutants! {
     TellStartBeforeCheckpoint = 26,
     ForgetStartWhileRemoving = 27,
     MakeBeforeNamesakeIsForgotten = 28,
+    RenameForeignDirectory = 323,
     KeepRolledBackSegment = 29,
     RetireFrontierTooSoon = 30,
     OpenOverLostEpochs = 31,

@@ -138,6 +138,10 @@ bank! {
     /// those offsets and takes it offline.
     MakeBeforeNamesakeIsForgotten: on 1 [Progress, Lost],
 
+    /// A log whose creation has failed is deleted by its name. On a file system that ignores case,
+    /// that deletes the log of another topic.
+    RenameForeignDirectory: on storage [Lost],
+
     /// A segment that a full disk has rolled back gets its file all the same, in front of acknowledged
     /// records.
     KeepRolledBackSegment: on storage [Boundary, Derived,  Lost, Damaged, PollSkip, Progress, NodeInvariant],

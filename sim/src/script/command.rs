@@ -78,6 +78,7 @@ enum Command {
     StraySegments(String),
     Full(bool),
     DisableAllocation,
+    IgnoreCase,
     /// Reports so many bytes of each log directory as free.
     FreeSpace(u64),
     Contended,
@@ -205,6 +206,7 @@ impl Statement {
             Command::StraySegments(dir) => runner.stray_segments(machine, &dir),
             Command::Full(full) => runner.full(machine, full),
             Command::DisableAllocation => runner.disable_allocation(machine),
+            Command::IgnoreCase => runner.ignore_case(machine),
             Command::FreeSpace(usable_bytes) => {
                 let usage = DiskUsage {
                     total_bytes: VOLUME_BYTES,
@@ -274,6 +276,7 @@ impl Command {
             | Command::StraySegments(_)
             | Command::Full(_)
             | Command::DisableAllocation
+            | Command::IgnoreCase
             | Command::FreeSpace(_)
             | Command::Stall(_)
             | Command::Contended => true,
@@ -401,6 +404,7 @@ fn parse(words: &[&str], nodes: usize) -> Option<Command> {
         ["back", "up", node] => Some(Command::BackUp(machine(node, nodes)?)),
         ["disk", "full"] => Some(Command::Full(true)),
         ["disk", "lacks", "fallocate"] => Some(Command::DisableAllocation),
+        ["disk", "ignores", "case"] => Some(Command::IgnoreCase),
         ["disk", "has", "room"] => Some(Command::Full(false)),
         ["disk", "full", "to", "stay"] => Some(Command::Contended),
         ["disk", how @ ("freezes" | "hangs"), location @ ..] => Some(Command::Stall(Some(Stall {

@@ -66,6 +66,7 @@ begin with # before a block are comments. Without `nodes`, it runs on one node.
   crash | power cut [keeps all] | stop | start
   fail KIND [in DIR] | hold KIND [in DIR] | no room for FILE | disk full [to stay] | disk has room
   disk lacks fallocate                from now on it cannot allocate space without data, like NFS
+  disk ignores case                   from now on `Orders-0` and `orders-0` are one directory, as on a Mac
   disk reports N%|N bytes free        the free space that the node measures until it restarts; writes still succeed
   disk freezes [in DIR] | disk hangs [in DIR] | disk resumes     writes block; syncs block; both complete again
   rot TOPIC-N byte=AT [cached]        flip a bit in the oldest segment; cached: the page cache keeps the intact byte

@@ -62,6 +62,7 @@ mod small_files;
 mod startup;
 mod trace;
 mod transactions;
+mod twins;
 mod world;
 
 use std::collections::BTreeMap;
@@ -135,6 +136,7 @@ impl World {
             self.keep_version()?;
             self.act()?;
         }
-        self.check_idle()
+        self.check_idle()?;
+        self.create_and_delete_twin()
     }
 }

@@ -62,6 +62,7 @@ pub struct Disk {
     operations: u64,
     /// Bytes that are left; `None`: more than enough.
     free_bytes: Option<u64>,
+    ignores_case: bool,
 }
 
 impl Default for Disk {
@@ -81,6 +82,7 @@ impl Default for Disk {
             ignored: 0,
             operations: 0,
             free_bytes: None,
+            ignores_case: false,
         }
     }
 }
@@ -88,7 +90,20 @@ impl Default for Disk {
 impl Disk {
     /// The inode of a name.
     pub fn lookup(&self, directory: u64, name: &str) -> Result<Stat, OsError> {
-        self.stat(*self.entries(directory)?.get(name).ok_or(libc::ENOENT)?)
+        let name = self.stored_name(directory, name)?;
+        self.stat(*self.entries(directory)?.get(&name).ok_or(libc::ENOENT)?)
+    }
+
+    /// From now on a lookup or a rename finds a name whatever its case.
+    pub fn ignore_case(&mut self) {
+        self.ignores_case = true;
+    }
+
+    fn stored_name(&self, directory: u64, name: &str) -> Result<String, OsError> {
+        let mut names = self.entries(directory)?.keys().map(String::as_str);
+        let is_same = |stored: &&str| stored.eq_ignore_ascii_case(name);
+        let stored = self.ignores_case.then(|| names.find(is_same)).flatten();
+        Ok(stored.unwrap_or(name).to_owned())
     }
 
     /// The attributes of an inode.
@@ -262,7 +277,7 @@ impl Disk {
             Err(errno) => return Err(errno),
         }
         self.change(vec![
-            (from, name.to_owned(), None),
+            (from, self.stored_name(from, name)?, None),
             (to, new_name.to_owned(), Some(moved.ino)),
         ]);
         Ok(())

@@ -100,6 +100,11 @@ impl CrashFs {
         self.state().disk.add_rule(rule);
     }
 
+    /// Names that differ only in case are one entry from now on, as on a Mac.
+    pub fn ignore_case(&self) {
+        self.state().disk.ignore_case();
+    }
+
     /// Every sync is done from now on.
     pub fn clear_rules(&self) {
         self.state().disk.clear_rules();

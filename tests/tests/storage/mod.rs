@@ -8,6 +8,7 @@ mod damage;
 mod disk_full;
 mod filled_disks;
 mod flush_settings;
+mod ignored_case;
 mod journal_damage;
 mod journal_volume;
 mod power;

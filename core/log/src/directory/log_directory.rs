@@ -1,6 +1,6 @@
 //! One of `log.dirs`: sequences its components through startup, sync rounds, failure and clean shutdown.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use trialog_base::event::{Event, Level};
@@ -61,6 +61,9 @@ pub struct Directory {
     pub reserve: Reserve,
     pub incarnations: Incarnations,
     pub index_intervals: IndexIntervals,
+    /// The names of the logs that [defer their rename](Log::defers_rename), each with the new logs
+    /// that wait for it.
+    pub deferred_renames: BTreeMap<String, Vec<LogId>>,
     /// The journal and frontier files that were found at startup. They are retired once all their logs are open.
     inherited: Vec<Name>,
     /// The additions to the manifest that include those logs.
@@ -90,6 +93,7 @@ impl Directory {
             reserve: Reserve::new(root),
             incarnations: Incarnations::new(root, boot.boot_id, &boot.log_dirs[root.dir]),
             index_intervals: IndexIntervals::default(),
+            deferred_renames: BTreeMap::new(),
             inherited: Vec::new(),
             found_logs: Additions::default(),
             evidence: Vec::new(),
@@ -395,7 +399,12 @@ impl Directory {
             stale.retain(|kind| self.checkpoints.has_stale_entry(*kind, &key));
             mutate!(cx.mutants, Mutant::MakeBeforeNamesakeIsForgotten if !stale.is_empty()
                 => stale.clear());
-            log.create_after(cx, io, stale.len());
+            let mut obstacles = stale.len();
+            if let Some(waiting) = self.deferred_renames.get_mut(&log_name) {
+                waiting.push(id);
+                obstacles += 1;
+            }
+            log.create_after(cx, io, obstacles);
         }
         logs.insert(log);
         logs.claim(id, topic_id);

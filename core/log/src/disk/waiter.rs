@@ -110,6 +110,15 @@ impl Purpose {
             Purpose::Directory(_) => None,
         }
     }
+
+    /// The log whose directory gets its name from the plan's first step.
+    pub fn named_log(self) -> Option<LogId> {
+        match self {
+            Purpose::Log(id, LogPlan::Created)
+            | Purpose::Directory(DirectoryPlan::FuturePromoted(_, id)) => Some(id),
+            Purpose::Log(..) | Purpose::Directory(_) => None,
+        }
+    }
 }
 
 impl fmt::Display for Purpose {
@@ -152,7 +161,7 @@ impl fmt::Display for Purpose {
                 | DirectoryPlan::ManifestWritten
                 | DirectoryPlan::IndexIntervalsWritten,
             ) => "writing a checkpoint",
-            Directory(DirectoryPlan::FuturePromoted(_) | DirectoryPlan::OriginalRetired(_)) => {
+            Directory(DirectoryPlan::FuturePromoted(..) | DirectoryPlan::OriginalRetired(_)) => {
                 "moving a log"
             }
             Directory(DirectoryPlan::MarkedClean | DirectoryPlan::Stopped) => {
@@ -235,8 +244,8 @@ pub enum DirectoryPlan {
     Checkpointed(CheckpointKind),
     IncarnationsWritten,
     IndexIntervalsWritten,
-    /// The future directory of the move with this number has the log's name.
-    FuturePromoted(u64),
+    /// The future directory of the move with this number has the name of this log.
+    FuturePromoted(u64, LogId),
     /// The directory that the log has left is renamed to `-delete`.
     OriginalRetired(u64),
     MarkedClean,

@@ -269,6 +269,10 @@ impl LogStore {
             let dir = log.dir();
             self.dirs[dir].checkpoints.orphan(log);
             self.dirs[dir].manifest.remove_log(log.identity().key());
+            if log.defers_rename() {
+                let renames = &mut self.dirs[dir].deferred_renames;
+                renames.insert(log.identity().name(), Vec::new());
+            }
             self.logs.unclaim(id);
             if self.io.has_failed(dir) {
                 self.logs.remove(&mut self.io, id);

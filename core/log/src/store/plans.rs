@@ -9,10 +9,10 @@ use trialog_base::mutate;
 use trialog_wire::ids::{LogId, Offset};
 
 use super::state::LogStore;
-use crate::disk::{DirectoryPlan, DiskResult, LogPlan, PlanId, Purpose, Task};
+use crate::disk::{DirectoryPlan, DiskResult, Io, LogPlan, PlanId, Purpose, Task};
 use crate::format::checkpoint::CheckpointKind;
 use crate::instrumentation::Mutant;
-use crate::partition::{CleaningInput, RecoveryInput};
+use crate::partition::{CleaningInput, Log, RecoveryInput};
 use crate::types::LogEvent;
 
 /// Stands for the last offset of a write, when it is a roll that waits for space.
@@ -33,8 +33,33 @@ impl LogStore {
                 .io
                 .update_plan(cx, id, |plan, _, ops| plan.defer_step(ops));
         }
+        if result.is_ok()
+            && let Some(log) = self.io.plan(id).and_then(|plan| plan.purpose.named_log())
+        {
+            self.end_name_request(cx, log, Log::on_named);
+        }
         self.io
             .update_plan(cx, id, |plan, _, _| plan.complete_step(step, result));
+    }
+
+    /// Passes the result to the log, and then resumes the new logs that have waited for its rename.
+    fn end_name_request(
+        &mut self,
+        cx: &mut Cx<'_>,
+        id: LogId,
+        report: fn(&mut Log, &mut Cx<'_>, &mut Io),
+    ) {
+        let LogStore { io, logs, dirs, .. } = self;
+        let Some(log) = logs.get_mut(id) else { return };
+        let renames = &mut dirs[log.dir()].deferred_renames;
+        let is_awaited = log.defers_rename() && !io.has_failed(log.dir());
+        let waiting = is_awaited.then(|| renames.remove(&log.identity().name()));
+        report(log, cx, io);
+        for id in waiting.flatten().unwrap_or_default() {
+            if let Some(log) = logs.get_mut(id) {
+                log.on_obstacle_removed(cx, io);
+            }
+        }
     }
 
     /// A step has met a shortage. Returns true if it will be retried.
@@ -101,7 +126,12 @@ impl LogStore {
                 let reserve = &mut self.dirs[dir].reserve;
                 reserve.on_allocation_unsupported(cx, &mut self.io, &mut self.logs)
             }
+            // Another directory has the name. Only the moved log goes offline.
+            (Purpose::Directory(DirectoryPlan::FuturePromoted(..)), Err(DiskError::NotEmpty)) => {}
             (Purpose::Directory(_), Err(error)) => self.fail_with_plan(cx, dir, purpose, error),
+        }
+        if let Some(id) = purpose.named_log() {
+            self.end_name_request(cx, id, Log::on_naming_ended);
         }
         if let Purpose::Log(
             id,
@@ -121,7 +151,7 @@ impl LogStore {
             self.advance_cleaning(cx, id, input);
         }
         let succeeded = result.is_ok() && !self.io.has_failed(dir);
-        if let Purpose::Directory(DirectoryPlan::FuturePromoted(number)) = purpose {
+        if let Purpose::Directory(DirectoryPlan::FuturePromoted(number, _)) = purpose {
             self.on_future_promoted(cx, number, succeeded);
         } else if let Purpose::Directory(DirectoryPlan::OriginalRetired(number)) = purpose {
             self.on_original_retired(cx, number, succeeded);
@@ -216,7 +246,15 @@ impl LogStore {
                 io.notify(LogEvent::FileReplaced(read, Err(shortage)))
             }
             (LogPlan::Created, DiskError::Full) => log.on_creation_failed(cx, io, &shortage),
-            (LogPlan::Created, DiskError::Exists | DiskError::Denied) => {
+            (LogPlan::Created, DiskError::Exists) => {
+                let cause = format!(
+                    "{}: the name {} is taken. If the file system ignores case, give the topic a name that differs from all others by more than case",
+                    io.path(dir),
+                    log.identity().name()
+                );
+                log.on_creation_failed(cx, io, &cause);
+            }
+            (LogPlan::Created, DiskError::Denied) => {
                 let cause = format!("{}: {error}", io.path(dir));
                 log.on_creation_failed(cx, io, &cause);
             }
@@ -312,7 +350,7 @@ impl LogStore {
             DirectoryPlan::IndexIntervalsWritten => {
                 directory.index_intervals.on_write_ended(cx, io, dir)
             }
-            DirectoryPlan::FuturePromoted(_) | DirectoryPlan::OriginalRetired(_) => {}
+            DirectoryPlan::FuturePromoted(..) | DirectoryPlan::OriginalRetired(_) => {}
             DirectoryPlan::MarkedClean => directory.on_marked_clean(cx, io),
             DirectoryPlan::Stopped => self.shutdown.on_directory_stopped(dir),
         }
@@ -358,7 +396,7 @@ impl LogStore {
             DirectoryPlan::IndexIntervalsWritten => {
                 directory.index_intervals.on_write_ended(cx, io, dir)
             }
-            DirectoryPlan::FuturePromoted(_) | DirectoryPlan::OriginalRetired(_) => {}
+            DirectoryPlan::FuturePromoted(..) | DirectoryPlan::OriginalRetired(_) => {}
             DirectoryPlan::MarkedClean | DirectoryPlan::Stopped => {
                 directory.require_recovery(cx, io);
                 self.shutdown.on_directory_stopped(dir);

@@ -115,6 +115,8 @@ pub struct Disk {
     contended: bool,
     /// The file system has no `fallocate(KEEP_SIZE)`.
     lacks_allocation: bool,
+    /// Names that differ only in case are the same entry, as on a Mac.
+    ignores_case: bool,
     /// The log directory in which each inode was created.
     inode_roots: BTreeMap<InodeId, usize>,
     /// The log directories that the node has reported as failed.
@@ -150,6 +152,7 @@ impl Disk {
             free_bytes: None,
             contended: false,
             lacks_allocation: false,
+            ignores_case: false,
             inode_roots: (0..roots).zip(0..).collect(),
             failed_roots: BTreeSet::new(),
             to_repair: Vec::new(),
@@ -597,6 +600,20 @@ impl Disk {
         }
     }
 
+    /// From now on a directory cannot be created beside one whose name differs only in case, and a
+    /// rename takes either name.
+    pub fn ignore_case(&mut self) {
+        self.ignores_case = true;
+    }
+
+    /// The spelling with which `name` is stored, if it exists.
+    fn stored_name(&self, dir: DirId, name: &Name) -> Name {
+        let is_same = |stored: &&Name| stored.as_str().eq_ignore_ascii_case(name.as_str());
+        let inode = self.dirs.get(&dir).filter(|_| self.ignores_case);
+        let stored = inode.and_then(|inode| self.dir(*inode)?.now.keys().find(is_same));
+        stored.unwrap_or(name).clone()
+    }
+
     fn entry(&mut self, dir: DirId, name: &Name) -> Result<InodeId, DiskError> {
         self.open_dir(dir)?
             .now
@@ -613,6 +630,7 @@ impl Disk {
         self.check_capacity(op)?;
         match op {
             DiskOp::MakeDir { parent, name, dir } => {
+                let name = &self.stored_name(*parent, name);
                 let inode = self.create(*parent, name, Inode::Dir(Directory::default()))?;
                 self.dirs.insert(*dir, inode);
                 Ok(DiskDone::Done)
@@ -653,7 +671,10 @@ impl Disk {
                 self.files.remove(file);
                 Ok(DiskDone::Done)
             }
-            DiskOp::Rename { dir, from, to } => self.rename(*dir, from, to),
+            DiskOp::Rename { dir, from, to } => {
+                let [from, to] = [from, to].map(|name| self.stored_name(*dir, name));
+                self.rename(*dir, &from, &to)
+            }
             DiskOp::Unlink { dir, name } => {
                 let inode = self.entry(*dir, name)?;
                 if self.is_dir(inode) {

@@ -79,6 +79,11 @@ impl Runner {
         "only writes take space".to_owned()
     }
 
+    pub(crate) fn ignore_case(&mut self, machine: MachineId) -> String {
+        self.env.machines[machine].disk.ignore_case();
+        "case is ignored".to_owned()
+    }
+
     /// Deletes a file in `__cluster_metadata-0` of machines that are down.
     pub(crate) fn remove_file(&mut self, name: &str, machines: &[MachineId]) -> String {
         for at in machines {

@@ -9,9 +9,10 @@ use trialog_base::mutate;
 use trialog_base::rng::Purpose;
 use trialog_wire::ids::{Offset, Uuid};
 
+use super::naming::Naming;
 use super::state::{Change, Cleanup, Disposal, Log, State};
 use crate::config::LogConfig;
-use crate::disk::{Io, LogOp, LogPlan, Signal};
+use crate::disk::{Io, LogOp, Signal};
 use crate::format::checkpoint::CheckpointKind;
 use crate::format::names::{DELETE_SUFFIX, name, repairing_name, retired_log_name, unused_name};
 use crate::instrumentation::{Mark, Mutant};
@@ -27,7 +28,7 @@ use crate::verdict::Evidence;
 
 /// The result of an attempt to close a log for a clean shutdown.
 pub enum Closing {
-    /// [`LogPlan::Closed`] follows.
+    /// [`LogPlan::Closed`](crate::disk::LogPlan::Closed) follows.
     Started,
     /// Operations are in flight. Try again later.
     Busy,
@@ -56,17 +57,27 @@ impl Log {
         Log::new(
             data,
             State::Creating {
-                stale_checkpoints: CheckpointKind::ALL.len(),
+                obstacles: CheckpointKind::ALL.len(),
             },
             Cleanup::BelowStart,
         )
     }
 
-    /// Creates the files after this many checkpoint files have been rewritten.
-    pub fn create_after(&mut self, cx: &mut Cx<'_>, io: &mut Io, stale_checkpoints: usize) {
-        self.state = State::Creating { stale_checkpoints };
-        if let (0, Some(file)) = (stale_checkpoints, self.data.active().file) {
+    /// Creates the files after so many calls of [`Log::on_obstacle_removed`].
+    pub fn create_after(&mut self, cx: &mut Cx<'_>, io: &mut Io, obstacles: usize) {
+        self.state = State::Creating { obstacles };
+        if let (0, Some(file)) = (obstacles, self.data.active().file) {
+            self.naming = Naming::Requested;
             creation::create_files(cx, io, &self.data, file);
+        }
+    }
+
+    pub fn on_obstacle_removed(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        if let State::Creating {
+            obstacles: count @ 1..,
+        } = self.state
+        {
+            self.create_after(cx, io, count - 1);
         }
     }
 
@@ -232,11 +243,8 @@ impl Log {
 
     /// A checkpoint file that the log waited for is durable.
     pub fn on_checkpointed(&mut self, cx: &mut Cx<'_>, io: &mut Io, kind: CheckpointKind) {
-        if let State::Creating { stale_checkpoints } = self.state {
-            if stale_checkpoints > 0 {
-                self.create_after(cx, io, stale_checkpoints - 1);
-            }
-            return;
+        if matches!(self.state, State::Creating { .. }) {
+            return self.on_obstacle_removed(cx, io);
         }
         self.recover(cx, io, RecoveryInput::CheckpointWritten(kind));
         if kind == CheckpointKind::HighWatermarks {
@@ -260,12 +268,11 @@ impl Log {
     fn has_handles(&self) -> bool {
         !matches!(
             self.state,
-            State::Creating {
-                stale_checkpoints: 1..
-            } | State::Offline {
-                has_handles: false,
-                ..
-            }
+            State::Creating { obstacles: 1.. }
+                | State::Offline {
+                    has_handles: false,
+                    ..
+                }
         )
     }
 
@@ -343,6 +350,9 @@ impl Log {
     }
 
     pub fn close(&mut self, cx: &mut Cx<'_>, io: &mut Io) -> Closing {
+        if self.defers_rename() {
+            return Closing::Changing;
+        }
         if self.state == State::Closed || self.is_deleted() {
             return Closing::Unnecessary;
         }
@@ -422,16 +432,7 @@ impl Log {
             has_handles: self.has_handles(),
         };
         self.advance_cleaning(cx, io, CleaningInput::Cancel);
-        if !io.has_failed(self.dir())
-            && let Some(from) = Name::new(self.data.identity.name())
-        {
-            let root = self.data.folder().parent();
-            let rename = root
-                .rename(from, self.retired_name(cx, disposal))
-                .if_exists();
-            let stages = [vec![rename], root.sync(cx.mutants)];
-            self.data.run(cx, io, stages, LogPlan::Renamed);
-        }
+        self.rename_if_deleted(cx, io);
         true
     }
 

@@ -8,6 +8,7 @@ mod journaling;
 mod lifecycle;
 mod maintenance;
 mod moving;
+mod naming;
 mod reading;
 mod snapshotting;
 mod state;

@@ -9,6 +9,7 @@ use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
 use trialog_wire::ids::{FileId, Offset};
 
+use super::naming::Naming;
 use super::state::{Change, Log};
 use crate::disk::{Folder, Held, Io};
 use crate::format::checkpoint::CheckpointKind;
@@ -146,6 +147,7 @@ impl Log {
             held.redirect(folder);
         }
         self.data.identity.folder = folder;
+        self.naming = Naming::Requested;
         self.data.checkpointed = entries;
         self.park_reads_for_move(false);
         self.unpark_reads(cx, io);

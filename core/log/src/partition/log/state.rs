@@ -7,6 +7,7 @@ use trialog_base::io::Name;
 use trialog_base::time::Instant;
 use trialog_wire::ids::{LeaderEpoch, Offset, ProducerId};
 
+use super::naming::Naming;
 use crate::config::LogConfig;
 use crate::format::epochs::Epochs;
 use crate::format::journal::LogEnd;
@@ -27,6 +28,7 @@ use crate::types::ProducerState;
 #[derive(Clone, Debug)]
 pub struct Log {
     pub(super) state: State,
+    pub(super) naming: Naming,
     /// The structural change in progress. Only `changes` assigns it.
     pub(super) change: Option<Change>,
     /// As in Kafka, retention waits for the end of the pass. A truncation cancels it.
@@ -57,9 +59,10 @@ pub struct Log {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum State {
-    /// The files are created once this many checkpoints have dropped an earlier log of the same name.
+    /// The files are created once no trace of an earlier log of the same name is left: its entry in
+    /// each checkpoint file, and its directory.
     Creating {
-        stale_checkpoints: usize,
+        obstacles: usize,
     },
     /// Found at startup, and being recovered.
     Opening,
@@ -128,6 +131,10 @@ pub(super) enum Cleanup {
 impl Log {
     pub(super) fn new(data: Contents, state: State, cleanup: Cleanup) -> Log {
         Log {
+            naming: match state {
+                State::Opening => Naming::Named,
+                _ => Naming::Unnamed,
+            },
             state,
             change: None,
             cleaning: None,

@@ -109,6 +109,7 @@ impl LogStore {
                 if dirs[dir].checkpoints.are_durable(versions)
                     && !is_building(dir)
                     && !is_building(source)
+                    && !dirs[dir].deferred_renames.contains_key(&current.log_name())
                     && log.drain_reads(io)
                 {
                     self.promote(cx, number, entries);
@@ -142,7 +143,7 @@ impl LogStore {
         let rename = root.rename(current.copier.name.clone(), name(current.log_name()));
         let sync = root.sync(cx.mutants);
         mutate!(cx.mutants, Mutant::TrustNameOfMovedLog => let sync = Vec::new());
-        let plan = DirectoryPlan::FuturePromoted(number);
+        let plan = DirectoryPlan::FuturePromoted(number, id);
         io.run_for_directory(cx, future.dir, [vec![rename], sync], plan);
     }
 
