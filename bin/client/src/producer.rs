@@ -91,7 +91,7 @@ impl Producer {
     /// Buffers a record. A key selects the same partition as in the Java producer.
     pub fn push(&mut self, record: RecordToWrite) {
         let slot = match &record.key {
-            Some(key) => (murmur2(key) & 0x7fff_ffff) as usize,
+            Some(key) => key_hash(key),
             None => {
                 self.sticky_position += size_estimate(&record);
                 self.sticky_position / STICKY_BYTES
@@ -109,6 +109,19 @@ impl Producer {
         found
             .map(|index| self.queues[index].records.push(record))
             .is_ok()
+    }
+
+    /// Sets the codec of the batches that are not encoded yet.
+    pub fn set_compression(&mut self, compression: Compression) {
+        self.compression = compression;
+    }
+
+    /// How many records of `partition` are not acknowledged. They are the last that were pushed.
+    pub fn unacknowledged(&self, partition: i32) -> usize {
+        let found = self
+            .queues
+            .binary_search_by_key(&partition, |queue| queue.partition.index);
+        found.map_or(0, |index| self.queues[index].records.len())
     }
 
     /// Returns once all buffered records are acknowledged.
@@ -131,6 +144,11 @@ impl Producer {
             .filter(|total| total.records > 0)
             .collect()
     }
+}
+
+/// Modulo the number of partitions, it is the partition that the Java producer selects.
+pub fn key_hash(key: &[u8]) -> usize {
+    (murmur2(key) & 0x7fff_ffff) as usize
 }
 
 /// Obtains a producer id and its epoch.

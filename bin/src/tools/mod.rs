@@ -3,6 +3,7 @@
 pub mod acl;
 pub mod confirm;
 pub mod consume;
+mod copy;
 mod delete_records;
 pub mod group;
 pub mod options;

@@ -1,4 +1,4 @@
-//! `trialog topic`: creates, lists, describes, alters and deletes topics.
+//! `trialog topic`: creates, lists, describes, alters, copies and deletes topics.
 
 use serde::Serialize;
 use trialog_client::admin::{self, Configs};
@@ -9,8 +9,8 @@ use trialog_core::wire::Str;
 use trialog_core::wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use trialog_core::wire::metadata_response::MetadataResponseTopic;
 
-use super::delete_records;
 use super::options::{Options, name};
+use super::{copy, delete_records};
 use crate::exit::Failure;
 use crate::imports::{self, Import};
 use crate::output::{counted, joined, or_dash, plain, table};
@@ -44,6 +44,8 @@ enum Command {
     },
     /// Change a topic's properties, or add partitions.
     Alter(Alter),
+    /// Copy the committed records of a topic into another. Run it again to resume, or to copy newer ones.
+    Copy(copy::Args),
     /// Delete topics and all their records.
     Delete {
         #[arg(required = true, value_name = "TOPIC", value_parser = name)]
@@ -192,6 +194,7 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
                 Ok((text, Deletion { deleted, name }))
             })
         }
+        Command::Copy(args) => copy::run(client, args, options),
         Command::DeleteRecords(args) => delete_records::run(client, args, options),
     }
 }

@@ -15,7 +15,7 @@ use crate::tools::options::{Bootstrap, connection_failure};
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 const WARNING_INTERVAL: Duration = Duration::from_secs(300);
 
-/// The source of a mirror. It has no default, which could be the target, or get its credentials.
+/// The source of a mirror or a copy. It has no default, which could be the target, or get its credentials.
 #[derive(clap::Args)]
 pub struct Source {
     /// Brokers of the source cluster, separated by commas.
@@ -81,11 +81,16 @@ impl Cluster {
 
     /// Fails at once, with exit code 2, if no broker responds.
     pub fn connect(&self, session: &Session) -> Result<Client, Failure> {
+        self.connect_with(session.timeout)
+    }
+
+    /// The same for a command without a session. Its operations are retried for `timeout`.
+    pub fn connect_with(&self, timeout: Duration) -> Result<Client, Failure> {
         let flag = match self.flags {
             Flags::Bootstrap => "--bootstrap-server",
             Flags::Source => "--from",
         };
-        self.try_connect(session)
+        self.open(timeout)
             .map_err(|error| connection_failure(error, flag))
     }
 
@@ -113,8 +118,12 @@ impl Cluster {
     }
 
     pub fn try_connect(&self, session: &Session) -> Result<Client, Error> {
+        self.open(session.timeout)
+    }
+
+    fn open(&self, timeout: Duration) -> Result<Client, Error> {
         let connector = Arc::clone(&self.connector);
-        let mut client = Client::connect(self.servers.clone(), connector, session.timeout)
+        let mut client = Client::connect(self.servers.clone(), connector, timeout)
             .map_err(|error| self.explain(error))?;
         // Only a request shows that a listener requires a login.
         match client.brokers() {

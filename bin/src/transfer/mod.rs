@@ -3,7 +3,7 @@
 //! The package `trialog-transfer` does the work, and defines the JSON of the results.
 
 pub mod backup;
-mod cluster;
+pub mod cluster;
 mod console;
 mod flags;
 mod location;

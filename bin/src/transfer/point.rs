@@ -75,6 +75,10 @@ pub fn describe(text: &mut Text, point: &Summary) {
             "Its group offsets or ACLs are those of an earlier point: {omission}."
         ));
     }
+    text.list(
+        "It lacks any topic that matches these patterns, because the backup's user could not describe it:",
+        &point.hidden,
+    );
     let lags = point.lagging.iter().map(|(name, lag)| match lag.covers_ms {
         Some(time_ms) => format!(
             "{name} has the records from before {}: {}.",

@@ -13,6 +13,7 @@
 pub mod backup;
 mod fetch;
 mod groups;
+mod hidden;
 mod lanes;
 pub mod mirror;
 mod reader;
@@ -22,6 +23,7 @@ mod router;
 mod target;
 mod topics;
 
+pub use hidden::explain as explain_hidden;
 pub use report::Observer;
 pub use trialog_transfer_core::io::{self, Progress};
 pub use trialog_transfer_core::{Pattern, Placement, Selection};

@@ -11,6 +11,7 @@ use crate::io::{Error, Result};
 use crate::topic::{Properties, Topic};
 
 const RETENTION: [&str; 2] = ["retention.bytes", "retention.ms"];
+const MIN_ISR: &str = "min.insync.replicas";
 const UNLIMITED: &str = "-1";
 
 /// What the operator chooses for the new topics.
@@ -25,7 +26,7 @@ pub struct Placement {
 /// Which properties are copied.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
-    /// Another cluster chooses its own durability and tiering.
+    /// Another cluster chooses its own tiering.
     Mirror,
     /// The topic was the cluster's own.
     Restore,
@@ -46,9 +47,7 @@ impl Purpose {
     fn copies(self, name: &str) -> bool {
         // `flush.*` makes Kafka safer, and Trialog less safe. The throttles name brokers.
         let is_harmful = name.starts_with("flush.") || name.ends_with(".throttled.replicas");
-        let is_local = name == "min.insync.replicas"
-            || name.starts_with("remote.")
-            || name.starts_with("local.");
+        let is_local = name.starts_with("remote.") || name.starts_with("local.");
         !is_harmful && (self == Purpose::Restore || !is_local)
     }
 }
@@ -71,6 +70,12 @@ impl Blueprint {
     #[must_use]
     pub fn new(source: &Topic, placement: &Placement, purpose: Purpose) -> Blueprint {
         let mut topic = translated(source);
+        // Like a default of the source, it only ever raises the target's value.
+        if purpose == Purpose::Mirror {
+            topic
+                .inherited
+                .extend(topic.overrides.remove_entry(MIN_ISR));
+        }
         let mut omitted = Vec::new();
         for properties in [&mut topic.overrides, &mut topic.inherited] {
             properties.retain(|name, _| !placement.properties.contains_key(name));
@@ -111,6 +116,16 @@ impl Blueprint {
         properties
     }
 
+    /// [`Blueprint::omitted`], and a minimum ISR for which the `existing` topic has too few replicas.
+    #[must_use]
+    pub fn omitted_in(&self, existing: &Topic) -> Vec<String> {
+        let unfit = self
+            .higher_min_isr(existing)
+            .filter(|min_isr| *min_isr >= existing.replicas.into());
+        let unfit = unfit.map(|min_isr| format!("{MIN_ISR}={min_isr}"));
+        self.omitted.iter().cloned().chain(unfit).collect()
+    }
+
     /// The properties to set in the `existing` topic. `None` deletes one.
     #[must_use]
     pub fn changes(&self, existing: &Topic) -> BTreeMap<String, Option<String>> {
@@ -118,14 +133,20 @@ impl Blueprint {
         let overrides =
             overrides.filter(|(name, value)| existing.overrides.get(*name) != Some(value));
         let inherited = self.topic.inherited.iter();
-        let inherited = inherited.filter(|(name, value)| existing.property(name) != Some(value));
+        let inherited = inherited.filter(|(name, value)| match name.as_str() {
+            // The topic must still accept writes while one replica is down.
+            MIN_ISR => self
+                .higher_min_isr(existing)
+                .is_some_and(|min_isr| min_isr < existing.replicas.into()),
+            _ => existing.property(name) != Some(value),
+        });
         let set = overrides.chain(inherited);
         let mut changes =
             BTreeMap::from_iter(set.map(|(name, value)| (name.clone(), Some(value.clone()))));
-        let removed = existing
-            .overrides
-            .keys()
-            .filter(|name| self.purpose.copies(name) && self.topic.property(name).is_none());
+        // A cluster may have given the topic its own minimum ISR.
+        let removed = existing.overrides.keys().filter(|name| {
+            *name != MIN_ISR && self.purpose.copies(name) && self.topic.property(name).is_none()
+        });
         changes.extend(removed.map(|name| (name.clone(), None)));
         // A value that is set stays, because another process may be completing the import.
         for name in RETENTION {
@@ -135,6 +156,15 @@ impl Blueprint {
             }
         }
         changes
+    }
+
+    /// The minimum ISR that follows the source, if the `existing` topic has a lower one.
+    fn higher_min_isr(&self, existing: &Topic) -> Option<i32> {
+        let requested = self.topic.inherited.get(MIN_ISR)?.parse().ok()?;
+        let present = existing
+            .property(MIN_ISR)
+            .and_then(|text| text.parse().ok());
+        (requested > present.unwrap_or(1)).then_some(requested)
     }
 }
 

@@ -44,6 +44,9 @@ pub struct Import {
     /// Any other reason for which a mirror has stopped the topic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
+    /// The patterns of other topics that its mirror selects, but may not describe.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub hidden: Vec<String>,
     /// A partition in which a mirror could not tell whether the source's topic is the same.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unverified: Option<i32>,

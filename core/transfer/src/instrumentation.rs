@@ -21,4 +21,7 @@ trialog_base::mutants! {
     KeepTransactionAcrossGap = 760,
     IgnoreDamagedObject = 761,
     KeepFutureTime = 762,
+    ExpireByWallClock = 626,
+    CountClockJump = 627,
+    LapseHoldByWallClock = 628,
 }

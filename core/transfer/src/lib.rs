@@ -29,7 +29,7 @@ pub use cursor::Cursor;
 pub use exposure::Removals;
 pub use instrumentation::Mutant;
 pub use run::{Abort, Run};
-pub use selection::{Pattern, Selection};
+pub use selection::{Names, Pattern, Selection};
 pub use stop::Stop;
 
 #[cfg(test)]

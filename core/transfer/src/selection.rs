@@ -1,8 +1,57 @@
 //! Chooses topics or groups by name.
 
+use std::collections::BTreeSet;
+use std::fmt;
 use std::str::FromStr;
 
 use regex::bytes::{Regex, RegexBuilder};
+use regex_syntax::ParserBuilder;
+use regex_syntax::hir::literal::Extractor;
+
+/// No ACL names a topic that ends with this.
+const UNUSED_SUFFIX: &str = "0.trialog-probe";
+/// A pattern that spells out more or longer names counts as their prefixes.
+const NAMES_MAX: usize = 10_000;
+const NAME_BYTES_MAX: usize = 249;
+
+/// The names that one ACL can match. As text, it is a [`Pattern`].
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Names {
+    /// All that begin with this.
+    Prefixed(String),
+    /// Only this one.
+    Exactly(String),
+}
+
+impl Names {
+    /// One of them, which no narrower ACL matches.
+    #[must_use]
+    pub fn example(&self) -> String {
+        match self {
+            Names::Prefixed(prefix) => format!("{prefix}{UNUSED_SUFFIX}"),
+            Names::Exactly(name) => name.clone(),
+        }
+    }
+
+    /// Whether it has all names of `other`.
+    #[must_use]
+    pub fn contains(&self, other: &Names) -> bool {
+        let (Names::Prefixed(start) | Names::Exactly(start)) = other;
+        match self {
+            Names::Prefixed(prefix) => start.starts_with(prefix),
+            Names::Exactly(_) => self == other,
+        }
+    }
+}
+
+impl fmt::Display for Names {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Names::Prefixed(prefix) => write!(f, "{prefix}.*"),
+            Names::Exactly(name) => f.write_str(name),
+        }
+    }
+}
 
 /// A regular expression that must match an entire name.
 #[derive(Clone, Debug)]
@@ -16,6 +65,40 @@ impl Pattern {
     #[must_use]
     pub fn matches(&self, name: &str) -> bool {
         self.regex.is_match(name.as_bytes())
+    }
+
+    /// Names and prefixes that have all its matches. A lone dot, as in `audit.eu`, counts as a dot.
+    fn bounds(&self) -> Vec<Names> {
+        let mut text = String::new();
+        for (at, character) in self.text.char_indices() {
+            let is_lone_dot = character == '.'
+                && !text.ends_with('\\')
+                && !self.text[at + 1..].starts_with(['*', '+', '?', '{']);
+            text.extend(is_lone_dot.then_some('\\'));
+            text.push(character);
+        }
+        let parsed = ParserBuilder::new()
+            .unicode(false)
+            .utf8(false)
+            .build()
+            .parse(&text);
+        let mut extractor = Extractor::new();
+        extractor
+            .limit_total(NAMES_MAX)
+            .limit_literal_len(NAME_BYTES_MAX);
+        let prefixes = parsed.ok().map(|parsed| extractor.extract(&parsed));
+        let Some(literals) = prefixes.as_ref().and_then(|prefixes| prefixes.literals()) else {
+            return vec![Names::Prefixed(String::new())];
+        };
+        let bounds = literals.iter().map(|literal| {
+            let start = String::from_utf8_lossy(literal.as_bytes()).into_owned();
+            if literal.is_exact() {
+                Names::Exactly(start)
+            } else {
+                Names::Prefixed(start)
+            }
+        });
+        bounds.collect()
     }
 }
 
@@ -50,6 +133,28 @@ impl Selection {
     pub fn has(&self, name: &str) -> bool {
         let matches = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(name));
         (self.include.is_empty() || matches(&self.include)) && !matches(&self.exclude)
+    }
+
+    /// The names and prefixes that it may select: its own, and those of `acls` within them.
+    #[must_use]
+    pub fn candidates(&self, acls: Vec<Names>) -> BTreeSet<Names> {
+        let mut bounds = BTreeSet::from_iter(self.include.iter().flat_map(Pattern::bounds));
+        bounds.extend(
+            self.include
+                .is_empty()
+                .then(|| Names::Prefixed(String::new())),
+        );
+        let is_within = |names: &Names| bounds.iter().any(|bound| bound.contains(names));
+        let mut candidates = BTreeSet::from_iter(acls.into_iter().filter(is_within));
+        candidates.extend(bounds);
+        candidates.retain(|names| match names {
+            Names::Exactly(name) => !name.is_empty() && self.has(name),
+            Names::Prefixed(_) => {
+                let example = names.example();
+                !self.exclude.iter().any(|pattern| pattern.matches(&example))
+            }
+        });
+        candidates
     }
 
     /// The selected names that the patterns spell out, as in `billing|audit.eu`.

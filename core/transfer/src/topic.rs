@@ -9,7 +9,7 @@ use trialog_wire::ids::Uuid;
 use crate::io::{Error, TopicPartition};
 
 /// These decide which records a topic accepts and keeps, so another cluster's defaults must not.
-pub const ESSENTIAL: [&str; 16] = [
+pub const ESSENTIAL: [&str; 17] = [
     "cleanup.policy",
     "compression.gzip.level",
     "compression.lz4.level",
@@ -24,6 +24,7 @@ pub const ESSENTIAL: [&str; 16] = [
     "message.timestamp.difference.max.ms",
     "message.timestamp.type",
     "min.compaction.lag.ms",
+    "min.insync.replicas",
     "retention.bytes",
     "retention.ms",
 ];

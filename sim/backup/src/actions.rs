@@ -1,12 +1,10 @@
 //! The actions of a seed, and the process that writes the backup.
 
-use std::collections::BTreeSet;
-
 use trialog_sim_base::Invariant;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_harness::{Checked, enabled_actions, require};
 use trialog_transfer_core::backup::{
-    self, Choice, Findings, Removal, Role, Settings, Sizes, Summary, Survey, Writer,
+    self, Choice, Findings, Role, Settings, Sizes, Summary, Survey, Writer,
 };
 use trialog_transfer_core::groups::MARKER_DELAY_MAX_MS;
 use trialog_transfer_core::io::{Error, Fetched, Host, Response, Result};
@@ -159,6 +157,7 @@ impl World {
                 self.settle();
                 let ahead_ms = self.draws.pick(&[5 * HOUR_MS, 365 * DAY_MS]);
                 self.skew_ms = if self.skew_ms == 0 { ahead_ms } else { 0 };
+                self.jumps += 1;
             }
             Action::Hang => self.hang(),
             Action::LateMarker => {
@@ -218,7 +217,11 @@ impl World {
             }
         }
         self.expire()?;
-        self.restore_any()
+        self.restore_any()?;
+        if self.enabled.contains(&Action::Clock) {
+            self.check_expiry_resumes()?;
+        }
+        Ok(())
     }
 
     /// Whether a point has the present topic of the group's input.
@@ -248,7 +251,7 @@ impl World {
         Ok(())
     }
 
-    fn run_once(&mut self) -> Checked<Summary> {
+    pub fn run_once(&mut self) -> Checked<Summary> {
         for _ in 0..1000 {
             if let Some(summary) = self.copy(Some(10_000))? {
                 require!(
@@ -267,7 +270,7 @@ impl World {
         ))
     }
 
-    fn kill(&mut self) {
+    pub fn kill(&mut self) {
         self.backup = None;
         self.objects.uploads.clear();
     }
@@ -409,7 +412,7 @@ impl World {
     }
 
     /// The points that have a cut, oldest first.
-    fn cut_points(&mut self) -> Checked<Vec<Summary>> {
+    pub fn cut_points(&mut self) -> Checked<Vec<Summary>> {
         let (_, summaries) = backup::list(self, Choice::Newest, usize::MAX).map_err(failed)?;
         let mut summaries = summaries
             .into_iter()
@@ -465,56 +468,5 @@ impl World {
                 && from_ms <= self.time_ms
                 && !matches!(earlier[..], [.., first, last] if first.abs_diff(*last) < 60_000)
         }))
-    }
-
-    fn expire(&mut self) -> Checked {
-        let points = self.cut_points()?;
-        let Some(time_ms) = self.draws.choose(&points).map(|summary| summary.written_ms) else {
-            return Ok(());
-        };
-        let time_ms = self
-            .draws
-            .pick(&[time_ms, self.now_ms()])
-            .min(self.now_ms());
-        let chosen = |world: &mut World| {
-            backup::verify(world, Choice::At(time_ms))
-                .ok()
-                .map(|verdict| verdict.point.point)
-        };
-        let (before, intact) = (chosen(self), self.intact_topics()?);
-        let expiry = survived(backup::expire(self, time_ms, Removal::Delete))?;
-        self.note(&format!("{expiry:?}"));
-        require!(
-            chosen(self) == before,
-            Lost,
-            "an expiry has deleted point {before:?}, which is the one for its time"
-        );
-        let lost = Vec::from_iter(intact.difference(&self.intact_topics()?).cloned());
-        require!(
-            lost.is_empty(),
-            Lost,
-            "an expiry has deleted the last intact point of {lost:?}"
-        );
-        Ok(())
-    }
-
-    /// The topics that some point can restore.
-    fn intact_topics(&mut self) -> Checked<BTreeSet<String>> {
-        let mut intact = BTreeSet::new();
-        for summary in self.cut_points()?.into_iter().rev() {
-            let damage = backup::verify(self, Choice::Number(summary.point))
-                .map_err(failed)?
-                .damage;
-            intact.extend(
-                summary
-                    .topics
-                    .into_keys()
-                    .filter(|name| damage.iter().all(|damage| damage.topic != *name)),
-            );
-            if intact.len() == NAMES.len() {
-                break;
-            }
-        }
-        Ok(intact)
     }
 }

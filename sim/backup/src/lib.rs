@@ -7,7 +7,7 @@
 //! |---|---|
 //! | The source | Compaction, deleted records, truncation, recreated topics, late markers, hanging transactions, topics that are offline, forbidden or hidden. A fifth of the seeds have no topic ids. |
 //! | The store | Lost, corrupt and archived objects, and an outage during a scrub. |
-//! | The commands | Kills at any write, long pauses, slow fetches, a clock that is hours or a year ahead, imports with an unknown outcome, and an expiry during a restore. |
+//! | The commands | Kills at any write, long pauses, slow fetches, a clock that is hours or a year ahead, an expiry on a machine that is days ahead, imports with an unknown outcome, and an expiry during a restore. |
 //!
 //! | When | Must hold |
 //! |---|---|
@@ -16,8 +16,9 @@
 //! | No object was damaged | `verify` accepts every point, and no scrub finds damage. |
 //! | The clock is right | The time of a point finds that point. It may find an earlier one only if a jump of the clock looks like a pause between points. |
 //! | Points expire | The point for that time stays, and so does an intact point of each topic. |
+//! | Points expire with a wrong clock | They are old in true time. Each jump may age them by one earlier pause and 5 minutes. |
 //! | A mirror copies group offsets | It has their outputs. |
-//! | The faults end | The next point is complete and intact. Soon no topic lags. |
+//! | The faults end | The next point is complete and intact. Soon no topic lags, and nightly runs let all earlier points expire. |
 //!
 //! Without topic ids, a topic is recreated only while no backup runs. All markers that do not hang
 //! are written before a pause of 15 minutes, and no point object is damaged.
@@ -25,6 +26,7 @@
 
 mod actions;
 mod check;
+mod expiry;
 mod mirror;
 mod restore;
 mod source;

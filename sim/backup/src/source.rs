@@ -687,6 +687,11 @@ impl backup::Source for World {
         Ok(listing)
     }
 
+    /// This user may not list the ACLs, so it notices no exception to its rights.
+    fn hidden(&mut self, _: &Listing) -> Result<Vec<String>> {
+        Ok(Vec::new())
+    }
+
     fn shapes(&mut self) -> Result<BTreeMap<String, (String, i32)>> {
         self.meanwhile();
         let topics = self.source.topics.iter();

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use trialog_core::ids::Uuid;
 use trialog_core::wire::Parts;
 use trialog_sim_harness::Detail;
-use trialog_transfer_core::backup::{self, Removal, Repairer};
+use trialog_transfer_core::backup::Repairer;
 use trialog_transfer_core::io::{
     Error, Fetch, Found, Host, Response, Result, Store, TopicPartition, Unusable,
 };
@@ -25,6 +25,8 @@ pub struct Objects {
     /// The writes that were started, and that a kill loses.
     pub uploads: Vec<(String, Parts)>,
     pub was_damaged: bool,
+    /// The true time at which each point was stored.
+    pub point_times: BTreeMap<u64, i64>,
     /// A restore holds its point, so an expiry may run between its reads.
     pub is_held: bool,
     /// The store fails the reads with these numbers. The next one has number `reads`.
@@ -89,9 +91,9 @@ impl Store for World {
         if self.objects.is_held && self.suffers(Action::Expire, 8) {
             self.objects.is_held = false;
             self.note("all points expire during the restore");
-            let now_ms = self.now_ms();
+            let skew_ms = self.skew_of_expiry();
             // The restore shows the result.
-            let _ = backup::expire(self, now_ms, Removal::Delete);
+            let _ = self.expire_with_skew(0, skew_ms);
             self.objects.is_held = true;
         }
         let is_down = self.objects.outage.contains(&self.objects.reads);
@@ -115,6 +117,9 @@ impl Store for World {
     fn try_put(&mut self, key: &str, data: Parts) -> Result<()> {
         self.hash.text(key);
         self.trace(Detail::Io, || format!("write {key}"));
+        if let Some(Ok(number)) = key.strip_prefix("points/").map(str::parse) {
+            self.objects.point_times.insert(number, self.time_ms);
+        }
         self.objects.archived.remove(key);
         self.objects.stored.insert(key.to_owned(), data.to_bytes());
         Ok(())

@@ -30,6 +30,8 @@ pub struct World {
     /// The true time, and how far the clock of the backup's host is ahead.
     pub time_ms: i64,
     pub skew_ms: i64,
+    /// How often that has changed.
+    pub jumps: i64,
     /// The skew of each round of the backup, by the time on that clock.
     pub skews: BTreeMap<i64, i64>,
     /// Each round of the backup takes more than a second.
@@ -62,6 +64,7 @@ impl World {
             detail: Detail::Decisions,
             time_ms: START_MS,
             skew_ms: 0,
+            jumps: 0,
             skews: BTreeMap::new(),
             is_slow: Draws::new(plan.seed, "slow", 0).one_in(if source.has_ids { 10 } else { 2 }),
             is_calm: false,

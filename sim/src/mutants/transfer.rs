@@ -7,6 +7,15 @@ bank! {
     /// An expiry deletes the point that a restore is reading.
     ExpireHeldPoint: on backup [Lost],
 
+    /// An expiry measures the age of points with its own clock, which is days ahead.
+    ExpireByWallClock: on backup [Lost],
+
+    /// A backup that restarts with a clock that is far ahead makes all earlier points that much older.
+    CountClockJump: on backup [Lost],
+
+    /// An expiry whose clock is days ahead takes the hold of a running restore for lapsed.
+    LapseHoldByWallClock: on backup [Lost],
+
     /// An expiry deletes the last intact point of a topic whose later points are damaged.
     ExpireLastGoodPoint: on backup [Lost],
 

@@ -1,6 +1,7 @@
 //! The commands of the binary, as an operator runs them.
 
 mod basics;
+mod copy;
 mod dev_cluster;
 mod dump;
 mod escaping;

@@ -17,8 +17,9 @@ use crate::transfer::time;
 pub struct Args {
     #[command(flatten)]
     location: Location,
-    /// How far back a restore must be able to go, such as 7d. The newest intact point always
-    /// stays, and so does one that a restore reads.
+    /// How far back a restore must be able to go, such as 7d. It counts back from the newest
+    /// point, without unusual pauses of the backup. The newest intact point always stays, and so
+    /// does one that a restore reads.
     #[arg(long, value_name = "DURATION", value_parser = time::retention)]
     keep: Duration,
     /// Count the points and objects, and delete nothing.
@@ -43,7 +44,7 @@ pub fn run(args: &Args, common: &Common) -> Result<(), Failure> {
         )
     };
     let keep_ms = i64::try_from(args.keep.as_millis()).unwrap_or(i64::MAX);
-    let expiry = backup::expire(&mut store, time::now_ms() - keep_ms, removal)?;
+    let expiry = backup::expire(&mut store, keep_ms, removal)?;
     session.print(&expiry, |expiry| text(expiry, removal))
 }
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use trialog_net::objects::bucket::Access;
-use trialog_transfer::Pattern;
 use trialog_transfer::backup::{self, RunOptions};
+use trialog_transfer::{Pattern, explain_hidden};
 
 use crate::exit::Failure;
 use crate::output::plain;
@@ -22,7 +22,7 @@ pub struct Args {
     #[command(flatten)]
     location: Location,
     /// End after one point, which has everything that the cluster has now. The exit code is 1 if a
-    /// topic lags in it.
+    /// topic lags in it, or if ACLs may hide a selected topic.
     #[arg(long)]
     once: bool,
     /// Back up only the topics whose entire name matches this regular expression. Repeatable.
@@ -89,7 +89,14 @@ pub fn run(args: &Args, common: &Common) -> Result<(), Failure> {
         .lagging
         .iter()
         .map(|(name, lag)| format!("topic {name} lags: {}", lag.cause));
-    let causes = Vec::from_iter(summary.omission.clone().into_iter().chain(lags).take(3));
+    let hidden = (!summary.hidden.is_empty()).then(|| explain_hidden(&summary.hidden));
+    let causes = summary
+        .omission
+        .clone()
+        .into_iter()
+        .chain(hidden)
+        .chain(lags);
+    let causes = Vec::from_iter(causes.take(3));
     Err(Failure::failed(format_args!(
         "point {} is not complete: {}.",
         summary.point,

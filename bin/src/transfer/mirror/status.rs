@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 
 use trialog_client::Error;
-use trialog_transfer::Pattern;
 use trialog_transfer::mirror::{self, Status, TopicStatus};
+use trialog_transfer::{Pattern, explain_hidden};
 
 use crate::exit::Failure;
 use crate::output::{counted, or_dash, table};
@@ -39,7 +39,8 @@ pub fn run(args: &Args, target: &Cluster, common: &Common) -> Result<(), Failure
     let status = mirror::status(source, target, &selection(&args.topics, &[]))?;
     session.print(&status, |status| text(status, args))?;
     let is_unreachable = args.source.is_given() && status.source_error.is_some();
-    if is_unreachable || status.topics.iter().any(|topic| topic.stopped.is_some()) {
+    let is_stopped = status.topics.iter().any(|topic| topic.stopped.is_some());
+    if is_unreachable || is_stopped || !status.hidden.is_empty() {
         return Err(Failure::failed(""));
     }
     Ok(())
@@ -98,6 +99,12 @@ fn text(status: &Status, args: &Args) -> Text {
     if let Some(why) = &status.source_error {
         text.paragraph(format_args!("The present lag is unknown: {why}."));
         text.detail("A running mirror reports its lag at least every ten minutes.");
+    }
+    if !status.hidden.is_empty() {
+        text.paragraph(format_args!(
+            "`trialog mirror run` reports that {}.",
+            explain_hidden(&status.hidden)
+        ));
     }
     let stops = status.topics.iter().filter_map(|topic| {
         let why = topic.stopped.as_ref()?;

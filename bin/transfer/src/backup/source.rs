@@ -15,7 +15,7 @@ use super::{RunOptions, Store, access};
 use crate::groups::{self, Pending};
 use crate::report::{Reporter, Reporting};
 use crate::target::imports;
-use crate::{core_error, reader, topics};
+use crate::{core_error, hidden, reader, topics};
 
 pub struct Source {
     client: Client,
@@ -72,6 +72,17 @@ impl backup::Source for Source {
             }
         }
         Ok(listing)
+    }
+
+    fn hidden(&mut self, listing: &Listing) -> Result<Vec<String>> {
+        let is_known =
+            |name: &str| listing.topics.contains_key(name) || listing.problems.contains_key(name);
+        let found =
+            hidden::find(&mut self.client, &self.options.topics, &is_known).map_err(core_error)?;
+        if !found.is_empty() {
+            self.reporter.warn(&hidden::explain(&found));
+        }
+        Ok(found)
     }
 
     fn shapes(&mut self) -> Result<BTreeMap<String, (String, i32)>> {

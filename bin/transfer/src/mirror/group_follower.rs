@@ -172,9 +172,10 @@ impl GroupFollower {
             return Ok(Some(offline.topic.to_string()));
         }
         let (mut stable_ms, mut mutants, mut written_at) = (time_ms, Mutants::NONE, Instant::now());
+        let deadline_ms = uptime_ms() + MARKER_DELAY_MAX_MS;
         loop {
             let awaited = Vec::from_iter(unstable.keys().cloned());
-            let topic = if !awaited.is_empty() && now_ms() - time_ms < MARKER_DELAY_MAX_MS {
+            let topic = if !awaited.is_empty() && uptime_ms() < deadline_ms {
                 let stable = topics::list(
                     &mut self.source,
                     &awaited,

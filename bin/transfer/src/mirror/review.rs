@@ -18,12 +18,14 @@ use super::{
 use crate::report::{Reporter, total_lag, uptime_ms};
 use crate::target::topics::{apply, await_listing, create};
 use crate::target::{imports, notes};
-use crate::{Progress, now_ms, topics};
+use crate::{Progress, hidden, millis, now_ms, topics};
 
 /// Each saved state is a record in the metadata log, so a topic's progress is saved this rarely. A
 /// short `delete.retention.ms` needs it more often, but never more than the second allows.
 const SAVE_INTERVAL_MS: i64 = 600_000;
 const SAVE_INTERVAL_MIN_MS: i64 = 75_000;
+/// The search for hidden topics lists all ACLs, so it runs once in so many intervals.
+const HIDDEN_INTERVALS: u32 = 12;
 
 pub struct Reviewer {
     pub findings: Findings,
@@ -36,6 +38,8 @@ pub struct Reviewer {
     topics: Topics,
     /// An entry for each of those topics.
     tracked: BTreeMap<String, Tracked>,
+    /// The uptime at which the next search for hidden topics is due.
+    hidden_at: i64,
 }
 
 /// What the last review has found.
@@ -45,6 +49,8 @@ pub struct Findings {
     promoted: BTreeSet<String>,
     /// Why each of the other selected topics is not copied.
     problems: BTreeMap<String, String>,
+    /// The patterns of selected topics that the source's user may not describe.
+    hidden: Vec<String>,
     /// The last known log start and high watermark of the source's partitions.
     starts: Offsets,
     ends: Offsets,
@@ -64,7 +70,11 @@ impl Findings {
                 .iter()
                 .map(|(name, topic)| (name.clone(), self.lag(name, topic)))
                 .collect(),
-            stopped: self.stopped(topics).into_keys().collect(),
+            stopped: self
+                .stopped(topics)
+                .into_keys()
+                .chain(self.hidden.clone())
+                .collect(),
             covers_ms: covers_ms.unwrap_or_else(|| (!self.promoted.is_empty()).then(now_ms)),
             ..Progress::default()
         }
@@ -109,6 +119,7 @@ impl Reviewer {
             reporter: reporter.clone(),
             topics: topics.clone(),
             tracked: BTreeMap::new(),
+            hidden_at: 0,
         }
     }
 
@@ -129,6 +140,7 @@ impl Reviewer {
             self.reporter
                 .warn("no topic of the source matches --topics. An ACL may hide topics");
         }
+        self.find_hidden(&source, &imports, &target);
         let undescribed = source
             .problems
             .iter()
@@ -229,6 +241,31 @@ impl Reviewer {
         self.topics
             .lock()
             .retain(|name, _| self.tracked.contains_key(name));
+    }
+
+    /// If the search fails, its last result stays, and the next review repeats it.
+    fn find_hidden(&mut self, source: &Listing, imports: &Imports, target: &Listing) {
+        if uptime_ms() < self.hidden_at {
+            return;
+        }
+        let is_known = |name: &str| {
+            source.topics.contains_key(name)
+                || imports.contains_key(name)
+                || target.topics.contains_key(name)
+        };
+        match hidden::find(&mut self.source, &self.options.topics, &is_known) {
+            Ok(found) => {
+                let period = self.options.interval.saturating_mul(HIDDEN_INTERVALS);
+                self.hidden_at = uptime_ms().saturating_add(millis(period));
+                self.findings.hidden = found;
+            }
+            Err(error) => self
+                .reporter
+                .warn(&format!("{}. Retrying", at_source(error).message)),
+        }
+        if !self.findings.hidden.is_empty() {
+            self.reporter.warn(&hidden::explain(&self.findings.hidden));
+        }
     }
 
     /// The imported topics that the source has deleted, and does not only hide.
@@ -374,10 +411,11 @@ impl Reviewer {
         if known.is_none() {
             self.reporter.note(&format!("mirroring topic {name}"));
         }
-        if known != Some(true) && !blueprint.omitted.is_empty() {
+        let omitted = blueprint.omitted_in(existing);
+        if known != Some(true) && !omitted.is_empty() {
             self.reporter.warn(&format!(
                 "topic {name} does not get these properties, unless --set names them: {}",
-                blueprint.omitted.join(", ")
+                omitted.join(", ")
             ));
         }
         let mut topics = self.topics.lock();
@@ -401,6 +439,7 @@ impl Reviewer {
             .cloned()
             .collect();
         import.set = Some(chosen.clone());
+        import.hidden.clone_from(&self.findings.hidden);
         import.epochs = epochs.or(import.epochs);
         import.accepts_gaps = is_purged_by_streams(name)
             || self

@@ -1,5 +1,7 @@
 //! The state of the mirrored topics, from both clusters. It needs no running mirror.
 
+use std::collections::BTreeSet;
+
 use serde::Serialize;
 use trialog_client::offsets::{EARLIEST, LATEST};
 use trialog_client::{Client, Offsets, Result, TopicPartition};
@@ -25,6 +27,8 @@ pub struct Status {
     pub source_error: Option<String>,
     /// Sorted by name.
     pub topics: Vec<TopicStatus>,
+    /// The patterns of other topics that their mirrors select, but may not describe.
+    pub hidden: Vec<String>,
 }
 
 /// One mirrored topic.
@@ -115,8 +119,10 @@ pub fn status(source: Result<Client>, mut target: Client, selection: &Selection)
         partitions: Vec::new(),
     }));
     topics.sort_by(|a, b| a.topic.cmp(&b.topic));
+    let hidden = imports.into_values().flat_map(|import| import.hidden);
     Ok(Status {
         topics,
+        hidden: Vec::from_iter(BTreeSet::from_iter(hidden)),
         source_error: source.err().map(|error| error.message),
     })
 }

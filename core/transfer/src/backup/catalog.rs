@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::format::{Document, Index};
 use super::point::{ClockStep, Ended, Point, Split};
+use super::timeline;
 use crate::io::{Error, Found, Result, Store, Unusable};
 
 pub const NO_BACKUP: &str = "there is no backup at this location";
@@ -40,7 +41,7 @@ pub struct Summary {
     pub point: u64,
     /// The source's id.
     pub cluster_id: String,
-    /// False if the backup was behind in any topic, or could not read the groups or ACLs.
+    /// False if the backup was behind in any topic, or could not read all topics, groups or ACLs.
     #[serde(rename = "complete")]
     pub is_complete: bool,
     /// It has no record from after this time.
@@ -63,6 +64,8 @@ pub struct Summary {
     pub has_unknown_splits: bool,
     /// Why its group offsets or ACLs are those of an earlier point.
     pub omission: Option<String>,
+    /// The patterns of selected topics that the user may not describe, so it may lack topics.
+    pub hidden: Vec<String>,
     /// The number of groups.
     pub groups: usize,
     /// The number of ACLs.
@@ -120,6 +123,9 @@ impl Summary {
                 .unwrap_or_default(),
             has_unknown_splits: shared.is_some() && cuts.any(|cut| cut.survey == 0),
             omission: shared.and_then(|shared| shared.omission.clone()),
+            hidden: shared
+                .map(|shared| shared.hidden.clone())
+                .unwrap_or_default(),
             groups: newer.map_or(&point.groups, |newer| &newer.groups).len(),
             acls: point.access.acls.len(),
             quotas: point.access.quotas.len(),
@@ -226,6 +232,19 @@ pub fn last_until(
         .last()
         .map(|number| point(store, *number))
         .transpose()
+}
+
+/// The last point from `time_ms` on the backup's timeline, or from before.
+pub fn last_on_timeline(
+    store: &mut dyn Store,
+    numbers: &[u64],
+    time_ms: i64,
+) -> Result<Option<Point>> {
+    let count = search_by(store, numbers, time_ms, timeline::time_of)?;
+    first_intact(
+        store,
+        &Vec::from_iter(numbers[..count].iter().rev().copied()),
+    )
 }
 
 /// The step of the clock from the time of `point`'s predecessor back to `now_ms`.
@@ -349,12 +368,22 @@ fn gap_ms(store: &mut dyn Store, numbers: &[u64], count: usize) -> Result<Option
     Ok(times.map(|(from_ms, to_ms)| to_ms.saturating_sub(from_ms)))
 }
 
-/// A binary search, because a week has 20,000 points.
 fn search(store: &mut dyn Store, numbers: &[u64], time_ms: i64) -> Result<usize> {
+    search_by(store, numbers, time_ms, |point| point.written_ms)
+}
+
+/// A binary search, because a week has 20,000 points.
+fn search_by(
+    store: &mut dyn Store,
+    numbers: &[u64],
+    time_ms: i64,
+    time_of: fn(&Point) -> i64,
+) -> Result<usize> {
     let mut range = 0..numbers.len();
     while !range.is_empty() {
         let middle = range.start.midpoint(range.end);
-        if written_ms(store, &numbers[middle..range.end])?.is_some_and(|ms| ms <= time_ms) {
+        let point = first_intact(store, &numbers[middle..range.end])?;
+        if point.is_some_and(|point| time_of(&point) <= time_ms) {
             range.start = middle + 1;
         } else {
             range.end = middle;
@@ -365,9 +394,13 @@ fn search(store: &mut dyn Store, numbers: &[u64], time_ms: i64) -> Result<usize>
 
 /// The time of the first intact point among `numbers`. The damaged ones before it are no later.
 fn written_ms(store: &mut dyn Store, numbers: &[u64]) -> Result<Option<i64>> {
+    Ok(first_intact(store, numbers)?.map(|point| point.written_ms))
+}
+
+fn first_intact(store: &mut dyn Store, numbers: &[u64]) -> Result<Option<Point>> {
     for number in numbers {
         match Point::read(store, *number)? {
-            Ok(point) => return Ok(Some(point.written_ms)),
+            Ok(point) => return Ok(Some(point)),
             Err(why) => store.warn(&why.of(&Point::key(*number)).message),
         }
     }

@@ -3,6 +3,8 @@
 //! The oldest remaining point decides. A later one needs an older object only for a history that
 //! this point has too, and never below its start. Nothing newer than this point is deleted. A pack
 //! that has mostly expired is replaced by its rest, so at most half of any object is waste.
+//!
+//! A point must be old both on this machine's clock and on the backup's `timeline`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +19,7 @@ use super::hold;
 use super::packs::{self, REST_SUFFIX, Runs};
 use super::point::{Needs, Point, TopicCut};
 use super::scrub::Inspection;
+use super::timeline;
 use crate::io::{Error, Result, Store, Unusable};
 use crate::{Mutant, Run};
 
@@ -53,11 +56,12 @@ struct Waste {
     sparse: Vec<(Pack, u64)>,
 }
 
-/// Keeps what is needed to restore to `time_ms` or later, each topic's last intact point, and the
-/// points that restores hold.
-pub fn expire(store: &mut dyn Store, time_ms: i64, removal: Removal) -> Result<Expiry> {
+/// Keeps what is needed to restore to any time in the last `keep_ms`, each topic's last intact
+/// point, and the points that restores hold.
+pub fn expire(store: &mut dyn Store, keep_ms: i64, removal: Removal) -> Result<Expiry> {
     let mut points = catalog::numbers(store)?;
-    let oldest = choose_oldest(store, &points, time_ms)?;
+    let newest = catalog::newest(store, &points)?.ok_or_else(|| Error::fatal(NO_BACKUP))?;
+    let oldest = choose_oldest(store, &points, &newest, keep_ms)?;
     points.retain(|number| *number < oldest.number);
     let needs = oldest.needs();
     mutate!(store.mutants(), Mutant::ExpireNeededObject => let needs = needs_of_newest(store)?);
@@ -80,7 +84,7 @@ pub fn expire(store: &mut dyn Store, time_ms: i64, removal: Removal) -> Result<E
             points.into_iter().map(Point::key).collect(),
         )?;
     }
-    if held_point(store, removal)?.is_some_and(|held| held < oldest.number) {
+    if held_point(store, &newest, removal)?.is_some_and(|held| held < oldest.number) {
         store.warn("no data is deleted, because a restore reads a point that has just expired");
         return Ok(expiry);
     }
@@ -96,17 +100,20 @@ pub fn expire(store: &mut dyn Store, time_ms: i64, removal: Removal) -> Result<E
     Ok(expiry)
 }
 
-fn choose_oldest(store: &mut dyn Store, points: &[u64], time_ms: i64) -> Result<Point> {
-    let newest = catalog::newest(store, points)?.ok_or_else(|| Error::fatal(NO_BACKUP))?;
-    let last = catalog::last_until(store, points, time_ms, Doubt::Earlier)?;
-    let mut oldest = last.and_then(|point| point.last_cut_point()).unwrap_or(0);
-    if let Some(held) = held_point(store, Removal::DryRun)?.filter(|held| *held < oldest) {
+fn choose_oldest(
+    store: &mut dyn Store,
+    points: &[u64],
+    newest: &Point,
+    keep_ms: i64,
+) -> Result<Point> {
+    let mut oldest = oldest_by_age(store, points, newest, keep_ms)?;
+    if let Some(held) = held_point(store, newest, Removal::DryRun)?.filter(|held| *held < oldest) {
         store.note(&format!("point {held} stays, because a restore holds it"));
         oldest = cut_until(store, points, held)?.map_or(0, |point| point.number);
     }
     if oldest > points[0] {
         let damaged = damaged_topics(store, points, oldest)?;
-        let intact = last_intact(store, points, &newest, &damaged)?;
+        let intact = last_intact(store, points, newest, &damaged)?;
         mutate!(store.mutants(), Mutant::ExpireLastGoodPoint => let intact = None);
         if let Some(intact) = intact.filter(|intact| *intact < oldest) {
             store.warn(&format!("point {intact} stays, because later points are damaged. `trialog backup run` repairs them"));
@@ -115,6 +122,28 @@ fn choose_oldest(store: &mut dyn Store, points: &[u64], time_ms: i64) -> Result<
     }
     let index = points.partition_point(|number| *number <= oldest);
     catalog::point(store, points[index.saturating_sub(1)])
+}
+
+/// The point that restores the time `keep_ms` ago, or 0.
+fn oldest_by_age(
+    store: &mut dyn Store,
+    points: &[u64],
+    newest: &Point,
+    keep_ms: i64,
+) -> Result<u64> {
+    let cut_of = |last: Option<Point>| last.and_then(|point| point.last_cut_point()).unwrap_or(0);
+    let now_ms = store.now_ms();
+    let time_ms = now_ms.saturating_sub(keep_ms);
+    let by_clock = cut_of(catalog::last_until(store, points, time_ms, Doubt::Earlier)?);
+    let time_ms = timeline::present_ms(newest, now_ms).saturating_sub(keep_ms);
+    let by_timeline = cut_of(catalog::last_on_timeline(store, points, time_ms)?);
+    let oldest = by_clock.min(by_timeline);
+    mutate!(store.mutants(), Mutant::ExpireByWallClock => let oldest = by_clock);
+    let first = oldest.max(points[0]);
+    if first < by_clock {
+        store.note(&format!("point {first} stays, although it is too old by this machine's clock. The time since the newest point does not count, and neither does an unusual pause of the backup, because a clock may be wrong"));
+    }
+    Ok(oldest)
 }
 
 /// The last remaining point with a cut, up to point `number`.
@@ -292,12 +321,12 @@ fn find_damage(
 }
 
 /// The oldest point that a restore holds. It may delete the holds that have lapsed.
-fn held_point(store: &mut dyn Store, removal: Removal) -> Result<Option<u64>> {
+fn held_point(store: &mut dyn Store, newest: &Point, removal: Removal) -> Result<Option<u64>> {
     mutate!(store.mutants(), Mutant::ExpireHeldPoint => return Ok(None));
-    let (mut holds, now_ms) = (hold::list(store)?, store.now_ms());
+    let mut holds = hold::list(store)?;
     let lapsed = Vec::from_iter(
         holds
-            .extract_if(.., |hold| hold.deadline_ms < now_ms)
+            .extract_if(.., |hold| hold.has_lapsed(store, newest))
             .map(|hold| hold.key),
     );
     // Another user may own them, and they do no harm.

@@ -7,7 +7,7 @@
 //! - `indexes/N` repeats that index: the packs since point N - 1, or since an earlier point if it
 //!   merges other indexes. It is written after point N, and before point N + 1.
 //! - `data/N-RUN-K.rest` stands in for a pack that was damaged, or mostly expired. See `packs`.
-//! - `holds/N-DEADLINE-OWNER` keeps point N from expiring during a restore.
+//! - `holds/N-DEADLINE-OWNER-DEADLINE` keeps point N from expiring during a restore.
 //!
 //! Each object starts with the line `trialog-backup VERSION KIND`. In a point or an index, the line
 //! also has the CRC-32C of the rest, which is JSON in a zstd frame. Extents have their own CRCs.

@@ -3,15 +3,20 @@
 //! A restore writes its hold, and then checks that the point exists. An expiry deletes points, and
 //! then lists the holds again before it deletes data. So one of the two sees the other.
 
-use super::catalog;
-use crate::io::{Result, Store};
+use trialog_base::mutate;
+
+use super::point::Point;
+use super::{catalog, timeline};
+use crate::Mutant;
+use crate::io::{Host, Result, Store};
 
 const FOLDER: &str = "holds";
 /// The hold of a killed restore lasts this long, so that the restore can continue.
 const LIFETIME_MS: i64 = 24 * 3_600_000;
 const RENEWAL_INTERVAL_MS: i64 = 3_600_000;
 
-/// The object `holds/POINT-DEADLINE-OWNER`. Its name says everything.
+/// The object `holds/POINT-DEADLINE-OWNER-DEADLINE`. Its name says everything. The first deadline is
+/// on the clock of the restore, and the second on the backup's timeline.
 pub struct Hold {
     point: u64,
     /// The same in each run of one restore.
@@ -24,8 +29,21 @@ pub struct Hold {
 pub struct Listed {
     pub key: String,
     pub point: u64,
-    pub deadline_ms: i64,
+    deadline_ms: i64,
+    timeline_deadline_ms: i64,
     owner: u64,
+}
+
+impl Listed {
+    /// Whether both deadlines have passed. One that lies too far ahead comes from a wrong clock.
+    pub fn has_lapsed(&self, host: &mut dyn Host, newest: &Point) -> bool {
+        let now_ms = host.now_ms();
+        let remaining_ms = self.deadline_ms.saturating_sub(now_ms);
+        let has_lapsed = !(0..2 * LIFETIME_MS).contains(&remaining_ms)
+            && self.timeline_deadline_ms < timeline::present_ms(newest, now_ms);
+        mutate!(host.mutants(), Mutant::LapseHoldByWallClock if remaining_ms < 0 => let has_lapsed = true);
+        has_lapsed
+    }
 }
 
 impl Hold {
@@ -49,7 +67,17 @@ impl Hold {
         }
         self.renew_at_ms = store.uptime_ms() + RENEWAL_INTERVAL_MS;
         let (point, deadline_ms) = (self.point, store.now_ms() + LIFETIME_MS);
-        let key = format!("{FOLDER}/{point:012}-{deadline_ms}-{:016x}", self.owner);
+        // Nothing expires while the newest point is unusable.
+        let newest = catalog::numbers(store).and_then(|numbers| catalog::newest(store, &numbers));
+        let timeline_deadline_ms = newest.ok().flatten().map_or(deadline_ms, |newest| {
+            timeline::time_of(&newest)
+                .max(0)
+                .saturating_add(LIFETIME_MS)
+        });
+        let key = format!(
+            "{FOLDER}/{point:012}-{deadline_ms}-{:016x}-{timeline_deadline_ms}",
+            self.owner
+        );
         match store.try_put(&key, b"trialog-backup 2 hold\n".to_vec().into()) {
             Ok(()) => self.is_stored = true,
             Err(error) => store.warn(&format!(
@@ -80,10 +108,13 @@ impl Hold {
 pub fn list(store: &mut dyn Store) -> Result<Vec<Listed>> {
     let holds = store.list(FOLDER)?.into_iter().filter_map(|name| {
         let mut fields = name.split('-');
+        let point = fields.next()?.parse().ok()?;
+        let deadline_ms = fields.next()?.parse().ok()?;
         Some(Listed {
-            point: fields.next()?.parse().ok()?,
-            deadline_ms: fields.next()?.parse().ok()?,
+            point,
+            deadline_ms,
             owner: u64::from_str_radix(fields.next()?, 16).ok()?,
+            timeline_deadline_ms: fields.next().map_or(Ok(deadline_ms), str::parse).ok()?,
             key: format!("{FOLDER}/{name}"),
         })
     });

@@ -18,6 +18,7 @@ mod purges;
 mod readings;
 mod scrub;
 mod survey;
+mod timeline;
 mod transactions;
 mod verify;
 mod writer;
@@ -32,6 +33,7 @@ pub use packer::Sizes;
 pub use point::{Ended, Split};
 pub use scrub::{Findings, Repairer, Scrub};
 pub use survey::{Bound, Source, Survey, SurveyRequest};
+pub use timeline::TRUSTED_PAUSE_MS;
 pub use verify::{Verdict, verify};
 pub use writer::{Settings, Writer};
 

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::access::Access;
 use super::format::{Document, HistoryId, Index};
 use super::purges::{Ages, Retention};
+use super::timeline::Timeline;
 use super::transactions::Ledger;
 use crate::Cursor;
 use crate::groups::Groups;
@@ -62,6 +63,8 @@ pub struct Point {
     pub clock_steps: Vec<ClockStep>,
     #[serde(default)]
     pub scrubbed: Scrubbed,
+    /// The time by which it expires.
+    pub timeline: Option<Timeline>,
 }
 
 /// The cut of the topics that do not lag.
@@ -73,6 +76,9 @@ pub struct Shared {
     pub splits: Vec<Split>,
     /// Why the group offsets or the ACLs are those of an earlier point.
     pub omission: Option<String>,
+    /// The patterns of selected topics that the user may not describe.
+    #[serde(default)]
+    pub hidden: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

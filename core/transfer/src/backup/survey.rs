@@ -18,6 +18,8 @@ const METADATA_BYTES_MAX: usize = 64 << 20;
 pub trait Source: Host {
     /// The topics with their properties. A `known` one that an ACL hides is among the problems.
     fn listing(&mut self, known: &BTreeSet<String>) -> Result<Listing>;
+    /// The patterns of selected topics that the `listing` would omit, because ACLs hide them.
+    fn hidden(&mut self, listing: &Listing) -> Result<Vec<String>>;
     /// The id and the number of partitions of each topic.
     fn shapes(&mut self) -> Result<BTreeMap<String, (String, i32)>>;
     /// The offsets of the listed groups, and of the `known` ones: a source may omit idle groups.
@@ -55,6 +57,8 @@ pub struct Survey {
     pub(super) marks: BTreeMap<String, Vec<Marks>>,
     pub(super) groups: Option<Result<Groups>>,
     pub(super) access: Option<Result<Access>>,
+    /// The result of [`Source::hidden`], in a survey with groups.
+    pub(super) hidden: Vec<String>,
 }
 
 /// The offsets of one partition, in the order in which they were read.
@@ -72,6 +76,8 @@ impl SurveyRequest {
     pub fn run(self, source: &mut dyn Source) -> Result<Survey> {
         let time_ms = source.now_ms();
         let listing = source.listing(&self.topics)?;
+        let hidden = self.groups.is_some().then(|| source.hidden(&listing));
+        let hidden = hidden.transpose()?.unwrap_or_default();
         // The offsets come first: every output of the records below them is then below the ends.
         let mut groups = self.groups.map(|known| source.groups(&known));
         if let Some(Ok(groups)) = &mut groups {
@@ -95,6 +101,7 @@ impl SurveyRequest {
             listing,
             groups,
             access: None,
+            hidden,
         };
         survey.read_pass(source, Bound::Start, |marks, offset| marks.start = offset);
         survey.read_pass(source, Bound::End, |marks, offset| marks.before = offset);

@@ -19,6 +19,7 @@ use super::point::{Link, Point, Reading, SavedTopic, Shared};
 use super::readings::{self, Readings};
 use super::scrub::{Findings, Scrub};
 use super::survey::{Survey, SurveyRequest};
+use super::timeline::Stopwatch;
 use crate::Mutant;
 use crate::io::{Error, Fetch, Fetched, Host, Mutants, Progress, Result, Store};
 
@@ -69,6 +70,7 @@ pub struct Writer {
     /// When the next scrub is due. `None` while one runs.
     scrub_at: Option<i64>,
     written_at: i64,
+    stopwatch: Stopwatch,
     /// What the last points have.
     progress: Progress,
 }
@@ -87,6 +89,8 @@ struct Surveys {
     problems: BTreeMap<String, Error>,
     /// Why the groups or the ACLs could not be read.
     omission: Option<String>,
+    /// The patterns of selected topics that the user may not describe.
+    hidden: Vec<String>,
 }
 
 impl Writer {
@@ -110,6 +114,7 @@ impl Writer {
             ready_since: None,
             scrub_at: Some(uptime_ms),
             written_at: uptime_ms,
+            stopwatch: Stopwatch::start(store, (point.number > 1).then_some(&point)),
             progress: Progress {
                 point: point.last_complete,
                 covers_ms: point.covers_ms.filter(|ms| *ms <= now_ms),
@@ -306,6 +311,7 @@ impl Writer {
             .into_iter()
             .filter(|(_, error)| !error.is_retriable);
         progress.stopped = stopped.map(|(name, _)| name).collect();
+        progress.stopped.extend(self.surveys.hidden.iter().cloned());
         progress.skipped_offsets = self.histories.skipped_offsets;
         progress
     }
@@ -334,6 +340,7 @@ impl Writer {
         let (Some(groups), Some(access)) = (survey.groups.take(), survey.access.take()) else {
             return;
         };
+        self.surveys.hidden = std::mem::take(&mut survey.hidden);
         let access = access.map(|access| self.histories.point.access = access);
         let groups = groups.map(|mut groups| {
             self.readings
@@ -531,7 +538,7 @@ impl Writer {
                 splits.push(split.clone());
             }
         }
-        let mut is_complete = self.surveys.omission.is_none();
+        let mut is_complete = self.surveys.omission.is_none() && self.surveys.hidden.is_empty();
         let mut settled = cut.survey;
         for ((name, saved), earlier) in point.topics.iter_mut().zip(earlier) {
             saved.lag = None;
@@ -567,6 +574,7 @@ impl Writer {
             time_ms: cut.time_ms,
             splits,
             omission: self.surveys.omission.clone(),
+            hidden: self.surveys.hidden.clone(),
         });
         self.readings.save(point, settled);
         self.progress.groups_ms = point.groups_ms;
@@ -603,6 +611,7 @@ impl Writer {
         store.finish_puts()?;
         merge::extend_chain(store, &mut self.packer, point, packs)?;
         set_time(point, store)?;
+        point.timeline = Some(self.stopwatch.read(store.uptime_ms()));
         commit(store, point)?;
         let summary = Summary::of(point);
         point.index.packs = Vec::new();

@@ -65,12 +65,37 @@ fn harmful_unknown_and_invalid_properties_are_omitted() {
 }
 
 #[test]
-fn only_a_restore_copies_durability_and_tiering() {
+fn only_a_restore_copies_tiering_and_any_minimum_isr() {
     let local = "local.retention.ms=5 min.insync.replicas=2 remote.storage.enable=true";
     let restore = Blueprint::new(&topic(local, ""), &Placement::default(), Purpose::Restore);
     assert_eq!(changes(&restore, &importing("", "")), local);
     assert_eq!(changes(&mirror(local, ""), &importing("", "")), "");
     assert_eq!(changes(&mirror("", ""), &importing(local, "")), "");
+}
+
+#[test]
+fn a_minimum_isr_is_raised_if_it_stays_below_the_replica_count() {
+    let [one, two, three] = [1, 2, 3].map(|count| format!("min.insync.replicas={count}"));
+    let restore = Blueprint::new(&topic("", &two), &Placement::default(), Purpose::Restore);
+    for blueprint in [mirror(&two, ""), mirror("", &two), restore] {
+        for (replicas, present, change, omitted) in [
+            (3, &one, &*two, ""),
+            (3, &two, "", ""),
+            (5, &three, "", ""),
+            (2, &one, "", &*two),
+        ] {
+            for existing in [importing(present, ""), importing("", present)] {
+                let existing = Topic {
+                    replicas,
+                    ..existing
+                };
+                assert_eq!(changes(&blueprint, &existing), change);
+                assert_eq!(blueprint.omitted_in(&existing).join(" "), omitted);
+            }
+        }
+    }
+    let older = Blueprint::new(&topic("", ""), &Placement::default(), Purpose::Restore);
+    assert_eq!(changes(&older, &importing(&one, "")), "");
 }
 
 #[test]

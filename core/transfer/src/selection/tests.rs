@@ -1,6 +1,6 @@
 //! Which names a pattern or a selection has.
 
-use super::{Pattern, Selection};
+use super::{Names, Pattern, Selection};
 
 fn pattern(text: &str) -> Pattern {
     text.parse().unwrap()
@@ -59,4 +59,27 @@ fn only_spelt_out_patterns_are_names() {
         exclude: vec![pattern("old")],
     };
     assert_eq!(selection.names(), ["a", "b.c", "d.e"]);
+}
+
+#[test]
+fn the_candidates_are_the_names_and_prefixes_that_may_be_selected() {
+    let acls = vec![
+        Names::Prefixed("app-secret-".to_owned()),
+        Names::Prefixed("old-".to_owned()),
+        Names::Exactly("payroll".to_owned()),
+    ];
+    for (include, expected) in [
+        (None, ".* app-secret-.* payroll"),
+        (Some(".*-eu"), ".* app-secret-.*"),
+        (Some("app-.+|old-.*"), "app-.* app-secret-.*"),
+        (Some(r"^a.b$|c\.d|e-(eu|us)"), "a.b c.d e-eu e-us"),
+    ] {
+        let selection = Selection {
+            include: Vec::from_iter(include.map(pattern)),
+            exclude: vec![pattern("old-.*")],
+        };
+        let candidates = selection.candidates(acls.clone());
+        let texts = Vec::from_iter(candidates.iter().map(Names::to_string));
+        assert_eq!(texts.join(" "), expected, "{include:?}");
+    }
 }

@@ -4,12 +4,16 @@ use serde_json::json;
 use trialog_core::sasl::Mechanism;
 use trialog_core::sasl::scram::Hash;
 use trialog_tests::broker::{free_address, full_or_smoke};
+use trialog_tests::cluster::Cluster;
 use trialog_tests::load::Load;
 use trialog_tests::wait::{Wait, until};
 use trialog_tests::{sasl, tls};
 
 use super::pair::Pair;
-use super::site::{await_offsets, committed, consume, offsets, produce, setup, start_node};
+use super::site::{
+    PROPERTIES, await_offsets, committed, consume, offsets, outcome, produce, setup, start_node,
+};
+use crate::tiered::backup::harness::Backup;
 
 #[test]
 fn new_topics_partitions_and_log_starts_are_followed() {
@@ -74,6 +78,39 @@ fn properties_are_followed_and_retention_waits_for_the_promotion() {
 }
 
 #[test]
+fn a_mirror_and_a_restore_raise_the_minimum_isr_below_the_replica_count() {
+    let source = setup().with("min.insync.replicas", "2").format_and_start();
+    source.cli().text("topic create inherited");
+    source
+        .cli()
+        .text("topic create own -X min.insync.replicas=2");
+    source
+        .cli()
+        .text("topic create all -X min.insync.replicas=3");
+    let target = Cluster::start(&[&PROPERTIES[..], &[("min.insync.replicas", "1")]].concat());
+    let cli = target.cli();
+    let mirror = Pair::new(&source.cli(), &cli).run("--topics .* --replication-factor 3");
+    Wait::SLOW.until("the last topic is mirrored", || {
+        mirror.stderr().contains("mirroring topic own")
+    });
+    let backup = Backup::temporary();
+    backup.run_once(&source);
+    backup.json(&format!(
+        "restore -b {} --topic inherited --as restored --replication-factor 3",
+        cli.0
+    ));
+    let min_isr = |topic| {
+        cli.json(&format!("topic describe {topic} --all-configs"))["configs"]["min.insync.replicas"]
+            .take()
+    };
+    for topic in ["inherited", "own", "restored"] {
+        until("the minimum ISR is raised", || min_isr(topic) == "2");
+    }
+    assert_eq!(min_isr("all"), "1");
+    assert!(mirror.stderr().contains("min.insync.replicas=3"));
+}
+
+#[test]
 fn a_read_only_user_mirrors_over_tls_and_sasl() {
     const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     let address = free_address();
@@ -105,7 +142,7 @@ fn a_read_only_user_mirrors_over_tls_and_sasl() {
     let from = format!("--from-config {}", file.display());
 
     let target = start_node();
-    let _mirror = target
+    let mirror = target
         .cli()
         .spawn(&format!("mirror run {from} --topics .* --interval 300ms"));
     Pair::new(&source.cli(), &target.cli()).await_copy("t");
@@ -113,7 +150,17 @@ fn a_read_only_user_mirrors_over_tls_and_sasl() {
         committed(&target.cli(), "g") == Some(2)
     });
     assert_eq!(offsets(&target.cli(), "hidden"), None);
-    for subcommand in ["status", "verify", "promote t --quiet-for 100ms"] {
+    assert!(mirror.stderr().contains("topics may be missing"));
+    let status = || outcome(&target.cli(), &format!("mirror status {from}"));
+    let (code, report) = status();
+    assert_eq!((code, &report["hidden"]), (1, &json!([".*"])));
+
+    drop(mirror);
+    let _mirror = target
+        .cli()
+        .spawn(&format!("mirror run {from} --topics t --interval 300ms"));
+    Wait::SLOW.until("no selected topic is hidden", || status().0 == 0);
+    for subcommand in ["verify", "promote t --quiet-for 100ms"] {
         target.cli().text(&format!("mirror {subcommand} {from}"));
     }
     assert_eq!(consume(&target.cli(), "t -g g"), "2=c");

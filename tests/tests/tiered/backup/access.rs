@@ -1,4 +1,4 @@
-//! A backup has ACLs, quotas and user names, and no secret.
+//! A backup has ACLs, quotas and user names, and no secret. It reports the topics that ACLs hide.
 
 use std::num::NonZeroU32;
 
@@ -10,7 +10,7 @@ use ring::{digest, hmac, pbkdf2};
 use serde_json::json;
 use trialog_tests::broker::{Broker, Kind, free_address};
 
-use super::harness::{AUTHORIZER, Backup, Topics, setup, start_node_with};
+use super::harness::{AUTHORIZER, Backup, Service, Topics, result, setup, start_node_with};
 
 const PASSWORD: &str = "confidential-password";
 const SALT: &[u8] = b"confidential-salt";
@@ -84,6 +84,62 @@ fn no_object_has_a_password_or_a_scram_key() {
             assert!(!has(encoded.as_bytes()), "{encoded}");
         }
     }
+}
+
+#[test]
+fn a_point_is_partial_while_acls_may_hide_a_selected_topic() {
+    let secure = free_address();
+    let source = setup(Kind::Trialog, &AUTHORIZER)
+        .with_listener("SECURE", "SASL_PLAINTEXT", &secure)
+        .with("sasl.enabled.mechanisms", "SCRAM-SHA-256")
+        .with_scram(&format!("SCRAM-SHA-256=[name=saver,password={PASSWORD}]"))
+        .format_and_start();
+    let add_acl = |acl: &str| {
+        source
+            .cli()
+            .text(&format!("acl add --principal saver {acl}"))
+    };
+    source.create_numbered("app-orders", 1);
+    source.create_numbered("payroll", 1);
+    add_acl("--prefixed --topic app- --operation read,describe-configs");
+    let login = format!(
+        "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=SCRAM-SHA-256 \
+         -X sasl.username=saver -X sasl.password={PASSWORD} --no-access"
+    );
+    let run = |flags: &str, code| {
+        let backup = Backup::temporary();
+        let point = result(
+            backup.spawn(&format!("backup run --once -b {secure} {login} {flags}")),
+            code,
+        );
+        assert_eq!(point["complete"], code == 0);
+        assert!(backup.json("backup verify")["topics"]["app-orders"].is_array());
+        point["hidden"].clone()
+    };
+    assert_eq!(run("", 1), json!([".*"]));
+    assert_eq!(run("--topics app-orders|payroll", 1), json!(["payroll"]));
+    run("--topics app-orders", 0);
+    run("--topics app-.*", 0);
+
+    let backup = Backup::temporary();
+    let service = Service::start(&backup, &secure, &format!("{login} --interval 200ms"));
+    service.await_warning("topics may be missing");
+    service
+        .metrics
+        .await_value("trialog_backup_stopped_topics", 1.0);
+    assert_eq!(service.metrics.value("trialog_backup_point"), Some(0.0));
+    add_acl("--topic * --operation read,describe-configs");
+    service.await_point();
+    service
+        .metrics
+        .await_value("trialog_backup_stopped_topics", 0.0);
+    drop(service);
+    run("", 0);
+
+    add_acl("--cluster --operation describe");
+    add_acl("--deny --prefixed --topic pay --operation describe");
+    assert_eq!(run("", 1), json!(["pay.*"]));
+    run("--exclude pay.*", 0);
 }
 
 /// All objects, each followed by its JSON if it has any.

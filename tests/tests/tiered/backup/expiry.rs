@@ -150,3 +150,27 @@ fn a_clock_that_was_a_year_ahead_affects_only_its_own_points() {
     assert_eq!(backup.json("backup verify --at -1ms")["point"], 3);
     assert_eq!(backup.expire()["oldest_point"], 3);
 }
+
+/// The points are 8 days old, so to them this machine's clock has jumped ahead.
+#[test]
+fn a_clock_that_jumps_ahead_expires_no_point_and_does_not_stop_the_expiry() {
+    let (node, backup) = (start_node(), Backup::temporary());
+    generated::write(&backup.path(""), 3, 1, 10, now_ms() - 8 * 86_400_000);
+    let oldest =
+        |keep: &str| backup.json(&format!("backup expire --keep {keep}"))["oldest_point"].take();
+    assert_eq!(oldest("7d"), 1);
+
+    // The backup has that clock too, and its next point lacks the topic.
+    node.create_numbered("t", 2);
+    backup.run_once(&node);
+    assert_eq!(oldest("7d"), 1);
+    backup.run_once(&node);
+    backup
+        .spawn("backup expire --keep 1h")
+        .fails(0, "point 1 stays");
+    backup.restore(&node, "--point 3");
+    assert_eq!(node.read(generated::TOPIC).records.len(), 3);
+
+    assert_eq!(oldest("4m"), 3);
+    assert_eq!(oldest("1ms"), 5);
+}

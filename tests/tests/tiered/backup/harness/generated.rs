@@ -118,6 +118,10 @@ impl Source for Generator<'_> {
         })
     }
 
+    fn hidden(&mut self, _: &Listing) -> Result<Vec<String>> {
+        Ok(Vec::new())
+    }
+
     fn shapes(&mut self) -> Result<BTreeMap<String, (String, i32)>> {
         Ok([(
             TOPIC.to_owned(),
