@@ -7,6 +7,7 @@ pub mod directory_id;
 mod discovery;
 pub mod journal_dir;
 mod release;
+mod running_quorum;
 mod variable;
 
 use std::fs::{self, File};
@@ -67,7 +68,8 @@ struct Settings {
     /// running cluster. Default: the id of this node's formatted log directories, else $CLUSTER_ID, else a random id.
     #[arg(short = 't', long, value_name = "ID")]
     cluster_id: Option<String>,
-    /// Start a new cluster with this node as its only voter. For a file without controller.quorum.voters.
+    /// Start a new cluster with this node as its only voter. For a file without controller.quorum.voters. Fails if a bootstrap server
+    /// already has a quorum of this cluster.
     #[arg(short, long, group = "voters")]
     standalone: bool,
     /// Start a new cluster with these voters, separated by commas. Pass the same list on each of them, and never for a replaced disk.
@@ -477,6 +479,12 @@ fn format(
     }
     .files()
     .map_err(|why| Failure::config(format_args!("cannot format: {why}.")))?;
+    if voters == InitialVoters::Standalone
+        && !is_formatted(dirs[config.metadata_log_dir()])
+        && has_other_nodes(config)
+    {
+        running_quorum::require_none(config, &cluster_id)?;
+    }
     if !dirs.iter().all(|dir| is_formatted(dir)) {
         journal_dir::create(config)?;
     }

@@ -5,15 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use trialog_core::config::properties::{self, Entry};
-use trialog_core::config::unknown;
+use trialog_core::config::{Channel, Config, unknown};
+use trialog_core::keyring;
 use trialog_core::wire::Str;
 use trialog_core::wire::reader::STRING_BYTES_MAX;
-use trialog_tls::{CLIENT_PROPERTIES, Context};
+use trialog_tls::{CLIENT_PROPERTIES, Context, Listener};
 
 use super::bootstrap::{self, Protocol};
 use super::librdkafka::{self, Translation};
 use crate::properties::{Override, providers, text};
-use crate::security::Login;
+use crate::security::{Login, jaas_file};
 
 /// Properties of the Java client, kcat and rpk that the commands do not read, and what to use instead.
 const REPLACEMENTS: [(&[&str], &str); 11] = [
@@ -131,6 +132,36 @@ impl Connector {
         let mut warnings = Vec::from_iter(connector.tls.iter().flat_map(Context::warnings));
         warnings.extend(unused_warning(&entries, &used, protocol));
         Ok((connector, warnings))
+    }
+
+    /// Connects to controllers with the TLS and SASL settings of the node that `config` describes.
+    pub fn of_node(config: &Config) -> Result<Connector, String> {
+        let (name, protocol) = config
+            .channel_listener(Channel::Controller)
+            .ok_or("controller.listener.names names no listener")?;
+        let tls = protocol.has_tls().then(|| {
+            let listener = Listener {
+                name: &name,
+                uses_sasl: protocol.has_sasl(),
+                connects: true,
+                ..Listener::default()
+            };
+            Context::listener(listener, &|name| config.set().get(name).cloned())
+        });
+        let mechanism = config.channel_mechanism(Channel::Controller);
+        let login = mechanism.map(|mechanism| {
+            let entries = keyring::jaas_entries(config, &jaas_file()?, &name, mechanism)?;
+            let properties = |property: &str| {
+                let value = config.mechanism_property(&name, mechanism, property);
+                value.map(str::to_owned)
+            };
+            Login::with_entries(mechanism, &properties, entries)
+        });
+        Ok(Connector {
+            tls: tls.transpose().map_err(|error| error.to_string())?,
+            login: login.transpose()?,
+            ..Connector::default()
+        })
     }
 
     /// The user, for messages. Brokers derive a principal from a certificate by rules that a client cannot know.

@@ -4,7 +4,7 @@ use trialog_core::api::replica_report::{Concern, ConcernReport};
 
 use super::Probes;
 use super::cluster::{Cluster, Problem};
-use crate::output::plain;
+use crate::output::{joined, plain};
 
 /// Records that were set aside are only a note: after a power loss they are usually uncommitted.
 pub fn check(cluster: &mut Cluster, probes: &Probes) {
@@ -16,6 +16,14 @@ pub fn check(cluster: &mut Cluster, probes: &Probes) {
             };
             list.push(problem(*broker, report));
         }
+    }
+}
+
+fn awaited(brokers: &[i32]) -> String {
+    match brokers {
+        [] => "another replica".to_owned(),
+        [broker] => format!("broker {broker}"),
+        _ => format!("the brokers {}", joined(brokers)),
     }
 }
 
@@ -35,9 +43,10 @@ fn problem(broker: i32, report: &ConcernReport) -> Problem {
         ),
         Concern::ReadOnly => (
             format!(
-                "Broker {broker} serves only reads of {names}: it has restarted, and no other replica has confirmed its log. Consumer groups may wait too."
+                "Broker {broker} serves only reads of {names}: it has restarted, and waits for {} to confirm its log. Consumer groups may wait too.",
+                awaited(&report.awaited)
             ),
-            "Start another broker with a replica. If those are lost for good, `trialog cluster elect --unclean` ends the wait, and gives up the records that only they have. Then reassign the partitions, or lower min.insync.replicas.",
+            "Start the missing brokers: they may have acknowledged records that this one lacks. If they are lost for good, `trialog cluster elect --unclean` ends the wait, and gives up those records. Then reassign the partitions, or lower min.insync.replicas.",
         ),
         Concern::TailSetAside => (
             format!(

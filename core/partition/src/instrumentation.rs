@@ -95,6 +95,7 @@ trialog_base::mutants! {
     ReportMovedReplicaAsUnknown = 688,
     FetchDeclinedReplica = 713,
     StopAwaitedTarget = 714,
+    LeadWithoutWitness = 736,
 }
 
 trialog_base::marks! {

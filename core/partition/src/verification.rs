@@ -19,24 +19,29 @@
 //! replica does not hand over its leadership instead, because it would have to leave the ELR for
 //! that, although it is usually intact.
 //!
-//! If no other replica was electable, as when all have registered as unclean, any of them may have
-//! the committed records. The replica then compares with all, but truncates for none.
+//! **No timeout replaces a witness.** In step 3, A and C could commit, but only B can show that A's
+//! log is short. So A waits for B however long that takes. After
+//! `trialog.leader.verification.timeout.ms` it serves consumers what it has, and if B is lost for
+//! good, an operator ends the wait with an unclean election (`read_only`).
 //!
-//! **A timeout alone discards nothing.** `trialog.leader.verification.timeout.ms` runs only while
-//! enough replicas are present to commit without the absent ones. Until then, leading could only
-//! add uncommitted records, which would make a short log look newer than the witness's. So the
-//! replica serves consumers what it has, and keeps waiting. If the timeout does end, it first
-//! fetches what the present replicas have beyond its log.
+//! The timeout ends the wait only in these cases, and the replica then first fetches what the
+//! present replicas have beyond its log:
 //!
-//! An *incomplete* replica proves nothing, so it is neither a witness nor counts as present: the
-//! target of a move, a replica under repair, and an empty one. Otherwise one damaged broker and one
-//! empty replica would overrule two intact brokers that boot more slowly. If the absent brokers are
-//! lost for good, an operator ends the wait with an unclean election (`read_only`).
+//! - The topic accepts a loss: its minimum ISR is 1, or it permits unclean elections.
+//! - A witness is present, but its log cannot be fetched, so it is the damaged one.
+//! - No other replica was electable, as when all have registered as unclean. Any of them may have
+//!   the committed records, so the replica compares with all, but truncates for none.
+//! - Self-healing has given up the other replica of a pair.
 //!
-//! It then leads *provisionally*, until its ISR can commit. If a witness with a longer log arrives
-//! meanwhile, the leader rejects that fetch, admits no follower, and hands over to the witness. So its
-//! own uncommitted records are dropped only under a new epoch. `follower/truncation_guard` protects
-//! the records of a witness that comes even later.
+//! Unless the topic accepts a loss, the timeout runs only while enough replicas are present to commit
+//! without the absent ones. Until then, leading could only add uncommitted records, which would make
+//! a short log look newer than the others. An *incomplete* replica proves nothing, so it does not
+//! count as present: the target of a move, a replica under repair, and an empty one.
+//!
+//! A replica that has stopped waiting leads *provisionally*, until its ISR can commit. If a witness
+//! with a longer log arrives meanwhile, the leader rejects that fetch, admits no follower, and hands
+//! over to the witness. So its own uncommitted records are dropped only under a new epoch.
+//! `follower/truncation_guard` protects the records of a witness that comes even later.
 
 mod comparison;
 mod examinations;

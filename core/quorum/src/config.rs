@@ -39,6 +39,8 @@ pub struct QuorumConfig {
     pub fetch_snapshot_bytes: Option<i32>,
     /// How long connecting to a voter may take.
     pub setup_timeout: SetupTimeout,
+    /// The controller listener has TLS.
+    pub has_tls: bool,
     /// `sasl.mechanism.controller.protocol`, if the controller listener has SASL.
     pub mechanism: Option<trialog_sasl::Mechanism>,
     /// `controller.quorum.election.backoff.max.ms`: the maximum backoff after a lost election.
@@ -90,6 +92,9 @@ impl QuorumConfig {
             election_timeout: time(config.controller_quorum_election_timeout_ms()),
             fetch_timeout: time(config.controller_quorum_fetch_timeout_ms()),
             setup_timeout: SetupTimeout::of(config),
+            has_tls: config
+                .channel_listener(Component::Quorum.channel())
+                .is_some_and(|(_, protocol)| protocol.has_tls()),
             mechanism: config.channel_mechanism(Component::Quorum.channel()),
             request_timeout: time(config.controller_quorum_request_timeout_ms()),
             fetch_bytes: config.controller_quorum_fetch_max_bytes() as i32,

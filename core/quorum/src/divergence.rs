@@ -30,6 +30,7 @@ use super::{Batch, CheckpointReader, Control, MetadataLog, Phase, Quorum, Role, 
 use crate::instrumentation::Mutant;
 
 /// Exists from a rejection until a leader has the committed records again. It holds their end offset, in decimal.
+/// `founding` leaves it in an empty log.
 pub(super) const MARKER_NAME: &str = "trialog-diverged";
 /// A broker's recent high watermark, in decimal. It reveals a controller that was restored from a backup while the broker was down.
 pub(super) const COMMITTED_NAME: &str = "trialog-committed";
@@ -79,6 +80,10 @@ impl Divergence {
     pub fn load_marker(&mut self, file: &Bytes) {
         self.has_marker = true;
         self.load_committed(file);
+    }
+
+    pub fn has_marker(&self) -> bool {
+        self.has_marker
     }
 
     /// Takes a committed offset from a file. A corrupt file proves nothing.
@@ -306,9 +311,6 @@ impl Quorum {
 
     /// Stops this node, because the leader lacks committed records. The node exits once the marker is on disk.
     pub(super) fn reject_leader<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
-        let Some(log) = self.log.id().filter(|_| self.phase != Phase::Failed) else {
-            return;
-        };
         let (leader, log_end) = (self.leader().unwrap_or(NodeId::NONE), self.log.end());
         let message = format!(
             "active controller {leader} lacks records that were committed: its disk was formatted again, or restored from an older copy. \
@@ -322,6 +324,19 @@ impl Quorum {
                 "the active controller knows neither this broker nor its topics. If this broker was unregistered and its topics were deleted, run `trialog recover --join` on it, and start it. Otherwise {message}"
             ),
             false => message,
+        };
+        self.exit_at_every_start(cx, store, message);
+    }
+
+    /// Writes the marker, and then exits with `message`.
+    pub(super) fn exit_at_every_start<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        message: String,
+    ) {
+        let Some(log) = self.log.id().filter(|_| self.phase != Phase::Failed) else {
+            return;
         };
         let content = format!(
             "{}\n",

@@ -337,6 +337,10 @@ impl Quorum {
                     self.on_epoch_report(cx, store, epoch, leader, address_in!(response, leader));
                 }
             }
+            SentRequest::Probe => {
+                let response = response.and_then(|response| response.read::<VoteRequest>());
+                self.on_probe_response(cx, store, from, response);
+            }
             SentRequest::Versions => {
                 let response = response.and_then(|response| response.read::<ApiVersionsRequest>());
                 self.on_versions(cx, store, response);

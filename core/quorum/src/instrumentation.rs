@@ -57,6 +57,7 @@ trialog_base::mutants! {
     CampaignTogether = 604,
     RequestPreVoteOnce = 605,
     CampaignAgainstLiveLeader = 606,
+    StartSecondQuorum = 737,
 }
 
 trialog_base::marks! {

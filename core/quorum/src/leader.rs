@@ -334,6 +334,9 @@ impl Quorum {
     /// Stops this node's part in the quorum. A leader resigns first, unless it is the only voter.
     pub fn stop(&mut self, cx: &mut Cx) {
         cx.wake(Trigger::Quorum);
+        if self.phase == Phase::Founding {
+            self.phase = Phase::Stopped;
+        }
         if self.phase != Phase::Voting || (self.is_alone() && matches!(self.role, Role::Leader(_)))
         {
             return;

@@ -15,6 +15,7 @@ mod divergence;
 mod epoch_check;
 mod fetch_snapshot;
 mod follower;
+mod founding;
 mod history;
 mod instrumentation;
 mod invariants;
@@ -57,6 +58,7 @@ use changes::Addition;
 use contacts::Contacts;
 use divergence::Divergence;
 use epoch_check::EpochCheck;
+use founding::Founding;
 use local_log::LocalLog;
 use membership::Membership;
 use observer::Search;
@@ -103,7 +105,7 @@ pub enum QuorumEvent {
         /// The new epoch.
         epoch: LeaderEpoch,
     },
-    /// The log has other voters, whose requests this node must serve from now on.
+    /// The cluster may have other voters, whose requests this node must serve from now on.
     Joined,
     /// The leader's snapshot replaces the log. The image must be rebuilt from the events up to [`QuorumEvent::SnapshotLoaded`].
     SnapshotStarted,
@@ -148,6 +150,8 @@ enum Phase {
     Bootstrap(ReadId),
     /// The log is searched for voter sets from this offset on; `None`: the next read is due.
     Scanning(Offset, Option<ReadId>),
+    /// At its first start, a single voter checks that no bootstrap server has a quorum.
+    Founding,
     /// A single voter replays its log, all of which commits when it leads; `None`: the next read is due.
     Loading(Option<ReadId>),
     /// Startup is complete, and the node acts in its [`Role`].
@@ -166,6 +170,7 @@ pub enum SentRequest {
     EndEpoch { epoch: LeaderEpoch, is_retry: bool },
     Witness { epoch: LeaderEpoch },
     Leader,
+    Probe,
     Versions,
     Membership { epoch: LeaderEpoch, api: ApiKey },
 }
@@ -192,6 +197,7 @@ pub struct Quorum {
     peers: Peers<SentRequest>,
     contacts: Contacts,
     search: Search,
+    founding: Founding,
     leader_loss: LeaderLoss,
     head_start: suspicion::HeadStart,
     addition: Addition,
@@ -227,6 +233,7 @@ impl Quorum {
             peers,
             contacts: Contacts::default(),
             search: Search::default(),
+            founding: Founding::default(),
             leader_loss: LeaderLoss::default(),
             head_start: suspicion::HeadStart::default(),
             addition: Addition::default(),
@@ -246,6 +253,7 @@ impl Quorum {
         act(&mut self.peers, cx);
         self.take_replies(cx, store);
         self.suspect_dead_leader(cx);
+        self.continue_founding(cx, store);
     }
 
     /// The connections to other voters.
@@ -332,11 +340,13 @@ impl Quorum {
     #[must_use]
     pub fn next_wakeup(&self) -> Option<(Instant, Wake)> {
         let chunk = self.resume_at.map(|at| (at, Wake::Continue));
-        if self.phase != Phase::Voting {
-            return chunk;
-        }
-        let role = self.role_deadline().map(|at| (at, Wake::Quorum));
-        let wakes = [chunk, role, self.peers.next_wakeup()];
+        let deadline = match self.phase {
+            Phase::Voting => self.role_deadline(),
+            Phase::Founding => self.founding.next_wakeup(),
+            _ => return chunk,
+        };
+        let timer = deadline.map(|at| (at, Wake::Quorum));
+        let wakes = [chunk, timer, self.peers.next_wakeup()];
         wakes.into_iter().flatten().min()
     }
 
@@ -356,6 +366,8 @@ impl Quorum {
             self.peers.on_wakeup(cx);
             self.take_replies(cx, store);
             self.on_role_timer(cx, store);
+        } else if self.phase == Phase::Founding {
+            self.on_peers(cx, store, |peers, cx| peers.on_wakeup(cx));
         }
     }
 

@@ -177,12 +177,16 @@ impl Quorum {
             super::note(cx, "The quorum is dynamic (kraft.version 1), so controller.quorum.voters only supplies addresses. Replace it with controller.quorum.bootstrap.servers.".to_owned());
         }
         if self.is_alone() {
-            self.phase = Phase::Loading(None);
-            self.load(cx, store);
+            self.start_alone(cx, store, log_end);
         } else {
             self.applier.emit(QuorumEvent::Joined);
             self.join(cx, store);
         }
+    }
+
+    pub(super) fn start_loading<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
+        self.phase = Phase::Loading(None);
+        self.load(cx, store);
     }
 
     pub(super) fn load<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {

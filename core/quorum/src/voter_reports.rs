@@ -11,6 +11,10 @@
 //! only for a log that reaches the greatest end. A voter may stay down, so both conditions end
 //! after `trialog.leader.verification.timeout.ms`.
 //!
+//! Unlike a partition's replica, a voter cannot wait for ever. No record shows which voters were in
+//! sync, so the example looks like an intact A and a dead B. And without an active controller, an
+//! operator could neither see nor end the wait of the partitions.
+//!
 //! The broker of such a voter is absent too. Its session and the comparisons of its replicas count
 //! from the start of this wait, so that the three timeouts do not add up.
 

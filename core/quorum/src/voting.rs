@@ -567,6 +567,9 @@ impl Quorum {
         let candidate = ReplicaKey::new(requested.replica_id, requested.replica_directory_id);
         let voter = ReplicaKey::new(request.voter_id, requested.voter_directory_id);
         let error_code = match () {
+            () if self.phase == Phase::Founding => {
+                self.on_vote_while_founding(cx, store, candidate, voter)
+            }
             () if self.phase != Phase::Voting => ErrorCode::BROKER_NOT_AVAILABLE,
             () if epoch == EPOCH_LIMIT => ErrorCode::INVALID_REQUEST,
             () if epoch < self.state.epoch() => ErrorCode::FENCED_LEADER_EPOCH,

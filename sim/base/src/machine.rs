@@ -473,6 +473,12 @@ impl Machine {
         self.disk.note_fault();
     }
 
+    /// Formats its disks with `--standalone`, although the cluster has another first voter.
+    pub fn format_standalone(&mut self) {
+        self.initial_voters = VoterSet(vec![self.replica()]);
+        self.format(self.features);
+    }
+
     /// Formats its disks with these feature levels.
     pub fn format(&mut self, features: Features) {
         self.features = features;

@@ -241,12 +241,6 @@ impl Checker {
         self.protection.is_protected(machine, log)
     }
 
-    /// Whether that holds however long the damaged broker is alone.
-    #[must_use]
-    pub fn protection_outlasts_timeout(&self) -> bool {
-        self.protection.outlasts_timeout()
-    }
-
     /// Ends the exemption of the damaged replicas that have caught up. Returns whether all have.
     pub fn audit_damaged(&mut self, machines: &[Machine]) -> bool {
         protection::audit(machines, &mut self.model)

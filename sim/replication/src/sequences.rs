@@ -186,8 +186,8 @@ impl World {
     }
 
     /// All nodes lose power, and one disk returns to an older state. The other brokers may return
-    /// much later, but a lagging one not long before the others. The empty target of a move returns
-    /// at once. No fault follows until the damaged one has caught up.
+    /// much later, in any order. The empty target of a move returns at once. No fault follows
+    /// until the damaged one has caught up.
     pub fn damage_broker(&mut self, _: MachineId) -> Option<()> {
         // A voter would lose metadata too, and a dead broker is a second loss.
         (self.setup.cluster.controllers == 1 && self.lasting.dead.is_empty()).then_some(())?;
@@ -206,15 +206,13 @@ impl World {
             .all(|log| host.protection.is_protected(victim, log))
             .then_some(())?;
         const LATENESS: u64 = 15 * SECOND;
-        let is_late = host.protection.outlasts_timeout() && self.draws.one_in(3);
-        let state = self.state()?;
-        let is_any_order = self.setup.partitions == 1 && state.isr.len() == state.replicas.len();
+        let is_late = self.draws.one_in(2);
         let target = is_late.then(|| self.start_stalled_move(victim)).flatten();
         for node in 0..self.env.machines.len() {
             let downtime = if node == victim || Some(node) == target || node >= self.env.brokers {
                 MILLISECOND
             } else {
-                let is_last = is_late && is_any_order && self.draws.one_in(2);
+                let is_last = is_late && self.draws.one_in(2);
                 let lateness = (u64::from(is_late) + u64::from(is_last)) * LATENESS;
                 lateness + self.draws.pick(&[SECOND / 10, 5 * SECOND / 2, FAULT_MAX])
             };

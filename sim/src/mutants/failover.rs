@@ -89,8 +89,12 @@ bank! {
     /// Such a replica leads after the timeout, although it could commit nothing alone.
     LeadAloneAfterTimeout: on replication [Lost],
 
-    /// The empty target of a move counts as present, so such a replica leads without the intact ones.
-    CountIncompleteReplica: on replication [Lost],
+    /// Such a replica leads after the timeout with a lagging follower, although only an absent replica was electable.
+    LeadWithoutWitness: on replication [Lost],
+
+    /// No other replica was electable, and an empty one counts as present. So such a replica leads without the intact ones.
+    CountIncompleteReplica: on 3 [Lost]
+        missed "every broker must register as unclean, which excuses a loss; two scenarios do it",
 
     /// A replica that has lost its log confirms that of a restarted leader, because it was electable.
     TrustEmptiedWitness: on 3 [Lost]
@@ -125,9 +129,9 @@ bank! {
     AwaitReplacedBroker: on replication [Progress]
         missed "needs two replicas and a restart of the leader during a replacement: see cluster_healing_pair.txt",
 
-    /// A leader that has committed nothing since its timeout makes a late witness truncate.
+    /// A leader that has committed nothing since the end of its wait makes a late witness truncate.
     IgnoreLateWitness: on 3 [Lost]
-        missed "a lagging replica must return in time, and yet fail to catch up; a scenario uses two replicas",
+        missed "an unclean election must end the wait just before the witness returns; a scenario does it",
 
     /// The leader of a pair takes a write while it hands over to a late witness, and then makes that witness truncate.
     TruncateSuccessorAfterWrite: on 3 [Lost]
@@ -154,7 +158,7 @@ bank! {
 
     /// An electable replica that returns after the wait of a restarted leader truncates its tail without keeping a copy.
     DiscardTailOfLateWitness: on 3 []
-        missed "no invariant covers a replica that returns too late; a scenario shows it",
+        missed "no invariant covers a replica that returns after an unclean election; a scenario shows it",
 
     /// A restarted voter votes before it has compared its damaged metadata log with those of the others.
     VoteUnverified: on 3 []

@@ -179,6 +179,10 @@ bank! {
     /// A removed voter never reports its log to a voter that has lost its votes and missed the removal.
     HideLogOfRemovedVoter: on quorum [Progress],
 
+    /// A node that was formatted with `--standalone` leads without contacting the bootstrap servers.
+    StartSecondQuorum: on 3 [Election]
+        missed "no fault formats a second node with that flag; a scenario does it",
+
     /// A broker replaces its metadata log with the snapshot of a newly formatted controller.
     TrustForeignSnapshot: on 3 [Lost]
         missed "no fault destroys a majority of the voters; a scenario covers it",

@@ -115,6 +115,7 @@ enum Command {
     /// Deletes a file of the metadata log on these machines.
     RemoveFile(String, Vec<MachineId>),
     Survivors,
+    FormatStandalone(MachineId),
     Replicas(String, i32),
     Sessions((String, i32)),
     Lead((String, i32), i32),
@@ -250,6 +251,7 @@ impl Statement {
             Command::DestroyDisks(machine, fault) => runner.destroy_disks(machine, fault),
             Command::RemoveFile(name, machines) => runner.remove_file(&name, &named(machines)),
             Command::Survivors => runner.survivors(),
+            Command::FormatStandalone(machine) => runner.format_standalone(machine),
             Command::Heal => runner.heal(),
             Command::Settle => runner.settle(),
             Command::Sessions((topic, index)) => runner.sessions(&topic, index),
@@ -308,6 +310,7 @@ impl Command {
             | Command::DestroyDisks(..)
             | Command::RemoveFile(..)
             | Command::Survivors
+            | Command::FormatStandalone(_)
             | Command::Replicas(..)
             | Command::Sessions(_)
             | Command::Lead(..) => false,
@@ -648,6 +651,7 @@ fn cluster_command(words: &[&str], nodes: usize) -> Option<Command> {
             machine_list(machines, nodes)?,
         )),
         ["survivors"] => Some(Command::Survivors),
+        ["format", node, "standalone"] => Some(Command::FormatStandalone(machine(node, nodes)?)),
         ["wipe", node] => destroy(node, Fault::DisksWiped),
         [verb @ ("add" | "remove"), "voter", node] => Some(Command::ChangeVoter {
             voter: machine(node, nodes)?,

@@ -91,6 +91,7 @@ In a cluster only:
   restore NODE | roll back NODE       on a node that is down, bring the backup back as a file copy; as a block-level
                                       snapshot
   wipe NODE                           replace its disk with a freshly formatted one
+  format NODE standalone              in a dynamic quorum, format it as if it were the first node
   lose objects TOPIC                  remove its segments from the object store
   deleted objects                     count the nodes' requests so far that delete an object
   remove quorum-state|trialog-vote [NODE...]    delete that file on these nodes, or on all; they must be down

@@ -24,6 +24,7 @@ mod replica_waits;
 mod retention;
 mod runtime;
 mod sasl;
+mod second_quorum;
 mod state_limits;
 mod symlinks;
 mod tls;

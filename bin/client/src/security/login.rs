@@ -23,7 +23,7 @@ impl Login {
     pub fn new(properties: Properties<'_>) -> Result<Login, String> {
         let name = properties("sasl.mechanism").unwrap_or_else(|| "GSSAPI".to_owned());
         let mechanism = Mechanism::parse(&name).map_err(|why| format!("sasl.mechanism: {why}"))?;
-        let mut entries = match properties("sasl.jaas.config") {
+        let entries = match properties("sasl.jaas.config") {
             Some(line) => {
                 vec![jaas::parse_line(&line).map_err(|why| format!("sasl.jaas.config: {why}"))?]
             }
@@ -32,6 +32,15 @@ impl Login {
                 .unwrap_or_default(),
         };
         jaas::require_known(&entries)?;
+        Login::with_entries(mechanism, properties, entries)
+    }
+
+    /// Logs in with the credential in these JAAS entries.
+    pub fn with_entries(
+        mechanism: Mechanism,
+        properties: Properties<'_>,
+        mut entries: Vec<jaas::Entry>,
+    ) -> Result<Login, String> {
         for entry in &mut entries {
             // As in a node, `password` applies if the file is unusable. A pod may get a new configuration before it has the file's mount.
             let from_file = entry.option(PASSWORD_FILE).map(read_password_file);

@@ -236,6 +236,13 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
         self.peers.get(&node)?.last_failure
     }
 
+    /// Whether the node has accepted a connection, which may still be in its handshakes.
+    #[must_use]
+    pub fn is_connected(&self, node: K) -> bool {
+        let peer = self.peers.get(&node);
+        peer.is_some_and(|peer| !matches!(peer.link, Link::Down | Link::Connecting(_)))
+    }
+
     /// The API versions of a node, while there is a connection to it.
     pub fn versions(&self, node: K) -> Option<&Versions> {
         match &self.peers.get(&node)?.link {

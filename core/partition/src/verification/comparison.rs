@@ -53,6 +53,8 @@ pub(super) struct Examination<'a> {
     /// `None` while the log is not open, or has changes that are not synced.
     pub local: Option<LogEnd>,
     pub is_full: bool,
+    /// The timeout does not run while all witnesses are absent.
+    pub needs_witness: bool,
     /// The timeout runs only once so many peers are present.
     pub followers_min: usize,
     /// The peers that do not count as present.
@@ -69,7 +71,7 @@ pub(super) enum Outcome {
     TimedOut,
     /// The time is over, but only this broker keeps the replica from fetching this peer's log.
     Blocked(NodeId),
-    /// The time is over, but the replica could commit nothing. It serves consumers from now on.
+    /// The time is over, but the replica must keep waiting. It serves consumers from now on.
     ReadOnly,
     /// The next examination is due at this time, or with the next report.
     Waiting(Option<Instant>),
@@ -147,6 +149,12 @@ impl Comparison {
         } else {
             &self.witnesses
         }
+    }
+
+    /// The peers whose return a read-only replica waits for.
+    pub(super) fn missing(&self) -> impl Iterator<Item = NodeId> {
+        let awaited = self.awaited().iter().copied();
+        awaited.filter(|id| self.witnesses.contains(id) || !self.reports.contains_key(id))
     }
 
     pub(super) fn is_reached(&self, id: NodeId, local: Option<LogEnd>) -> bool {
@@ -238,12 +246,12 @@ impl Comparison {
         })
     }
 
-    /// When the wait for the silent ones of the `pending` peers ends; `None` while the replica could commit nothing.
+    /// When the wait for the silent ones of the `pending` peers ends; `None` while it has no end.
     fn deadline(&mut self, pending: &[NodeId], input: &Examination) -> Option<Instant> {
         if self.is_wait_ended {
             return Some(input.now);
         }
-        if !self.has_enough_peers(input) {
+        if self.lacks_witness(input) || !self.has_enough_peers(input) {
             return None;
         }
         // After an interruption, the absent peers get their full time again.
@@ -261,6 +269,12 @@ impl Comparison {
             None => (input.absent_since)(*id).unwrap_or(since),
         });
         Some(starts.max().map_or(input.now, |at| at + input.timeout))
+    }
+
+    /// Whether only an absent witness can show that the local log is complete.
+    fn lacks_witness(&self, input: &Examination) -> bool {
+        let has_come = |id: &NodeId| self.is_live(*id, input) || self.dismissed.contains(id);
+        input.needs_witness && !self.witnesses.is_empty() && !self.witnesses.iter().any(has_come)
     }
 
     /// Incomplete peers count only if no other is absent, because then there is none to wait for.
@@ -344,6 +358,7 @@ mod tests {
                 end: Offset(local),
                 local: Some(end(local)),
                 is_full: false,
+                needs_witness: self.followers_min > 0,
                 followers_min: self.followers_min,
                 incomplete: &self.incomplete,
                 absent_since: &|_| self.absent_since,
@@ -353,8 +368,35 @@ mod tests {
     }
 
     #[test]
-    fn the_timeout_runs_only_once_the_replica_could_commit() {
+    fn a_lagging_peer_does_not_replace_the_witness() {
         let mut case = Case::new(&[2], 1);
+        assert_eq!(case.examine(0, 60, &[(3, 40)]), (until(10), None));
+        assert_eq!(case.examine(10, 60, &[(3, 40)]).0, Outcome::ReadOnly);
+        assert_eq!(case.examine(500, 60, &[(3, 40)]).0, Outcome::Waiting(None));
+        assert!(case.comparison.missing().eq([NodeId(2)]));
+        assert_eq!(case.examine(501, 60, &[(2, 100)]), (until(511), Some(2)));
+        // The witness fails during the transfer.
+        assert_eq!(case.examine(600, 70, &[(3, 40)]).0, Outcome::Waiting(None));
+        assert_eq!(case.examine(700, 70, &[(2, 100)]), (until(710), Some(2)));
+        assert_eq!(case.examine(701, 100, &[]).0, Outcome::Confirmed);
+    }
+
+    #[test]
+    fn one_witness_is_enough() {
+        let mut case = Case::new(&[2, 3], 1);
+        assert_eq!(case.examine(0, 60, &[(3, 60)]).0, Outcome::Confirmed);
+    }
+
+    #[test]
+    fn a_witness_whose_log_cannot_be_fetched_is_given_up() {
+        let mut case = Case::new(&[2], 1);
+        assert_eq!(case.examine(0, 60, &[(2, 100)]), (until(10), Some(2)));
+        assert_eq!(case.examine(10, 60, &[(2, 100)]), (Outcome::TimedOut, None));
+    }
+
+    #[test]
+    fn without_a_witness_the_timeout_runs_only_once_the_replica_could_commit() {
+        let mut case = Case::new(&[], 1);
         assert_eq!(case.examine(0, 60, &[]), (until(10), None));
         assert_eq!(case.examine(10, 60, &[]), (Outcome::ReadOnly, None));
         assert_eq!(case.examine(500, 60, &[(3, 80)]), (until(510), None));
@@ -366,7 +408,7 @@ mod tests {
 
     #[test]
     fn an_incomplete_peer_starts_no_timeout_but_an_operator_ends_the_wait() {
-        let mut case = Case::new(&[2], 1);
+        let mut case = Case::new(&[], 1);
         case.incomplete.insert(NodeId(3));
         assert_eq!(case.examine(0, 60, &[(3, 70)]), (until(10), None));
         assert_eq!(case.examine(10, 60, &[(3, 70)]).0, Outcome::ReadOnly);

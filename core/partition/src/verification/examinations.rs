@@ -213,7 +213,10 @@ impl LocalLogs<'_> {
         } else {
             followers_min(cx, image, partition)
         };
+        let needs_witness = !permits_loss && needs_witness(cx, image, partition);
         mutate!(cx.mutants, Mutant::LeadAloneAfterTimeout => let followers_min = 0);
+        mutate!(cx.mutants, Mutant::LeadAloneAfterTimeout => let needs_witness = false);
+        mutate!(cx.mutants, Mutant::LeadWithoutWitness => let needs_witness = false);
         let state = image.topics.partition(partition.topic_id, index.0)?;
         let comparison = partition.comparison_mut()?;
         let is_lost = |id: &NodeId| state.directory(*id) == Some(Uuid::LOST);
@@ -232,6 +235,7 @@ impl LocalLogs<'_> {
             end: view.end,
             local: is_settled.then(|| LogEnd::of(self.store, log, view.gap.unwrap_or(view.end))),
             is_full: self.store.is_full(view.dir),
+            needs_witness,
             followers_min,
             incomplete: &incomplete,
             absent_since: &|id| absent_since(id).filter(|_| !image.is_unfenced(id.0)),
@@ -264,8 +268,14 @@ impl LocalLogs<'_> {
             }
             Outcome::ReadOnly => {
                 cx.out.mark(Mark::LeaderReadOnly);
+                let missing = Vec::from_iter(comparison.missing().map(|id| id.to_string()));
+                let awaited = if missing.is_empty() {
+                    "another replica".to_owned()
+                } else {
+                    format!("broker {}", missing.join(" or "))
+                };
                 let message = format!(
-                    "{topic}-{index} is read-only until another replica returns, because this one has not compared its log since its restart. Consumer groups may wait too. If the others are lost for good, run `trialog cluster elect --unclean`"
+                    "{topic}-{index} is read-only until {awaited} returns, because this replica has not compared its log since its restart. Consumer groups may wait too. If that broker is lost for good, run `trialog cluster elect --unclean`"
                 );
                 note(cx, Level::Warn, message);
                 return None;
@@ -342,8 +352,15 @@ impl LocalLogs<'_> {
     }
 }
 
-/// The followers that a commit needs, but never all: one dead broker must not stop the producers
-/// that use `acks=1`.
+/// Whether every committed record is on a second replica, which is worth waiting for. The other
+/// replica of a pair is not, once self-healing replaces it.
+fn needs_witness(cx: &mut Cx, image: &Image, partition: &Partition) -> bool {
+    let is_pair = partition.assignment().replicas.len() == 2;
+    partition.effective_min_isr() > 1 && (is_pair || followers_min(cx, image, partition) > 0)
+}
+
+/// The followers that a commit needs, but never all: a dead broker that was not electable must not
+/// stop the producers that use `acks=1`.
 ///
 /// The target of a move is one of the followers, because the leader could commit with it alone. So
 /// the leader of a pair waits for the other replica during a move. It does not wait for a replica

@@ -20,8 +20,9 @@ use trialog_base::mutate;
 use trialog_base::trigger::Trigger;
 use trialog_log::LogStore;
 use trialog_wire::ErrorCode;
-use trialog_wire::ids::{LeaderEpoch, LogId, Offset};
+use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset};
 
+use super::Comparison;
 use crate::instrumentation::Mutant;
 use crate::{LocalLogs, Partition, Partitions};
 
@@ -73,6 +74,14 @@ impl Partitions {
 }
 
 impl Partition {
+    /// The brokers that this replica waits for while it is read-only.
+    pub fn awaited_brokers(&self) -> impl Iterator<Item = NodeId> {
+        let comparison = self.verification.comparison().into_iter();
+        comparison
+            .filter(|comparison| comparison.is_read_only())
+            .flat_map(Comparison::missing)
+    }
+
     /// Whether this replica has requested a new leader epoch, which the metadata does not show yet.
     #[must_use]
     pub fn awaits_new_epoch(&self) -> bool {

@@ -2,6 +2,9 @@
 //! serve and the metadata shows nothing.
 //!
 //! The value has one line for each concern: its name, the number of replicas, and the first few.
+//! Another line names the brokers that the read-only replicas wait for.
+
+use std::collections::BTreeSet;
 
 use trialog_log::{LogStore, LogView};
 use trialog_partition::{Partition, Partitions};
@@ -10,6 +13,7 @@ use trialog_wire::{DescribeConfigsRequest, DescribeConfigsResponse};
 use super::report;
 
 const KEY: &str = "trialog.replica.report";
+const AWAITED: &str = "awaited";
 const EXAMPLES_MAX: usize = 5;
 
 /// Why a replica needs attention.
@@ -34,6 +38,8 @@ pub struct ConcernReport {
     pub count: usize,
     /// The first few, as `TOPIC-N`.
     pub examples: Vec<String>,
+    /// The brokers that they wait for. Empty from a release before 0.8.0.
+    pub awaited: Vec<i32>,
 }
 
 impl Concern {
@@ -64,11 +70,20 @@ pub fn request(broker: i32) -> DescribeConfigsRequest {
 /// cluster's properties.
 #[must_use]
 pub fn read(response: &DescribeConfigsResponse) -> Vec<ConcernReport> {
+    let awaited = report::lines(response).find_map(|line| line.strip_prefix(AWAITED));
+    let awaited = awaited.unwrap_or_default().split_whitespace();
+    let awaited = Vec::from_iter(awaited.filter_map(|id| id.parse().ok()));
     let decode = |line: &str| {
         let mut words = line.split_whitespace();
         let name = words.next()?;
+        let concern = Concern::NAMES.iter().find(|known| known.1 == name)?.0;
         Some(ConcernReport {
-            concern: Concern::NAMES.iter().find(|known| known.1 == name)?.0,
+            concern,
+            awaited: if concern == Concern::ReadOnly {
+                awaited.clone()
+            } else {
+                Vec::new()
+            },
             count: words.next()?.parse().ok().filter(|count| *count > 0)?,
             examples: words.map(str::to_owned).collect(),
         })
@@ -98,7 +113,9 @@ pub(crate) fn handle(
                 }
             }
         }
-        rows.map(|(_, name, count, examples)| format!("{name} {count}{examples}\n"))
-            .concat()
+        let rows = rows.map(|(_, name, count, examples)| format!("{name} {count}{examples}\n"));
+        let awaited = BTreeSet::from_iter(partitions.iter().flat_map(Partition::awaited_brokers));
+        let awaited = Vec::from_iter(awaited.iter().map(|id| format!(" {id}")));
+        format!("{}{AWAITED}{}\n", rows.concat(), awaited.concat())
     })
 }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::config::topic_key;
+use trialog_core::config::{broker_key, topic_key};
 use trialog_core::ids::{PartitionIndex, Uuid};
 use trialog_core::metadata::{Image, Resource, features};
 use trialog_sim_base::clock::SECOND;
@@ -22,14 +22,15 @@ pub struct Protection {
     electable: BTreeMap<String, Option<Vec<MachineId>>>,
     /// The topics that have had relaxed flushing.
     relaxed: BTreeSet<Uuid>,
-    /// One of the protected partitions has only two replicas.
-    has_pairs: bool,
 }
 
 impl Check for Protection {
     fn on_metadata(&mut self, image: &Image, machines: &[Machine], model: &mut Model) {
         self.electable.clear();
-        self.has_pairs = false;
+        // Self-healing gives up the absent replica of a pair, which may be the intact one.
+        let balance = image.config(&Resource::all_brokers());
+        let heals = balance.contains_key(broker_key::TRIALOG_BALANCE.name)
+            || !machines[0].config().trialog_balance().is_empty();
         let has_elr = (image.features).contains_key(features::ELIGIBLE_LEADER_REPLICAS_VERSION);
         for topic in image.topics.iter() {
             let resources = [Resource::topic(topic.name.clone()), Resource::all_brokers()];
@@ -45,7 +46,7 @@ impl Check for Protection {
             let is_guaranteed =
                 has_elr && min_isr >= 2 && !rules.unclean && !self.relaxed.contains(&topic.id);
             for (index, state) in &topic.partitions {
-                self.has_pairs |= is_guaranteed && state.replicas.len() == 2;
+                let is_guaranteed = is_guaranteed && !(heals && state.replicas.len() == 2);
                 let is_moving =
                     !(state.adding_replicas.is_empty() && state.removing_replicas.is_empty());
                 let electable = state.isr.iter().chain(&state.elr);
@@ -60,11 +61,6 @@ impl Check for Protection {
 }
 
 impl Protection {
-    /// Whether the protection holds however long the damaged broker is alone.
-    pub fn outlasts_timeout(&self) -> bool {
-        !self.has_pairs
-    }
-
     /// Whether the log with this name keeps its committed records if `machine` loses them. The log of a deleted topic has none.
     pub fn is_protected(&self, machine: MachineId, log: &str) -> bool {
         self.electable.get(log).is_none_or(|electable| {

@@ -39,8 +39,9 @@ impl World {
     }
 
     /// A dead broker without which the partition's restarted leader stays read-only. That leader
-    /// waits until enough replicas for a commit are present, or all but one. An incomplete replica
-    /// does not count, and it never waits for one that self-healing replaces.
+    /// waits for a member of the ELR, and until enough replicas for a commit are present, or all but
+    /// one. An incomplete replica does not count. The leader of a pair never waits for a replica that
+    /// self-healing replaces.
     pub fn awaited_dead_broker(&self) -> Option<MachineId> {
         let state = self.state()?;
         let leader = self.replica(machine_of(state.leader.0)?)?;
@@ -63,6 +64,13 @@ impl World {
                 && step.removed() != Some(state.leader.0)
         });
         let tolerated = 1 + usize::from(is_replacing);
+        let is_replaced_pair = is_replacing && state.replicas.len() == 3;
+        if !is_replaced_pair
+            && !state.elr.is_empty()
+            && state.elr.iter().all(|id| self.is_dead(*id))
+        {
+            return machine_of(state.elr[0]);
+        }
         (absent.len() > tolerated && state.replicas.len() - absent.len() < min_isr).then_some(())?;
         absent.into_iter().find(is_dead)
     }

@@ -55,6 +55,7 @@ pub fn all() -> Vec<Box<dyn Actor<Simulation>>> {
         actor::<finite_disks::FiniteDisks>(),
         actor::<StrayDeletions>(),
         actor::<inject::LatePartitions>(),
+        actor::<inject::SecondQuorum>(),
     ]
 }
 

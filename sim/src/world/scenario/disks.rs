@@ -10,7 +10,7 @@ use trialog_sim_base::net::MachineId;
 use trialog_sim_model::image::METADATA_LOG;
 
 use super::Runner;
-use crate::world::actors::inject::{Disasters, LostMetadata, damage};
+use crate::world::actors::inject::{Disasters, LostMetadata, SecondQuorum, damage};
 use crate::world::actors::tiering::Tiering;
 
 impl Runner {
@@ -156,6 +156,17 @@ impl Runner {
             .env
             .with(|disasters: &mut Disasters, env| disasters.destroy_disks(env, machine, fault));
         result.err().unwrap_or("done").to_owned()
+    }
+
+    pub(crate) fn format_standalone(&mut self, machine: MachineId) -> String {
+        let machine = &mut self.env.machines[machine];
+        if machine.runs() || !machine.config().voters().is_empty() {
+            return "the node is running, or its quorum is static".to_owned();
+        }
+        machine.format_standalone();
+        self.env
+            .with(|second: &mut SecondQuorum, _| second.expect());
+        "done".to_owned()
     }
 
     pub(crate) fn survivors(&mut self) -> String {

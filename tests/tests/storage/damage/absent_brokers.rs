@@ -23,6 +23,49 @@ use super::{EXTENT, RECORDS, Site, VICTIM, apply, cell, properties, snapshot, va
 const READ_ONLY: &str = "serves only reads of";
 
 #[test]
+fn a_lagging_replica_does_not_replace_the_only_complete_one() {
+    let mut site = rolled_back_beside_lagging_replica();
+    // The lagging replica has fetched for several timeouts by now.
+    std::thread::sleep(std::time::Duration::from_secs(3));
+    let mut client = site.client(VICTIM).expect("it serves");
+    let record = batch(&[b"early".to_vec()], PLAIN, Compression::None);
+    let (code, _) = client.produce("t", 0, 1, record).expect("a response");
+    assert_eq!(code, ErrorCode::NOT_LEADER_OR_FOLLOWER.0);
+    site.start(&[1]);
+    site.write("t", 1, RECORDS..RECORDS + 1);
+    assert_eq!(site.read("t", 0), Vec::from_iter((0..=RECORDS).map(value)));
+}
+
+#[test]
+fn an_unclean_election_gives_up_the_only_complete_replica() {
+    let site = rolled_back_beside_lagging_replica();
+    let cli = Cli(site.cluster.bootstraps().remove(VICTIM));
+    let report = cli.text("cluster elect --unclean --yes --topic t");
+    assert!(report.contains("Elected 1 leader"), "{report}");
+    cli.pipe("produce t", "new\n");
+    let expected = (0..60).map(value).chain(["new".to_owned()]);
+    assert!(cli.text("consume t -e").lines().eq(expected));
+}
+
+/// Three voters, of which broker 1 has kept 60 records and broker 3 has 40. Broker 2 has all, and is down.
+fn rolled_back_beside_lagging_replica() -> Site {
+    let mut site = Site::new(Cluster::start(&properties("1000")), Vec::new());
+    site.create("t", 1, &[]);
+    site.write("t", 1, 0..40);
+    site.cluster.stop(2);
+    site.write("t", 1, 40..60);
+    let older = snapshot(site.cluster.data(VICTIM));
+    site.write("t", 1, 60..RECORDS);
+    site.cluster.kill_all();
+    let data = site.cluster.data(VICTIM);
+    let rollback = snapshot(data).damage(cell("log-directory older"), "", EXTENT, &older);
+    rollback.edits.iter().for_each(|edit| apply(data, edit));
+    site.start(&[VICTIM, 2]);
+    site.await_status(VICTIM, "waits for broker 2 to confirm its log");
+    site
+}
+
+#[test]
 fn the_empty_target_of_a_move_does_not_replace_the_intact_replicas() {
     const TARGET: usize = NODES + 1;
     let properties = properties("1000");

@@ -8,9 +8,10 @@
 //!   electable replica. Before it damages a journal, it copies the other partitions' batches to
 //!   their segments. In the logs of internal and transactional topics it damages only the end, or
 //!   the folder.
-//! - Until the damaged replicas have caught up, the other nodes get no further fault, and return
-//!   within 4 s of each other, sometimes 25 s late. With a verification timeout of 8 s or less,
-//!   they keep running.
+//! - Until the damaged replicas have caught up, the other nodes get no further fault. Each may return
+//!   25 s or 50 s late. With a verification timeout of 0, they keep running.
+//! - It damages a voter's metadata log only if the other voters return within that timeout of each
+//!   other.
 //! - If the node rejects its disk, an operator replaces it.
 //! - A quarter of the seeds set `trialog.journal.dir`. That volume may be rolled back, emptied, or
 //!   missing or another node's for one start.
@@ -46,9 +47,9 @@ use crate::world::host::{Env, Simulation};
 
 /// How often the repair is checked, in nanoseconds.
 const INTERVAL: u64 = 250 * MILLISECOND;
-/// The intact nodes return within so many nanoseconds of each other, which is less than a restarted leader waits.
+/// The nodes that are not late return within so many nanoseconds.
 const DOWNTIME_MAX: u64 = 4 * SECOND;
-/// How much later than the damaged node they may all return.
+/// A late node returns once or twice so much later, which is more than a restarted voter waits.
 const LATENESS: u64 = 25 * SECOND;
 /// No deadline of a phase runs while a node is down, so this one ends a wait for new disks.
 const REPLACEMENT_TIMEOUT: u64 = 600 * SECOND;
@@ -64,6 +65,8 @@ pub struct FileDamage {
     /// The node may reject its disk, now or when it reads the damaged file.
     may_reject_disk: bool,
     needs_new_disks: bool,
+    /// The victim may elect a controller with one other voter, before the third has returned.
+    spares_metadata: bool,
     /// The latest process of the victim has started without its journal volume, and must exit.
     lacks_journal_volume: bool,
     /// How long the victim has waited for new disks since the faults ended.
@@ -169,7 +172,7 @@ impl Actor<Simulation> for FileDamage {
 }
 
 impl FileDamage {
-    /// Whether a fault would break the conditions of the guarantee: a second node is damaged, or does not return in time.
+    /// Whether a fault would break the conditions of the guarantee: a second node is damaged, or a voter does not return in time.
     pub fn rules_out(&self, fault: &PlannedFault) -> bool {
         let is_on_victim = self
             .victim()
@@ -199,15 +202,17 @@ impl FileDamage {
         let timeout_ms = env.machines[fault.machine]
             .config()
             .trialog_leader_verification_timeout_ms();
-        let others_return_in_time = timeout_ms.unsigned_abs() * MILLISECOND > 2 * DOWNTIME_MAX;
-        let cases = if others_return_in_time { 6 } else { 2 };
+        let cases = if timeout_ms > 0 { 6 } else { 2 };
         let (kind, machines) = match fault.draws.below(cases) {
             0 => (Fault::CleanRestart, fault.machine..fault.machine + 1),
             1 => (fault.draws.pick(&kinds), fault.machine..fault.machine + 1),
             _ => (fault.draws.pick(&kinds), 0..env.machines.len()),
         };
-        let is_late = env.host.checker.protection_outlasts_timeout() && fault.draws.one_in(4);
+        let is_late = fault.draws.one_in(3);
+        let is_staggered = is_late && fault.draws.one_in(2);
         let victim_votes = env.machines[fault.machine].roles().controller;
+        let voters_wait = timeout_ms.unsigned_abs() * MILLISECOND > 2 * DOWNTIME_MAX;
+        self.spares_metadata = victim_votes && machines.len() > 1 && (is_staggered || !voters_wait);
         for machine in machines {
             let mut step = fault.step(kind, machine);
             // The first broker to return is the most likely to be elected.
@@ -221,7 +226,12 @@ impl FileDamage {
                 && machine != fault.machine
                 && (victim_votes || env.machines[machine].roles().broker)
             {
-                step.duration = step.duration.map(|Nanos(time)| Nanos(time + LATENESS));
+                let lateness = if is_staggered {
+                    fault.draws.pick(&[0, LATENESS, 2 * LATENESS])
+                } else {
+                    LATENESS
+                };
+                step.duration = step.duration.map(|Nanos(time)| Nanos(time + lateness));
             }
             inject(env, &step);
         }
@@ -246,7 +256,11 @@ impl FileDamage {
                     let path = now.draw_target(cell, &older[root], |_| true, &mut fault.draws)?;
                     now.damage(cell, path, Extent::draw(&mut fault.draws), &older[root])
                 };
-                is_guaranteed(env, machine, &now, &damage, is_replaceable).then_some(damage)
+                let is_spared = self.spares_metadata
+                    && (affected_logs(env, machine, root, &damage).iter())
+                        .any(|log| log == METADATA_LOG);
+                (!is_spared && is_guaranteed(env, machine, &now, &damage, is_replaceable))
+                    .then_some(damage)
             });
             let Some(damage) = damage else { continue };
             if damage.cell.kind == Kind::Journal {

@@ -10,6 +10,7 @@ mod late_partitions;
 mod lost_metadata;
 mod process;
 mod rehearsal;
+mod second_quorum;
 mod store;
 mod targeted;
 mod voters;
@@ -27,6 +28,7 @@ pub use disasters::Disasters;
 pub use late_partitions::LatePartitions;
 pub use lost_metadata::LostMetadata;
 pub use process::ProcessFaults;
+pub use second_quorum::SecondQuorum;
 pub use targeted::TargetedFaults;
 pub use targeted::trigger::FileChanges;
 

@@ -1,0 +1,99 @@
+//! Rejects `--standalone` if a bootstrap server already belongs to a quorum of that cluster.
+//!
+//! A server that is silent, or cannot be logged in to, proves nothing. The node repeats the check at
+//! its first start, where it also meets the nodes that were formatted at the same time.
+
+use std::net::TcpStream;
+use std::sync::{Arc, mpsc};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use trialog_client::{Connection, Connector, address};
+use trialog_core::config::Config;
+use trialog_core::ids::Uuid;
+use trialog_core::wire::FetchRequest;
+use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
+
+use crate::exit::Failure;
+
+/// The wait for all servers together to accept a connection, including the lookups of their names.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The wait for the servers that have accepted one.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The progress of the request to one server.
+enum Progress {
+    Accepted,
+    /// The server has responded with this epoch, or has failed to.
+    Done(String, Option<i32>),
+}
+
+/// Fails if the cluster has a quorum.
+pub fn require_none(config: &Config, cluster_id: &str) -> Result<(), Failure> {
+    match find(config, cluster_id) {
+        None => Ok(()),
+        Some(server) => Err(Failure::failed(format_args!(
+            "the controller at {server} already has a quorum of cluster {cluster_id}, so --standalone would start a second one. Only the first node of a cluster takes that flag. Format this node with --no-initial-controllers, and start it. Then `trialog cluster add-controller {}` makes it a voter.",
+            config.node_id()
+        ))),
+    }
+}
+
+/// The address of a server that has seen an election.
+fn find(config: &Config, cluster_id: &str) -> Option<String> {
+    // A machine may get its certificates only after it is formatted.
+    let connector = Arc::new(Connector::of_node(config).ok()?);
+    let (sender, receiver) = mpsc::channel();
+    for (host, port) in config.bootstrap_servers() {
+        let (sender, connector) = (sender.clone(), Arc::clone(&connector));
+        let (server, request) = (address(&host, port), request(cluster_id));
+        thread::spawn(move || {
+            TcpStream::connect(&server).ok()?;
+            sender.send(Progress::Accepted).ok()?;
+            let epoch = epoch(&server, &connector, &request);
+            sender.send(Progress::Done(server, epoch)).ok()
+        });
+    }
+    drop(sender);
+    let started = Instant::now();
+    let mut in_flight = 0;
+    loop {
+        let timeout = if in_flight > 0 {
+            RESPONSE_TIMEOUT
+        } else {
+            CONNECT_TIMEOUT
+        };
+        let left = timeout.saturating_sub(started.elapsed());
+        match receiver.recv_timeout(left).ok()? {
+            Progress::Accepted => in_flight += 1,
+            Progress::Done(server, epoch) if epoch > Some(0) => return Some(server),
+            Progress::Done(..) => in_flight -= 1,
+        }
+    }
+}
+
+/// Every controller rejects a fetch in epoch 0, and names its epoch if it is of this cluster.
+fn request(cluster_id: &str) -> FetchRequest {
+    FetchRequest {
+        cluster_id: Some(cluster_id.to_owned().into()),
+        session_epoch: -1,
+        topics: vec![FetchTopic {
+            topic: "__cluster_metadata".into(),
+            topic_id: Uuid::METADATA_TOPIC,
+            partitions: vec![FetchPartition {
+                current_leader_epoch: 0,
+                last_fetched_epoch: 0,
+                ..Default::default()
+            }],
+            ..Default::default()
+        }],
+        ..Default::default()
+    }
+}
+
+fn epoch(server: &str, connector: &Arc<Connector>, request: &FetchRequest) -> Option<i32> {
+    let mut connection = Connection::open(server, connector, RESPONSE_TIMEOUT).ok()?;
+    let response = connection.call(request).ok()?;
+    let partition = response.responses.first()?.partitions.first()?;
+    Some(partition.current_leader.leader_epoch)
+}
