@@ -43,6 +43,7 @@ macro_rules! one {
             | Component::Api
             | Component::Remote
             | Component::Monitor
+            | Component::Clock
             | Component::Controller
             | Component::Broker
             | Component::Forward

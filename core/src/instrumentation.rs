@@ -2,6 +2,8 @@
 
 trialog_base::mutants! {
     AcceptWriteDuringImport = 715,
+    ExpireByLocalClock = 880,
+    IgnoreClocksOfPeers = 881,
     AppendMarkerDuringImport = 716,
     ImportAfterPromotion = 717,
     AcknowledgeUncommittedImport = 718,

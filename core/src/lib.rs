@@ -10,6 +10,7 @@ pub mod api;
 mod broker;
 mod broker_monitor;
 mod catalog;
+mod clock;
 mod controller_client;
 mod coordinators;
 pub mod format;

@@ -119,6 +119,7 @@ use crate::api::delayed::DelayedOperations;
 use crate::api::sasl::Credentials;
 use crate::broker::{Broker, Shutdown};
 use crate::broker_monitor::BrokerMonitor;
+use crate::clock::Clock;
 use crate::controller_client::{ControllerClient, StandbyRegistration};
 use crate::coordinators::Coordinators;
 
@@ -141,6 +142,7 @@ pub struct Node {
     shutdown: Option<Shutdown>,
     /// The time of the last step.
     now: Instant,
+    clock: Clock,
     scheduler: scheduler::Scheduler,
     batch: batch::Batch,
     commits: commits::Commits,
@@ -196,6 +198,7 @@ impl Clone for Node {
             phase: self.phase,
             shutdown: self.shutdown,
             now: self.now,
+            clock: self.clock.clone(),
             scheduler: self.scheduler.clone(),
             batch: self.batch.clone(),
             commits: self.commits.clone(),
@@ -263,6 +266,7 @@ impl Node {
             phase: Phase::Starting,
             shutdown: None,
             now: Instant::default(),
+            clock: Clock::new(&config),
             scheduler: scheduler::Scheduler::new(),
             batch: batch::Batch::default(),
             commits: commits::Commits::default(),
@@ -323,6 +327,9 @@ impl Node {
         let mut mutants = self.mutants;
         let mut cx = Cx::new(now, out, &rng, &mut mutants);
         cx.chunks = self.chunks;
+        self.clock.advance(&mut cx);
+        // An input within a batch may run no tasks.
+        self.scheduler.wake(&mut cx.triggers);
         self.replay.records = 0;
         self.now = now.mono;
         let is_traced = cx.out.decisions.is_enabled();
@@ -409,6 +416,7 @@ impl Node {
                 Component::Quorum
                 | Component::Remote
                 | Component::Monitor
+                | Component::Clock
                 | Component::Controller
                 | Component::Api
                 | Component::Group
@@ -449,8 +457,11 @@ impl Node {
                     self.followers
                         .on_worked(cx, store, partitions, token, result);
                 }
-                Component::Quorum | Component::Broker | Component::Forward | Component::Monitor => {
-                }
+                Component::Quorum
+                | Component::Broker
+                | Component::Forward
+                | Component::Monitor
+                | Component::Clock => {}
             },
             Input::Object { token, result } => {
                 self.with_remote(|remote| remote.on_object(cx, token, result))
@@ -501,6 +512,8 @@ impl Node {
             Some(Component::Share)
         } else if self.monitor.has(conn) {
             Some(Component::Monitor)
+        } else if self.clock.peers.client.has(conn) {
+            Some(Component::Clock)
         } else {
             self.forwarding
                 .peers
@@ -518,6 +531,7 @@ impl Node {
             Component::Follow => self.followers.peers().on_input(cx, input),
             Component::Broker => self.broker.on_peer_input(cx, &self.config, input),
             Component::Monitor => self.monitor.on_input(cx, &mut self.controller, &input),
+            Component::Clock => self.clock.peers.client.on_input(cx, input),
             Component::Forward => self.forwarding.peers.on_input(cx, input),
             Component::Transaction => self.outbound.channels.peers.on_input(cx, input),
             Component::Producer => self.producer.peers.on_input(cx, input),

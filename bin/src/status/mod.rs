@@ -3,6 +3,7 @@
 //! Uses only the client protocol, so it works with Apache Kafka, too. Changes nothing.
 
 mod balance;
+mod clocks;
 mod cluster;
 mod disks;
 mod importing;
@@ -24,6 +25,7 @@ use std::time::{Duration, SystemTime};
 use trialog_client::balance::Settings;
 use trialog_client::offsets::epoch_ms;
 use trialog_client::{Connection, Connector, Error};
+use trialog_core::api::clock_report::{self, ClockReport};
 use trialog_core::api::disk_report::{self, DiskReport};
 use trialog_core::api::memory_report::{self, BudgetReport, LimitReport};
 use trialog_core::api::replica_report::{self, ConcernReport};
@@ -81,6 +83,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     tiered::check(&mut cluster, &responses, &probes);
     memory::check(&mut cluster, &probes);
     disks::check(&mut cluster, &probes);
+    clocks::check(&mut cluster, &probes);
     replicas::check(&mut cluster, &probes);
     strays::check(&mut cluster, &probes);
     importing::check(&mut cluster, &responses, &probes);
@@ -117,6 +120,7 @@ pub struct Probe {
     budgets: Vec<BudgetReport>,
     limits: Vec<LimitReport>,
     disks: Vec<DiskReport>,
+    clock: Option<ClockReport>,
     concerns: Vec<ConcernReport>,
     strays: StrayReport,
     balance: Option<Settings>,
@@ -210,7 +214,8 @@ fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<P
     });
     let is_kafka = id.is_some_and(|id| mixed::is_kafka(&mut broker, id));
     let id = id.filter(|_| !is_kafka && response.is_ok());
-    let [disks, memory, replicas] = [
+    let [clock, disks, memory, replicas] = [
+        clock_report::request,
         disk_report::request,
         memory_report::request,
         replica_report::request,
@@ -242,6 +247,7 @@ fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<P
         budgets,
         limits: memory.iter().flat_map(memory_report::read_limits).collect(),
         disks: disks.iter().flat_map(disk_report::read).collect(),
+        clock: clock.as_ref().and_then(clock_report::read),
         concerns: replicas.iter().flat_map(replica_report::read).collect(),
         strays: strays
             .as_ref()

@@ -63,7 +63,7 @@ use crate::mark::MarkId;
 use crate::mutant::Mutants;
 use crate::object::{ObjectRequest, ObjectResult};
 use crate::rng::Rng;
-use crate::time::{Now, WallMs};
+use crate::time::{ExpiryTime, Now, WallMs};
 use crate::trigger::{Trigger, Triggers};
 use crate::work::{Job, JobResult, PreparedProduce, Received};
 
@@ -107,6 +107,8 @@ pub enum Component {
     Monitor,
     /// The self-healing of the active controller.
     Controller,
+    /// A broker's requests for the clocks of the others.
+    Clock,
 }
 
 impl Component {
@@ -118,6 +120,7 @@ impl Component {
             | Component::Transaction
             | Component::Producer
             | Component::Share
+            | Component::Clock
             | Component::Remote => Channel::InterBroker,
             Component::Quorum | Component::Broker | Component::Forward => Channel::Controller,
             Component::Monitor => unreachable!("a probe has no security settings"),
@@ -139,6 +142,7 @@ impl Component {
             Component::Remote => Trigger::Remote,
             Component::Controller => Trigger::Controller,
             Component::Monitor => Trigger::Monitor,
+            Component::Clock => Trigger::Clock,
             Component::Quorum => Trigger::Quorum,
             Component::Api => Trigger::Requests,
             Component::Group => Trigger::Group,
@@ -824,6 +828,8 @@ impl Effects {
 pub struct Cx<'a> {
     /// Both clocks at this step.
     pub now: Now,
+    /// The time by which things expire.
+    pub expiry: ExpiryTime,
     /// Collects effects and events.
     pub out: &'a mut Effects,
     /// The node's randomness.
@@ -837,11 +843,12 @@ pub struct Cx<'a> {
 }
 
 impl<'a> Cx<'a> {
-    /// The context at the start of a step.
+    /// The context at the start of a step. It trusts the wall clock, until the node replaces the times.
     pub fn new(now: Now, out: &'a mut Effects, rng: &'a Rng, mutants: &'a mut Mutants) -> Cx<'a> {
         let triggers = Triggers::default();
         Cx {
             now,
+            expiry: ExpiryTime::trusting(now.wall),
             out,
             rng,
             mutants,

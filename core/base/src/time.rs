@@ -44,6 +44,42 @@ pub struct WallMs(pub i64);
 pub struct Now {
     /// For timeouts and delays.
     pub mono: Instant,
-    /// For timestamps in records and retention.
+    /// For timestamps. Ages that delete something need an [`ExpiryTime`].
     pub wall: WallMs,
+}
+
+/// A time that has certainly been reached, even if one clock of the cluster is wrong. Whatever
+/// deletes by age compares timestamps with it, and never with [`Now::wall`].
+///
+/// It may lag far behind the true time, and it may go back. So never store it as a timestamp.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ExpiryTime(i64);
+
+impl ExpiryTime {
+    /// The time of a node that cannot trust its clock yet. Nothing has an age.
+    pub const UNKNOWN: ExpiryTime = ExpiryTime(0);
+
+    /// Takes a wall clock at its word. Only the node's clock and tests may do that.
+    #[must_use]
+    pub const fn trusting(wall: WallMs) -> ExpiryTime {
+        ExpiryTime(wall.0)
+    }
+
+    /// The minimum age of what has this timestamp; negative if the timestamp is later.
+    #[must_use]
+    pub fn age_ms(self, timestamp_ms: i64) -> i64 {
+        self.0.saturating_sub(timestamp_ms)
+    }
+
+    /// The timestamp below which everything is older than `age_ms`.
+    #[must_use]
+    pub fn cutoff_ms(self, age_ms: i64) -> i64 {
+        self.0.saturating_sub(age_ms)
+    }
+
+    /// In milliseconds since 1970.
+    #[must_use]
+    pub fn ms(self) -> i64 {
+        self.0
+    }
 }

@@ -44,6 +44,8 @@ pub enum Trigger {
     Share,
     /// The connection of a broker's heartbeats, or a probe of a broker.
     Monitor,
+    /// The requests for the clocks of other brokers.
+    Clock,
 }
 
 /// A set of triggers.

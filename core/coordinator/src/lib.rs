@@ -245,6 +245,7 @@ impl<M: Machine> Coordinator<M> {
                 cx.rng,
                 &mut self.ids_generated,
             );
+            ctx.expiry = cx.expiry;
             committed.machine.read(latest, &mut ctx, context, request);
             let replies = ctx.replies;
             self.respond_now(replies);
@@ -381,6 +382,7 @@ impl<M: Machine> Coordinator<M> {
             &mut self.ids_generated,
         );
         ctx.chunks = cx.chunks;
+        ctx.expiry = cx.expiry;
         shard.machine.on_position(shard.end);
         act(&mut shard.machine, &mut ctx);
         for (id, bytes) in &ctx.unstored_bytes {
@@ -686,6 +688,7 @@ impl<M: Machine> Coordinator<M> {
             cx.rng,
             &mut self.ids_generated,
         );
+        ctx.expiry = cx.expiry;
         shard.machine.release(&mut ctx, error);
         self.responses.extend(ctx.replies);
     }

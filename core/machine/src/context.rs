@@ -9,7 +9,7 @@ use trialog_base::io::Effects;
 use trialog_base::mark::MarkId;
 use trialog_base::mutant::Mutants;
 use trialog_base::rng::{Purpose, Rng};
-use trialog_base::time::Now;
+use trialog_base::time::{ExpiryTime, Now};
 use trialog_metadata::Image;
 use trialog_wire::Str;
 use trialog_wire::ids::{ProducerId, RequestId, Uuid};
@@ -59,6 +59,8 @@ impl Record {
 pub struct CoordinatorContext<'a, R, A = Infallible> {
     /// The monotonic and the wall clock.
     pub now: Now,
+    /// The time by which things expire.
+    pub expiry: ExpiryTime,
     /// The committed metadata.
     pub image: &'a Image,
     /// The broker's configuration, including dynamic changes.
@@ -102,6 +104,7 @@ impl<'a, R, A> CoordinatorContext<'a, R, A> {
     ) -> CoordinatorContext<'a, R, A> {
         CoordinatorContext {
             now,
+            expiry: ExpiryTime::trusting(now.wall),
             image,
             config,
             mutants,

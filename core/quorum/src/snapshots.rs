@@ -195,7 +195,7 @@ impl Snapshots {
             .is_some_and(|limit| store.size_bytes(log) > limit);
         let too_old = self.taken.len() == KEPT
             && config.retention_ms.is_some_and(|limit| {
-                let age = cx.now.wall.0.saturating_sub(self.taken[0].last_timestamp);
+                let age = cx.expiry.age_ms(self.taken[0].last_timestamp);
                 u64::try_from(age).is_ok_and(|age| age > limit)
             });
         if too_old {

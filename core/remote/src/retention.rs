@@ -133,7 +133,7 @@ pub fn apply(ctx: &mut Context, catalog: &Catalog, log: LogId) -> Option<()> {
         .ok()
         .and_then(|limit| expired_by_size(&chain, local, limit));
     let ms = Some(view.config.retention_ms).filter(|ms| *ms >= 0);
-    let by_time = ms.and_then(|ms| expired_by_time(&chain, ctx.cx.now.wall.0.saturating_sub(ms)));
+    let by_time = ms.and_then(|ms| expired_by_time(&chain, ctx.cx.expiry.cutoff_ms(ms)));
     let start = by_size
         .max(by_time)
         .map_or(start, |end| skip_deleted(end.max(start)));

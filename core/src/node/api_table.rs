@@ -16,8 +16,8 @@ use crate::api::cluster::{
     api_versions, describe_acls, describe_cluster, describe_topic_partitions,
 };
 use crate::api::configs::{
-    alter, describe_quotas, disk_report, import_support, list_resources, memory_report,
-    replica_report, software_report, store_report, stray_report,
+    alter, clock_report, describe_quotas, disk_report, import_support, list_resources,
+    memory_report, replica_report, software_report, store_report, stray_report,
 };
 use crate::api::context::Incoming;
 use crate::api::controller::commits::Decision;
@@ -205,6 +205,7 @@ api_table! {
                 .or_else(|| disk_report::handle(&request, node.config.node_id(), &node.store, cx.now.mono))
                 .or_else(|| replica_report::handle(&request, node.config.node_id(), &node.store, &node.partitions))
                 .or_else(|| stray_report::handle(&request, (&node.config, node.image.broker_epoch(node.id)), &node.store, &node.followers))
+                .or_else(|| clock_report::handle(&request, node.config.node_id(), || node.clock.report(cx.now.mono)))
                 .or_else(|| import_support::handle(&request, node.config.node_id()))
                 .or_else(|| software_report::handle(&request, node.config.node_id()))
             {

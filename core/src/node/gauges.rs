@@ -46,6 +46,8 @@ pub struct Gauges {
     pub connections: Vec<u32>,
     /// The bytes that the scrubber has verified.
     pub scrubbed_bytes: u64,
+    /// How far the machine's clock is ahead of the time that the node trusts.
+    pub clock_error_ms: i64,
     /// The memory budgets.
     pub budgets: Vec<BudgetReport>,
     /// The log directories.
@@ -233,6 +235,7 @@ impl Scan {
             fenced_brokers,
             connections: node.connections_by_listener().to_vec(),
             scrubbed_bytes: node.store().scrubbed_bytes(),
+            clock_error_ms: node.clock.error_ms(),
             budgets: node.budget_reports(),
             directories: directories.collect(),
             throttles: node.throttles(),

@@ -2,6 +2,7 @@
 
 use trialog_base::config::Config;
 use trialog_base::mutant::Mutants;
+use trialog_base::time::{ExpiryTime, Now};
 use trialog_controller::Controller;
 use trialog_coordinator::Coordinator;
 use trialog_group::Groups;
@@ -15,6 +16,12 @@ use trialog_wire::ids::Offset;
 use super::{Node, Phase};
 
 impl Node {
+    /// The times that the node works with when its driver's clocks show `now`.
+    #[must_use]
+    pub fn times(&self, now: Now) -> (Now, ExpiryTime) {
+        self.clock.times(now)
+    }
+
     /// The replication throttles of the leader and of the follower.
     #[must_use]
     pub fn throttles(&self) -> [ThrottleStatus; 2] {

@@ -104,6 +104,7 @@ impl Node {
                 Component::Quorum
                 | Component::Remote
                 | Component::Monitor
+                | Component::Clock
                 | Component::Controller
                 | Component::Log
                 | Component::Broker

@@ -76,7 +76,9 @@ impl Node {
             ..
         } = TASKS[index];
         let (rng, mut mutants, mut out) = (self.rng.clone(), self.mutants, Effects::default());
+        let (now, expiry) = self.times(now);
         let mut cx = Cx::new(now, &mut out, &rng, &mut mutants);
+        cx.expiry = expiry;
         cx.chunks = self.chunks;
         on_timer(self, &mut cx);
         // A timeout handler may raise its trigger without checking that anything was due.

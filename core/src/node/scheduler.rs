@@ -87,7 +87,7 @@ impl Scheduler {
         self.has_run
     }
 
-    fn wake(&mut self, triggers: &mut Triggers) {
+    pub fn wake(&mut self, triggers: &mut Triggers) {
         while let Some(trigger) = triggers.pop() {
             self.ready |= WOKEN[trigger];
         }

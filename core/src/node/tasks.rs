@@ -76,7 +76,7 @@ const FINAL: Task = Task {
     ..SHORT
 };
 
-pub(super) const TASKS: [Task; 31] = [
+pub(super) const TASKS: [Task; 32] = [
     Task {
         name: "full and stalled disks",
         triggers: &[Storage, Quorum, Metadata],
@@ -240,6 +240,21 @@ pub(super) const TASKS: [Task; 31] = [
         run: Run::Once(|node, cx| node.producer.take_replies(cx)),
         timer: |node| node.producer.next_wakeup(),
         on_timer: |node, cx| node.producer.on_wakeup(cx),
+        ..SHORT
+    },
+    Task {
+        name: "clocks of other brokers",
+        triggers: &[Trigger::Clock, Quorum, Controller, Metadata, Phase],
+        run: Run::Once(|node, cx| {
+            if node.has_loaded_acls {
+                node.clock.peers.poll(cx, &node.image);
+            }
+        }),
+        timer: |node| node.clock.peers.next_wakeup(),
+        on_timer: |node, cx| {
+            let follows_metadata = node.quorum.is_current(cx.now.mono);
+            node.clock.peers.on_wakeup(cx, follows_metadata);
+        },
         ..SHORT
     },
     Task {

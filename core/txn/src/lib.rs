@@ -364,17 +364,17 @@ impl Transactions {
                 partitions: current.partitions.clone(),
             });
         }
-        let (since_ms, limit_ms, interval_ms) = match current.state {
+        let (age_ms, limit_ms, interval_ms) = match current.state {
             // A two-phase commit (KIP-939) that Kafka began has no timeout.
             State::Ongoing if current.timeout_ms == i32::MAX => return,
             State::Ongoing => (
-                current.start_ms,
+                ctx.now.wall.0.saturating_sub(current.start_ms),
                 i64::from(current.timeout_ms),
                 ctx.config
                     .transaction_abort_timed_out_transaction_cleanup_interval_ms(),
             ),
             _ => (
-                current.update_ms,
+                ctx.expiry.age_ms(current.update_ms),
                 ctx.config.transactional_id_expiration_ms(),
                 ctx.config
                     .transaction_remove_expired_transaction_cleanup_interval_ms(),
@@ -384,8 +384,7 @@ impl Transactions {
         mutate!(ctx.mutants, Mutant::ExtendTransactionDeadlines
             => let limit_ms = limit_ms.saturating_add(8000));
         // The previous coordinator's clock may be ahead of this one, which must not extend the wait.
-        let age_ms = ctx.now.wall.0.saturating_sub(since_ms).max(0);
-        let left_ms = limit_ms.saturating_sub(age_ms).max(0).unsigned_abs();
+        let left_ms = limit_ms.saturating_sub(age_ms.max(0)).max(0).unsigned_abs();
         let due = ctx.now.mono + Duration::from_millis(left_ms);
         // As in Kafka, deadlines are checked at intervals. This also spaces the attempts while the log rejects appends.
         let interval = interval_ms.unsigned_abs().max(1) * 1_000_000;

@@ -557,6 +557,11 @@ impl Snapshot {
             "Replicas with a corrupt or missing batch whose repair has not begun.",
             self.gauges.totals.damaged_replicas,
         )?;
+        out.gauge(
+            "trialog_clock_error_seconds",
+            "How far this machine's clock is ahead of the time that the node trusts; negative if it is behind, and 0 within a minute.",
+            self.gauges.clock_error_ms / 1000,
+        )?;
         out.counter(
             "trialog_scrubbed_bytes_total",
             "Bytes of segments that the scrubber has verified.",

@@ -5,6 +5,8 @@
 
 use trialog_core::time::{Instant, Now, WallMs};
 
+use crate::hardware::SKEW_MS_MAX;
+
 /// One machine's view of time. All arithmetic is in integer nanoseconds, so that no platform rounds differently.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Clock {
@@ -16,6 +18,8 @@ pub struct Clock {
     drift_ppm: i64,
     /// Wall time at simulated time 0, in milliseconds since 1970, moved by jumps.
     wall_base_ms: i64,
+    /// It is days ahead, and must not make anything expire.
+    is_wrong: bool,
 }
 
 /// A millisecond of simulated time, in nanoseconds.
@@ -35,6 +39,7 @@ impl Clock {
             origin: 1_000_000_000,
             drift_ppm,
             wall_base_ms: EPOCH_MS + skew_ms,
+            is_wrong: false,
         }
     }
 
@@ -47,6 +52,19 @@ impl Clock {
     /// rejects their records.
     pub fn set(&mut self, off_ms: i64) {
         self.wall_base_ms = EPOCH_MS + off_ms;
+        self.is_wrong = off_ms > SKEW_MS_MAX;
+    }
+
+    /// The latest wall-clock time by which its node may expire data at simulated time `at`. For a
+    /// wrong clock, that is the true time plus the largest error of any other.
+    #[must_use]
+    pub fn expiry_ms_max(&self, at: u64) -> i64 {
+        if !self.is_wrong {
+            return self.now(at).wall.0;
+        }
+        // Clocks drift by less than a thousandth.
+        let elapsed_ms = (at / MILLISECOND).cast_signed();
+        EPOCH_MS + SKEW_MS_MAX + elapsed_ms + elapsed_ms / 1000 + 1
     }
 
     fn scaled(&self, span: u64) -> u64 {

@@ -288,6 +288,8 @@ catalogue! {
     InterruptedOperation "interrupted-operation": Targeted, on Any, nodes 1, seeds 80 every 5, lasts 300 to 4000, involves [SlowDisk, SlowWork, ProcessCrash, PowerCut, CleanRestart, Isolation];
     /// All nodes, or all brokers, get SIGTERM together.
     CleanRestarts "clean-restarts": Process, on Any, nodes 2, seeds 10 every 25, involves [CleanRestart];
+    /// The wall clock of one node is days ahead, until it is set again.
+    WrongClock "wrong-clock": Process, on Node, nodes 3, seeds 20 every 10;
 }
 
 impl Fault {

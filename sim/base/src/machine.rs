@@ -19,7 +19,7 @@ use trialog_core::keyring::Keyring;
 use trialog_core::log::Sizes;
 use trialog_core::mutant::{Mutant, Mutants};
 use trialog_core::node::Node;
-use trialog_core::time::{Instant, Now};
+use trialog_core::time::{ExpiryTime, Instant, Now};
 
 use crate::choice::{Choices, Subsystem};
 use crate::clock::{Clock, EPOCH_MS};
@@ -594,6 +594,16 @@ impl Machine {
     #[must_use]
     pub fn node(&self) -> Option<&Node> {
         self.node.as_ref()
+    }
+
+    /// The times that its node works with at simulated time `at`; without a node, its clock's.
+    #[must_use]
+    pub fn times(&self, at: u64) -> (Now, ExpiryTime) {
+        let now = self.clock.now(at);
+        match &self.node {
+            Some(node) => node.times(now),
+            None => (now, ExpiryTime::trusting(now.wall)),
+        }
     }
 
     /// The properties of its node, as they were written.

@@ -109,7 +109,7 @@ impl Checker {
     /// A node is about to receive `input`.
     pub fn before_step(&mut self, step: &Step<'_>, input: &Input) {
         let clock = &step.machines[step.machine].clock;
-        self.model.clocks.note_wall(clock.now(step.now).wall.0);
+        self.model.clocks.note_wall(clock.expiry_ms_max(step.now));
         notify!(self.on_input(step, input, &mut self.model));
         if let Input::Closed { conn, .. } = input {
             self.connection_ends(*conn);
@@ -155,6 +155,9 @@ impl Checker {
         effects: &[Effect],
         mut group_events: Vec<TraceEvent<Groups>>,
     ) {
+        let machine = &step.machines[step.machine];
+        let correction_ms = machine.times(step.now).0.wall.0 - machine.clock.now(step.now).wall.0;
+        (self.model.clocks).note_correction(step.machine, correction_ms, step.now);
         notify!(self.on_step(step, effects, &mut group_events, &mut self.model));
     }
 

@@ -158,7 +158,7 @@ pub struct Checks {
     /// `log.initial.task.delay.ms` in nanoseconds, or 0 if it is not set. Kafka's `LogManager` too
     /// deletes nothing for this long after a start.
     pub initial_delay: u64,
-    /// The node's wall-clock time, in milliseconds.
+    /// The time by which the node expires data, in milliseconds.
     pub wall_ms: i64,
 }
 

@@ -4,6 +4,12 @@ bank! {
     /// A follower moves its log start one record beyond that of its leader.
     DeleteBeyondLeaderStart: on 3 [Lost],
 
+    /// A node expires data by its own clock, although that is days ahead.
+    ExpireByLocalClock: on 3 [Lost, Tiered, Compaction, GroupModel],
+
+    /// A node only holds back jumps of its clock, so it trusts one that is days ahead from its start.
+    IgnoreClocksOfPeers: on 3 [Lost, Tiered, Compaction, GroupModel],
+
     /// A tiered log keeps its local segments for only half of its local retention.
     HalveLocalRetention: on 1 [Tiered],
 

@@ -104,6 +104,8 @@ enum Command {
     Voters,
     Election,
     Pause(MachineId, u64),
+    /// Sets a wall clock so many milliseconds off.
+    Clock(MachineId, i64),
     Isolate(MachineId, Option<MachineId>),
     Reject(MachineId, Direction),
     Heal,
@@ -243,6 +245,7 @@ impl Statement {
                 output
             }
             Command::Pause(machine, ms) => runner.pause(machine, ms),
+            Command::Clock(machine, ms) => runner.set_clock(machine, ms),
             Command::Reject(machine, direction) => runner.reject(machine, direction),
             Command::Isolate(machine, from) => runner.isolate(machine, from),
             Command::BackUp(machine) => runner.back_up(machine),
@@ -299,6 +302,7 @@ impl Command {
             | Command::Voters
             | Command::Election
             | Command::Pause(..)
+            | Command::Clock(..)
             | Command::Isolate(..)
             | Command::Reject(..)
             | Command::Heal
@@ -393,6 +397,10 @@ fn parse(words: &[&str], nodes: usize) -> Option<Command> {
         }
         ["boot", machines @ ..] if nodes > 1 => Some(Command::Boot(machine_list(machines, nodes)?)),
         ["start", machines @ ..] => Some(Command::Start(machine_list(machines, nodes)?)),
+        ["clock", node, days, "days"] => {
+            let ms = i64::from(days.parse::<i16>().ok()?) * 86_400_000;
+            Some(Command::Clock(machine(node, nodes)?, ms))
+        }
         ["sleep", length] => Some(Command::Sleep(span(length)?)),
         ["rot", tp, at, rest @ ..] if matches!(rest, [] | ["cached"]) => {
             let (topic, index) = partition(tp)?;

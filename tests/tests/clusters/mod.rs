@@ -3,6 +3,7 @@
 mod chaos;
 mod chaos_shapes;
 mod cli;
+mod clocks;
 pub mod cluster;
 mod groups;
 mod groups_faults;

@@ -74,6 +74,7 @@ peer_requests! {
     AlterPartition(AlterPartitionRequest),
     AssignReplicasToDirs(AssignReplicasToDirsRequest),
     ListOffsets(ListOffsetsRequest),
+    DescribeConfigs(trialog_wire::DescribeConfigsRequest),
     DescribeLogDirs(trialog_wire::DescribeLogDirsRequest),
     AddPartitionsToTxn(AddPartitionsToTxnRequest),
     WriteTxnMarkers(WriteTxnMarkersRequest),

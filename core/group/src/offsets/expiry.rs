@@ -140,7 +140,7 @@ struct Retention {
 impl Retention {
     fn of(ctx: &CoordinatorContext) -> Retention {
         Retention {
-            now: ctx.now.wall.0,
+            now: ctx.expiry.ms(),
             retention_ms: ctx.config.offsets_retention_minutes() * 60_000,
         }
     }

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{Buf, Bytes};
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
+use trialog_base::time::ExpiryTime;
 use trialog_base::work::EndMarker;
 use trialog_wire::batch::{BatchHeader, NO_SEQUENCE, NO_TIMESTAMP, crc32c};
 use trialog_wire::ids::{Offset, ProducerId};
@@ -338,8 +339,8 @@ impl Producers {
     }
 
     /// Forgets producers that were idle for `expiration_ms` and have no transaction under way.
-    pub fn expire(&mut self, now_ms: i64, expiration_ms: i64, mutants: &mut Mutants) {
-        let is_recent = |time: i64| now_ms.saturating_sub(time) < expiration_ms;
+    pub fn expire(&mut self, now: ExpiryTime, expiration_ms: i64, mutants: &mut Mutants) {
+        let is_recent = |time: i64| now.age_ms(time) < expiration_ms;
         let stays = |producer: &Producer| {
             // A marker is activity too: its coordinator epoch must stay known (KAFKA-9144).
             let is_active = is_recent(producer.last_timestamp);
@@ -472,6 +473,8 @@ fn check_sequence(header: &BatchHeader, known: &Producer) -> Result<(), AppendEr
 mod tests {
     use trialog_wire::batch::{BatchOptions, RecordToWrite, encode_batch};
 
+    use trialog_base::time::WallMs;
+
     use super::*;
 
     fn batch(epoch: i16, sequence: i32, count: usize) -> BatchHeader {
@@ -496,6 +499,10 @@ mod tests {
             .check(header, None, Origin::Client, &mut Mutants::default())
             .map(|duplicate| duplicate.map(|d| d.base().0))
             .map_err(|error| error.code())
+    }
+
+    fn at(ms: i64) -> ExpiryTime {
+        ExpiryTime::trusting(WallMs(ms))
     }
 
     #[test]
@@ -534,7 +541,7 @@ mod tests {
     fn undo_restores_a_producer_that_has_expired() {
         undo_batches(|producers, steps| {
             producers.detach_undos(steps.iter_mut().rev().map(|(_, undo)| undo));
-            producers.expire(1_000, 1, &mut Mutants::default());
+            producers.expire(at(1_000), 1, &mut Mutants::default());
             assert_eq!(producers.len(), 0);
         });
     }
@@ -607,7 +614,7 @@ mod tests {
                 };
                 let _ = producers.apply(&header, Offset(i64::from(sequence)), None);
             }
-            producers.expire(150, 100, &mut mutants);
+            producers.expire(at(150), 100, &mut mutants);
             producers.len() > 0
         };
         assert!(stays(Mutants::NONE));
@@ -618,9 +625,9 @@ mod tests {
     fn idle_producers_expire() {
         let mut producers = Producers::default();
         producers.apply(&batch(3, 0, 10), Offset(5), None);
-        producers.expire(104, 100, &mut Mutants::default());
+        producers.expire(at(104), 100, &mut Mutants::default());
         assert_eq!(producers.len(), 1);
-        producers.expire(105, 100, &mut Mutants::default());
+        producers.expire(at(105), 100, &mut Mutants::default());
         assert_eq!(producers.len(), 0);
     }
 }

@@ -218,7 +218,7 @@ pub fn report(cx: &mut Cx<'_>, data: &Contents, decision: &Decision, check: Opti
         Decision::Keep if check.is_some() => ("keeps its oldest segment", "it has not expired"),
         _ => return,
     };
-    let now_ms = cx.now.wall.0;
+    let now_ms = cx.expiry.ms();
     decision!(
         cx.out,
         data.identity.records(oldest.base..next.base),

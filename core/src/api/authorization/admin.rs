@@ -20,7 +20,7 @@ use trialog_wire::{ErrorCode, Str, alter_configs_response, incremental_alter_con
 
 use super::denied::Order;
 use super::{Cluster, Gate, Permission, Rule};
-use crate::api::configs::{describe, software_report};
+use crate::api::configs::{clock_report, describe, software_report};
 use crate::api::delegation_tokens;
 use crate::instrumentation::Mutant;
 
@@ -50,7 +50,10 @@ pub const CREATE_DELEGATION_TOKEN: Rule<trialog_wire::CreateDelegationTokenReque
 pub const DESCRIBE_CONFIGS: Rule<trialog_wire::DescribeConfigsRequest> = Rule(
     "DescribeConfigs on Topic, Group or Cluster",
     |gate, request| {
-        if software_report::handle(request, gate.config.node_id()).is_some() {
+        let node_id = gate.config.node_id();
+        if software_report::handle(request, node_id).is_some()
+            || clock_report::is_requested(request, node_id)
+        {
             return Ok(());
         }
         // With an unknown resource type, the handler fails every resource.

@@ -76,7 +76,7 @@ struct Process {
     metadata: Option<(Offset, usize)>,
     /// The names with which it has opened its directories.
     dirs: BTreeMap<DirId, Name>,
-    /// The greatest reading of its wall clock. The clock may jump back during a cleaning pass.
+    /// The greatest time by which it could expire data. The clock may jump back during a cleaning pass.
     wall_ms_max: i64,
 }
 
@@ -136,7 +136,9 @@ impl Check for Removals {
             return;
         };
         let process = self.processes.entry(step.machine).or_default();
-        process.wall_ms_max = process.wall_ms_max.max(machine.clock.now(step.now).wall.0);
+        process.wall_ms_max = process
+            .wall_ms_max
+            .max(machine.clock.expiry_ms_max(step.now));
         process.compare_logs(step, node, &mut self.starts, model);
         for effect in effects {
             if let Effect::Disk { op, .. } = effect {

@@ -58,7 +58,7 @@ pub(super) fn check(
     let last = store.closed_segment(replica.partition.log, Offset(removed.end - 1));
     let kept_bytes = last.map_or_else(|| replica.view.size_bytes(), |last| last.bytes_after);
     let step = replica.step;
-    let wall_ms = step.machines[step.machine].clock.now(step.now).wall.0;
+    let wall_ms = step.machines[step.machine].clock.expiry_ms_max(step.now);
     let segments = replica.segments();
     let check = |limits: Limits| limits.check(&segments, removed, kept_bytes, wall_ms);
     check(previous).or_else(|_| check(current))

@@ -218,7 +218,7 @@ fn expired_end(machine: &Machine, view: &LogView<'_>, stable: i64, now: u64) -> 
         .durable_files(view.dir, &format!("{}-{}", view.topic, view.partition));
     let segments = medium::segments(&files);
     let mut later: usize = segments.values().map(|segment| segment.len()).sum();
-    let wall_ms = machine.clock.now(now).wall.0;
+    let wall_ms = machine.times(now).1.ms();
     let closed = segments.values().zip(segments.keys().skip(1));
     let expired = closed.take_while(|(segment, end)| {
         later -= segment.len();

@@ -79,7 +79,7 @@ impl TieredModel {
                 .copied()
                 .or(self.is_current(remote).then_some(now));
             let Some((since, reason)) = since
-                .zip(self.reason_to_move(&view, machine.clock.now(now).wall.0))
+                .zip(self.reason_to_move(&view, machine.times(now).1.ms()))
                 .filter(|_| !node.store().is_full(view.dir))
             else {
                 continue;

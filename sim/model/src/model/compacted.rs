@@ -112,7 +112,8 @@ impl Model {
         let age_ms = ((self.now - sent_at) / MILLISECOND).cast_signed();
         // A node's clock may run 1 % fast, or jump.
         let is_early = age_ms + age_ms / 50 < rules.delete_retention_ms
-            && self.clocks.jumps().last().is_none_or(|at| *at < sent_at);
+            && self.clocks.jumps().last().is_none_or(|at| *at < sent_at)
+            && !self.clocks.is_corrected_since(sent_at);
         is_early.then(|| {
             let what = format!("although the tombstone {id} was sent only {age_ms} ms ago, within delete.retention.ms");
             (Invariant::Compaction, what)

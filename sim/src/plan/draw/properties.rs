@@ -246,6 +246,10 @@ impl Drawn<'_> {
             // Producers expire when retention is checked.
             self.set("log.retention.check.interval.ms", &[2000]);
         }
+        // Only then does a jump of the clock expire anything within a run.
+        if self.cx.nodes == 1 {
+            self.set("trialog.clock.hold.ms", &[0, 0, 2000, 3_600_000]);
+        }
         // The long interval shows that no segment expires before a check.
         self.set(
             "log.retention.check.interval.ms",
@@ -384,7 +388,7 @@ impl Drawn<'_> {
         if self.cx.has_clients() {
             return;
         }
-        // In a cluster, offsets also expire when a node whose clock is ahead becomes their coordinator.
+        // In a cluster, offsets also expire when their coordinator's clock disagrees with an earlier one's.
         // That rules out pipelines.
         let may_expire = !self.cx.themes.includes(Theme::Transactions);
         if may_expire && self.one_in(if self.cx.nodes == 1 { 4 } else { 6 }, "offset expiry") {

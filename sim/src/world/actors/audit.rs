@@ -194,7 +194,7 @@ fn audit_due(env: &mut Env, machine: MachineId) {
         every: u64::try_from(every)
             .unwrap_or(u64::MAX)
             .saturating_mul(MILLISECOND),
-        wall_ms: env.machines[machine].clock.now(env.now).wall.0,
+        wall_ms: env.machines[machine].times(env.now).1.ms(),
     };
     let node_view = node_view(&env.machines, machine, node);
     // An offline log keeps its records. So do its followers, because their leader sends them no high watermark.

@@ -162,7 +162,7 @@ impl Guests {
                 user,
                 topic,
                 self.serial,
-                env.machines[0].clock.now(env.now).wall.0,
+                env.machines[0].times(env.now).0.wall.0,
             ),
             _ => guest::harmless(draws, user, topic),
         };

@@ -251,6 +251,13 @@ impl Runner {
         "paused".to_owned()
     }
 
+    /// Sets a wall clock to `offset_ms` from the true time.
+    pub(crate) fn set_clock(&mut self, machine: MachineId, offset_ms: i64) -> String {
+        self.env.machines[machine].clock.set(offset_ms);
+        self.env.host.checker.clock_is_set();
+        "set".to_owned()
+    }
+
     /// Waits until brokers and partitions have been unchanged for longer than it takes to detect a dead broker or a lagging follower.
     pub(crate) fn settle(&mut self) -> String {
         let timeout = [

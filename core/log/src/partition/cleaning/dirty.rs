@@ -2,6 +2,7 @@
 
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
+use trialog_base::time::ExpiryTime;
 use trialog_wire::ids::Offset;
 
 use crate::config::LogConfig;
@@ -22,7 +23,7 @@ pub struct DirtySection {
 /// Returns `None` unless the section exceeds `min.cleanable.dirty.ratio`, or has a record older than `max.compaction.lag.ms`.
 pub fn dirty_section(
     log: DurableLog<'_>,
-    now_ms: i64,
+    now: ExpiryTime,
     mutants: &mut Mutants,
 ) -> Option<DirtySection> {
     let config = log.config();
@@ -41,11 +42,11 @@ pub fn dirty_section(
         // KAFKA-13194: an uncommitted record may be truncated after it has replaced a committed one.
         let is_unstable = next_base > stable;
         mutate!(mutants, Mutant::CleanAboveHighWatermark => let is_unstable = false);
-        if is_unstable || is_too_young(config, newest, now_ms, mutants) {
+        if is_unstable || is_too_young(config, newest, now, mutants) {
             break;
         }
         is_overdue |= match segment.first_timestamp {
-            Some(first) => first > 0 && now_ms.saturating_sub(first) > config.max_compaction_lag_ms,
+            Some(first) => first > 0 && now.age_ms(first) > config.max_compaction_lag_ms,
             None => config.max_compaction_lag_ms < i64::MAX,
         };
         dirty_bytes += u64::from(segment.size);
@@ -66,11 +67,11 @@ pub fn dirty_section(
 pub(super) fn is_too_young(
     config: &LogConfig,
     timestamp: i64,
-    now_ms: i64,
+    now: ExpiryTime,
     mutants: &mut Mutants,
 ) -> bool {
     let lag_ms = config.min_compaction_lag_ms;
-    let is_protected = lag_ms > 0 && timestamp > now_ms.saturating_sub(lag_ms);
+    let is_protected = lag_ms > 0 && timestamp > now.cutoff_ms(lag_ms);
     mutate!(mutants, Mutant::IgnoreMinCompactionLag => let is_protected = false);
     is_protected
 }

@@ -59,7 +59,7 @@ impl Mapper {
                 NO_TIMESTAMP => modified,
                 timestamp => timestamp,
             };
-            if is_too_young(&data.config, timestamp, cx.now.wall.0, cx.mutants) {
+            if is_too_young(&data.config, timestamp, cx.expiry, cx.mutants) {
                 self.end = self.position;
                 break;
             }

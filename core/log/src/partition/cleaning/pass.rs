@@ -517,7 +517,7 @@ impl Pass {
             last_segment_age_ms = data
                 .segment_at(mapped.end.previous())
                 .and_then(|index| data.segments[index].largest_timestamp())
-                .map(|ms| cx.now.wall.0.saturating_sub(ms)),
+                .map(|ms| cx.expiry.age_ms(ms)),
             min_compaction_lag_ms = data.config.min_compaction_lag_ms
         );
         let last_batches = std::mem::take(&mut self.mapper.last_batches);

@@ -115,9 +115,7 @@ impl Rules {
             reason,
             producer = has_producer(header).then_some(header.producer_id),
             keeps_header = rule.keep_header,
-            past_horizon_ms = header
-                .delete_horizon()
-                .map(|ms| cx.now.wall.0.saturating_sub(ms)),
+            past_horizon_ms = header.delete_horizon().map(|ms| cx.expiry.age_ms(ms)),
             replicated_end = self.replicated
         );
     }
@@ -184,7 +182,7 @@ impl Rules {
             Some(at_ms) if last < self.mapped.start => {
                 mutate!(cx.mutants, Mutant::RenewDeleteHorizon
                     => return Horizon::Set(now_ms.saturating_add(data.config.delete_retention_ms)));
-                let is_early = now_ms < at_ms;
+                let is_early = cx.expiry.age_ms(at_ms) < 0;
                 mutate!(cx.mutants, Mutant::IgnoreDeleteHorizon => let is_early = false);
                 let must_wait = is_early || last >= self.replicated;
                 mutate!(cx.mutants, Mutant::RemoveUnreplicatedTombstone

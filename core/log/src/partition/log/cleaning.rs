@@ -40,15 +40,14 @@ impl Log {
     /// The dirty ratio in millionths, if the log needs a pass and could start one now.
     pub fn dirty_ratio(&self, cx: &mut Cx<'_>, io: &Io) -> Option<u32> {
         self.may_be_cleaned(cx, io)
-            .then(|| dirty_section(DurableLog::of(&self.data), cx.now.wall.0, cx.mutants))?
+            .then(|| dirty_section(DurableLog::of(&self.data), cx.expiry, cx.mutants))?
             .map(|section| section.ratio_ppm)
     }
 
     /// Starts a pass, if the log still needs one. [`Signal::CleaningEnded`] follows.
     pub fn start_cleaning(&mut self, cx: &mut Cx<'_>, io: &mut Io, replicated: Offset) {
         if self.may_be_cleaned(cx, io)
-            && let Some(section) =
-                dirty_section(DurableLog::of(&self.data), cx.now.wall.0, cx.mutants)
+            && let Some(section) = dirty_section(DurableLog::of(&self.data), cx.expiry, cx.mutants)
         {
             let pass = Pass::start(cx, io, &self.data, section, replicated);
             self.cleaning = Some(pass);

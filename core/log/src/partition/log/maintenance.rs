@@ -221,11 +221,9 @@ impl Log {
                 .is_enabled()
                 .then(|| self.data.producers.last_writes());
             self.writer.detach_undos(&self.data);
-            self.data.producers.expire(
-                cx.now.wall.0,
-                io.config.producer_id_expiration_ms,
-                cx.mutants,
-            );
+            self.data
+                .producers
+                .expire(cx.expiry, io.config.producer_id_expiration_ms, cx.mutants);
             for (producer, written_ms) in known.into_iter().flatten() {
                 if !self.data.producers.knows(producer) {
                     decision!(
@@ -234,7 +232,7 @@ impl Log {
                         "forgets a producer",
                         "its id has expired",
                         producer,
-                        idle_ms = cx.now.wall.0.saturating_sub(written_ms),
+                        idle_ms = cx.expiry.age_ms(written_ms),
                         expiration_ms = io.config.producer_id_expiration_ms
                     );
                 }
@@ -285,7 +283,7 @@ impl Log {
         mutate!(cx.mutants, Mutant::ExpireAtEveryRoll
             if check.is_none() && self.data.segments.len() > 1
             => let check = Some(self.present_check()));
-        let (oldest, now_ms) = (self.data.oldest_base(), cx.now.wall.0);
+        let (oldest, now_ms) = (self.data.oldest_base(), cx.expiry.ms());
         let decision = match self.data.segments.len() {
             1 => retention::decide_active(&self.data, check, now_ms, cx.mutants),
             _ => retention::decide(DurableLog::of(&self.data), check, now_ms, cx.mutants),

@@ -596,11 +596,8 @@ impl Recovery {
         if evidence.is_clean() {
             data.confirm_first_segment();
         }
-        data.producers.expire(
-            cx.now.wall.0,
-            io.config.producer_id_expiration_ms,
-            cx.mutants,
-        );
+        data.producers
+            .expire(cx.expiry, io.config.producer_id_expiration_ms, cx.mutants);
         mutate!(cx.mutants, Mutant::ForgetProducerState if data.producers.len() > 0
             => data.producers = Producers::default());
         data.aborted.truncate_end(end);

@@ -85,7 +85,7 @@ impl Witnesses {
             => let others = 2);
         let trusts_cleaners = others >= 2 && kind != StrayKind::Unused && !is_recovered;
         let expired_before_ms = if properties.delete && properties.retention_ms >= 0 {
-            cx.now.wall.0.saturating_sub(properties.retention_ms)
+            cx.expiry.cutoff_ms(properties.retention_ms)
         } else {
             i64::MIN
         };

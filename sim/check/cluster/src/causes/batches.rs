@@ -57,7 +57,7 @@ pub(super) fn has_invalid_timestamp(case: &Case<'_>) -> bool {
     };
     let walls = [
         case.pending.wall_ms,
-        case.cx.machine.clock.now(case.cx.now).wall.0,
+        case.cx.machine.times(case.cx.now).0.wall.0,
     ];
     let sent = records::read(&bytes, 0).unwrap_or_default();
     let stamped = sent.iter().filter(|record| record.timestamp != -1);

@@ -201,7 +201,7 @@ impl Process {
             connection.on_request(Pending {
                 call,
                 since: self.history.idle_step,
-                wall_ms: machine.clock.now(now).wall.0,
+                wall_ms: machine.times(now).0.wall.0,
                 is_forwarded: false,
                 fetch,
             });

@@ -10,7 +10,7 @@ use trialog_core::config::{BrokerKey, Config};
 use trialog_core::coordinator::{Record, Waiter};
 use trialog_core::group::Response;
 use trialog_core::metadata::{Image, Resource};
-use trialog_core::time::{Instant, Now};
+use trialog_core::time::{ExpiryTime, Instant, Now};
 use trialog_core::wire::{ErrorCode, GroupRecordKey, GroupRecordValue, Str};
 use trialog_sim_model::exemptions::Exemption;
 
@@ -28,6 +28,7 @@ pub(super) struct Decision<'a> {
 pub(super) struct Context<'a> {
     /// The node's clocks, so that deadlines are exact despite drift and pauses.
     pub now: Now,
+    pub expiry: ExpiryTime,
     pub image: &'a Image,
     pub config: &'a Config,
     pub decision: Decision<'a>,
@@ -48,9 +49,15 @@ pub(super) struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
-    pub(super) fn new(now: Now, image: &'a Image, config: &'a Config) -> Context<'a> {
+    pub(super) fn new(
+        now: Now,
+        expiry: ExpiryTime,
+        image: &'a Image,
+        config: &'a Config,
+    ) -> Context<'a> {
         Context {
             now,
+            expiry,
             image,
             config,
             decision: Decision::default(),

@@ -34,7 +34,7 @@ use trialog_core::ids::{LeaderEpoch, LogId, Offset, PartitionIndex};
 use trialog_core::io::{Effect, Input};
 use trialog_core::metadata::{Image, OFFSETS_TOPIC};
 use trialog_core::node::Node;
-use trialog_core::time::{Instant, Now};
+use trialog_core::time::{ExpiryTime, Instant, Now};
 use trialog_core::wire::{ApiKey, ErrorCode, Str};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::{Invariant, Subject};
@@ -70,6 +70,7 @@ struct Step<'a> {
     high_watermark: &'a dyn Fn(PartitionIndex) -> Option<Offset>,
     /// The node's clocks during the step.
     now: Now,
+    expiry: ExpiryTime,
     /// The effects of the step.
     effects: &'a [Effect],
 }
@@ -135,6 +136,7 @@ impl Check for Coordinators {
     ) {
         let host = &step.machines[step.machine];
         let Some(node) = host.node() else { return };
+        let (now, expiry) = host.times(step.now);
         let step = Step {
             machine: step.machine,
             incarnation: host.incarnation,
@@ -143,7 +145,8 @@ impl Check for Coordinators {
                 let topic = node.image().topics.id(OFFSETS_TOPIC)?;
                 Some(node.partitions().find(topic, partition)?.high_watermark())
             },
-            now: host.clock.now(step.now),
+            now,
+            expiry,
             effects,
         };
         self.stepped(&step, node, std::mem::take(group_events), model);
@@ -464,7 +467,7 @@ impl NodeModel {
             }
         }
         let (api, is_read) = requests::classify(&request);
-        let mut cx = Context::new(step.now, &self.image, step.config());
+        let mut cx = Context::new(step.now, step.expiry, &self.image, step.config());
         cx.group = request.group_id().cloned().unwrap_or_default();
         let stage = match self.shards.get(&partition) {
             None => Stage::Rejected(ErrorCode::NOT_COORDINATOR),
@@ -532,7 +535,7 @@ impl NodeModel {
         let mut cx = Context {
             decision,
             has_reserve: self.has_reserve,
-            ..Context::new(step.now, &self.image, step.config())
+            ..Context::new(step.now, step.expiry, &self.image, step.config())
         };
         let arrived = self.arrived.take().filter(|_| cause == Cause::Request);
         match &arrived {

@@ -248,7 +248,7 @@ impl Group {
         let retention_ms = cx.config.offsets_retention_minutes() * 60_000;
         self.offsets.retain(|key @ (topic, _), offset| {
             let default_ms = empty_since_ms.unwrap_or(offset.committed_at_ms) + retention_ms;
-            cx.now.wall.0 < offset.expires_at_ms.unwrap_or(default_ms)
+            cx.expiry.ms() < offset.expires_at_ms.unwrap_or(default_ms)
                 || is_subscribed(&self.kind, topic)
                 || self.pending.iter().any(|pending| pending.key == *key)
         });

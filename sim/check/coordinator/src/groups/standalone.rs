@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use trialog_core::config::Config;
 use trialog_core::coordinator::TraceEvent;
 use trialog_core::group::Groups;
-use trialog_core::time::{Instant, Now};
+use trialog_core::time::{ExpiryTime, Instant, Now};
 use trialog_sim_base::Invariant;
 
 use super::{Histories, NodeModel, Step};
@@ -35,6 +35,7 @@ impl Standalone {
             config,
             high_watermark: &|_| None,
             now,
+            expiry: ExpiryTime::trusting(now.wall),
             effects: &[],
         };
         let result = self

@@ -20,6 +20,8 @@ use super::state::{self, Expiry, Shown, State, Status};
 
 /// Wall clocks count whole milliseconds.
 const ROUNDING_MS: i64 = 2;
+/// A coordinator abandons a write that takes longer.
+const COMMIT_DELAY_MAX: u64 = 10_000 * MILLISECOND;
 
 /// What the rules need to know besides the record.
 pub(super) struct Context<'a> {
@@ -52,7 +54,7 @@ impl Append {
         let state = topic.partitions.get(&partition)?;
         let machine = machine_of(state.leader.0)
             .filter(|_| state.leader_epoch == batch.header.leader_epoch)?;
-        let age_ms = machines[machine].clock.now(now).wall.0 - batch.header.max_timestamp;
+        let age_ms = machines[machine].times(now).0.wall.0 - batch.header.max_timestamp;
         let at = now.checked_sub(nanos(age_ms))?;
         Some(Append { machine, at })
     }
@@ -106,6 +108,8 @@ pub(super) struct TransactionalId {
     writer: Producer,
     /// The leader epoch in which the current timeout or expiry began.
     deadline_epoch: i32,
+    /// When the record that began it was committed.
+    deadline_committed_at: u64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -147,8 +151,10 @@ impl TransactionalId {
             interval_ms,
         } = before.expiry(cx.config);
         let age_ms = now_ms - since_ms;
-        let has_one_clock =
-            self.deadline_epoch == next.leader_epoch && model.clocks.jumps().is_empty();
+        let stamped_at = self.deadline_committed_at.saturating_sub(COMMIT_DELAY_MAX);
+        let has_one_clock = self.deadline_epoch == next.leader_epoch
+            && model.clocks.jumps().is_empty()
+            && !model.clocks.is_corrected_since(stamped_at);
         if has_one_clock
             && let Some(overdue) = cx.overdue(entry, age_ms - limit_ms, interval_ms, model)
         {
@@ -272,6 +278,7 @@ impl Coordinator {
                 || before.is_none_or(|(status, _)| status != Status::Ongoing)
             {
                 id.deadline_epoch = next.leader_epoch;
+                id.deadline_committed_at = model.now;
             }
             match state.status {
                 Status::Ongoing => id.writer = state.producer,

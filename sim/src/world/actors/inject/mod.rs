@@ -71,6 +71,7 @@ fn apply(env: &mut Env, fault: Active) {
         | DiskError | DiskFull | FirewallRejects | ProxyRestarts | CrashBehindProxy
         | ConnectionLimit | CrashLoop | CrashCascade | CleanRestarts => apply_basic,
         ClockJump => process::set_clock,
+        WrongClock => process::set_wrong_clock,
         MemberDies => process::kill_member,
         ClientVanishes => process::restart_client,
         ControllerLoss => process::lose_controller,

@@ -4,8 +4,8 @@ use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_client::group::GroupConsumer;
-use trialog_sim_env::Actor;
 use trialog_sim_env::inject::Active;
+use trialog_sim_env::{Actor, newest};
 use trialog_sim_trace::Injection;
 
 use super::voters::is_blank;
@@ -17,6 +17,8 @@ pub struct ProcessFaults {
     lost_controller: Option<MachineId>,
     /// The largest error of a wall clock after a jump.
     skew_ms_max: i64,
+    /// The only machine of the run whose clock may be days ahead.
+    wrong_clock: Option<MachineId>,
 }
 
 impl ProcessFaults {
@@ -36,10 +38,27 @@ pub(super) fn set_clock(env: &mut Env, mut fault: Active) {
     let offset_ms = fault
         .draws
         .around_zero(env.actor::<ProcessFaults>().skew_ms_max);
-    env.emit_fault(fault.machine, || Injection::ClockJump { offset_ms });
-    env.machines[fault.machine].clock.set(offset_ms);
-    env.host.checker.clock_is_set();
+    jump(env, fault.machine, offset_ms);
     env.count(fault.name());
+}
+
+/// The clock stays wrong across restarts, so later processes have it from their start.
+pub(super) fn set_wrong_clock(env: &mut Env, mut fault: Active) {
+    // A broker that has no peers must trust the clock with which it starts.
+    if newest(&env.machines).is_none_or(|image| image.brokers.len() < 3) {
+        return;
+    }
+    let machine =
+        env.with(|faults: &mut ProcessFaults, _| *faults.wrong_clock.get_or_insert(fault.machine));
+    let days = fault.draws.pick(&[0, 2, 8, 8, 8, 8, 4000]);
+    jump(env, machine, days * 86_400_000);
+    env.count(fault.name());
+}
+
+fn jump(env: &mut Env, machine: MachineId, offset_ms: i64) {
+    env.emit_fault(machine, || Injection::ClockJump { offset_ms });
+    env.machines[machine].clock.set(offset_ms);
+    env.host.checker.clock_is_set();
 }
 
 pub(super) fn restart_client(env: &mut Env, fault: Active) {

@@ -196,7 +196,7 @@ fn situation<'a>(cx: Context<'_>, metadata: &'a Metadata, absences: &'a Absences
             .unwrap_or(&none),
         per_broker: &none,
     });
-    let now = cx.machine.clock.now(cx.now);
+    let (now, _) = cx.machine.times(cx.now);
     let brokers = metadata.brokers.keys().copied();
     Situation {
         metadata,

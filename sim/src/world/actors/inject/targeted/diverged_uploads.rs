@@ -169,7 +169,7 @@ pub(super) fn produce(
     value: Bytes,
 ) -> bool {
     let record = RecordToWrite {
-        timestamp: env.machines[leader].clock.now(env.now).wall.0,
+        timestamp: env.machines[leader].times(env.now).0.wall.0,
         value: Some(value),
         ..RecordToWrite::default()
     };

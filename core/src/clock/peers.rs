@@ -1,0 +1,241 @@
+//! Reads the clocks of the other brokers: when one is unfenced, and then at intervals.
+//!
+//! A broker that stays silent for `trialog.clock.hold.ms` has no vote, so a dead one cannot stop
+//! expiry for good. Only the time in which this node follows the metadata counts for that. Otherwise
+//! an isolated node would come to trust its own clock.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use trialog_base::config::Config;
+use trialog_base::io::{Component, Cx, Wake};
+use trialog_base::peer::{Peers, Reply, SetupTimeout};
+use trialog_base::time::Instant;
+use trialog_base::trigger::Trigger;
+use trialog_metadata::Image;
+use trialog_wire::ids::NodeId;
+use trialog_wire::{DescribeConfigsRequest, ErrorCode};
+
+use super::Offset;
+use super::votes::Votes;
+use crate::api::clock_report;
+
+const INTERVAL: Duration = Duration::from_secs(30);
+/// A reading lags by the delay of its response, so this must be well within the tolerance.
+const TIMEOUT: Duration = Duration::from_secs(10);
+const JITTER_MS: u64 = 1000;
+
+#[derive(Clone, Debug)]
+pub struct PeerClocks {
+    /// Each request carries the time at which it was sent.
+    pub client: Peers<Instant>,
+    node: NodeId,
+    is_broker: bool,
+    /// `inter.broker.listener.name`.
+    listener: String,
+    /// `trialog.clock.hold.ms`.
+    hold: Duration,
+    /// The other registered brokers; `None` until the metadata has been current.
+    brokers: Option<BTreeMap<NodeId, Broker>>,
+    next_round: Instant,
+    /// The last forward jump of this node's clock.
+    jumped_at: Instant,
+    /// The votes may have changed since they were last counted.
+    has_changed: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Broker {
+    reading: Reading,
+    /// The broker epoch for which this round's request was sent.
+    requested_epoch: Option<i64>,
+    /// The rounds that have begun since its last response.
+    silent_rounds: u32,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Reading {
+    #[default]
+    Awaited,
+    /// It has been silent for too long.
+    Lapsed,
+    /// It is Apache Kafka or an earlier release, and gets no request until it registers again.
+    Unsupported,
+    Taken {
+        requested_at: Instant,
+        wall: Offset,
+        steady: Offset,
+    },
+}
+
+impl PeerClocks {
+    pub(super) fn new(config: &Config, hold: Duration) -> PeerClocks {
+        let node = NodeId(config.node_id());
+        let client_id = format!("broker-{node}-clock");
+        PeerClocks {
+            client: Peers::new(Component::Clock, client_id, SetupTimeout::of(config))
+                .with_login(config.channel_mechanism(Component::Clock.channel())),
+            node,
+            is_broker: config.roles().broker,
+            listener: config.inter_broker_listener(),
+            hold,
+            brokers: None,
+            next_round: Instant::default(),
+            jumped_at: Instant::default(),
+            has_changed: false,
+        }
+    }
+
+    /// Follows the brokers of `image`, which has been current, and exchanges what is due with them.
+    pub fn poll(&mut self, cx: &mut Cx, image: &Image) {
+        self.follow(cx, image);
+        let is_down = |id: NodeId| !image.is_unfenced(id.0);
+        self.client.forget(cx, is_down);
+        for (&id, broker) in self.brokers.iter_mut().flatten() {
+            let epoch = image.brokers.get(&id.0).map(|it| it.broker_epoch);
+            if is_down(id) {
+                broker.requested_epoch = None;
+            } else if broker.requested_epoch != epoch
+                && let Some((host, port)) = image.broker_address(id, &self.listener)
+            {
+                broker.requested_epoch = epoch;
+                self.client.set_address(cx, id, host, port);
+                let request = clock_report::request(id.0);
+                self.client.send(cx, id, request, TIMEOUT, cx.now.mono);
+            }
+        }
+        while let Some(reply) = self.client.next_reply() {
+            let brokers = self.brokers.as_mut();
+            if let Some(broker) = brokers.and_then(|all| all.get_mut(&reply.from))
+                && let Some(reading) = Reading::of(&reply, cx.now.mono)
+            {
+                broker.reading = reading.without_jitter(broker.reading);
+                broker.silent_rounds = 0;
+                self.has_changed = true;
+            }
+        }
+    }
+
+    /// Times out requests, and begins the next round if it is due.
+    pub fn on_wakeup(&mut self, cx: &mut Cx, follows_metadata: bool) {
+        self.client.on_wakeup(cx);
+        if self.round_timer().is_none_or(|at| cx.now.mono < at) {
+            return;
+        }
+        self.begin_round(cx);
+        if !follows_metadata {
+            return;
+        }
+        for broker in self.brokers.iter_mut().flat_map(BTreeMap::values_mut) {
+            let silence = INTERVAL * broker.silent_rounds;
+            if silence > self.hold && broker.reading != Reading::Unsupported {
+                broker.reading = Reading::Lapsed;
+                self.has_changed = true;
+            }
+            broker.silent_rounds = broker.silent_rounds.saturating_add(1);
+        }
+    }
+
+    pub fn next_wakeup(&self) -> Option<(Instant, Wake)> {
+        let round = self.round_timer().map(|at| (at, Wake::Peers));
+        round.into_iter().chain(self.client.next_wakeup()).min()
+    }
+
+    /// This node's clock has jumped forward. If the machine has slept, all readings lag by as much.
+    /// That only delays expiry, but they must not set the timestamps back.
+    pub(super) fn on_jump(&mut self, cx: &mut Cx) {
+        self.jumped_at = cx.now.mono;
+        self.has_changed = true;
+        self.begin_round(cx);
+    }
+
+    /// The votes, if they may have changed.
+    pub(super) fn recount(&mut self) -> Option<Votes> {
+        if !std::mem::take(&mut self.has_changed) {
+            return None;
+        }
+        let (mut walls, mut steady_clocks, mut is_awaited) = (Vec::new(), Vec::new(), false);
+        for (id, broker) in self.brokers.as_ref()? {
+            match broker.reading {
+                Reading::Awaited => is_awaited = true,
+                Reading::Lapsed | Reading::Unsupported => {}
+                Reading::Taken {
+                    requested_at,
+                    wall,
+                    steady,
+                } => {
+                    walls.extend((requested_at >= self.jumped_at).then_some((wall, *id)));
+                    steady_clocks.push(steady);
+                }
+            }
+        }
+        // One other clock suffices: if this node's is wrong, that one is right.
+        if is_awaited && steady_clocks.is_empty() {
+            return Some(Votes::AWAITED);
+        }
+        Some(Votes::count(walls, steady_clocks))
+    }
+
+    /// A node that is only a controller has no data that expires, and reads no clocks.
+    fn follow(&mut self, cx: &Cx, image: &Image) {
+        let others = image.brokers.keys().map(|id| NodeId(*id));
+        let others = others.filter(|id| self.is_broker && *id != self.node);
+        if (self.brokers.as_ref()).is_some_and(|known| known.keys().copied().eq(others.clone())) {
+            return;
+        }
+        let mut known = self.brokers.take().unwrap_or_default();
+        if known.is_empty() {
+            self.next_round = cx.now.mono + INTERVAL;
+        }
+        let brokers = others.map(|id| (id, known.remove(&id).unwrap_or_default()));
+        self.brokers = Some(brokers.collect());
+        self.has_changed = true;
+    }
+
+    fn begin_round(&mut self, cx: &mut Cx) {
+        cx.wake(Trigger::Clock);
+        self.next_round = cx.now.mono + INTERVAL;
+        for broker in self.brokers.iter_mut().flat_map(BTreeMap::values_mut) {
+            if broker.reading != Reading::Unsupported {
+                broker.requested_epoch = None;
+            }
+        }
+    }
+
+    fn round_timer(&self) -> Option<Instant> {
+        let brokers = self.brokers.as_ref()?;
+        (!brokers.is_empty()).then_some(self.next_round)
+    }
+}
+
+impl Reading {
+    /// `None` if the request has failed.
+    fn of(reply: &Reply<Instant>, now: Instant) -> Option<Reading> {
+        let response = reply.outcome.as_ref().ok()?;
+        let response = response.read::<DescribeConfigsRequest>()?;
+        let Some(report) = clock_report::read(&response) else {
+            // Only a broker without the report requires a permission for it.
+            let codes = [ErrorCode::NONE, ErrorCode::CLUSTER_AUTHORIZATION_FAILED];
+            let code = response.results.first()?.error_code;
+            return codes.contains(&code).then_some(Reading::Unsupported);
+        };
+        // After a pause of this process, a response arrives before its timeout fires.
+        (now.since(reply.waiter) <= TIMEOUT).then(|| Reading::Taken {
+            requested_at: reply.waiter,
+            wall: Offset::of(report.wall, now),
+            steady: Offset::of(report.steady, now),
+        })
+    }
+
+    /// Keeps the `previous` wall clock if it is close. Otherwise the timestamps of a node that
+    /// follows this clock would step back and forth with the latency of each response.
+    fn without_jitter(mut self, previous: Reading) -> Reading {
+        if let Reading::Taken { wall, .. } = &mut self
+            && let Reading::Taken { wall: known, .. } = previous
+            && wall.0.abs_diff(known.0) <= JITTER_MS
+        {
+            *wall = known;
+        }
+        self
+    }
+}

@@ -1,0 +1,194 @@
+//! What the clocks of the other brokers say about this node's.
+//!
+//! The median of all clocks is the node's own, limited to the middle ones of the others. So only
+//! those are kept, and a step needs no sorting. With two clocks there is no majority: the earlier
+//! one decides about expiry, and each node keeps its own for timestamps.
+
+use trialog_wire::ids::NodeId;
+
+use super::Offset;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Votes {
+    expiry: ExpiryLimit,
+    /// A majority of all clocks is at or after this one, even if this node's is not.
+    earliest: Option<Offset>,
+    /// A majority of all clocks is at or before this one, even if this node's is not.
+    latest: Option<Offset>,
+    /// Half of all clocks are at or before that of this broker.
+    middle: Option<(Offset, NodeId)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ExpiryLimit {
+    /// Other brokers may have clocks, and none has reported yet.
+    Awaited,
+    /// The node has only its own clock.
+    Alone,
+    /// The latest time that a majority has reached, if this node has.
+    Majority(Offset),
+}
+
+/// What is wrong with the machine's clock. The numbers are positive milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Agrees,
+    Ahead(i64),
+    Behind(i64),
+    /// It is ahead of this broker's, and neither has a majority.
+    Disputed(i64, NodeId),
+    /// It has jumped forward, and no other clock contradicts it.
+    Jumped(i64),
+}
+
+impl Votes {
+    pub const AWAITED: Votes = Votes {
+        expiry: ExpiryLimit::Awaited,
+        earliest: None,
+        latest: None,
+        middle: None,
+    };
+
+    /// Counts the other brokers' clocks: as they are, and without their recent jumps.
+    pub fn count(mut walls: Vec<(Offset, NodeId)>, mut steady: Vec<Offset>) -> Votes {
+        walls.sort_unstable();
+        steady.sort_unstable();
+        let wall = |index: usize| walls.get(index).map(|(wall, _)| *wall);
+        let majority = steady.get(steady.len() / 2).copied();
+        Votes {
+            expiry: majority.map_or(ExpiryLimit::Alone, ExpiryLimit::Majority),
+            earliest: (walls.len() / 2).checked_sub(1).and_then(wall),
+            latest: wall(walls.len().div_ceil(2)),
+            middle: walls.get(walls.len() / 2).copied(),
+        }
+    }
+
+    /// The clock for timestamps, given the machine's.
+    pub fn wall(&self, local: Offset) -> Offset {
+        let earliest = self.earliest.filter(|it| it.lead_ms(local).is_some());
+        let latest = self.latest.filter(|it| local.lead_ms(*it).is_some());
+        earliest.or(latest).unwrap_or(local)
+    }
+
+    /// The clock for expiry, given the machine's without its recent jumps. It is never ahead of
+    /// that one, which also sets the times of the node's files.
+    pub fn expiry(&self, steady: Offset) -> Option<Offset> {
+        match self.expiry {
+            ExpiryLimit::Awaited => None,
+            ExpiryLimit::Alone => Some(steady),
+            ExpiryLimit::Majority(majority) => Some(steady.min(majority)),
+        }
+    }
+
+    pub fn verdict(&self, local: Offset, steady: Offset) -> Verdict {
+        let wall = self.wall(local);
+        if let Some(ms) = local.lead_ms(wall) {
+            Verdict::Ahead(ms)
+        } else if let Some(ms) = wall.lead_ms(local) {
+            Verdict::Behind(ms)
+        } else if let Some((middle, broker)) = self.middle
+            && let Some(ms) = local.lead_ms(middle)
+        {
+            Verdict::Disputed(ms, broker)
+        } else {
+            let jump_ms = local.lead_ms(steady);
+            jump_ms.map_or(Verdict::Agrees, Verdict::Jumped)
+        }
+    }
+}
+
+impl Verdict {
+    pub fn error_ms(self) -> i64 {
+        match self {
+            Verdict::Agrees => 0,
+            Verdict::Ahead(ms) | Verdict::Disputed(ms, _) | Verdict::Jumped(ms) => ms,
+            Verdict::Behind(ms) => -ms,
+        }
+    }
+
+    pub fn warning(self, node: NodeId) -> Option<String> {
+        let what = match self {
+            Verdict::Agrees => return None,
+            Verdict::Ahead(ms) => format!(
+                "is {} ahead of the other brokers' clocks. The node uses their time instead",
+                rounded(ms)
+            ),
+            Verdict::Behind(ms) => format!(
+                "is {} behind the other brokers' clocks. The node uses their time for timestamps, and keeps its data that much longer",
+                rounded(ms)
+            ),
+            Verdict::Disputed(ms, other) => format!(
+                "is {} ahead of that of node {other}, and no majority tells which is right. Data expires by the earlier one",
+                rounded(ms)
+            ),
+            Verdict::Jumped(ms) => format!(
+                "has jumped {} ahead. Expiry ignores that for trialog.clock.hold.ms, or until the node restarts",
+                rounded(ms)
+            ),
+        };
+        Some(format!("The clock of node {node} {what}."))
+    }
+}
+
+/// In the largest unit of which it has at least two.
+fn rounded(ms: i64) -> String {
+    let units = [
+        (86_400_000, "days"),
+        (3_600_000, "hours"),
+        (60_000, "minutes"),
+    ];
+    let unit = units.into_iter().find(|(unit_ms, _)| ms >= 2 * unit_ms);
+    let (unit_ms, name) = unit.unwrap_or((1000, "seconds"));
+    format!("{} {name}", ms.saturating_add(unit_ms / 2) / unit_ms)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: i64 = 86_400_000;
+
+    /// The clocks for timestamps and for expiry, and the verdict. All clocks are in days.
+    fn decide(local: i64, others: &[i64]) -> (i64, i64, Verdict) {
+        let others = others.iter().map(|days| Offset(days * DAY));
+        let walls = others.clone().zip((2..).map(NodeId));
+        let votes = Votes::count(walls.collect(), others.collect());
+        let local = Offset(local * DAY);
+        let expiry = votes.expiry(local).expect("counted");
+        let verdict = votes.verdict(local, local);
+        (votes.wall(local).0 / DAY, expiry.0 / DAY, verdict)
+    }
+
+    #[test]
+    fn one_wrong_clock_among_three_or_more_is_outvoted() {
+        for others in [&[0, 0][..], &[0, 0, 0], &[0, 0, 0, 0]] {
+            assert_eq!(decide(8, others), (0, 0, Verdict::Ahead(8 * DAY)));
+            assert_eq!(decide(-8, others), (0, -8, Verdict::Behind(8 * DAY)));
+            for wrong in [8, -8] {
+                let others = [&[wrong], &others[1..]].concat();
+                assert_eq!(decide(0, &others), (0, 0, Verdict::Agrees));
+            }
+        }
+        assert_eq!(decide(8, &[0, 8, 0, 0]), (0, 0, Verdict::Ahead(8 * DAY)));
+    }
+
+    #[test]
+    fn without_a_majority_the_earlier_clock_decides_about_expiry() {
+        let disputed = Verdict::Disputed(8 * DAY, NodeId(2));
+        assert_eq!(decide(8, &[0]), (8, 0, disputed));
+        assert_eq!(decide(0, &[8]), (0, 0, Verdict::Agrees));
+        assert_eq!(decide(8, &[0, 8, -1]), (8, 0, disputed));
+    }
+
+    #[test]
+    fn only_a_node_that_awaits_no_other_trusts_its_own_clock() {
+        assert_eq!(decide(8, &[]), (8, 8, Verdict::Agrees));
+        assert_eq!(Votes::AWAITED.expiry(Offset(DAY)), None);
+    }
+
+    #[test]
+    fn a_difference_is_rounded() {
+        let texts = [61_000, 3_599_990, 8 * DAY - 5].map(rounded);
+        assert_eq!(texts, ["61 seconds", "60 minutes", "8 days"]);
+    }
+}
