@@ -6,14 +6,14 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use trialog_base::collect::set_of;
-use trialog_base::config::Listener;
+use trialog_base::config::{Listener, broker_key};
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
 use trialog_metadata::features;
-use trialog_metadata::{Delta, Image, Partition};
+use trialog_metadata::{Delta, Image, Partition, Resource};
 use trialog_wire::ids::{NodeId, Offset, Uuid};
 use trialog_wire::{
-    AbortTransactionRecord, BeginTransactionRecord, BrokerRegistrationChangeRecord,
+    AbortTransactionRecord, BeginTransactionRecord, BrokerRegistrationChangeRecord, ConfigRecord,
     EndTransactionRecord, FeatureLevelRecord, MetadataRecord, PartitionChangeRecord,
     RegisterBrokerRecord, Str, register_broker_record,
 };
@@ -344,10 +344,24 @@ impl Controller {
         if image.features.contains_key(elr) {
             records.extend(self.unify_min_isr());
         }
+        records.extend(self.initial_retention_rule());
         if in_transaction {
             records.push(EndTransactionRecord::default().into());
         }
         Ok(records)
+    }
+
+    /// A new cluster counts retention from the arrival of records, unless this controller's file
+    /// says otherwise. Other clusters do not, because their disks were sized without that.
+    fn initial_retention_rule(&self) -> Option<MetadataRecord> {
+        let key = broker_key::TRIALOG_RETENTION_FROM_ARRIVAL;
+        let record = ConfigRecord {
+            resource_type: Resource::BROKER,
+            name: key.name.into(),
+            value: Some("true".into()),
+            ..Default::default()
+        };
+        (self.file.explicit(key) != Some(false)).then(|| record.into())
     }
 
     /// The record that registers this controller; none if the metadata version does not support it.

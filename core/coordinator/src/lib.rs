@@ -11,6 +11,7 @@
 mod applicant;
 mod budgets;
 mod committed;
+mod eviction;
 mod instrumentation;
 mod invariants;
 mod ledger;
@@ -45,6 +46,7 @@ use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, ProducerId};
 use trialog_wire::{ErrorCode, Str};
 
 use committed::{Committed, Write};
+use eviction::Eviction;
 use ledger::Ledger;
 use load::Load;
 use oversized::Oversized;
@@ -207,6 +209,7 @@ impl<M: Machine> Coordinator<M> {
         Submitter { client, reserve }: Submitter,
     ) -> Option<LimitDecision> {
         cx.wake(self.component.trigger());
+        let eviction = self.evict_for(cx, world, partition, &context, &request);
         let shard = self.shards.get_mut(&partition);
         let replica = shard
             .as_ref()
@@ -267,7 +270,7 @@ impl<M: Machine> Coordinator<M> {
                 .push_back((waiter, M::reject(&request, error)));
             return None;
         }
-        if self.is_congested(world.config, partition) {
+        if eviction == Eviction::Unfinished || self.is_congested(world.config, partition) {
             // Clients retry, as after a write that was not committed in time.
             let response = M::reject(&request, ErrorCode::COORDINATOR_NOT_AVAILABLE);
             self.responses.push_back((waiter, M::time_out(response)));

@@ -88,6 +88,8 @@ pub enum Cause {
     Loaded,
     /// An action has ended.
     Action,
+    /// The next request needs space.
+    Eviction,
 }
 
 /// Collects events once it is enabled.

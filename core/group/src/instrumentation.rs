@@ -50,6 +50,9 @@ trialog_base::mutants! {
     ExpireRepartitionOffsets = 475,
     DropOffsetsOfClassicGroup = 476,
     AssignTasksFromScratch = 477,
+    ExpireOffsetsBeforeRecords = 905,
+    EvictRecentOffsets = 906,
+    ForgetEvictableAtLoad = 907,
 }
 
 trialog_base::marks! {

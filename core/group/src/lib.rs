@@ -401,6 +401,7 @@ impl Groups {
             self.report_unstored(ctx, name);
         }
         self.share.resume(ctx, &mut self.timers);
+        self.find_evictable(ctx);
         self.expire_offsets(ctx);
     }
 
@@ -535,6 +536,24 @@ impl Machine for Groups {
     ) -> Option<(&'a Str, Growth)> {
         let id = request.group_id()?;
         Some((id, self.growth_of(image, client, id, request)))
+    }
+
+    fn oldest_evictable_ms(&self) -> Option<i64> {
+        self.offsets.oldest_evictable_ms()
+    }
+
+    fn must_evict_for(
+        &self,
+        config: &Config,
+        image: &Image,
+        client: &RequestContext,
+        request: &Request,
+    ) -> bool {
+        self.oldest_evictable_ms().is_some() && self.exceeds_limits(config, image, client, request)
+    }
+
+    fn evict_oldest(&mut self, ctx: &mut CoordinatorContext) {
+        self.evict_oldest_group(ctx);
     }
 
     fn id_bytes(&self) -> usize {

@@ -3,11 +3,11 @@
 use trialog_base::config::Config;
 use trialog_base::config::limits::Limit;
 use trialog_base::mutate;
-use trialog_machine::Usage;
+use trialog_machine::{GrowthKind, Usage};
 use trialog_metadata::{Image, OFFSETS_TOPIC};
 use trialog_wire::Str;
 
-use super::{CoordinatorContext, Groups};
+use super::{CoordinatorContext, Groups, Request, RequestContext};
 use crate::instrumentation::Mutant;
 
 impl Groups {
@@ -25,6 +25,21 @@ impl Groups {
                 limit,
                 Usage::of_partition(config, image, OFFSETS_TOPIC, limit, used),
             )
+        })
+    }
+
+    /// Whether the request would create a group for which a limit has no space.
+    pub(super) fn exceeds_limits(
+        &self,
+        config: &Config,
+        image: &Image,
+        client: &RequestContext,
+        request: &Request,
+    ) -> bool {
+        request.group_id().is_some_and(|id| {
+            let usages = self.usage(config, image);
+            usages.iter().any(|(_, usage)| !usage.fits(id))
+                && self.growth_of(image, client, id, request).kind == GrowthKind::NewId
         })
     }
 

@@ -25,6 +25,8 @@ pub struct LogConfig {
     pub index_interval_bytes: u32,
     /// `retention.ms`; -1 is without limit.
     pub retention_ms: i64,
+    /// `trialog.retention.from.arrival`.
+    pub retention_from_arrival: bool,
     /// `retention.bytes`; -1 is without limit.
     pub retention_bytes: i64,
     /// `file.delete.delay.ms`.
@@ -97,6 +99,7 @@ impl Default for LogConfig {
             segment_index_bytes: 10 << 20,
             index_interval_bytes: 4096,
             retention_ms: 7 * 24 * 3_600_000,
+            retention_from_arrival: false,
             retention_bytes: -1,
             file_delete_delay_ms: 60_000,
             compact: false,
@@ -372,6 +375,7 @@ impl From<&trialog_base::config::LogConfig> for LogConfig {
             segment_index_bytes: topic.segment_index_bytes,
             index_interval_bytes: topic.index_interval_bytes,
             retention_ms: topic.retention_ms,
+            retention_from_arrival: topic.retention_from_arrival,
             retention_bytes: topic.retention_bytes,
             file_delete_delay_ms: topic.file_delete_delay_ms,
             compact: topic.compact,

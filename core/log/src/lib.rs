@@ -87,7 +87,7 @@ pub use store::{IdleFuture, LogStore, MoveView, RemoteBlock, RemoteCache, Remote
 pub use types::{
     Append, AppendError, Appended, Buffer, DiskUsage, FoundTimestamp, LogEvent, Lookup,
     LookupOutcome, NewLog, Origin, ProducerState, Read, ReadError, ReadId, ReadOutcome, Records,
-    TimestampQuery,
+    Role, TimestampQuery,
 };
 
 #[cfg(test)]

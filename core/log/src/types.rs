@@ -44,6 +44,16 @@ pub enum Origin {
     Leader,
 }
 
+/// The role of a log's replica, as far as retention depends on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// It decides which records are too old.
+    Leader,
+    /// It adopts the log start of its leader. Its own clock, and its own arrival times, expire only
+    /// local segments that the object store has.
+    Follower,
+}
+
 /// A batch to append.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Append {

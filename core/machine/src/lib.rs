@@ -70,6 +70,22 @@ pub trait Machine: Clone + Debug + Default + PartialEq {
         context: &Self::RequestContext,
         request: &'a Self::Request,
     ) -> Option<(&'a Str, Growth)>;
+    /// The time since 1970 from which the oldest state is unused that Kafka would have expired.
+    fn oldest_evictable_ms(&self) -> Option<i64> {
+        None
+    }
+    /// Whether there is such state, and `request` would create an id that exceeds a limit on ids.
+    fn must_evict_for(
+        &self,
+        _config: &Config,
+        _image: &Image,
+        _context: &Self::RequestContext,
+        _request: &Self::Request,
+    ) -> bool {
+        false
+    }
+    /// Deletes the oldest such state, unless it has been used again.
+    fn evict_oldest(&mut self, _ctx: &mut ContextOf<Self>) {}
     /// Estimates the memory of the ids and offsets that have limits on their number.
     fn id_bytes(&self) -> usize {
         0

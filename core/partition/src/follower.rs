@@ -731,6 +731,7 @@ impl Followers {
         if block.is_empty() {
             return;
         }
+        store.note_leader_high_watermark(log, partition.leader_high_watermark());
         let check = Check {
             log,
             epoch: replica.epoch,

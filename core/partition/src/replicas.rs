@@ -22,7 +22,7 @@ use trialog_base::event::{ClusterEvent, Event};
 use trialog_base::io::Cx;
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
-use trialog_log::{LogStore, NewLog, StoreConfig};
+use trialog_log::{LogStore, NewLog, Role, StoreConfig};
 use trialog_metadata::{Delta, Image, Resource, Topic};
 use trialog_wire::Str;
 use trialog_wire::ids::{LogId, NodeId, Offset, PartitionIndex, Uuid};
@@ -334,8 +334,14 @@ impl Replicas {
             replicas: nodes(&state.replicas),
             partition_epoch: state.partition_epoch,
         };
+        let role = if state.leader == self.node {
+            Role::Leader
+        } else {
+            Role::Follower
+        };
         if let Some(partition) = partitions.find_mut(id, index) {
             let log = partition.log;
+            store.set_role(log, role);
             report_changes(cx, self.node, partition, &assignment);
             let led = partition.leads();
             let is_new_epoch = partition.assignment().leader_epoch != assignment.leader_epoch;
@@ -421,6 +427,7 @@ impl Replicas {
                 log
             }
         };
+        store.set_role(log, role);
         let name = topic.name.detached();
         let mut partition = Partition::new(self.node, name, id, index, log, assignment);
         partition.configure(min_isr);

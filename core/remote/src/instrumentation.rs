@@ -29,6 +29,7 @@ trialog_base::mutants! {
     TrustNewLeadersHighWatermark = 554,
     FloodRemoteMetadata = 582,
     FinishCopyInWrongStore = 586,
+    ExpireRemoteBackfillByTimestamp = 904,
 }
 
 trialog_base::marks! {

@@ -40,6 +40,7 @@ pub fn segment_of(record: &added::RemoteLogSegmentMetadataRecord, now: Instant) 
         end: (record.end_offset < i64::MAX - 1).then(|| Offset(record.end_offset + 1))?,
         size: u32::try_from(record.segment_size_in_bytes).ok()?,
         max_timestamp: record.max_timestamp_ms,
+        arrival_ms: record.event_timestamp_ms,
         epochs,
         state: State::from_id(record.remote_log_segment_state)
             .filter(|state| *state == State::CopyStarted)?,
@@ -87,7 +88,7 @@ impl Author {
             end_offset: segment.end.0 - 1,
             broker_id: self.broker_id,
             max_timestamp_ms: segment.max_timestamp,
-            event_timestamp_ms: self.now_ms,
+            event_timestamp_ms: segment.arrival_ms,
             segment_leader_epochs: epochs.collect(),
             segment_size_in_bytes: segment.size.cast_signed(),
             txn_index_empty,

@@ -89,6 +89,21 @@ pub fn expired_by_time(chain: &[(&Segment, Range<Offset>)], oldest_ms: i64) -> O
     expired.last().map(|(_, offsets)| offsets.end)
 }
 
+/// The leading segments whose records have arrived before `oldest_ms`.
+///
+/// A time after `now_ms` is from a wrong clock, and must not stop retention for good. The next
+/// segment then decides, whose records have arrived later.
+fn arrived_before<'a, 'b>(
+    chain: &'a [(&'b Segment, Range<Offset>)],
+    oldest_ms: i64,
+    now_ms: i64,
+) -> &'a [(&'b Segment, Range<Offset>)] {
+    let times = chain.iter().map(|(segment, _)| segment.arrival_ms);
+    let plausible = times.zip(1..).filter(|(ms, _)| *ms <= now_ms);
+    let last = plausible.take_while(|(ms, _)| *ms < oldest_ms).last();
+    &chain[..last.map_or(0, |(_, count)| count)]
+}
+
 /// The end of the last segment that at least `limit` bytes follow. One that overlaps bytes which are counted already counts as empty.
 pub fn expired_by_size(
     chain: &[(&Segment, Range<Offset>)],
@@ -133,7 +148,17 @@ pub fn apply(ctx: &mut Context, catalog: &Catalog, log: LogId) -> Option<()> {
         .ok()
         .and_then(|limit| expired_by_size(&chain, local, limit));
     let ms = Some(view.config.retention_ms).filter(|ms| *ms >= 0);
-    let by_time = ms.and_then(|ms| expired_by_time(&chain, ctx.cx.expiry.cutoff_ms(ms)));
+    let now_ms = ctx.cx.now.wall.0;
+    let by_time = ms.and_then(|ms| {
+        let oldest_ms = ctx.cx.expiry.cutoff_ms(ms);
+        let by_timestamp = expired_by_time(&chain, oldest_ms);
+        if !view.config.retention_from_arrival {
+            return by_timestamp;
+        }
+        let end = expired_by_time(arrived_before(&chain, oldest_ms, now_ms), oldest_ms);
+        mutate!(ctx.cx.mutants, Mutant::ExpireRemoteBackfillByTimestamp => let end = by_timestamp);
+        end
+    });
     let start = by_size
         .max(by_time)
         .map_or(start, |end| skip_deleted(end.max(start)));
@@ -267,6 +292,20 @@ mod tests {
         assert_eq!(start(&log, "+29", None), 0);
         change(&mut log, 0, State::DeleteStarted);
         assert_eq!(start(&log, "+29", None), 30);
+    }
+
+    #[test]
+    fn a_later_segment_dates_one_that_a_wrong_clock_has_uploaded() {
+        let log = log_of(&[(0, 10, 0), (10, 20, 0), (20, 30, 0)]);
+        let mut chain = retained(&log, &epochs(&[(0, 0)]), Offset(0)..Offset(30));
+        let misdated = Segment {
+            arrival_ms: 9000,
+            ..chain[0].0.clone()
+        };
+        assert_eq!(arrived_before(&chain, 111, 200).len(), 1);
+        chain[0].0 = &misdated;
+        assert_eq!(arrived_before(&chain, 120, 200).len(), 0);
+        assert_eq!(arrived_before(&chain, 121, 200).len(), 2);
     }
 
     #[test]

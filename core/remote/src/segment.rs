@@ -47,6 +47,9 @@ pub struct Segment {
     pub size: u32,
     /// The greatest timestamp or, if no record has one, the time of the upload.
     pub max_timestamp: i64,
+    /// When its last record has arrived. This is the event time of COPY_SEGMENT_STARTED, for which
+    /// Kafka takes the time of the upload.
+    pub arrival_ms: i64,
     /// Each leader epoch with its first offset, in ascending order.
     pub epochs: Box<[(LeaderEpoch, Offset)]>,
     pub state: State,

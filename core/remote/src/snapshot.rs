@@ -11,11 +11,8 @@ use crate::binding::{STAMP_SHARD, Stamps};
 use crate::catalog::Catalog;
 use crate::segment::{Segment, State};
 
-/// Version 2 adds the stamps. Release 0.4.0 skips them, so their partition is replayed in place of
-/// its snapshot.
-fn version(shard: usize) -> u16 {
-    if shard == STAMP_SHARD { 2 } else { 1 }
-}
+/// A node replays the partition in place of a snapshot of another version.
+const VERSION: u16 = 3;
 
 pub fn name(shard: usize) -> Name {
     trialog_log::format::names::name(format!("trialog-remote-{shard}"))
@@ -25,7 +22,7 @@ pub fn name(shard: usize) -> Name {
 /// their segments, CRC.
 pub fn encode(catalog: &Catalog, topic: Uuid, shard: usize, next: Offset) -> Bytes {
     let mut file = Vec::new();
-    file.put_u16(version(shard));
+    file.put_u16(VERSION);
     file.put_slice(&topic.0);
     file.put_i64(next.0);
     if shard == STAMP_SHARD {
@@ -45,6 +42,7 @@ pub fn encode(catalog: &Catalog, topic: Uuid, shard: usize, next: Offset) -> Byt
             file.put_i64(segment.end.0);
             file.put_u32(segment.size);
             file.put_i64(segment.max_timestamp);
+            file.put_i64(segment.arrival_ms);
             file.put_i8(segment.state as i8);
             file.put_u32(segment.epochs.len() as u32);
             for (epoch, start) in &segment.epochs {
@@ -62,7 +60,7 @@ pub fn decode(file: &[u8], topic: Uuid, shard: usize, now: Instant) -> Option<(C
     let (mut body, crc) = file.split_last_chunk()?;
     let body = &mut body;
     if crc32c(body) != u32::from_be_bytes(*crc)
-        || body.try_get_u16().ok()? != version(shard)
+        || body.try_get_u16().ok()? != VERSION
         || uuid(body)? != topic
     {
         return None;
@@ -90,6 +88,7 @@ pub fn decode(file: &[u8], topic: Uuid, shard: usize, now: Instant) -> Option<(C
                 end: offset(body)?,
                 size: body.try_get_u32().ok()?,
                 max_timestamp: body.try_get_i64().ok()?,
+                arrival_ms: body.try_get_i64().ok()?,
                 state: State::from_id(body.try_get_i8().ok()?)?,
                 epochs: (0..body.try_get_u32().ok()?)
                     .map(|_| Some((LeaderEpoch(body.try_get_i32().ok()?), offset(body)?)))

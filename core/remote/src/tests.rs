@@ -28,6 +28,7 @@ pub fn log_of(segments: &[(i64, i64, i32)]) -> RemoteLog {
             end: Offset(end),
             size: 100,
             max_timestamp: end,
+            arrival_ms: end + 100,
             epochs: epochs(&[(epoch, start)]).entries().into(),
             state: State::CopyFinished,
             since: Instant(0),

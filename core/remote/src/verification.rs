@@ -173,6 +173,7 @@ impl Verification {
             max_timestamp: Some(summary.max_timestamp())
                 .filter(|ms| *ms >= 0)
                 .unwrap_or(ctx.cx.now.wall.0),
+            arrival_ms: self.closed.arrival_ms.min(ctx.cx.now.wall.0),
             epochs: epochs.entries().into(),
             state: State::CopyStarted,
             since: ctx.now(),

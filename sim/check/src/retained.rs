@@ -1,5 +1,5 @@
 //! Checks that records past their retention are deleted within a few retention checks. Like Kafka, a node deletes only entire segments from the
-//! start of the log. The check ignores the last segment.
+//! start of the log. The check ignores the last segment. Only the leader must delete records by their age.
 //!
 //! Owns the time since which the first segment of each log has been due for deletion.
 
@@ -7,12 +7,11 @@ use std::collections::BTreeMap;
 
 use trialog_core::coordinator::TraceEvent;
 use trialog_core::group::Groups;
-use trialog_core::ids::{DirId, PartitionIndex};
+use trialog_core::ids::{DirId, Offset, PartitionIndex};
 use trialog_core::io::{DiskOp, Effect, Name};
 use trialog_core::metadata::Resource;
 use trialog_core::wire::batch::BatchHeader;
 use trialog_sim_base::Invariant;
-use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_model::ledger::{Backlog, Debtor, Obligation};
 use trialog_sim_model::observation::{Check, Checks, NodeAudit, Step};
@@ -29,8 +28,6 @@ pub(crate) struct Retention {
     segments: BTreeMap<MachineId, BTreeMap<String, Expired>>,
     /// The names with which each process has opened its directories.
     dirs: BTreeMap<MachineId, BTreeMap<DirId, Name>>,
-    /// When each process has last listed the files of each log.
-    listed: BTreeMap<MachineId, BTreeMap<String, u64>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -48,12 +45,6 @@ struct Expired {
     awaits_metadata: bool,
     /// A full disk has caused that until this time. Kafka exits if it cannot write its metadata log.
     metadata_blocked_until: u64,
-    /// When the file is as old as `retention.ms`, if it is corrupt and only its age expires it.
-    ///
-    /// A node believes a time index only if the segment's batches or its file time agree. With a
-    /// corrupt batch, only the file time can. The simulated disk keeps none, so every file is as
-    /// new as its listing. A real disk keeps that time, so a restart adds no delay there.
-    file_expires_at: u64,
 }
 
 impl Check for Retention {
@@ -74,7 +65,6 @@ impl Check for Retention {
     fn on_process_end(&mut self, machine: MachineId, _: &mut Model) {
         self.segments.remove(&machine);
         self.dirs.remove(&machine);
-        self.listed.remove(&machine);
     }
 
     fn on_clock_jump(&mut self, _: &mut Model) {
@@ -92,8 +82,7 @@ impl Expired {
             .owes_since(self.since)
             .within(checks.initial_delay)
             .within(checks.every.saturating_mul(3))
-            .excused_until(self.cleaning.fell_at(), "a cleaning pass")
-            .excused_until(self.file_expires_at, "the file time of a corrupt segment");
+            .excused_until(self.cleaning.fell_at(), "a cleaning pass");
         if self.needs_space {
             deletion = deletion.needing_space_on(machine);
         }
@@ -118,18 +107,13 @@ impl Expired {
 }
 
 impl Retention {
-    /// Follows the listings of logs, and the cleaner, which alone opens files in the background.
+    /// Follows the cleaner, which alone opens files in the background.
     pub(crate) fn disk_op_issued(&mut self, machine: MachineId, op: &DiskOp, now: u64) {
         if let DiskOp::MakeDir { name, dir, .. } | DiskOp::OpenDir { name, dir, .. } = op {
             self.dirs
                 .entry(machine)
                 .or_default()
                 .insert(*dir, name.clone());
-        } else if let DiskOp::List { dir, .. } = op
-            && let Some(name) = self.dirs.get(&machine).and_then(|dirs| dirs.get(dir))
-        {
-            let log = log_of(name.as_str()).to_owned();
-            self.listed.entry(machine).or_default().insert(log, now);
         } else if let DiskOp::Open { dir, file, .. } = op
             && file.is_background()
             && let Some(name) = self.dirs.get(&machine).and_then(|dirs| dirs.get(dir))
@@ -151,7 +135,8 @@ impl Retention {
         let before = self.segments.remove(&node_view.machine).unwrap_or_default();
         let mut due = BTreeMap::new();
         for (root, dir) in dirs {
-            let Some(mut expired) = self.due_segment((*root, dir), checks, node_view, model) else {
+            let Some(mut expired) = Self::due_segment((*root, dir), checks, node_view, model)
+            else {
                 continue;
             };
             if let Some(known) = before.get(dir).filter(|known| known.base == expired.base) {
@@ -182,7 +167,6 @@ impl Retention {
     }
 
     fn due_segment(
-        &self,
         (root, dir): (usize, &str),
         checks: Checks,
         node_view: &NodeView<'_>,
@@ -220,8 +204,10 @@ impl Retention {
         }
         let mut needs_space = replica.is_some_and(|replica| replica.is_truncating());
         let mut awaits_metadata = false;
+        let store = node_view.node()?.store();
+        let view = store.view(replica?.log)?;
+        let mut is_last_copy = view.log_start.0 < *end;
         if is_tiered {
-            let view = node_view.node()?.store().view(replica?.log)?;
             needs_space |= *end <= view.log_start.0;
             let brokers = [
                 Resource::broker(node_view.node()?.config().node_id()),
@@ -238,6 +224,7 @@ impl Retention {
                     .filter(|limit| *limit != -2)
             };
             if *end <= view.copied_end.0 {
+                is_last_copy = false;
                 let now = node_view.machines[node_view.machine].clock.now(model.now);
                 awaits_metadata = node_view.image.offset < node_view.newest.offset
                     && !node_view.node()?.quorum().is_current(now.mono);
@@ -252,14 +239,20 @@ impl Retention {
         }
         let all: usize = segments.values().map(|segment| segment.len()).sum();
         let is_too_large = size.is_some_and(|size| size >= 0 && (all - first.len()) as i64 >= size);
-        let is_old = age.is_some_and(|age| {
-            let newest = newest(first);
-            age >= 0 && newest.is_some_and(|newest| checks.wall_ms - newest > age)
-        });
         let (machine, file) = (node_view.machine, format!("{base:020}.log"));
-        let file_expires_at = age
-            .filter(|_| !is_too_large && model.corruption.was_file_corrupted(machine, dir, &file))
-            .and_then(|age| self.file_expiry(machine, dir, age));
+        // A node believes a time index only if the segment's batches or its file time agree.
+        let needs_old_file = (is_last_copy && view.config.retention_from_arrival)
+            || model.corruption.was_file_corrupted(machine, dir, &file);
+        // `removals/arrivals` checks the node's time, which differs after its clock has gone back.
+        let closed = store.closed_segment(replica?.log, Offset(*base));
+        let file_ms = (node_view.disk.modified(root, dir, &file).map(|time| time.0))
+            .max(closed.map(|closed| closed.arrival_ms))
+            .filter(|_| needs_old_file);
+        let is_leader = replica?.assignment().leader.0 == node_view.node()?.config().node_id();
+        let is_old = age.is_some_and(|age| {
+            let newest = newest(first).max(file_ms);
+            age >= 0 && newest.is_some_and(|newest| checks.wall_ms - newest > age)
+        }) && (is_leader || !is_last_copy);
         (is_too_large || is_old).then(|| Expired {
             base: *base,
             since: model.now,
@@ -267,15 +260,7 @@ impl Retention {
             needs_space,
             awaits_metadata,
             metadata_blocked_until: 0,
-            file_expires_at: file_expires_at.unwrap_or(0),
         })
-    }
-
-    /// See [`Expired::file_expires_at`].
-    fn file_expiry(&self, machine: MachineId, dir: &str, age_ms: i64) -> Option<u64> {
-        let listed = self.listed.get(&machine)?.get(dir)?;
-        let age = u64::try_from(age_ms).ok()?.saturating_mul(MILLISECOND);
-        Some(listed.saturating_add(age))
     }
 }
 

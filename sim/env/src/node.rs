@@ -276,6 +276,7 @@ impl<H: Host> Env<H> {
     pub fn submit_disk_op(&mut self, machine: MachineId, token: Token, op: DiskOp) {
         self.signal(machine, Signal::DiskRequest(&op));
         let host = &mut self.machines[machine];
+        host.disk.set_time(host.clock.now(self.now).wall);
         let id = match host.disk.submit(op) {
             Ok(id) => id,
             Err(breach) => {
@@ -368,7 +369,9 @@ impl<H: Host> Env<H> {
         token: Token,
         error: Option<(DiskError, u64)>,
     ) {
+        let time = self.machines[machine].clock.now(self.now).wall;
         let disk = &mut self.machines[machine].disk;
+        disk.set_time(time);
         let result = match error {
             None => disk.complete(op),
             Some((error, written)) => disk.fail(op, error, written),

@@ -2,6 +2,7 @@
 
 use trialog_core::group::{Groups, Request, RequestContext};
 use trialog_core::ids::{ProducerId, Uuid};
+use trialog_core::metadata::Resource;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::message;
 use trialog_sim_harness::coordinator::{Brief, Coordinator};
@@ -52,21 +53,48 @@ const PROPERTIES: [(&str, &[&str]); 8] = [
     ("trialog.max.groups", &["1", "100", "100", "100"]),
 ];
 
+const DAY_MS: u64 = 24 * 3_600_000;
+
+/// These replace the properties of offsets in the seeds whose members pause for days.
+const FOR_LONG_PAUSES: [(&str, &[&str]); 3] = [
+    ("offsets.retention.check.interval.ms", &["86400001"]),
+    ("log.retention.hours", &["24", "240", "-1"]),
+    ("trialog.max.groups", &["1", "1", "100"]),
+];
+
+/// A topic of such a seed may get one of these.
+const TOPIC_PROPERTIES: [(&str, &str); 5] = [
+    ("retention.ms", "1000"),
+    ("retention.ms", "1000000000"),
+    ("retention.ms", "-1"),
+    ("cleanup.policy", "compact"),
+    ("cleanup.policy", "compact, delete"),
+];
+
 #[derive(Debug)]
 pub struct World {
     pub coordinator: Coordinator<Groups, GroupChecker>,
     members: Vec<Member>,
     protocols: &'static [Protocol],
     application: Option<Application>,
+    has_long_pauses: bool,
     /// The requests so far, each with its client and version.
     sent: Vec<(usize, i16, Request)>,
 }
 
 impl World {
-    pub fn new(mut runtime: Runtime, application: Option<Application>) -> World {
+    pub fn new(
+        mut runtime: Runtime,
+        application: Option<Application>,
+        has_long_pauses: bool,
+    ) -> World {
         const BOTH: &[Protocol] = &[Protocol::Classic, Protocol::Consumer];
         let draws = &mut runtime.draws;
-        let properties = PROPERTIES.map(|(name, values)| (name, draws.pick(values)));
+        let mut properties = Vec::from(PROPERTIES.map(|(name, values)| (name, draws.pick(values))));
+        if has_long_pauses {
+            properties.retain(|(name, _)| name.starts_with("group."));
+            properties.extend(FOR_LONG_PAUSES.map(|(name, values)| (name, draws.pick(values))));
+        }
         let protocols = draws.pick(&[BOTH, BOTH, &BOTH[..1], &BOTH[1..]]);
         let members = (0..draws.between(2, 5))
             .map(|_| Member::draw(draws, protocols, application))
@@ -76,6 +104,7 @@ impl World {
             members,
             protocols,
             application,
+            has_long_pauses,
             sent: Vec::new(),
         }
     }
@@ -132,6 +161,9 @@ impl World {
     }
 
     fn sleep(&mut self, _: usize) -> Checked {
+        if self.has_long_pauses && self.draws().one_in(3) {
+            return self.coordinator.pass_time(16 * DAY_MS);
+        }
         let max_ms = self
             .draws()
             .pick(&[2_000, 2_000, 5_000, 5_000, 15_000, 100_000]);
@@ -267,6 +299,18 @@ impl World {
                 })
                 .into(),
             );
+        }
+        if self.has_long_pauses && self.draws().one_in(2) {
+            let (property, value) = self.draws().pick(&TOPIC_PROPERTIES);
+            let runtime = &mut self.coordinator.runtime;
+            runtime.note(format_args!("{name} has {property}={value}"));
+            let record = message!(ConfigRecord {
+                resource_type: Resource::TOPIC,
+                resource_name: name.into(),
+                name: property.into(),
+                value: Some(value.into())
+            });
+            records.push(record.into());
         }
         for partition_id in first..end {
             records.push(

@@ -8,6 +8,8 @@
 //! assignments, send malformed metadata, or are Connect workers. Some of their SyncGroup requests
 //! name the wrong protocol.
 //!
+//! In a quarter of the seeds, `offsets.retention.minutes` is unset and all members pause for days.
+//!
 //! Here and in the transactions world, a request that adds an id or an offset must have a memory
 //! estimate above zero, so that a full coordinator can reject it. No expired timer may remain after
 //! the timers have fired.
@@ -20,6 +22,7 @@ mod application;
 mod checker;
 mod member;
 
+use trialog_sim_base::choice::Draws;
 use trialog_sim_harness::{Checked, Detail, Plan, Report, Runtime, SmallWorld, enabled_actions};
 
 use actions::World;
@@ -37,7 +40,8 @@ const ACTIONS: u16 = 400;
 
 fn run(plan: &Plan, detail: Option<Detail>) -> (Report, Vec<String>) {
     let runtime = Runtime::new(plan, detail).with_ids(member::GROUPS);
-    let mut world = World::new(runtime, Application::of_seed(plan.seed));
+    let has_long_pauses = Draws::new(plan.seed, "long pauses", 0).one_in(4);
+    let mut world = World::new(runtime, Application::of_seed(plan.seed), has_long_pauses);
     let outcome = run_actions(&mut world, plan);
     world.coordinator.finish(outcome)
 }

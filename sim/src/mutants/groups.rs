@@ -117,4 +117,13 @@ bank! {
 
     /// A coordinator creates groups beyond `trialog.max.groups`.
     ExceedGroupLimit: on groups [GroupModel],
+
+    /// Offsets expire after seven days although their topic keeps records for longer, so a group that has paused skips them.
+    ExpireOffsetsBeforeRecords: on groups [GroupModel],
+
+    /// An eviction also deletes the offsets that its group has used within seven days.
+    EvictRecentOffsets: on groups [GroupModel],
+
+    /// After a failover, a coordinator at its limit rejects a new group instead of evicting one that Kafka would have expired.
+    ForgetEvictableAtLoad: on groups [GroupModel],
 }

@@ -259,6 +259,18 @@ bank! {
     /// Retention by time uses a segment's first timestamp instead of its maximum, and deletes records early.
     ExpireByFirstTimestamp: on 1 [Lost, Tiered],
 
+    /// Retention ignores the arrival of records, so a backfill is deleted at the next check.
+    ExpireBackfillByTimestamp: on 1 [Lost, Tiered],
+
+    /// A follower deletes by its own clock the records that its leader still serves.
+    ExpireOnFollower: on 3 [Lost, Tiered],
+
+    /// A new replica counts retention from its copy, so each move keeps the records for longer.
+    RestartRetentionOfCopies: on 3 [Retained],
+
+    /// A new replica counts the retention of a backfill from its timestamps, and deletes it as soon as it leads.
+    BackdateCopiedBackfill: on 3 [Lost],
+
     /// The retention check stops at a deleted log. The logs after it keep expired records for as long as they get no writes.
     StopRetentionAtDeletedLog: on storage [Retained, Progress],
 

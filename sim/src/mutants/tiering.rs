@@ -34,6 +34,8 @@ bank! {
     TrustUnknownPut: on 1 [Tiered],
     /// `retention.bytes` counts a local segment and its copy.
     CountBothTiersTwice: on 1 [Tiered, Lost],
+    /// A backfill expires by its timestamps once it is in the object store.
+    ExpireRemoteBackfillByTimestamp: on 1 [Tiered],
     /// A leader keeps a log start whose objects a former leader has deleted.
     KeepStartOfDeletedObjects: on 3 [Tiered, Progress],
     /// A copy from another leader's history permits the deletion of a local segment.

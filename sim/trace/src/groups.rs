@@ -90,6 +90,7 @@ impl Groups {
             Cause::Topics => "topic change",
             Cause::Loaded => "load",
             Cause::Action => "action",
+            Cause::Eviction => "eviction",
         };
         let groups = self.known.entry(partition).or_default();
         let described: BTreeMap<&Str, Group> = map_of(

@@ -10,6 +10,7 @@ mod groups_faults;
 mod healing;
 mod rebalance;
 mod replication;
+mod retention;
 mod scaling;
 mod secure_commands;
 mod security;

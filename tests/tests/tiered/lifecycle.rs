@@ -103,6 +103,30 @@ fn single_node(home: &Path, store: &Store) -> Setup {
 }
 
 #[test]
+fn a_backfill_stays_in_the_store_for_the_retention_from_its_arrival() {
+    let (home, store) = (tempfile::tempdir().expect("a home"), Store::directory());
+    let setup = single_node(home.path(), &store);
+    let mut broker = setup.start();
+    let cli = broker.cli();
+    let timestamp = trialog_tests::client::now_ms() - 8 * 86_400_000;
+    for topic in ["t", "brief"] {
+        cli.text(&format!("topic create {topic} -p 1 -X remote.storage.enable=true"));
+        let line = format!(r#"{{"value":"x","timestamp":{timestamp}}}"#);
+        cli.pipe(&format!("produce {topic} --from-json"), line + "\n");
+    }
+    await_remote(setup.data(), 0);
+    broker.restart();
+    cli.text("topic alter brief -X retention.ms=1");
+    let mut client = broker.client();
+    let mut is_empty = |topic| client.offset_of(topic, 0, -2).expect("a response") == (0, 1);
+    until("brief expires", || is_empty("brief"));
+    assert_eq!(cli.text("consume t -e"), "x\n");
+
+    cli.text("cluster config -X trialog.retention.from.arrival=false");
+    until("the backfill expires by its timestamp", || is_empty("t"));
+}
+
+#[test]
 fn a_topic_is_tiered_and_becomes_local_again() {
     let (home, store) = (tempfile::tempdir().expect("a home"), Store::directory());
     let recording = home.path().join("recording");

@@ -24,6 +24,8 @@ final class NodeProperties {
                 properties.putIfAbsent("share.coordinator.state.topic." + key, "1");
             }
         }
+        // Tests let records expire by giving them old timestamps.
+        properties.putIfAbsent("trialog.retention.from.arrival", "false");
         // A directory replaces the plugins of tiered storage.
         properties.remove("remote.log.metadata.manager.class.name");
         properties.remove("remote.log.storage.manager.class.name");

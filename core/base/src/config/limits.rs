@@ -1,6 +1,7 @@
 //! The limits on state that any client can create: producer ids, transactional ids and groups. Kafka has none.
 //!
-//! A limit only rejects a request that would add state. Replication, recovery and coordinator loads ignore it, and nothing is evicted.
+//! A limit only rejects a request that would add state. Replication, recovery and coordinator loads ignore it. Only
+//! offsets that Kafka would have expired are evicted.
 
 use super::memory::Budget;
 use super::{BrokerKey, Config, broker_key};

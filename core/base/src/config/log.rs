@@ -82,6 +82,8 @@ pub struct LogConfig {
     pub retention_bytes: i64,
     /// `retention.ms`; -1: no limit.
     pub retention_ms: i64,
+    /// `trialog.retention.from.arrival`, which no topic overrides.
+    pub retention_from_arrival: bool,
     /// `segment.bytes` (or `internal.segment.bytes`).
     pub segment_bytes: u32,
     /// `segment.index.bytes`.
@@ -106,7 +108,10 @@ impl LogConfig {
             let set = topic.get(row.name).and_then(|text| row.parse(text).ok());
             set.unwrap_or_else(|| inherited(config, row))
         });
-        Resolved(values.collect()).log_config()
+        LogConfig {
+            retention_from_arrival: config.trialog_retention_from_arrival(),
+            ..Resolved(values.collect()).log_config()
+        }
     }
 
     /// The configuration when no property is set.
@@ -344,6 +349,7 @@ impl Resolved {
             preallocate: self.get(topic_key::PREALLOCATE),
             retention_bytes: self.get(topic_key::RETENTION_BYTES),
             retention_ms: self.get(topic_key::RETENTION_MS),
+            retention_from_arrival: false,
             segment_bytes: if internal > 0 {
                 internal
             } else {

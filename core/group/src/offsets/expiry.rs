@@ -1,19 +1,25 @@
 //! Deletes expired offsets, offsets of deleted topics, and groups that are left without members and offsets.
 //!
 //! One scan does all of this. It runs in chunks, so that each step is short however many offsets there are.
+//!
+//! Unless `offsets.retention.minutes` is set, an offset stays for at least the retention of its
+//! topic. Otherwise a group that pauses would skip records that still exist.
 
 use std::collections::BTreeMap;
 use std::mem;
 use std::ops::Bound;
 use std::time::Duration;
 
+use trialog_base::config::{Config, broker_key, topic_key};
 use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::mutate;
 use trialog_base::time::Instant;
+use trialog_metadata::{Image, Resource};
 use trialog_wire::Str;
 
 use super::super::{CoordinatorContext, Group, Groups, Timer};
+use super::eviction::Evictable;
 use super::{Committed, NO_EXPIRY, Offsets, key};
 use crate::instrumentation::{Mark, Mutant};
 
@@ -44,6 +50,7 @@ impl Cleanup {
                 expire,
                 deleted: mem::take(&mut self.deleted),
                 cursor: Cursor::default(),
+                evictable: Evictable::default(),
             }
         })
     }
@@ -64,6 +71,8 @@ struct Scan {
     /// the same name, and are kept.
     deleted: BTreeMap<Str, u64>,
     cursor: Cursor,
+    /// The groups so far with offsets that only the retention of their topic keeps.
+    evictable: Evictable,
 }
 
 /// The progress of a scan.
@@ -88,11 +97,13 @@ struct Found {
     to_delete: Vec<(Str, i32)>,
     /// The last topic and partition that were scanned, if there may be more.
     resume_after: Option<(Str, i32)>,
+    /// The latest start of retention among the offsets that only their topic's retention keeps.
+    evictable_since_ms: Option<i64>,
 }
 
 /// When the retention period of a group's offsets starts. Kafka's `OffsetExpirationCondition`.
 #[derive(Clone, Copy, PartialEq)]
-enum RetentionStart {
+pub(super) enum RetentionStart {
     /// At each offset's commit.
     Commit,
     /// When the group became empty, in milliseconds since 1970.
@@ -101,7 +112,7 @@ enum RetentionStart {
 
 impl RetentionStart {
     /// `None`: no offset of the group expires now.
-    fn of(group: Option<&Group>) -> Option<RetentionStart> {
+    pub(super) fn of(group: Option<&Group>) -> Option<RetentionStart> {
         let Some(Group::Classic(group)) = group else {
             return Some(RetentionStart::Commit);
         };
@@ -117,32 +128,67 @@ impl RetentionStart {
         }
     }
 
-    fn has_expired(self, committed: &Committed, retention: Retention) -> bool {
+    /// In milliseconds since 1970.
+    pub(super) fn time_ms(self, committed: &Committed) -> i64 {
+        match self {
+            RetentionStart::Commit => committed.commit_timestamp,
+            RetentionStart::Empty(since) => since,
+        }
+    }
+
+    pub(super) fn has_expired(self, committed: &Committed, retention: Retention) -> bool {
         if committed.expire_timestamp != NO_EXPIRY {
             return retention.now >= committed.expire_timestamp;
         }
-        let start = match self {
-            RetentionStart::Commit => committed.commit_timestamp,
-            RetentionStart::Empty(since) => since,
-        };
-        retention.now.saturating_sub(start) >= retention.retention_ms
+        retention.now.saturating_sub(self.time_ms(committed)) >= retention.retention_ms
     }
 }
 
 /// The current time and the retention period.
 #[derive(Clone, Copy)]
-struct Retention {
+pub(super) struct Retention {
     /// In milliseconds since 1970.
     now: i64,
     retention_ms: i64,
 }
 
 impl Retention {
-    fn of(ctx: &CoordinatorContext) -> Retention {
+    /// Kafka's, which is the same for all topics.
+    pub(super) fn of(ctx: &CoordinatorContext) -> Retention {
         Retention {
             now: ctx.expiry.ms(),
             retention_ms: ctx.config.offsets_retention_minutes() * 60_000,
         }
+    }
+
+    fn at_least(self, retention_ms: i64) -> Retention {
+        Retention {
+            retention_ms: self.retention_ms.max(retention_ms),
+            ..self
+        }
+    }
+}
+
+/// Whether offsets stay as long as the records of their topics.
+pub(super) fn follows_topics(config: &Config) -> bool {
+    (config.explicit(broker_key::OFFSETS_RETENTION_MINUTES)).is_none()
+}
+
+/// The time for which `topic` keeps its offsets from expiring.
+fn topic_retention_ms(config: &Config, image: &Image, topic: &Str) -> i64 {
+    if !follows_topics(config) || image.topics.id(topic).is_none() {
+        return 0;
+    }
+    let overrides = image.config(&Resource::topic(topic.clone()));
+    let deletes = match overrides.get(topic_key::CLEANUP_POLICY.name) {
+        Some(policies) => policies.split(',').any(|policy| policy.trim() == "delete"),
+        None => (config.log_cleanup_policy().iter()).any(|policy| policy == "delete"),
+    };
+    let retention_ms = config.topic_value(topic_key::RETENTION_MS, overrides);
+    if deletes && retention_ms >= 0 {
+        retention_ms
+    } else {
+        i64::MAX
     }
 }
 
@@ -153,6 +199,7 @@ struct Rule {
     deleted: Option<u64>,
     /// When the retention period starts; `None` if the offsets do not expire now.
     start: Option<RetentionStart>,
+    topic_retention_ms: i64,
 }
 
 impl Rule {
@@ -184,6 +231,8 @@ impl Groups {
         let chunks = CHUNK_SIZE / ctx.chunks.items(CHUNK_SIZE);
         if has_work && !(0..chunks).any(|_| self.scan(ctx, &mut scan)) {
             self.offsets.cleanup.scan = Some(scan);
+        } else if scan.expire {
+            self.offsets.evictable = scan.evictable;
         }
         let due = self.offsets.cleanup.next_step(now);
         self.timers.set(Timer::ExpireOffsets, due);
@@ -214,11 +263,18 @@ impl Groups {
                     if matches!(group, Some(Group::Streams(group))
                         if group.is_repartition_topic(topic))
                     => let is_read = false);
-                (!is_read).then_some(start)
+                (!is_read).then(|| (start, topic_retention_ms(ctx.config, ctx.image, topic)))
             };
             let found =
                 self.offsets
                     .scan_group((retention, start), scan, &name, after, &mut budget);
+            mutate!(ctx.mutants, Mutant::ExpireOffsetsBeforeRecords
+                if found.evictable_since_ms.is_some()
+                => self.evict(ctx, &name));
+            let group = self.groups.get(&name);
+            if let Some(since_ms) = found.evictable_since_ms {
+                scan.evictable.insert((since_ms, name.clone()));
+            }
             if scan.deleted.is_empty() && !found.to_delete.is_empty() {
                 ctx.mark(Mark::OffsetsExpired);
             }
@@ -243,6 +299,7 @@ impl Groups {
                         Some(RetentionStart::Commit) | None => None,
                     },
                     retention_ms = retention.retention_ms,
+                    topic_retention_ms = topic_retention_ms(ctx.config, ctx.image, &topic),
                     has_members = group.is_some_and(|group| !group.is_empty()),
                     subscribed = group.is_some_and(|group| group.is_subscribed_to(&topic))
                 );
@@ -263,7 +320,7 @@ impl Groups {
     }
 
     /// Deletes the group if it has no members and no offsets.
-    fn delete_if_unused(&mut self, ctx: &mut CoordinatorContext, name: &Str) {
+    pub(super) fn delete_if_unused(&mut self, ctx: &mut CoordinatorContext, name: &Str) {
         let is_empty = self.groups.get(name).is_some_and(Group::is_empty);
         if is_empty && !self.offsets.has_group(name) {
             decision!(
@@ -296,11 +353,11 @@ impl Offsets {
         self.cleanup.deleted.extend(removed);
     }
 
-    /// Scans a group's offsets after `after` until the budget is spent. `start` gives the start of a topic's retention period, or `None` if
-    /// its offsets do not expire.
+    /// Scans a group's offsets after `after` until the budget is spent. `start` gives the start of a topic's retention period and
+    /// its [`topic_retention_ms`], or `None` if its offsets do not expire.
     fn scan_group(
         &self,
-        (retention, mut start): (Retention, impl FnMut(&Str) -> Option<RetentionStart>),
+        (retention, mut start): (Retention, impl FnMut(&Str) -> Option<(RetentionStart, i64)>),
         scan: &Scan,
         name: &Str,
         after: Option<(Str, i32)>,
@@ -310,9 +367,13 @@ impl Offsets {
         if after.is_none() {
             found.to_delete = self.pending_in_deleted(scan, name);
         }
-        let rule = |topic: &Str| Rule {
-            deleted: scan.deleted.get(topic).copied(),
-            start: start(topic),
+        let rule = |topic: &Str| {
+            let (start, topic_retention_ms) = start(topic).unzip();
+            Rule {
+                deleted: scan.deleted.get(topic).copied(),
+                start,
+                topic_retention_ms: topic_retention_ms.unwrap_or(0),
+            }
         };
         let mut seen = 0;
         for (topic, index, committed, rule) in self
@@ -320,8 +381,13 @@ impl Offsets {
             .take(*budget)
         {
             let is_open = || self.has_open_transaction(name, topic, index);
-            if rule.is_deleted(committed) || rule.has_expired(committed, retention) && !is_open() {
+            let is_due = rule.has_expired(committed, retention) && !is_open();
+            let extended = retention.at_least(rule.topic_retention_ms);
+            if rule.is_deleted(committed) || is_due && rule.has_expired(committed, extended) {
                 found.to_delete.push((topic.clone(), index));
+            } else if is_due {
+                let since_ms = rule.start.map(|start| start.time_ms(committed));
+                found.evictable_since_ms = found.evictable_since_ms.max(since_ms);
             }
             seen += 1;
             if seen == *budget {

@@ -3,6 +3,7 @@
 mod by_partition;
 mod commit;
 mod delete;
+mod eviction;
 mod expiry;
 mod fetch;
 mod footprint;
@@ -18,6 +19,7 @@ use super::{Record, encode};
 
 use by_partition::ByPartition;
 pub use by_partition::OffsetKey;
+use eviction::Evictable;
 use expiry::Cleanup;
 use footprint::BytesByGroup;
 
@@ -35,6 +37,8 @@ pub struct Offsets {
     /// The number of offset records replayed since the partition began to load.
     replayed: u64,
     cleanup: Cleanup,
+    /// As of the last expiry check or the load.
+    evictable: Evictable,
     /// The sum of [`Committed::short_metadata_bytes`] over `committed`.
     short_metadata_bytes: BytesByGroup,
     /// The sum of [`Committed::pending_bytes`] over `pending`.

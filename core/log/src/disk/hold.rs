@@ -31,7 +31,10 @@ impl Held {
                 | DiskOp::SyncDir { dir } => *dir = to.handle,
                 DiskOp::Sync { root, .. } => *root = to.root,
                 // These plans only change and close files that they have opened.
-                DiskOp::Write { .. } | DiskOp::Truncate { .. } | DiskOp::Close { .. } => {}
+                DiskOp::Write { .. }
+                | DiskOp::Truncate { .. }
+                | DiskOp::SetModified { .. }
+                | DiskOp::Close { .. } => {}
                 DiskOp::MakeDir { .. }
                 | DiskOp::OpenDir { .. }
                 | DiskOp::CloseDir { .. }
@@ -40,7 +43,6 @@ impl Held {
                 | DiskOp::WriteSynced { .. }
                 | DiskOp::Read { .. }
                 | DiskOp::Allocate { .. }
-                | DiskOp::SetModified { .. }
                 | DiskOp::SyncFileSystem { .. } => {
                     unreachable!("a held log has no maintenance in progress: {op:?}")
                 }

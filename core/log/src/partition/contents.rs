@@ -12,6 +12,7 @@ use trialog_base::mutate;
 use trialog_wire::batch::BatchHeader;
 use trialog_wire::ids::{FileId, LogId, Offset, PartitionIndex, Uuid};
 
+use super::arrival::InitialCopy;
 use super::checkpointed::Checkpointed;
 use super::corruption::Corruption;
 use super::epoch_cache::EpochCache;
@@ -35,7 +36,7 @@ use crate::format::names::METADATA_TOPIC;
 use crate::format::transaction_index::AbortedTransactions;
 use crate::format::truncation::{self, Target, TruncationFile};
 use crate::instrumentation::{Mark, Mutant};
-use crate::types::{Read, ReadError};
+use crate::types::{Read, ReadError, Role};
 use crate::verdict::{GapEvidence, Verdict};
 
 /// Which partition a log holds, and where.
@@ -82,6 +83,8 @@ impl Identity {
 pub struct Contents {
     pub identity: Identity,
     pub config: LogConfig,
+    pub role: Role,
+    pub initial_copy: InitialCopy,
     pub offsets: Offsets,
     /// In ascending order. An online log has at least one, and the last is active.
     pub segments: Vec<Segment>,
@@ -142,6 +145,8 @@ impl Contents {
             tier: config.tiering.map(|_| Tier::new(Offset(0), Offset(0))),
             restore: None,
             config,
+            role: Role::Leader,
+            initial_copy: InitialCopy::Ended,
             offsets: Offsets::default(),
             segments: Vec::new(),
             pending_rolls: VecDeque::new(),

@@ -8,6 +8,7 @@ use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
 use trialog_wire::ids::Offset;
 
+use super::arrival;
 use super::contents::Contents;
 use super::offsets::DurableStart;
 use super::segment::Segment;
@@ -15,6 +16,7 @@ use super::tier::Tier;
 use crate::config::LogConfig;
 use crate::format::checkpoint::CheckpointKind;
 use crate::instrumentation::Mutant;
+use crate::types::Role;
 
 #[derive(Clone, Copy)]
 pub struct DurableLog<'a>(&'a Contents);
@@ -51,6 +53,15 @@ impl<'a> DurableLog<'a> {
 
     pub fn config(self) -> &'a LogConfig {
         &self.0.config
+    }
+
+    pub fn role(self) -> Role {
+        self.0.role
+    }
+
+    /// When the records of the oldest segment have arrived.
+    pub fn oldest_arrival_ms(self, now_ms: i64) -> i64 {
+        arrival::of_first(&self.0.segments, now_ms)
     }
 
     pub fn tier(self) -> Option<Tier> {

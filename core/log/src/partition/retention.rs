@@ -2,6 +2,10 @@
 //!
 //! Only the oldest segment is deleted, and only below the high watermark. Its removal is durable before the next one starts: otherwise a
 //! power loss could bring back an older segment alone.
+//!
+//! Unlike in Kafka, only the leader decides that records are too old, and it may count from their
+//! [arrival](super::arrival). The local retention of a tiered log loses nothing, so each replica
+//! applies it by the timestamps.
 
 use trialog_base::config::topic_key;
 use trialog_base::decision;
@@ -20,6 +24,7 @@ use crate::config::LogConfig;
 use crate::disk::{Io, LogPlan};
 use crate::format::names::{PRODUCER_SNAPSHOT, SEGMENT_FILES, TRANSACTION_INDEX, file_name, name};
 use crate::instrumentation::{Mark, Mutant};
+use crate::types::Role;
 
 /// The decision about the oldest segment.
 pub enum Decision {
@@ -80,23 +85,64 @@ pub fn decide(
     let local = local_limits(config);
     mutate!(mutants, Mutant::HalveLocalRetention if is_copied
         => let local = local.map(|(name, limit)| (name, limit.div_euclid(2))));
-    let mut decide = |limits, expired: &dyn Fn(DeletionReason) -> Decision| {
-        expire(log, oldest, check, limits, expired, now_ms, mutants)
+    let mut decide = |limits, removal, expired: &dyn Fn(DeletionReason) -> Decision| {
+        expire(
+            log,
+            oldest,
+            check,
+            (limits, removal),
+            expired,
+            now_ms,
+            mutants,
+        )
     };
-    if tier.is_none_or(|tier| is_copied && tier.oldest_copy == OldestCopy::Found(end)) {
-        return decide(local, &Decision::Delete);
+    let Some(tier) = tier else {
+        return decide(local, Removal::Final, &Decision::Delete);
+    };
+    if is_copied && tier.oldest_copy == OldestCopy::Found(end) {
+        return decide(local, Removal::Harmless, &Decision::Delete);
     }
     let total = if config.delete && !log.starts_remotely() {
-        decide(total_limits(config), &|reason| {
+        decide(total_limits(config), Removal::Final, &|reason| {
             Decision::AdvanceStart(end, reason)
         })
     } else {
         Decision::Keep
     };
     match total {
-        Decision::Keep if is_copied => decide(local, &|_| Decision::FindCopy(end)),
+        Decision::Keep if is_copied => {
+            decide(local, Removal::Harmless, &|_| Decision::FindCopy(end))
+        }
         total => total,
     }
+}
+
+/// What the removal of a local segment means for its records.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Removal {
+    /// They are gone.
+    Final,
+    /// They stay in the object store, or are below the log start already.
+    Harmless,
+}
+
+/// Whether the oldest segment stays, however old its timestamps are.
+fn outlives_timestamps(
+    log: DurableLog<'_>,
+    removal: Removal,
+    now_ms: i64,
+    mutants: &mut Mutants,
+) -> bool {
+    if removal == Removal::Harmless {
+        return false;
+    }
+    let config = log.config();
+    let is_recent = config.retention_from_arrival
+        && now_ms.saturating_sub(log.oldest_arrival_ms(now_ms)) <= config.retention_ms;
+    mutate!(mutants, Mutant::ExpireBackfillByTimestamp => let is_recent = false);
+    let is_follower = log.role() == Role::Follower;
+    mutate!(mutants, Mutant::ExpireOnFollower if !is_recent => let is_follower = false);
+    is_recent || is_follower
 }
 
 /// Returns `expired` if the oldest segment exceeds one of the limits.
@@ -104,7 +150,7 @@ fn expire(
     log: DurableLog<'_>,
     oldest: &Segment,
     check: Check,
-    [(bytes_name, bytes_max), (ms_name, retention_ms)]: Limits,
+    ([(bytes_name, bytes_max), (ms_name, retention_ms)], removal): (Limits, Removal),
     expired: &dyn Fn(DeletionReason) -> Decision,
     now_ms: i64,
     mutants: &mut Mutants,
@@ -122,7 +168,7 @@ fn expire(
         None if is_excess(check.size.expected_bytes()) => Decision::Sync,
         Some(_) | None => Decision::Keep,
     };
-    if retention_ms < 0 {
+    if retention_ms < 0 || outlives_timestamps(log, removal, now_ms, mutants) {
         return otherwise;
     }
     let is_old = |ms: i64| now_ms.saturating_sub(ms) > retention_ms;
@@ -157,9 +203,15 @@ pub fn decide_active(
     if !check.is_some_and(|check| may_expire(config, &check, end)) {
         return Decision::Keep;
     }
+    let removal = if config.tiering.is_some() || end <= data.offsets.start {
+        Removal::Harmless
+    } else {
+        Removal::Final
+    };
     match local_limits(config).map(|(_, value)| value) {
         [0, _] => Decision::Roll,
         [_, (..0)] => Decision::Keep,
+        _ if outlives_timestamps(DurableLog::of(data), removal, now_ms, mutants) => Decision::Keep,
         [_, retention_ms] => match newest_ms(active, mutants) {
             None => Decision::LoadTimestamp,
             Some(newest) if now_ms.saturating_sub(newest) > retention_ms => Decision::Roll,
@@ -231,6 +283,9 @@ pub fn report(cx: &mut Cx<'_>, data: &Contents, decision: &Decision, check: Opti
         newest_record_age_ms = oldest
             .largest_timestamp()
             .map(|ms| now_ms.saturating_sub(ms)),
+        arrival_age_ms =
+            (data.config.retention_from_arrival).then(|| now_ms.saturating_sub(oldest.modified.0)),
+        is_follower = data.role == Role::Follower,
         age_from_index = oldest.max_is_from_index,
         retention_ms = data.config.retention_ms,
         high_watermark_at_check = check.map(|check| check.high_watermark),

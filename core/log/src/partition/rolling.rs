@@ -7,6 +7,7 @@ use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
 use trialog_wire::ids::Offset;
 
+use super::arrival;
 use super::contents::{Contents, PendingRoll};
 use super::index_flush;
 use super::segment::Segment;
@@ -124,6 +125,7 @@ pub fn seal(
     stages[0].extend(mark);
     stages.push(unmark);
     stages.splice(1..1, index_flush::write_remaining(cx, io, data, base));
+    stages.extend(arrival::backdate_file(io, data, base));
     data.run(cx, io, stages, LogPlan::Sealed(base));
 }
 
@@ -182,6 +184,7 @@ pub fn close(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
     // Until the shutdown is clean, recovery trusts no index of the active segment.
     stages[0].extend(mark.into_iter().chain(unmark));
     stages.extend(index_flush::write_remaining(cx, io, data, base));
+    stages.extend(arrival::backdate_file(io, data, base));
     if data.epochs.resume_writes()
         && let Some((_, epochs)) = data.epochs.start_write()
     {

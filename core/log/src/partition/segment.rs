@@ -55,8 +55,11 @@ pub struct Segment {
     pub snapshot_size: u32,
     /// When it was created or opened.
     pub created: WallMs,
-    /// When it was last appended to. After a start, the modification time of its file.
+    /// When its last batch has [arrived](super::arrival). After a start, the modification time of
+    /// its file.
     pub modified: WallMs,
+    /// `modified` is before the last write, so the file needs to be given that time.
+    pub is_backdated: bool,
     /// Set while the scrubber has the segment to read.
     pub scrub: Option<Scrub>,
 }
@@ -93,6 +96,7 @@ impl Segment {
             snapshot_size: 0,
             created: now,
             modified: now,
+            is_backdated: false,
             scrub: None,
         }
     }
@@ -126,6 +130,9 @@ impl Segment {
     }
 
     /// Whether a batch of `size` bytes needs a new segment, by Kafka's rule.
+    ///
+    /// Old timestamps need not advance. If retention counts from their arrival, so does the roll:
+    /// otherwise each append would postpone the expiry of the whole segment.
     pub fn must_roll(
         &self,
         config: &LogConfig,
@@ -135,9 +142,13 @@ impl Segment {
         last: Offset,
         now: WallMs,
     ) -> bool {
+        let open_ms = now.0.saturating_sub(self.created.0);
+        let is_late =
+            config.retention_from_arrival && now.0.saturating_sub(max_timestamp) > age_max_ms;
         let waited = match self.first_timestamp {
-            Some(first) if first >= 0 => max_timestamp.saturating_sub(first),
-            _ => now.0.saturating_sub(self.created.0),
+            Some(first @ 0..) if is_late => max_timestamp.saturating_sub(first).max(open_ms),
+            Some(first @ 0..) => max_timestamp.saturating_sub(first),
+            _ => open_ms,
         };
         let full = self
             .index

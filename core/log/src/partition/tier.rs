@@ -59,6 +59,8 @@ pub struct ClosedSegment {
     pub offsets: Range<Offset>,
     /// The time of its newest record, or that of its last append if that is earlier.
     pub newest_ms: i64,
+    /// When its last batch has arrived.
+    pub arrival_ms: i64,
     /// Compaction may have removed records below this offset, before the topic was tiered.
     pub compacted_end: Offset,
     /// The size of all later segments.

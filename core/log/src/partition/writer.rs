@@ -15,6 +15,7 @@ use trialog_wire::batch::{
 };
 use trialog_wire::ids::{FileId, Offset, ProducerId};
 
+use super::arrival;
 use super::contents::Contents;
 use super::producers::Undo;
 use super::rejected::Rejected;
@@ -322,6 +323,7 @@ impl Writer {
             mark,
             undo,
         });
+        arrival::note_append(cx, io, data, &header, origin);
         let appended = Appended {
             base,
             last,

@@ -355,6 +355,21 @@ impl LogStore {
         self.with_log(cx, id, |log, cx, io| log.begin_epoch(cx, io, epoch));
     }
 
+    /// Sets whether the log decides by itself which records are too old. At first it does.
+    pub fn set_role(&mut self, id: LogId, role: crate::types::Role) {
+        if let Some(log) = self.logs.get_mut(id) {
+            log.set_role(role);
+        }
+    }
+
+    /// Call before replicated batches are appended. A new log does not take those below `offset`
+    /// for new arrivals.
+    pub fn note_leader_high_watermark(&mut self, id: LogId, offset: Offset) {
+        if let Some(log) = self.logs.get_mut(id) {
+            log.note_leader_high_watermark(offset);
+        }
+    }
+
     /// Raises the high watermark, which bounds retention and is checkpointed.
     pub fn note_high_watermark(&mut self, id: LogId, offset: Offset) {
         if let Some(log) = self.logs.get_mut(id) {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use trialog_core::io::{DiskError, Name, Parts};
+use trialog_core::time::WallMs;
 
 use super::{InodeId, OpId, SECTOR, journal};
 
@@ -77,6 +78,8 @@ pub(super) struct File {
     pub(super) hidden_flip: Option<u64>,
     /// The length of `durable` before each of its last two changes, the older first.
     pub(super) former_lens: [usize; 2],
+    /// A power loss keeps it.
+    pub(super) modified: Option<WallMs>,
     pub(super) journaled: journal::Journaled,
     pub(super) has_entries_for: journal::Segments,
 }

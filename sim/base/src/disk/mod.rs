@@ -25,6 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::ids::{DirId, FileId};
 use trialog_core::io::{DiskDone, DiskError, DiskOp, Entry, Name, Parts};
+use trialog_core::time::WallMs;
 
 pub use capacity::Usage;
 use inodes::{Change, Coverage, Directory, File, Inode, index, overwrite};
@@ -127,6 +128,8 @@ pub struct Disk {
     was_faulty: bool,
     /// The sectors that were written to a wrong position.
     misdirected: Vec<Vec<u8>>,
+    /// The modification time that a changed file gets. Without one, the disk keeps no times.
+    time: Option<WallMs>,
     capacity: capacity::Capacity,
     rules: rules::Rules,
     volume: journal_volume::JournalVolume,
@@ -158,6 +161,7 @@ impl Disk {
             to_repair: Vec::new(),
             was_faulty: false,
             misdirected: Vec::new(),
+            time: None,
             capacity: capacity::Capacity::default(),
             rules: rules::Rules::default(),
             volume: journal_volume::JournalVolume::default(),
@@ -204,6 +208,17 @@ impl Disk {
             dir.now.insert(name.clone(), inode);
             dir.durable.insert(name.clone(), inode);
         }
+    }
+
+    /// Sets the modification time of the files that change from now on.
+    pub fn set_time(&mut self, time: WallMs) {
+        self.time = Some(time);
+    }
+
+    /// The modification time of a file, if the disk keeps times.
+    #[must_use]
+    pub fn modified(&self, root: usize, dir: &str, name: &str) -> Option<WallMs> {
+        self.file(self.inode(root, &[dir], name)?)?.modified
     }
 
     /// Whether a fault limits the free space.
@@ -592,6 +607,14 @@ impl Disk {
         }
     }
 
+    /// An open file that is about to change.
+    fn modify(&mut self, file: FileId) -> Result<&mut File, DiskError> {
+        let time = self.time;
+        let file = self.open_file(file)?;
+        file.modified = time;
+        Ok(file)
+    }
+
     fn open_dir(&mut self, dir: DirId) -> Result<&mut Directory, DiskError> {
         let inode = self.dirs.get(&dir).ok_or(DiskError::Failed)?;
         match self.inodes.get_mut(inode) {
@@ -655,6 +678,7 @@ impl Disk {
                     name,
                     Inode::File(File {
                         role: role(name),
+                        modified: self.time,
                         ..File::default()
                     }),
                 )?;
@@ -714,11 +738,14 @@ impl Disk {
             DiskOp::Truncate { file, len } => {
                 let old = self.open_file(*file)?.used_len();
                 self.release_space(old.saturating_sub(*len));
-                let target = self.open_file(*file)?;
+                let target = self.modify(*file)?;
                 target.change(Change::Truncate { len: *len });
                 Ok(DiskDone::Done)
             }
-            DiskOp::SetModified { .. } => Ok(DiskDone::Done),
+            DiskOp::SetModified { file, time } => {
+                self.open_file(*file)?.modified = self.time.and(Some(*time));
+                Ok(DiskDone::Done)
+            }
             DiskOp::Allocate { file, len } => self.allocate(*file, *len),
         }
     }
@@ -792,7 +819,7 @@ impl Disk {
                 Entry {
                     name: name.clone(),
                     dir: file.is_none(),
-                    modified: None,
+                    modified: file.and_then(|file| file.modified),
                     is_on_other_device: is_in_link || self.is_linked(*inode),
                     len: file.map_or(0, |file| file.cache.len() as u64),
                 }
@@ -816,7 +843,7 @@ impl Disk {
             self.write_prefix(file, at, data, fits);
             return Err(full);
         }
-        let target = self.open_file(file)?;
+        let target = self.modify(file)?;
         target.change(Change::Write {
             at,
             data: data.clone(),
@@ -826,7 +853,10 @@ impl Disk {
 
     fn write_prefix(&mut self, file: FileId, at: u64, data: &Parts, written: u64) {
         let keep = index(written).min(data.len());
-        if let (true, Ok(target)) = (keep > 0 && !self.is_reserve(file), self.open_file(file)) {
+        if keep > 0
+            && !self.is_reserve(file)
+            && let Ok(target) = self.modify(file)
+        {
             let prefix = data.to_bytes().slice(..keep);
             target.change(Change::Write {
                 at,

@@ -15,7 +15,7 @@
 //!
 //! | Removal | Causes | Reported as |
 //! |---|---|---|
-//! | The log start advances | A DeleteRecords request to this node, entire segments past their retention, or the start of another replica | `lost` |
+//! | The log start advances | A DeleteRecords request to this node, entire segments past their retention (by age only on the leader, and counted from their [`arrivals`]), or the start of another replica | `lost` |
 //! | Share state is pruned | Each removed snapshot has a later one, or a tombstone | `share-state` |
 //! | A local segment of a tiered log | It is past its local retention, and its copy is verified | `tiered` |
 //! | Compaction removes a record | It is aborted, or its key has a later record that is committed and synced | `lost` |
@@ -27,6 +27,7 @@
 //! meanwhile. A log on a disk that has had a fault may open with any start, which counts as
 //! `damaged-replica`.
 
+mod arrivals;
 mod cleaning;
 mod disposal;
 mod retention;
@@ -48,10 +49,11 @@ use trialog_sim_base::machine::node_id;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_model::exemptions::Exemption;
-use trialog_sim_model::observation::{Check, Step};
+use trialog_sim_model::observation::{Check, NodeAudit, Step};
 use trialog_sim_model::{Model, medium};
 
 use crate::retained::log_of;
+use arrivals::Arrivals;
 use retention::Policy;
 use start::Starts;
 use truncation::Tail;
@@ -62,6 +64,7 @@ pub(crate) struct Removals {
     /// A scenario changes disks and tiers without reporting that to the model.
     is_scenario: bool,
     processes: BTreeMap<MachineId, Process>,
+    arrivals: BTreeMap<MachineId, Arrivals>,
     starts: Starts,
 }
 
@@ -139,9 +142,14 @@ impl Check for Removals {
         process.wall_ms_max = process
             .wall_ms_max
             .max(machine.clock.expiry_ms_max(step.now));
-        process.compare_logs(step, node, &mut self.starts, model);
+        let arrivals = self.arrivals.entry(step.machine).or_default();
+        arrivals.on_clock(machine.clock.now(step.now).wall.0);
+        process.compare_logs(step, node, &mut self.starts, arrivals, model);
         for effect in effects {
             if let Effect::Disk { op, .. } = effect {
+                if let DiskOp::MakeDir { name, .. } = op {
+                    arrivals.on_directory_made(name.as_str());
+                }
                 process.on_disk_op(step, node, op, model);
             }
         }
@@ -150,6 +158,16 @@ impl Check for Removals {
     fn on_process_end(&mut self, machine: MachineId, _: &mut Model) {
         self.processes.remove(&machine);
         self.starts.on_process_end(machine);
+        if let Some(arrivals) = self.arrivals.get_mut(&machine) {
+            arrivals.on_process_end();
+        }
+    }
+
+    fn on_node_audit(&mut self, audit: &NodeAudit<'_>, model: &mut Model) {
+        let arrivals = self.arrivals.get(&audit.view.machine);
+        if let Some((arrivals, node)) = arrivals.zip(audit.view.node()) {
+            arrivals.audit(audit.view, node, model);
+        }
     }
 }
 
@@ -159,6 +177,7 @@ impl Process {
         step: &Step<'_>,
         node: &Node,
         starts: &mut Starts,
+        arrivals: &mut Arrivals,
         model: &mut Model,
     ) {
         let store = node.store();
@@ -187,8 +206,10 @@ impl Process {
             };
             if let Some(replica) = Replica::of(step, node, log) {
                 let before = before.filter(|before| before.policy.is_some());
+                arrivals.follow(&replica, before.as_ref().map(|state| state.extent), extent);
                 if extent.is_serving {
-                    replica.report(starts.check(&replica, before.as_ref(), model), model);
+                    let result = starts.check(&replica, before.as_ref(), arrivals, model);
+                    replica.report(result, model);
                 }
                 state.policy = Some(Policy::of(view.config));
                 state.is_leader = replica.is_leader();

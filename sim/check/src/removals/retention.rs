@@ -7,6 +7,7 @@ use trialog_core::ids::Offset;
 use trialog_core::log::LogConfig;
 
 use super::Replica;
+use super::arrivals::Arrivals;
 use crate::retained::newest;
 
 /// What the properties of a log permit it to remove.
@@ -23,21 +24,28 @@ pub(super) struct Policy {
 pub(super) struct Limits {
     ms: i64,
     bytes: i64,
+    counts_from_arrival: bool,
 }
 
-const UNLIMITED: Limits = Limits { ms: -1, bytes: -1 };
+const UNLIMITED: Limits = Limits {
+    ms: -1,
+    bytes: -1,
+    counts_from_arrival: false,
+};
 
 impl Policy {
     pub fn of(config: &LogConfig) -> Policy {
         let total = Limits {
             ms: config.retention_ms,
             bytes: config.retention_bytes,
+            counts_from_arrival: config.retention_from_arrival,
         };
         Policy {
             total: if config.delete { total } else { UNLIMITED },
             local: config.tiering.map_or(UNLIMITED, |tiering| Limits {
                 ms: tiering.local_retention_ms,
                 bytes: tiering.local_retention_bytes,
+                counts_from_arrival: false,
             }),
             is_compacted: config.compact,
         }
@@ -49,6 +57,7 @@ pub(super) fn check(
     replica: &Replica<'_>,
     removed: &Range<i64>,
     [previous, current]: [Limits; 2],
+    arrivals: &Arrivals,
 ) -> Result<(), String> {
     if removed.is_empty() {
         return Ok(());
@@ -60,17 +69,25 @@ pub(super) fn check(
     let step = replica.step;
     let wall_ms = step.machines[step.machine].clock.expiry_ms_max(step.now);
     let segments = replica.segments();
-    let check = |limits: Limits| limits.check(&segments, removed, kept_bytes, wall_ms);
+    let key = (replica.view.topic_id, replica.view.partition);
+    let arrival_ms = |segment: &[u8]| arrivals.earliest_ms(key, segment);
+    let check = |limits: Limits| limits.check(&segments, removed, kept_bytes, wall_ms, arrival_ms);
     check(previous).or_else(|_| check(current))
 }
 
 impl Limits {
+    /// A follower leaves the age of records to its leader.
+    pub fn of_follower(self) -> Limits {
+        Limits { ms: -1, ..self }
+    }
+
     fn check(
         self,
         segments: &BTreeMap<i64, &[u8]>,
         removed: &Range<i64>,
         kept_bytes: u64,
         wall_ms: i64,
+        arrival_ms: impl Fn(&[u8]) -> Option<i64>,
     ) -> Result<(), String> {
         let first = segments.range(..=removed.start).next_back();
         let Some((&first, _)) = first.filter(|_| segments.contains_key(&removed.end)) else {
@@ -84,7 +101,8 @@ impl Limits {
         }
         for (base, segment) in segments.range(first..removed.end) {
             // A segment without timestamps is as old as its file, which the checker does not know.
-            let age_ms = wall_ms - newest(segment).unwrap_or(0).max(0);
+            let arrival_ms = arrival_ms(segment).filter(|_| self.counts_from_arrival);
+            let age_ms = wall_ms - newest(segment).max(arrival_ms).unwrap_or(0).max(0);
             if !(0..age_ms).contains(&self.ms) {
                 return Err(format!(
                     "segment {base} is {age_ms} ms old and {kept_bytes} bytes remain, with a retention of {} ms and {} bytes",
@@ -111,9 +129,12 @@ mod tests {
         let batch = encode_batch(BatchOptions::default(), &[record]);
         let segments = BTreeMap::from([(0, &batch[..]), (5, &batch[..])]);
         let expires = |ms, bytes, end| {
-            Limits { ms, bytes }
-                .check(&segments, &(2..end), 70, 150)
-                .is_ok()
+            let limits = Limits {
+                ms,
+                bytes,
+                ..UNLIMITED
+            };
+            (limits.check(&segments, &(2..end), 70, 150, |_| Some(140))).is_ok()
         };
         assert!(expires(49, -1, 5));
         assert!(!expires(50, -1, 5));

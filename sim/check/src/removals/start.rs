@@ -19,6 +19,7 @@ use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::Step;
 use trialog_sim_model::traffic::Call;
 
+use super::arrivals::Arrivals;
 use super::retention::{self, Policy};
 use super::{Key, LogState, Replica, Unexplained};
 
@@ -62,6 +63,7 @@ impl Starts {
         &mut self,
         replica: &Replica<'_>,
         before: Option<&LogState>,
+        arrivals: &Arrivals,
         model: &mut Model,
     ) -> Result<(), Unexplained> {
         let view = &replica.view;
@@ -79,7 +81,7 @@ impl Starts {
             current,
         ];
         if !removed.is_empty() {
-            self.check_log_start(replica, before, removed, policies, model)?;
+            self.check_log_start(replica, before, removed, (policies, arrivals), model)?;
         }
         // A replica that is restored from the object store does not serve meanwhile.
         let Some(before) = before.filter(|before| before.extent.is_serving) else {
@@ -87,7 +89,7 @@ impl Starts {
         };
         let local = before.extent.start.0.max(retained_from)..view.start.0;
         let limits = policies.map(|policy| policy.local);
-        retention::check(replica, &local, limits).map_err(|why| Unexplained {
+        retention::check(replica, &local, limits, arrivals).map_err(|why| Unexplained {
             invariant: Invariant::Tiered,
             offset: local.start,
             what: format!(
@@ -101,7 +103,7 @@ impl Starts {
         replica: &Replica<'_>,
         before: Option<&LogState>,
         mut removed: Range<i64>,
-        policies: [Policy; 2],
+        (policies, arrivals): ([Policy; 2], &Arrivals),
         model: &mut Model,
     ) -> Result<(), Unexplained> {
         let (view, name) = (&replica.view, replica.name());
@@ -119,8 +121,14 @@ impl Starts {
             let remote_end = model.tiers.copied_end(&name).max(local_start.0);
             removed.start = removed.start.max(remote_end);
         }
-        let Err(why) = retention::check(replica, &removed, policies.map(|policy| policy.total))
-        else {
+        let limits = policies.map(|policy| {
+            if is_leader {
+                policy.total
+            } else {
+                policy.total.of_follower()
+            }
+        });
+        let Err(why) = retention::check(replica, &removed, limits, arrivals) else {
             return Ok(());
         };
         let requested = self

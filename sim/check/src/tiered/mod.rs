@@ -49,6 +49,8 @@ struct Segment {
     partition: Key,
     offsets: Range<i64>,
     size: usize,
+    /// The event time of its COPY_SEGMENT_STARTED.
+    arrival_ms: i64,
     epochs: Vec<i32>,
     state: i8,
     /// Read from the object when the copy finishes.
@@ -481,6 +483,7 @@ impl TieredModel {
                     partition,
                     offsets,
                     size: record.segment_size_in_bytes as usize,
+                    arrival_ms: record.event_timestamp_ms,
                     epochs: record
                         .segment_leader_epochs
                         .iter()

@@ -38,8 +38,14 @@ impl TieredModel {
         };
         let batches = self.finished(key).flat_map(|segment| &segment.batches);
         let batches = BTreeMap::from_iter(batches.map(|header| (header.next_offset(), header)));
+        let dropped = self
+            .finished(key)
+            .filter(|segment| segment.offsets.end == start.0);
+        let arrival_ms = (dropped.map(|segment| segment.arrival_ms).min())
+            .filter(|_| config.retention_from_arrival && start < view.start);
         let is_young = |last: &&BatchHeader| {
-            !(0..model.clocks.wall_ms_max() - last.max_timestamp).contains(&config.retention_ms)
+            let since_ms = last.max_timestamp.max(arrival_ms.unwrap_or(i64::MIN));
+            !(0..model.clocks.wall_ms_max() - since_ms).contains(&config.retention_ms)
         };
         let kept = batches
             .values()
@@ -121,8 +127,13 @@ impl TieredModel {
         let is_old = |header: &BatchHeader| {
             (0..wall_ms.saturating_sub(config.retention_ms)).contains(&header.max_timestamp)
         };
+        let has_arrived_late = |segment: &&Segment| {
+            config.retention_from_arrival
+                && segment.arrival_ms >= wall_ms.saturating_sub(config.retention_ms)
+        };
         if config.delete
             && config.retention_ms >= 0
+            && !first.iter().any(has_arrived_late)
             && first
                 .iter()
                 .flat_map(|segment| &segment.batches)

@@ -145,6 +145,9 @@ impl<M: Machine, C: Checker<M>> Coordinator<M, C> {
             request: RequestId(self.requests),
             part: client as u32,
         });
+        while (self.machine).must_evict_for(&self.config, &self.image, &context, &request) {
+            self.decide(Cause::Eviction, |machine, _, ctx| machine.evict_oldest(ctx))?;
+        }
         self.events.push(TraceEvent::Request {
             partition: PARTITION,
             high_watermark: self.log.end().1,

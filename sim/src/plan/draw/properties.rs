@@ -60,6 +60,10 @@ pub(in crate::plan) fn properties(cx: &Context<'_>, cluster: &Cluster) -> Proper
         drawn.limits(cluster);
         drawn.coordinator();
         drawn.cleaner();
+        // As in an upgraded cluster.
+        if drawn.one_in(3, "retention by timestamps") {
+            drawn.set("trialog.retention.from.arrival", &[false]);
+        }
         if drawn.one_in(4, "journal volume") {
             drawn.set("trialog.journal.dir", &["/journal"]);
         }

@@ -112,3 +112,62 @@ fn a_deleted_topic_takes_its_offsets_along_but_not_those_of_its_successor() {
         ["bills-0 at 1", "orders-0 at 2"]
     );
 }
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// A loaded coordinator that checks once a day, with `properties` besides.
+fn daily(properties: &[(&str, &str)]) -> Bench {
+    let interval = [("offsets.retention.check.interval.ms", "86400000")];
+    let mut bench = bench(&[&interval[..], properties].concat());
+    bench.restart();
+    bench
+}
+
+#[test]
+fn offsets_stay_for_seven_days_or_the_retention_of_their_topic() {
+    for (property, days) in [
+        (("log.retention.hours", "24"), Some(7)),
+        (("log.retention.hours", "720"), Some(30)),
+        (("log.retention.hours", "-1"), None),
+        (("log.cleanup.policy", "compact"), None),
+        (("log.cleanup.policy", "compact,delete"), Some(7)),
+    ] {
+        let mut bench = daily(&[property]);
+        commit(&mut bench, "readers", &[("orders", 0, 5)]);
+        let expiry = (1..=40).find(|_| {
+            bench.pass(DAY);
+            all(&mut bench, "readers").is_empty()
+        });
+        assert_eq!(expiry, days, "{property:?}");
+    }
+}
+
+#[test]
+fn a_retention_that_is_set_ignores_the_topic() {
+    let mut bench = daily(&[
+        ("log.retention.hours", "-1"),
+        ("offsets.retention.minutes", "10080"),
+    ]);
+    commit(&mut bench, "readers", &[("orders", 0, 5)]);
+    bench.pass(7 * DAY);
+    assert!(all(&mut bench, "readers").is_empty());
+}
+
+#[test]
+fn eviction_takes_the_oldest_group_first_and_only_what_kafka_would_have_expired() {
+    let mut bench = daily(&[("log.retention.hours", "-1")]);
+    for group in ["writers", "readers", "returning"] {
+        commit(&mut bench, group, &[("orders", 0, 5), ("orders", 1, 5)]);
+        bench.pass(DAY);
+    }
+    bench.pass(7 * DAY);
+    commit(&mut bench, "returning", &[("orders", 0, 6)]);
+    let mut evict = || {
+        bench.step(|groups, ctx| groups.evict_oldest_group(ctx));
+        ["writers", "readers", "returning"].map(|group| all(&mut bench, group).len())
+    };
+    assert_eq!(evict(), [0, 2, 2]);
+    assert_eq!(evict(), [0, 0, 2]);
+    assert_eq!(evict(), [0, 0, 1]);
+    assert_eq!(evict(), [0, 0, 1]);
+}

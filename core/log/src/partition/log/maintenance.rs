@@ -13,6 +13,7 @@ use crate::disk::{Io, Signal, Timer};
 use crate::format::checkpoint::CheckpointKind;
 use crate::format::truncation::Target;
 use crate::instrumentation::Mutant;
+use crate::partition::arrival::InitialCopy;
 use crate::partition::cleaning::CleaningInput;
 use crate::partition::durable::{DurableLog, Measurement};
 use crate::partition::offsets::{DurableStart, Offsets};
@@ -21,7 +22,7 @@ use crate::partition::recovery::{Recovery, RecoveryInput};
 use crate::partition::retention::{self, Check, Decision};
 use crate::partition::rolling;
 use crate::partition::tier::Tier;
-use crate::types::{LogEvent, ReadError};
+use crate::types::{LogEvent, ReadError, Role};
 
 impl Log {
     pub fn recover(&mut self, cx: &mut Cx<'_>, io: &mut Io, input: RecoveryInput) {
@@ -198,6 +199,7 @@ impl Log {
         self.sync.reset();
         if let Target::All(_) = target {
             self.writer.forget_rejected();
+            self.data.initial_copy = InitialCopy::START;
         }
         self.snapshotter.discard_unsynced();
         let recovery = Recovery::for_truncation(cx, io, &mut self.data, target);
@@ -238,6 +240,14 @@ impl Log {
                 }
             }
         }
+    }
+
+    pub fn set_role(&mut self, role: Role) {
+        self.data.role = role;
+    }
+
+    pub fn note_leader_high_watermark(&mut self, offset: Offset) {
+        self.data.initial_copy.note_leader_high_watermark(offset);
     }
 
     /// The periodic check, which expires producers and segments. Returns false if it waits for a read from disk.

@@ -87,6 +87,7 @@ impl Log {
                     .largest_timestamp()
                     .unwrap_or(i64::MAX)
                     .min(segment.modified.0),
+                arrival_ms: segment.modified.0,
                 bytes_after: later.iter().map(|segment| u64::from(segment.size)).sum(),
             }
         })

@@ -64,6 +64,7 @@ enum Phase {
 #[derive(Clone, Debug, Default)]
 struct Reader {
     len: u64,
+    modified: Option<trialog_base::time::WallMs>,
     /// The first byte that is neither released nor corrupt.
     position: u64,
     /// The offset after the released batches.
@@ -221,6 +222,7 @@ impl Examination {
         };
         let successor = successor.filter(|_| !segment.is_swap);
         self.reader = Reader {
+            modified: segment.modified,
             next: segment.base,
             limit: successor.unwrap_or(Offset(segment.base.0.saturating_add(SEGMENT_OFFSETS))),
             has_successor: successor.is_some(),
@@ -241,6 +243,7 @@ impl Examination {
             self.event = Some(StrayEvent::Excerpt(Excerpt {
                 offsets: reader.next..reader.limit,
                 batches: Vec::new(),
+                modified: reader.modified,
             }));
         } else {
             self.change(cx, io, self.deletion().collect());
@@ -378,6 +381,7 @@ impl Reader {
         (!self.offered.is_empty()).then(|| Excerpt {
             offsets: self.next..end,
             batches: self.offered.iter().map(|batch| batch.header).collect(),
+            modified: self.modified,
         })
     }
 

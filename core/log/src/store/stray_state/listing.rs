@@ -1,6 +1,7 @@
 //! Opens a stray and lists its files.
 
 use trialog_base::io::{Cx, DiskDone, DiskError, DiskOp, DiskPriority, Entry, Name};
+use trialog_base::time::WallMs;
 use trialog_wire::ids::Offset;
 
 use super::types::Stray;
@@ -38,6 +39,7 @@ pub(in crate::store) struct SegmentFile {
     pub name: Name,
     pub base: Offset,
     pub len: u64,
+    pub modified: Option<WallMs>,
     /// An interrupted compaction has left it. It may overlap others, or have replaced them.
     pub is_swap: bool,
 }
@@ -116,6 +118,7 @@ impl Listed {
             self.segments.push(SegmentFile {
                 base,
                 len: entry.len,
+                modified: entry.modified,
                 is_swap: stage == SWAP,
                 name: entry.name,
             });

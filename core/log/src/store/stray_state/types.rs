@@ -49,6 +49,8 @@ pub struct Excerpt {
     pub offsets: std::ops::Range<Offset>,
     /// Empty for the corrupt end of a segment.
     pub batches: Vec<BatchHeader>,
+    /// The modification time of the segment, by which they had arrived.
+    pub modified: Option<trialog_base::time::WallMs>,
 }
 
 /// The progress of an examination. `Trigger::Follow` announces it.

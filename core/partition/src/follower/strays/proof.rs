@@ -28,6 +28,8 @@ pub struct Rules {
     pub is_compacted: bool,
     /// The log start explains the batches that are older than this timestamp.
     pub expired_before_ms: i64,
+    /// They must also have arrived before then.
+    pub counts_from_arrival: bool,
     /// It explains all batches if the log has at least this size without them.
     pub retention_bytes: Option<u64>,
 }
@@ -51,6 +53,8 @@ pub struct Proof {
     offsets: Range<Offset>,
     batches: Vec<BatchHeader>,
     is_shortened: bool,
+    /// When the batches have arrived, if retention counts from that.
+    arrival_ms: Option<i64>,
     witnesses: usize,
     /// The current witness, and the end of what it has returned.
     witness: usize,
@@ -68,6 +72,7 @@ impl Proof {
             offsets: excerpt.offsets,
             batches: excerpt.batches,
             is_shortened: false,
+            arrival_ms: (excerpt.modified.map(|time| time.0)).filter(|_| rules.counts_from_arrival),
             witnesses,
             witness: 0,
             gap: None,
@@ -141,7 +146,7 @@ impl Proof {
             .take_while(|batch| batch.last_offset() < start);
         // Records without a timestamp may have any age.
         let recent = deleted.find(|batch| {
-            batch.max_timestamp >= self.rules.expired_before_ms
+            Some(batch.max_timestamp).max(self.arrival_ms) >= Some(self.rules.expired_before_ms)
                 || (batch.max_timestamp < 0 && batch.count > 0)
         });
         let unexplained = recent.filter(|_| !is_full);
@@ -220,6 +225,7 @@ mod tests {
     const PLAIN: Rules = Rules {
         is_compacted: false,
         expired_before_ms: i64::MAX,
+        counts_from_arrival: false,
         retention_bytes: None,
     };
     const COMPACTED: Rules = Rules {
@@ -255,6 +261,7 @@ mod tests {
                 .iter()
                 .map(header)
                 .collect(),
+            modified: Some(trialog_base::time::WallMs(100)),
         };
         Proof::new(excerpt, witnesses, rules)
     }
@@ -336,6 +343,24 @@ mod tests {
             );
             assert!(proof.on_log_start(Offset(5), None, &mut Mutants::default()));
             assert_eq!(proof.next_step(), result);
+        }
+    }
+
+    #[test]
+    fn retention_from_the_arrival_explains_only_the_batches_of_an_old_file() {
+        for (counts_from_arrival, expired_before_ms, result) in [
+            (false, 100, Step::Held),
+            (true, 100, Step::HeldBelow(Offset(0))),
+            (true, 101, Step::Held),
+        ] {
+            let rules = Rules {
+                expired_before_ms,
+                counts_from_arrival,
+                ..PLAIN
+            };
+            let mut proof = proof(2, rules);
+            assert!(proof.on_log_start(Offset(5), None, &mut Mutants::default()));
+            assert_eq!(proof.next_step(), result, "{rules:?}");
         }
     }
 

@@ -93,6 +93,7 @@ impl Witnesses {
         Rules {
             is_compacted: properties.compact && trusts_cleaners,
             expired_before_ms,
+            counts_from_arrival: properties.retention_from_arrival,
             retention_bytes: retention_bytes.filter(|_| properties.delete),
         }
     }

@@ -545,6 +545,7 @@ impl NodeModel {
             }
             // A read is checked when its response is sent.
             None if cause == Cause::Request => return Ok(()),
+            None if cause == Cause::Eviction => shard.evict(&mut cx),
             None => shard.advance(&mut cx, history, cause),
         }
         self.exemptions.append(&mut cx.exemptions);
@@ -558,6 +559,7 @@ impl NodeModel {
                 ),
                 (None, Cause::Loaded) => "the load".to_owned(),
                 (None, Cause::Topics) => "a change of topics".to_owned(),
+                (None, Cause::Eviction) => "an eviction".to_owned(),
                 (None, _) => "a timer".to_owned(),
             };
             Failure::wrong(Some(group), format!("after {trigger}: {why}"))

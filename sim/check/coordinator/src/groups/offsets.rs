@@ -1,8 +1,8 @@
 //! The model of a group's committed offsets: commits, fetches, deletion and expiry. KIP-211, KIP-496.
 
-use trialog_core::config::broker_key;
+use trialog_core::config::{LogConfig, broker_key};
 use trialog_core::ids::{ProducerId, Uuid};
-use trialog_core::metadata::Topic;
+use trialog_core::metadata::{Resource, Topic};
 use trialog_core::wire::offset_fetch_request::OffsetFetchRequestGroup;
 use trialog_core::wire::{ErrorCode, OffsetCommitRequest, OffsetDeleteRequest, Str};
 
@@ -236,24 +236,63 @@ impl Group {
     }
 
     /// Removes expired offsets, and then the group if it has neither members nor offsets.
-    pub(super) fn expire_offsets(&mut self, cx: &Context) {
+    pub(super) fn expire_offsets(&mut self, cx: &Context, rule: Expiry) {
+        for key in self.expired_offsets(cx, rule) {
+            self.offsets.remove(&key);
+        }
+        if self.offsets.is_empty() && self.pending.is_empty() && self.is_empty() {
+            *self = Group::default();
+        }
+    }
+
+    pub(super) fn expired_offsets(&self, cx: &Context, rule: Expiry) -> Vec<(Str, i32)> {
         let empty_since_ms = match &self.kind {
             Kind::Classic(group) if !group.protocol_type.is_empty() => match group.state {
                 State::Empty => Some(group.empty_since_ms),
                 State::Stable if group.has_consumers() => None,
-                _ => return,
+                _ => return Vec::new(),
             },
             _ => None,
         };
-        let retention_ms = cx.config.offsets_retention_minutes() * 60_000;
-        self.offsets.retain(|key @ (topic, _), offset| {
-            let default_ms = empty_since_ms.unwrap_or(offset.committed_at_ms) + retention_ms;
-            cx.expiry.ms() < offset.expires_at_ms.unwrap_or(default_ms)
-                || is_subscribed(&self.kind, topic)
-                || self.pending.iter().any(|pending| pending.key == *key)
+        let expired = self.offsets.iter().filter(|(key @ (topic, _), offset)| {
+            let since_ms = empty_since_ms.unwrap_or(offset.committed_at_ms);
+            let default_ms = since_ms.saturating_add(rule.retention_ms(cx, topic));
+            cx.expiry.ms() >= offset.expires_at_ms.unwrap_or(default_ms)
+                && !is_subscribed(&self.kind, topic)
+                && !self.pending.iter().any(|pending| pending.key == **key)
         });
-        if self.offsets.is_empty() && self.pending.is_empty() && self.is_empty() {
-            *self = Group::default();
+        expired.map(|(key, _)| key.clone()).collect()
+    }
+}
+
+/// A rule by which offsets expire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Expiry {
+    /// After `offsets.retention.minutes`. It applies at a limit.
+    Kafka,
+    /// Unless that is set, also not before the records of their topic.
+    WithTopic,
+}
+
+impl Expiry {
+    pub(super) fn is_extended(cx: &Context) -> bool {
+        !cx.config.set().contains_key("offsets.retention.minutes")
+    }
+
+    fn retention_ms(self, cx: &Context, topic: &Str) -> i64 {
+        let kafka_ms = cx.config.offsets_retention_minutes() * 60_000;
+        if self == Expiry::Kafka || !Expiry::is_extended(cx) || cx.image.topics.id(topic).is_none()
+        {
+            return kafka_ms;
+        }
+        let overrides = cx.image.config(&Resource::topic(topic.clone()));
+        match LogConfig::resolve(cx.config, overrides) {
+            LogConfig {
+                delete: true,
+                retention_ms: ms @ 0..,
+                ..
+            } => ms.max(kafka_ms),
+            _ => i64::MAX,
         }
     }
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use trialog_core::config::broker_key;
+use trialog_core::config::limits::Limit;
 use trialog_core::coordinator::Cause;
 use trialog_core::group::{Request, RequestContext, Response};
 use trialog_core::ids::{LeaderEpoch, LogId, Offset, ProducerId};
@@ -16,6 +17,7 @@ use super::classic::Classic;
 use super::context::{Context, described_group, require};
 use super::group::{Group, Kind};
 use super::history::{Groups, History, Version};
+use super::offsets::Expiry;
 use super::outcome::{Description, Outcome};
 use super::streams::STREAMS;
 
@@ -45,6 +47,8 @@ pub(super) struct Shard {
     /// Groups that the last operation may have changed.
     touched: Vec<Str>,
     next_expiry: Instant,
+    /// The groups with offsets that Kafka would have expired at the last check or load.
+    evictable: BTreeSet<Str>,
 }
 
 impl Shard {
@@ -61,6 +65,7 @@ impl Shard {
             version: None,
             touched: Vec::new(),
             next_expiry: Instant(0),
+            evictable: BTreeSet::new(),
         }
     }
 
@@ -119,14 +124,17 @@ impl Shard {
 
     /// Whether the group of the request is new, and does not fit this partition's share of the limits.
     fn is_at_limit(&self, cx: &Context) -> bool {
+        let exists = self.groups.get(&cx.group);
+        !exists.is_some_and(|group| !matches!(group.kind, Kind::Absent))
+            && self.lacks_space_for(cx, &cx.group)
+    }
+
+    fn lacks_space_for(&self, cx: &Context, new: &Str) -> bool {
         let exists = |group: &Group| !matches!(group.kind, Kind::Absent);
-        if self.groups.get(&cx.group).is_some_and(exists) {
-            return false;
-        }
         let topic = cx.image.topics.by_name(OFFSETS_TOPIC);
         let partitions = topic.map_or(1, |topic| topic.partitions.len());
         let weight = |id: &Str| id.len().div_ceil(256).max(1);
-        let (mut groups, mut offsets) = (weight(&cx.group), weight(&cx.group));
+        let (mut groups, mut offsets) = (weight(new), weight(new));
         for (id, group) in self.groups.iter().filter(|(_, group)| exists(group)) {
             groups += weight(id);
             offsets += group.offsets.len();
@@ -140,12 +148,45 @@ impl Shard {
     }
 
     pub(super) fn handle(&mut self, cx: &mut Context, from: &RequestContext, request: &Request) {
-        cx.is_at_limit = self.is_at_limit(cx);
+        // The coordinator has had to evict them first.
+        cx.is_at_limit =
+            self.is_at_limit(cx) && !self.evictable.iter().any(|id| self.is_evictable(cx, id));
         self.touched = vec![cx.group.clone()];
         let group = self.groups.entry(cx.group.clone()).or_default();
         if let Err(error) = group.handle(cx, from, request) {
             cx.respond(from.waiter, Outcome::Code(error));
         }
+    }
+
+    fn is_evictable(&self, cx: &Context, name: &Str) -> bool {
+        let group = self.groups.get(name).filter(|_| Expiry::is_extended(cx));
+        group.is_some_and(|group| !group.expired_offsets(cx, Expiry::Kafka).is_empty())
+    }
+
+    /// The coordinator chooses the group. The model does not estimate memory, so under a limit on
+    /// that it permits any eviction.
+    pub(super) fn evict(&mut self, cx: &mut Context) {
+        cx.has_reserve = false;
+        let is_full = self.lacks_space_for(cx, &Str::EMPTY)
+            || cx.config.is_limit_set(Limit::CoordinatorBytes);
+        for (name, group) in &mut self.groups {
+            let mut records = cx.decision.records.iter();
+            if !records.any(|record| record.id() == Some(name.as_bytes())) {
+                continue;
+            }
+            cx.group = name.clone();
+            if !is_full || !Expiry::is_extended(cx) {
+                cx.invalid_choice = Some("the group is evicted without need".to_owned());
+            }
+            group.expire_offsets(cx, Expiry::Kafka);
+            if matches!(group.kind, Kind::Absent) {
+                self.expired.push(name.clone());
+            }
+        }
+        let mut evictable = std::mem::take(&mut self.evictable);
+        evictable.retain(|name| self.is_evictable(cx, name));
+        self.evictable = evictable;
+        self.touched = self.groups.keys().cloned().collect();
     }
 
     /// Applies an operation that no request caused.
@@ -158,6 +199,9 @@ impl Shard {
         }
         let now = cx.now.mono;
         let expires = self.next_expiry <= now && (cause == Cause::Timer || !deleted.is_empty());
+        if expires || cause == Cause::Loaded {
+            self.evictable.clear();
+        }
         for (name, group) in &mut self.groups {
             cx.group = name.clone();
             group
@@ -177,13 +221,18 @@ impl Shard {
                         group.racks.may_rehash = true;
                     }
                 }
-                Cause::Request | Cause::Action => {}
+                Cause::Request | Cause::Action | Cause::Eviction => {}
             }
             if expires && !matches!(group.kind, Kind::Absent) {
-                group.expire_offsets(cx);
+                group.expire_offsets(cx, Expiry::WithTopic);
                 if matches!(group.kind, Kind::Absent) {
                     self.expired.push(name.clone());
                 }
+            }
+            if (expires || cause == Cause::Loaded)
+                && !group.expired_offsets(cx, Expiry::Kafka).is_empty()
+            {
+                self.evictable.insert(name.clone());
             }
             if cause == Cause::Timer {
                 group.time_out(cx, now);

@@ -11,10 +11,12 @@ use trialog_sim_base::limits;
 use super::Owner;
 
 /// The replication admin and the faults of tiered storage change these, and know the consequences.
-const CHANGED_ELSEWHERE: [&str; 5] = [
+const CHANGED_ELSEWHERE: [&str; 6] = [
     "cordoned.log.dirs",
     "remote.storage.enable",
     "trialog.remote.rebind",
+    // A new cluster stores it, unless the plan turns it off.
+    "trialog.retention.from.arrival",
     // Only `trialog cluster delete-strays` knows its values.
     "trialog.stray.delete",
     // Only the production driver has a log.
