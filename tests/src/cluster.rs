@@ -37,9 +37,14 @@ impl Cluster {
 
     /// Three brokers, and at the places after them so many controllers, each in a process of its own.
     pub fn start_separate(controllers: usize, properties: &[(&str, &str)]) -> Cluster {
+        Cluster::start_separate_with(controllers, |setup| setup.with_all(properties))
+    }
+
+    /// The same, and applies `adjust` to each node's setup.
+    pub fn start_separate_with(controllers: usize, adjust: impl Fn(Setup) -> Setup) -> Cluster {
         let home = tempfile::tempdir().expect("a home");
         let data = home.path().join("data");
-        let node = |id| setup(broker::target(), home.path(), &data, properties, id);
+        let node = |id| adjust(setup(broker::target(), home.path(), &data, &[], id));
         let mut setups: Vec<Setup> = (1..=NODES).map(|id| node(id).only_broker()).collect();
         setups.extend((1..=controllers).map(|nth| node(NODES + nth).only_controller()));
         let voters: Vec<String> = setups[NODES..].iter().map(Setup::controllers).collect();

@@ -35,6 +35,10 @@ pub struct Args {
     /// log.flush.interval.messages.
     #[arg(long)]
     kafka_flushing: bool,
+    /// Use Apache Kafka's defaults, one replica and a minimum ISR of 1, unless a file or -X sets
+    /// default.replication.factor or min.insync.replicas.
+    #[arg(long)]
+    kafka_replication: bool,
     /// Only these incidents, separated by commas: broker-dies, disk-lost, rack-lost, power-fails,
     /// network-splits, rolling-restart, broker-then-broker, broker-then-disk, broker-then-power,
     /// two-brokers-die, store-outage.
@@ -90,10 +94,22 @@ fn measure(args: &Args, incidents: &[Incident]) -> Result<Vec<Outcome>, Failure>
         are_tiered &= example.plan.properties.contains_key("trialog.remote.url");
         let flush = broker_key::LOG_FLUSH_INTERVAL_MESSAGES.name;
         let messages = example.plan.properties.get(flush);
+        let mut kafka = Vec::new();
         if args.kafka_flushing && messages.is_none_or(|count| count.parse() == Ok(i64::MAX)) {
+            kafka.push(Override::new(flush, KAFKA_FLUSH_MESSAGES.to_owned()));
+        }
+        for key in [
+            broker_key::DEFAULT_REPLICATION_FACTOR,
+            broker_key::MIN_INSYNC_REPLICAS,
+        ] {
+            if args.kafka_replication && !example.plan.properties.contains_key(key.name) {
+                kafka.push(Override::new(key.name, "1".to_owned()));
+            }
+        }
+        if !kafka.is_empty() {
             let mut overrides = args.overrides.clone();
-            overrides.retain(|flag| flag.name() != flush);
-            overrides.push(Override::new(flush, KAFKA_FLUSH_MESSAGES.to_owned()));
+            overrides.retain(|flag| kafka.iter().all(|default| default.name() != flag.name()));
+            overrides.extend(kafka);
             planner = Source::of_incident(incidents[0], file, &overrides).planner()?;
         }
         planners.push((file, planner));
@@ -151,9 +167,15 @@ fn text(args: &Args, outcomes: &[Outcome]) -> String {
         table.add_row([row[0].incident.to_owned()].into_iter().chain(cells));
     }
     let Seeds { first, last } = args.seeds;
+    let unset = if args.kafka_replication {
+        "Kafka's single replica"
+    } else {
+        "three replicas. --kafka-replication shows Kafka's defaults"
+    };
     let legend = format!(
         "Each figure is the worst of the seeds {first}..{last}: acknowledged records that were lost, the longest time without writes to a\n\
-         partition, and records that retries wrote twice. The topic has the file's default.replication.factor."
+         partition, and records that retries wrote twice. The topic has the file's default.replication.factor, or else\n\
+         {unset}."
     );
     let duplicates = "Half of the producers are not idempotent, and the duplicates are theirs. Idempotence (enable.idempotence=true, with\n\
          acks=all) removes them, as long as producer.id.expiration.ms outlasts the retries.";

@@ -24,7 +24,7 @@ use crate::output::counted;
 /// twice a second.
 const SILENT_MS: i64 = 3_000;
 /// So many partitions are named; the others are counted.
-const NAMED_MAX: usize = 5;
+pub const NAMED_MAX: usize = 5;
 const UNCLEAN_ADVICE: &str = " If the in-sync replicas are lost for good, `trialog cluster elect --unclean` elects others, and loses the records that they lack.";
 
 /// A cluster, as people and programs see it.

@@ -11,6 +11,7 @@ mod memory;
 mod mixed;
 mod outages;
 mod replicas;
+mod replication;
 mod show;
 mod stalled;
 mod strays;
@@ -47,6 +48,7 @@ use crate::output::plain;
 use crate::tools::options::Bootstrap;
 use balance::Balance;
 use cluster::Cluster;
+use replication::OverriddenMinIsr;
 
 /// The timeout of each request.
 const TIMEOUT: Duration = Duration::from_secs(4);
@@ -85,6 +87,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     disks::check(&mut cluster, &probes);
     clocks::check(&mut cluster, &probes);
     replicas::check(&mut cluster, &probes);
+    replication::check(&mut cluster, &responses, &probes);
     strays::check(&mut cluster, &probes);
     importing::check(&mut cluster, &responses, &probes);
     cluster.balance =
@@ -123,6 +126,7 @@ pub struct Probe {
     clock: Option<ClockReport>,
     concerns: Vec<ConcernReport>,
     strays: StrayReport,
+    min_isr: Option<OverriddenMinIsr>,
     balance: Option<Settings>,
     imports: Option<Sources>,
     suspensions: Vec<trialog_transfer::restore::Suspension>,
@@ -222,6 +226,7 @@ fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<P
     ]
     .map(|request| broker.call(&request(id?)).ok());
     let strays = id.and_then(|id| broker.call(&stray_report::request(id)).ok());
+    let min_isr = id.and_then(|id| broker.call(&OverriddenMinIsr::request(id)).ok());
     let budgets = Vec::from_iter(memory.iter().flat_map(memory_report::read));
     // The budgets show that the release has self-healing and imports, and that the user may
     // describe properties.
@@ -253,6 +258,7 @@ fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<P
             .as_ref()
             .and_then(stray_report::read)
             .unwrap_or_default(),
+        min_isr: min_isr.as_ref().and_then(OverriddenMinIsr::read),
         balance,
         imports,
         suspensions: suspensions.unwrap_or_default(),

@@ -65,7 +65,7 @@ struct Create {
     /// Number of partitions. Default: the cluster's num.partitions.
     #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// Replicas of each partition. Default: the cluster's default.replication.factor.
+    /// Replicas of each partition. Default: the cluster's default.replication.factor, or else its brokers, up to 3.
     #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
     /// Set a topic property, such as retention.ms=3600000. Repeatable.

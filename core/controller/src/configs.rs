@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use trialog_base::config::table::Kind;
 use trialog_base::config::{Value, broker_key, units};
 use trialog_base::mutant::Mutants;
-use trialog_base::mutate;
+use trialog_base::{mutate, replication};
 use trialog_metadata::{Resource, features, import};
 use trialog_wire::{ConfigRecord, ErrorCode, MetadataRecord, Str};
 
-use super::changes::UNCLEAN_ELECTION;
+use super::changes::{MIN_INSYNC_REPLICAS, UNCLEAN_ELECTION};
 use super::creation::weight;
 use super::{ApiError, Controller, Outcome, REQUEST_RECORDS_MAX, imports, resources};
 use crate::instrumentation::Mutant;
@@ -218,8 +218,12 @@ impl Controller {
         let mut changed = alteration.changed(before)?;
         if resource.kind != Resource::BROKER {
             changed.retain(|name, value| before.get(name) != value.as_ref());
+            // The controller would store its own minimum again.
+            if replication::has_lowered_min_isr(before) {
+                changed.retain(|name, value| name != MIN_INSYNC_REPLICAS || value.is_some());
+            }
         } else if *resource == Resource::all_brokers() {
-            keep_balance_state(alteration, before, &mut changed)?;
+            keep_controller_state(alteration, before, &mut changed)?;
             // A client of AlterConfigs would end the imports that it does not list.
             changed.retain(|name, _| !alteration.replaces || import::topic_of(name).is_none());
         }
@@ -246,6 +250,14 @@ impl Controller {
                 .map_err(|error| ApiError::new(ErrorCode::INVALID_CONFIG, error.message))?;
         }
         self.check_exists(resource)?;
+        // A client of AlterConfigs repeats the values that it does not mean to change.
+        let origin = changed
+            .get(MIN_INSYNC_REPLICAS)
+            .filter(|_| *resource == Resource::all_brokers())
+            .filter(|value| {
+                !alteration.replaces || value.as_ref() != before.get(MIN_INSYNC_REPLICAS)
+            })
+            .map(|value| Controller::operator_min_isr(value.is_some()));
         // Nothing that outlives the request may hold its frame.
         let resource_name = resource.name.detached();
         let records = changed.into_iter().map(|(name, value)| {
@@ -258,7 +270,7 @@ impl Controller {
             };
             record.into()
         });
-        Ok(records.collect())
+        Ok(records.chain(origin).collect())
     }
 
     /// The controller does not know a broker's directory paths. Unless the broker has validated the request, it only allows removals from the
@@ -314,21 +326,24 @@ impl Controller {
     }
 }
 
-/// Without its state, self-healing would leave its throttles behind. AlterConfigs replaces all
-/// properties, so its clients omit the state or send back an older value. It keeps its value then.
-fn keep_balance_state(
+/// Protects the properties that hold the controller's state. Without its own, self-healing would
+/// leave its throttles behind. AlterConfigs replaces all properties, so its clients omit the state
+/// or send back an older value. It keeps its value then.
+fn keep_controller_state(
     alteration: &Alteration,
     before: &BTreeMap<String, String>,
     changed: &mut Changed,
 ) -> Result<(), ApiError> {
-    let name = broker_key::TRIALOG_BALANCE_STATE.name;
-    match changed.remove(name) {
-        Some(value) if !alteration.replaces && value.as_ref() != before.get(name) => {
+    let is_state =
+        |name: &str| name == broker_key::TRIALOG_BALANCE_STATE.name || replication::is_state(name);
+    for (name, value) in changed.iter().filter(|(name, _)| is_state(name)) {
+        if !alteration.replaces && value.as_ref() != before.get(name) {
             let why = format!("Only the active controller writes {name}.");
-            Err(ApiError::new(ErrorCode::INVALID_CONFIG, why))
+            return Err(ApiError::new(ErrorCode::INVALID_CONFIG, why));
         }
-        Some(_) | None => Ok(()),
     }
+    changed.retain(|name, _| !is_state(name));
+    Ok(())
 }
 
 /// Rejects a request that exceeds one batch, in records or in bytes.

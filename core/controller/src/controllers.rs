@@ -1,5 +1,6 @@
 //! ControllerRegistration and UnregisterController (KIP-919). A registration describes a controller; it does not make it a voter.
 
+use trialog_base::config::Config;
 use trialog_metadata::features::{CONTROLLER_REGISTRATION_FROM, CONTROLLER_UNREGISTRATION_FROM};
 use trialog_wire::controller_registration_request::{Feature, Listener};
 use trialog_wire::register_controller_record::{ControllerEndpoint, ControllerFeature};
@@ -9,6 +10,7 @@ use trialog_wire::{
     UnregisterControllerResponse,
 };
 
+use super::replication::reported_settings;
 use super::{ApiError, Controller, Outcome, Registration};
 
 impl Controller {
@@ -76,9 +78,9 @@ impl Controller {
 }
 
 impl Registration {
-    /// The request with which this node registers as a controller.
+    /// The request with which this node registers as a controller. `file` is its `server.properties`.
     #[must_use]
-    pub fn controller_request(&self) -> ControllerRegistrationRequest {
+    pub fn controller_request(&self, file: &Config) -> ControllerRegistrationRequest {
         let listeners = self.controller_listeners.iter().map(|listener| Listener {
             name: listener.name.clone().into(),
             host: listener.host.clone().into(),
@@ -86,10 +88,11 @@ impl Registration {
             security_protocol: listener.protocol.id(),
             ..Default::default()
         });
-        let features = self.features.iter().map(|(name, min, max)| Feature {
-            name: name.clone(),
-            min_supported_version: *min,
-            max_supported_version: *max,
+        let features = self.features.iter().cloned().chain(reported_settings(file));
+        let features = features.map(|(name, min, max)| Feature {
+            name,
+            min_supported_version: min,
+            max_supported_version: max,
             ..Default::default()
         });
         ControllerRegistrationRequest {

@@ -39,4 +39,5 @@ trialog_base::mutants! {
     KeepReplicasInFailedDirectory = 821,
     RetryFullTarget = 822,
     AwaitSpaceOfDeadBroker = 722,
+    DefaultToMinimumOfOne = 871,
 }

@@ -33,6 +33,7 @@ mod producer_ids;
 mod quotas;
 mod racks;
 mod reassignments;
+mod replication;
 mod resources;
 mod scram;
 mod shutdown;
@@ -147,6 +148,7 @@ pub struct Controller {
     with_free_space: BTreeSet<i32>,
     /// A creation that is being written in chunks.
     creation: Option<Creation>,
+    reviews: replication::Reviews,
     /// The most records of a creation in one batch.
     batch_records: usize,
     chunks: ChunkLimits,
@@ -182,6 +184,7 @@ impl Controller {
             lost: None,
             with_free_space: BTreeSet::new(),
             creation: None,
+            reviews: replication::Reviews::default(),
             batch_records: DEFAULT_BATCH_RECORDS,
             chunks: ChunkLimits::NONE,
             topic_ids: 0,
@@ -259,6 +262,7 @@ impl Controller {
         for record in &records {
             self.report_change(record, reason);
             self.previous_epochs.observe(record);
+            self.reviews.observe(&self.image, record);
             if let Err(error) = self.image.apply(record.clone(), &mut delta) {
                 panic!(
                     "the controller wrote a record that cannot follow its state: {error}; {record:?}"

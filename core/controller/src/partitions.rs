@@ -12,7 +12,7 @@ use trialog_wire::ids::Uuid;
 use trialog_wire::{CreatePartitionsRequest, CreatePartitionsResponse, ErrorCode, Str};
 
 use super::creation::NewPartitions;
-use super::placement::Placed;
+use super::placement::{Factor, Placed};
 use super::topics::{names_once_and_more, timed_out};
 use super::{ApiError, Controller, Outcome, REQUEST_RECORDS_MAX, quotas};
 
@@ -109,7 +109,7 @@ impl Controller {
         let placed = match &topic.assignments {
             None => {
                 let factor = i16::try_from(factor).unwrap_or(i16::MAX);
-                self.place_partitions(additional, factor, rng, extra)?
+                self.place_partitions(additional, Factor::Set(factor), rng, extra)?
             }
             Some(assignments) if assignments.len() != additional.unsigned_abs() as usize => {
                 return Err(ApiError::new(

@@ -18,13 +18,30 @@ pub(super) struct Placed {
     pub(super) directories: Vec<Uuid>,
 }
 
+/// The replication factor of new partitions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Factor {
+    /// A request or a property has set it. As in Kafka, a broker that is shutting down gets no replica.
+    Set(i16),
+    /// It counts all brokers, so one that is shutting down gets replicas if the others are too few.
+    Derived(i16),
+}
+
+impl Factor {
+    pub(super) fn count(self) -> i16 {
+        match self {
+            Factor::Set(count) | Factor::Derived(count) => count,
+        }
+    }
+}
+
 impl Controller {
     /// Places `count` partitions with `factor` replicas each. The first replica of each is unfenced. For `extra`, see
     /// [`in_directories`](Controller::in_directories).
     pub(super) fn place_partitions(
         &self,
         count: i32,
-        factor: i16,
+        factor: Factor,
         rng: &Rng,
         extra: &mut BTreeMap<Uuid, u64>,
     ) -> Result<Vec<Placed>, ApiError> {
@@ -34,15 +51,23 @@ impl Controller {
                 message,
             ))
         };
+        let is_derived = matches!(factor, Factor::Derived(_));
+        let factor = factor.count();
         if factor <= 0 {
             return reject(format!(
                 "Invalid replication factor {factor}: the replication factor must be positive."
             ));
         }
+        let factor = usize::from(factor.unsigned_abs());
         let brokers = self.image.brokers.values();
-        let usable = brokers.filter(|broker| !is_stopping(broker) && has_open_directory(broker));
+        let open = brokers.filter(|broker| has_open_directory(broker));
+        let staying = open.clone().filter(|broker| !is_stopping(broker)).count();
+        let usable = open.filter(|broker| !is_stopping(broker) || is_derived && staying < factor);
         let usable: Vec<(i32, Option<&str>, bool)> = usable
-            .map(|broker| (broker.broker_id, broker.rack.as_deref(), broker.fenced))
+            .map(|broker| {
+                let is_down = broker.fenced || is_stopping(broker);
+                (broker.broker_id, broker.rack.as_deref(), is_down)
+            })
             .collect();
         if usable.iter().all(|(_, _, fenced)| *fenced) {
             return reject(
@@ -51,7 +76,6 @@ impl Controller {
             );
         }
         let total = usable.len();
-        let factor = usize::from(factor.unsigned_abs());
         if factor > total {
             return reject(format!(
                 "The target replication factor of {factor} cannot be reached because only {total} broker(s) are registered or some brokers have all their log directories cordoned."
@@ -171,7 +195,7 @@ fn is_stopping(broker: &RegisterBrokerRecord) -> bool {
 }
 
 /// Whether the broker has a log directory that is not cordoned. One that has registered no directories is assumed to.
-fn has_open_directory(broker: &RegisterBrokerRecord) -> bool {
+pub(super) fn has_open_directory(broker: &RegisterBrokerRecord) -> bool {
     let cordoned = broker.cordoned_log_dirs.as_deref().unwrap_or_default();
     let mut directories = broker.log_dirs.iter();
     broker.log_dirs.is_empty() || directories.any(|directory| !cordoned.contains(directory))

@@ -40,14 +40,17 @@ impl Controller {
         }
         let mut placed = BTreeMap::new();
         let mut records: Vec<MetadataRecord> = Vec::new();
+        let mut forbidden = BTreeMap::new();
         let mut responses = Vec::with_capacity(request.topics.len());
         for topic in &request.topics {
             let partitions = topic.partitions.iter().map(|partition| {
                 let may_resize = request.allow_replication_factor_change;
                 let outcome =
                     self.reassign(&topic.name, partition, may_resize, &mut placed, mutants);
-                let outcome =
-                    outcome.map(|change| records.extend(change.map(MetadataRecord::from)));
+                let outcome = outcome.map(|change| {
+                    forbidden.extend(self.growth_forbidden_by(&topic.name, partition));
+                    records.extend(change.map(MetadataRecord::from));
+                });
                 result(partition.partition_index, outcome.err().as_ref())
             });
             responses.push(ReassignableTopicResponse {
@@ -60,6 +63,7 @@ impl Controller {
             let why = "Unable to perform excessively large batch operation.";
             return rejected(request, &ApiError::new(ErrorCode::POLICY_VIOLATION, why));
         }
+        records.extend(forbidden.into_values());
         let response = AlterPartitionReassignmentsResponse {
             allow_replication_factor_change: request.allow_replication_factor_change,
             responses,
@@ -101,6 +105,22 @@ impl Controller {
             partition_id: index,
             ..change
         }))
+    }
+
+    /// If a valid request takes replicas from a partition, the controller must not add them again.
+    fn growth_forbidden_by(
+        &self,
+        name: &str,
+        requested: &ReassignablePartition,
+    ) -> Option<(Uuid, MetadataRecord)> {
+        let topic = self.image.topics.by_name(name)?;
+        let partition = topic.partitions.get(&requested.partition_index)?;
+        let without = |some: &[i32]| partition.replicas.len().saturating_sub(some.len());
+        let before = without(&partition.removing_replicas);
+        let after = (requested.replicas.as_ref())
+            .map_or_else(|| without(&partition.adding_replicas), Vec::len);
+        let record = self.forbid_growth(topic, after).filter(|_| after < before);
+        Some((topic.id, record?))
     }
 
     fn check_target(

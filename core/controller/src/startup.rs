@@ -342,7 +342,7 @@ impl Controller {
         records.extend_from_slice(bootstrap);
         let elr = features::ELIGIBLE_LEADER_REPLICAS_VERSION;
         if image.features.contains_key(elr) {
-            records.extend(self.unify_min_isr());
+            records.extend(self.initial_min_isr(mutants));
         }
         records.extend(self.initial_retention_rule());
         if in_transaction {
@@ -369,7 +369,9 @@ impl Controller {
         if self.image.metadata_version() < features::CONTROLLER_REGISTRATION_FROM {
             return Vec::new();
         }
-        vec![super::controllers::record(&me.controller_request())]
+        vec![super::controllers::record(
+            &me.controller_request(&self.file),
+        )]
     }
 
     fn broker_registration(&self, me: &Registration, next: Offset) -> MetadataRecord {

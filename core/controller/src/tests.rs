@@ -1,6 +1,7 @@
 //! Tests of the controller: requests in, records and responses out, and a model that replays the records. Writes no log.
 
 mod configs;
+mod defaults;
 mod elections;
 mod eligible;
 mod features;

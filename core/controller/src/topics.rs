@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use trialog_base::collect::map_of;
 use trialog_base::config::log::{self, describe_topic};
 use trialog_base::config::tiering;
+use trialog_base::replication::LOWERED_MIN_ISR;
 use trialog_base::rng::{Purpose, Rng};
 use trialog_metadata::{Partition, Resource, features};
 use trialog_quota::MutationBudget;
@@ -19,9 +20,10 @@ use trialog_wire::{
     DeleteTopicsResponse, ErrorCode, MetadataRecord, RemoveTopicRecord, Str, TopicRecord,
 };
 
+use super::changes::MIN_INSYNC_REPLICAS;
 use super::creation::NewPartitions;
 use super::names::{self, CLUSTER_METADATA};
-use super::placement::Placed;
+use super::placement::{Factor, Placed};
 use super::{
     ApiError, Controller, Outcome, REQUEST_RECORDS_MAX, VersionedRecord, configs, imports, quotas,
 };
@@ -143,7 +145,8 @@ impl Controller {
         for (id, name) in known {
             let topic = self.image.topics.by_id(id);
             let import_end = imports::end_record(&self.image, &name);
-            let allowed = match records.len() + usize::from(import_end.is_some()) {
+            let cleanup = Vec::from_iter(import_end.into_iter().chain(self.forget_growth(id)));
+            let allowed = match records.len() + cleanup.len() {
                 REQUEST_RECORDS_MAX.. => Err(ApiError::bare(ErrorCode::UNKNOWN_SERVER_ERROR)),
                 _ => self.protect_remote_metadata(&name).and_then(|()| {
                     quotas::spend(budget, topic.map_or(0, |topic| topic.partitions.len()))
@@ -163,7 +166,7 @@ impl Controller {
                 topic_id: id,
                 ..Default::default()
             };
-            let removal = std::iter::once(record.into()).chain(import_end);
+            let removal = std::iter::once(record.into()).chain(cleanup);
             records.extend(self.write(removal.collect()));
             results.push(DeletableTopicResult {
                 name: Some(name),
@@ -205,9 +208,13 @@ impl Controller {
         rng: &Rng,
         extra: &mut BTreeMap<Uuid, u64>,
     ) -> Result<NewTopic, ApiError> {
-        let configs = self.new_configs(topic)?;
+        let mut configs = self.new_configs(topic)?;
         let placed = self.assign_replicas(topic, rng, extra)?;
         let factor = placed.first().map_or(0, |placed| placed.replicas.len());
+        if self.needs_lowered_min_isr(factor) {
+            let min_isr = configs.entry(MIN_INSYNC_REPLICAS.to_owned());
+            min_isr.or_insert_with(|| LOWERED_MIN_ISR.to_owned());
+        }
         let id = self.next_topic_id(rng);
         // Nothing that outlives the request may hold its frame.
         let name = topic.name.detached();
@@ -227,6 +234,10 @@ impl Controller {
             };
             record.into()
         }));
+        let is_derived =
+            topic.assignments.is_empty() && matches!(self.factor(topic), Factor::Derived(_));
+        let growth = self.growth_of_new_topic(&name, factor, is_derived);
+        head.extend(growth.map(|growth| growth.record(id)));
         let partitions = NewPartitions {
             id,
             head,
@@ -316,21 +327,11 @@ impl Controller {
                 "Number of partitions was set to an invalid non-positive value.",
             ));
         }
-        let or_default = |requested: i64, default: i64| {
-            if requested == -1 { default } else { requested }
-        };
-        let partitions = or_default(
-            i64::from(topic.num_partitions),
-            self.config.num_partitions(),
-        );
-        let factor = or_default(
-            i64::from(topic.replication_factor),
-            self.config.default_replication_factor(),
-        );
-        // Both are at least 1 and no more than their types hold, by the request or by the property's range.
+        let partitions = requested_partitions(topic, self.config.num_partitions());
         let partitions = i32::try_from(partitions).unwrap_or(i32::MAX);
-        let factor = i16::try_from(factor).unwrap_or(i16::MAX);
+        let factor = self.factor(topic);
         let unable = |why: &str| {
+            let factor = factor.count();
             ApiError::new(
                 ErrorCode::INVALID_REPLICATION_FACTOR,
                 format!("Unable to replicate the partition {factor} time(s): {why}"),
@@ -348,6 +349,16 @@ impl Controller {
             ));
         }
         Ok(placed)
+    }
+
+    /// The replication factor of a topic without a manual assignment.
+    fn factor(&self, topic: &CreatableTopic) -> Factor {
+        let default = self.config.default_replication_factor();
+        match (topic.replication_factor, self.derived_factor()) {
+            (-1, Some(derived)) => Factor::Derived(i16::try_from(derived).unwrap_or(i16::MAX)),
+            (-1, None) => Factor::Set(i16::try_from(default).unwrap_or(i16::MAX)),
+            (requested, _) => Factor::Set(requested),
+        }
     }
 
     fn assign_manually(

@@ -11,7 +11,7 @@ use trialog_base::balance;
 use trialog_base::config::Dynamic;
 use trialog_base::config::broker_key::TRIALOG_BALANCE_STATE;
 use trialog_base::mutant::Mutants;
-use trialog_base::mutate;
+use trialog_base::{mutate, replication};
 use trialog_wire::ids::Uuid;
 use trialog_wire::ids::{LeaderEpoch, Offset};
 use trialog_wire::{
@@ -465,7 +465,7 @@ impl Image {
             delta.balance_state = true;
         } else if resource == Resource::all_brokers() && import::topic_of(&record.name).is_some() {
             delta.imports = true;
-        } else {
+        } else if resource != Resource::all_brokers() || !replication::is_state(&record.name) {
             delta.configs.insert(resource);
         }
     }

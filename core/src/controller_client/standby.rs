@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use trialog_base::config::Config;
 use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
@@ -30,6 +31,7 @@ impl StandbyRegistration {
         &mut self,
         cx: &mut Cx,
         identity: &Registration,
+        file: &Config,
         image: &Image,
         client: &mut ControllerClient<T>,
         tag: T,
@@ -41,7 +43,7 @@ impl StandbyRegistration {
             && image.metadata_version() >= CONTROLLER_REGISTRATION_FROM
         {
             self.in_flight = true;
-            client.send(cx, tag, identity.controller_request(), TIMEOUT);
+            client.send(cx, tag, identity.controller_request(file), TIMEOUT);
         }
     }
 

@@ -131,6 +131,7 @@ impl Node {
             self.standby.poll(
                 cx,
                 identity,
+                &self.file,
                 &self.image,
                 &mut self.forwarding,
                 Purpose::Registration,
@@ -403,6 +404,22 @@ impl Node {
     /// Runs the chunk of self-healing that is due. True if there was one.
     pub(super) fn heal(&mut self, cx: &mut Cx) -> bool {
         let Some(records) = self.healer.resume(cx, &mut self.controller) else {
+            return false;
+        };
+        if !records.is_empty() {
+            writer!(self).append(cx, &records);
+            cx.wake(Trigger::Controller);
+        }
+        true
+    }
+
+    /// Runs the chunk of the review of replication that is due. True if there was one.
+    pub(super) fn review_replication(&mut self, cx: &mut Cx) -> bool {
+        if !self.controller.is_active() {
+            return false;
+        }
+        let voters = self.quorum.voters().ids();
+        let Some(records) = self.controller.review_replication(cx.now.mono, voters) else {
             return false;
         };
         if !records.is_empty() {

@@ -150,6 +150,13 @@ pub(super) const TASKS: [Task; 32] = [
         ..CHUNKED
     },
     Task {
+        name: "review of replication",
+        triggers: &[Controller, Quorum],
+        run: Run::Repeat(Node::review_replication),
+        timer: |node| node.controller.next_replication_review(),
+        ..CHUNKED
+    },
+    Task {
         name: "self-healing",
         triggers: &[Controller, Quorum],
         run: Run::Repeat(Node::heal),

@@ -121,7 +121,13 @@ fn add_defaults(properties: &mut Properties, brokers: usize, is_complete: bool) 
             ("rlmm.config.remote.log.metadata.topic.min.isr", min_isr),
         ]);
     }
-    if !is_complete {
+    if is_complete {
+        // The application may run on Kafka, so a file's omissions mean Kafka's defaults.
+        defaults.extend([
+            ("default.replication.factor", 1),
+            ("min.insync.replicas", 1),
+        ]);
+    } else {
         defaults.extend([
             ("num.partitions", 3),
             ("default.replication.factor", replicas),

@@ -55,6 +55,9 @@ bank! {
     /// elected without those records.
     KeepElrAtNewMinimum: on replication [Lost, InconsistentOffset, HighWatermarkRegressed],
 
+    /// A new cluster stores Kafka's default `min.insync.replicas`, so one disk can have the only replica of acknowledged records.
+    DefaultToMinimumOfOne: on 3 [Isr],
+
     /// The controller accepts the heartbeats of an unfenced broker without renewing its session, and fences it again and again.
     IgnoreHeartbeats: on replication [BrokerSession],
 

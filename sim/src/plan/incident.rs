@@ -6,6 +6,7 @@
 use serde_json::{Value, json};
 use trialog_core::balance::Reason;
 use trialog_core::config::{BrokerKey, broker_key, table};
+use trialog_core::replication;
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::text::lookup;
 use trialog_sim_env::plan::validate::REPLICA_COUNTS;
@@ -98,8 +99,8 @@ impl Incident {
         let count = |key: BrokerKey<i64>| properties.get(key.name)?.parse::<usize>().ok();
         let replicas_max = REPLICA_COUNTS.into_iter().filter_map(count).max();
         let (brokers, controllers, racks) = self.shape(replicas_max.unwrap_or(0));
-        let replicas = count(broker_key::DEFAULT_REPLICATION_FACTOR).unwrap_or(1);
-        let faults = self.faults(brokers, replicas);
+        let replicas = count(broker_key::DEFAULT_REPLICATION_FACTOR);
+        let faults = self.faults(brokers, replicas.unwrap_or(replication::FACTOR));
         let end = faults.iter().map(|step| step.at + step.duration).max();
         let machine = json!({
             "latency": {"disk": "100us", "sync": "2ms", "work": "50us", "chunk": "10us"},
@@ -134,7 +135,7 @@ impl Incident {
             "properties": needed,
             "topics": [{
                 "partitions": PARTITIONS,
-                "replication_factor": replicas,
+                "replication_factor": replicas.map_or(json!(-1), Value::from),
                 "configs": configs,
             }],
             "clients": {
@@ -173,7 +174,11 @@ impl Incident {
             return None;
         }
         let config = plan.cluster.config(&plan.properties).ok()?;
-        if config.get(broker_key::DEFAULT_REPLICATION_FACTOR) == 1 {
+        if plan
+            .topics
+            .iter()
+            .any(|topic| topic.replication_factor == 1)
+        {
             Some(
                 "trialog.balance=dead-brokers needs a default.replication.factor above 1 to rebuild a replica",
             )

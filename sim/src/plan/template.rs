@@ -258,7 +258,8 @@ impl Template {
             .filter_map(|key| fixed.get(key.name)?.parse().ok())
             .collect();
         for topic in root.get("topics").items(0)? {
-            replicas.extend(topic.get("replication_factor").read::<usize>()?);
+            let factor = topic.get("replication_factor").read::<i64>()?;
+            replicas.extend(factor.and_then(|factor| usize::try_from(factor).ok()));
         }
         let needed = replicas.into_iter().max().unwrap_or(1).clamp(1, NODES_MAX);
         let written_nodes = root.get("nodes").read().map_err(|_| {

@@ -68,11 +68,10 @@ pub(super) fn topics(topics: &[NewTopic], cluster: &Cluster, config: &Config) ->
         let field = top("topics").at(index);
         field.within("id", topic.id, 0..=EXTRA_TOPICS - 1)?;
         field.within("partitions", topic.partitions, 1..=PARTITIONS_MAX)?;
-        field.within(
-            "replication_factor",
-            topic.replication_factor,
-            1..=cluster.brokers as i16,
-        )?;
+        if topic.replication_factor != -1 {
+            let brokers = cluster.brokers as i16;
+            field.within("replication_factor", topic.replication_factor, 1..=brokers)?;
+        }
         log::check_topic(config, &topic.configs)
             .map_err(|error| field.get("configs").error(error.message))?;
     }

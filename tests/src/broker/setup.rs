@@ -13,6 +13,17 @@ use crate::ports::{free_address, free_port};
 use crate::process::finish;
 use crate::tools::{binary, class_path, java};
 
+/// These are 1 unless a test says otherwise, so that Kafka and Trialog behave alike at any size.
+const REPLICATION: [&str; 7] = [
+    "default.replication.factor",
+    "min.insync.replicas",
+    "offsets.topic.replication.factor",
+    "share.coordinator.state.topic.min.isr",
+    "share.coordinator.state.topic.replication.factor",
+    "transaction.state.log.min.isr",
+    "transaction.state.log.replication.factor",
+];
+
 /// The startup settings of a broker; kept across its restarts.
 #[derive(Clone, Debug)]
 pub struct Setup {
@@ -60,14 +71,6 @@ impl Setup {
                 "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT".to_owned(),
             ),
             ("log.dirs", data.display().to_string()),
-            ("offsets.topic.replication.factor", "1".to_owned()),
-            ("transaction.state.log.replication.factor", "1".to_owned()),
-            ("transaction.state.log.min.isr", "1".to_owned()),
-            (
-                "share.coordinator.state.topic.replication.factor",
-                "1".to_owned(),
-            ),
-            ("share.coordinator.state.topic.min.isr", "1".to_owned()),
             (
                 "share.coordinator.state.topic.num.partitions",
                 "2".to_owned(),
@@ -76,6 +79,7 @@ impl Setup {
         ];
         let mut properties: BTreeMap<String, String> = properties
             .into_iter()
+            .chain(REPLICATION.map(|name| (name, "1".to_owned())))
             .map(|(name, value)| (name.to_owned(), value))
             .collect();
         if kind == Kind::Kafka {
@@ -135,6 +139,13 @@ impl Setup {
     pub fn with(mut self, name: &str, value: &str) -> Setup {
         let value = value.replace("{data}", &self.data.to_string_lossy());
         self.properties.insert(name.to_owned(), value);
+        self
+    }
+
+    /// Leaves all replication factors and minimum ISRs unset.
+    pub fn with_default_replication(mut self) -> Setup {
+        self.properties
+            .retain(|name, _| !REPLICATION.contains(&name.as_str()));
         self
     }
 

@@ -5,6 +5,7 @@ mod chaos_shapes;
 mod cli;
 mod clocks;
 pub mod cluster;
+mod defaults;
 mod groups;
 mod groups_faults;
 mod healing;

@@ -250,7 +250,7 @@ fn the_production_properties_survive_a_lost_disk_and_the_defaults_do_not() {
     let properties = properties.expect("a block of properties");
     let out = simulate(properties, "disk-lost,power-fails");
     assert_eq!(out.matches(" 0 lost,").count(), 2, "{out}");
-    let out = simulate("", "disk-lost");
+    let out = simulate("", "disk-lost --kafka-replication");
     assert!(
         out.contains("lost, as default.replication.factor=1"),
         "{out}"

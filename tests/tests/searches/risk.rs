@@ -192,13 +192,24 @@ fn every_broker_of_an_incident_leads_a_partition() {
 const SAFE: &str = "broker.rack=a\ndefault.replication.factor=3\nmin.insync.replicas=2";
 
 #[test]
+fn the_defaults_lose_nothing_in_any_incident() {
+    let home = Home::new();
+    home.write("empty.properties", "");
+    let cells = home.json(0, "risk empty.properties --seeds 1..1");
+    assert_eq!(cells.len(), 10);
+    for cell in cells {
+        assert_eq!(cell["figures"]["lost_records"], 0, "{cell}");
+    }
+}
+
+#[test]
 fn one_replica_risks_more_than_three() {
     let home = Home::new();
     home.write("one.properties", "");
     home.write("three.properties", SAFE);
     let cells = home.json(
         0,
-        "risk one.properties three.properties --incident broker-dies,disk-lost --seeds 1..1 --jobs 1",
+        "risk one.properties three.properties --kafka-replication --incident broker-dies,disk-lost --seeds 1..1 --jobs 1",
     );
     let figure = |cell: usize, name: &str| cells[cell]["figures"][name].as_u64().expect(name);
     let outages = [0, 1].map(|cell| figure(cell, "longest_write_outage_ms"));
@@ -206,10 +217,7 @@ fn one_replica_risks_more_than_three() {
     assert_eq!([0, 1, 3].map(|cell| figure(cell, "lost_records")), [0; 3]);
     let (lost, loss) = (figure(2, "lost_records"), &cells[2]["figures"]["losses"][0]);
     assert!(lost > 0);
-    assert_eq!(
-        loss["setting"],
-        "default.replication.factor=1 (the default)"
-    );
+    assert_eq!(loss["setting"], "default.replication.factor=1");
     let replay = cells[2]["replay"].as_str().expect("a command");
     let (_, explanation) = home.run(1, &format!("{replay} > events"));
     assert!(

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use super::table::{self, ConfigError, Property, Value};
 use super::{Config, Dynamic, PropertyType, TopicKey, topic_key};
+use crate::replication::has_lowered_min_isr;
 
 /// Which codec the broker stores batches in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -264,6 +265,9 @@ pub fn describe_topic(
                 source,
             })
         };
+        if row.name == topic_key::MIN_INSYNC_REPLICAS.name && has_lowered_min_isr(topic) {
+            return entry(Some("1".to_owned()), Source::Default);
+        }
         if let Some(value) = topic.get(row.name) {
             return entry(Some(value.clone()), Source::Topic);
         }

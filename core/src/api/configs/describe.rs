@@ -9,7 +9,8 @@ use trialog_base::config::dynamic::{self, Properties};
 use trialog_base::config::effective::documentation;
 use trialog_base::config::log::{Source, inherited};
 use trialog_base::config::table::{self, Kind, Property, Update};
-use trialog_base::config::{Config, Value, group_key};
+use trialog_base::config::{Config, Value, broker_key, group_key, topic_key};
+use trialog_base::replication::{derived_factor, has_lowered_min_isr};
 use trialog_controller::check_topic_name;
 use trialog_group::streams;
 use trialog_metadata::{Image, Resource, import};
@@ -226,7 +227,11 @@ impl<'a> Describe<'a> {
                 .first()
                 .map(|fallback| self.levels(fallback.name))
                 .unwrap_or_default();
-            if is_set {
+            if row.name == topic_key::MIN_INSYNC_REPLICAS.name && has_lowered_min_isr(overrides) {
+                // It is the default for so few replicas. A tool that copies overrides must not
+                // take it to a topic with more.
+                levels.retain(|level| level.source == Source::Default as i8);
+            } else if is_set {
                 levels.insert(
                     0,
                     Level {
@@ -250,7 +255,12 @@ impl<'a> Describe<'a> {
             // Properties that Kafka does not have are listed only if they are set.
             .filter(|row| !row.name.starts_with("trialog."))
         {
-            let value = self.effective.value(row.name).and_then(Value::text);
+            let value = if self.effective.set().contains_key(row.name) {
+                None
+            } else {
+                self.derived_default(row.name)
+            };
+            let value = value.or_else(|| self.effective.value(row.name).and_then(Value::text));
             configs.insert(row.name, self.broker_entry(row.name, value, |_| true));
         }
         for (name, text) in self
@@ -356,6 +366,12 @@ impl<'a> Describe<'a> {
         inherited(&self.effective, row)
     }
 
+    /// The default of a broker property, if it depends on the cluster.
+    fn derived_default(&self, name: &str) -> Option<String> {
+        (name == broker_key::DEFAULT_REPLICATION_FACTOR.name)
+            .then(|| derived_factor(self.image.brokers.len()).to_string())
+    }
+
     /// The values of a broker property at each level, in order of precedence. As in Kafka, synonyms are listed from the requested one on.
     fn levels(&self, name: &str) -> Vec<Level> {
         let group = SYNONYMS.iter().find(|group| {
@@ -380,10 +396,8 @@ impl<'a> Describe<'a> {
             }
         }
         for name in &names {
-            if let Some(value) = broker_row(name)
-                .and_then(Property::default)
-                .and_then(Value::text)
-            {
+            let fixed = || broker_row(name)?.default()?.text();
+            if let Some(value) = self.derived_default(name).or_else(fixed) {
                 levels.push(Level {
                     name: (*name).to_owned(),
                     value: Some(value),

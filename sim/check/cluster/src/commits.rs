@@ -50,6 +50,8 @@ impl Check for Commits {
             && conn_role(*conn) != ConnRole::Outbound
             && let Some(node) = step.machines[step.machine].node()
             && node.quorum().is_leading()
+            // The records of that review could be taken for those of the request.
+            && !node.controller().has_replication_to_review()
         {
             self.arriving = Some((*conn, frame.clone(), node.quorum().next_offset()));
         }

@@ -116,6 +116,12 @@ impl Context<'_> {
             && (self.needs_protection || self.has_feature(&[Theme::Damage], "protected", 3))
     }
 
+    /// Whether that protection comes from the defaults alone: neither a node nor a topic has a
+    /// setting for its replication.
+    fn has_default_replication(&self, cluster: &Cluster) -> bool {
+        self.is_protected(cluster) && self.draws("default replication", 0).one_in(2)
+    }
+
     /// Whether the seed throttles replication. Such a seed has lagging replicas, so it also gets the features whose bugs need them.
     fn has_throttles(&self, cluster: &Cluster) -> bool {
         !self.is_custom()

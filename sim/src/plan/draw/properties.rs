@@ -99,9 +99,9 @@ impl Drawn<'_> {
             "rlmm.config.remote.log.metadata.topic.num.partitions",
             &[1, 2],
         );
-        self.set(
+        self.internal_factor(
             "rlmm.config.remote.log.metadata.topic.replication.factor",
-            &[cluster.brokers.min(3)],
+            cluster,
         );
         // With the defaults, a run would end before its first upload.
         self.set("remote.log.manager.task.interval.ms", &[500, 1000]);
@@ -141,6 +141,13 @@ impl Drawn<'_> {
         }
     }
 
+    /// Lets an internal topic fit the cluster.
+    fn internal_factor(&mut self, name: &str, cluster: &Cluster) {
+        if !self.cx.has_default_replication(cluster) {
+            self.set(name, &[cluster.brokers.min(3)]);
+        }
+    }
+
     fn one_in(&self, count: u64, label: &str) -> bool {
         self.cx.draws(label, 1).one_in(count)
     }
@@ -148,10 +155,7 @@ impl Drawn<'_> {
     /// Lets locks expire, and snapshots be written and pruned, within seconds.
     fn share_groups(&mut self, cluster: &Cluster) {
         self.set("share.coordinator.state.topic.num.partitions", &[1, 2]);
-        self.set(
-            "share.coordinator.state.topic.replication.factor",
-            &[cluster.brokers.min(3)],
-        );
+        self.internal_factor("share.coordinator.state.topic.replication.factor", cluster);
         self.set("group.share.min.session.timeout.ms", &[1000]);
         self.set("group.share.min.heartbeat.interval.ms", &[100]);
         self.set("group.share.heartbeat.interval.ms", &[1000]);
@@ -180,13 +184,9 @@ impl Drawn<'_> {
     /// Lets groups form and fail over within seconds.
     fn for_clients(&mut self, cluster: &Cluster) {
         self.set("offsets.topic.num.partitions", &[1, 3]);
-        self.set(
-            "offsets.topic.replication.factor",
-            &[cluster.brokers.min(3)],
-        );
+        self.internal_factor("offsets.topic.replication.factor", cluster);
         self.set("transaction.state.log.num.partitions", &[1, 3]);
-        let replicas = cluster.brokers.min(3);
-        self.set("transaction.state.log.replication.factor", &[replicas]);
+        self.internal_factor("transaction.state.log.replication.factor", cluster);
         self.set("offset.metadata.max.bytes", &[METADATA_MAX_BYTES]);
         self.set("group.min.session.timeout.ms", &[1000]);
         // These must be consistent with each other.
@@ -310,12 +310,20 @@ impl Drawn<'_> {
 
     fn replication(&mut self, cluster: &Cluster) {
         if self.cx.is_protected(cluster) {
-            self.set("min.insync.replicas", &[2]);
-        } else if !self.cx.is_custom() && self.cx.has_variation("strict internal topics", 5) {
-            // These coordinators then cannot append while any replica is out of sync.
-            let replicas = cluster.brokers.min(3);
-            self.set("transaction.state.log.min.isr", &[replicas]);
-            self.set("share.coordinator.state.topic.min.isr", &[replicas]);
+            if !self.cx.has_default_replication(cluster) {
+                self.set("min.insync.replicas", &[2]);
+            }
+        } else if !self.cx.is_custom() {
+            // With Kafka's default, a leader commits alone.
+            if self.one_in(2, "minimum of one") {
+                self.set("min.insync.replicas", &[1]);
+            }
+            if self.cx.has_variation("strict internal topics", 5) {
+                // These coordinators then cannot append while any replica is out of sync.
+                let replicas = cluster.brokers.min(3);
+                self.set("transaction.state.log.min.isr", &[replicas]);
+                self.set("share.coordinator.state.topic.min.isr", &[replicas]);
+            }
         }
         // Few faults outlast the default session. With a short one, leaders change more often.
         let percent = (self.cx).by_emphasis(&[Theme::Failover, Theme::Healing], 90, 65, 50);

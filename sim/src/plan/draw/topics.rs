@@ -50,6 +50,9 @@ pub(in crate::plan) fn topics(
                 as i16,
             configs: Properties::new(),
         };
+        if cx.has_default_replication(cluster) {
+            topic.replication_factor = -1;
+        }
         if !field.is_written() && !cx.has_config {
             configure(cx, &mut topic);
             if is_protected {

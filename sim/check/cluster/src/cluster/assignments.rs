@@ -4,19 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::config::broker_key;
 use trialog_core::ids::{ConnId, NodeId};
-use trialog_core::metadata::{
-    OFFSETS_TOPIC, Partition, Resource, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC,
-};
+use trialog_core::metadata::{Partition, Resource};
 use trialog_core::wire::{
     AlterConfigsRequest, AlterPartitionReassignmentsRequest, ApiKey, CreatePartitionsRequest,
-    CreateTopicsRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest, Request, Str,
-    StreamsGroupHeartbeatRequest,
+    CreateTopicsRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest, RegisterBrokerRecord,
+    Request, Str, StreamsGroupHeartbeatRequest,
 };
 use trialog_sim_model::moves::is_fully_cordoned;
 use trialog_sim_model::traffic::Call;
 
 use super::metadata::{Metadata, describe, is_same_set, is_subset, minus};
-use super::{Checked, Context, PartitionId, ensure};
+use super::{Checked, Context, PartitionId, defaults, ensure};
 
 /// The election types of ElectLeaders.
 pub(super) const PREFERRED: i8 = 0;
@@ -110,18 +108,20 @@ impl AdminRequests {
         }
         let factors = match metadata.partitions.get(&(topic, 0)) {
             Some(first) => vec![first.replicas.len()],
-            None => self.replication_factors(cx, &name),
+            None => self.replication_factors(cx, metadata, &name),
         };
         ensure!(
             factors.contains(&replicas.len()),
             Assignment,
             "the replicas are {replicas:?}, but the requested replication factor is {factors:?}"
         );
-        let candidates = metadata
-            .brokers
-            .values()
-            .filter(|broker| broker.fenced || !broker.in_controlled_shutdown)
-            .filter(|broker| !is_fully_cordoned(broker));
+        let open = (metadata.brokers.values()).filter(|broker| !is_fully_cordoned(broker));
+        let stays =
+            |broker: &&RegisterBrokerRecord| broker.fenced || !broker.in_controlled_shutdown;
+        // A derived factor counts the brokers that are shutting down.
+        let needs_all = defaults::derived_factor(cx, metadata) == Some(replicas.len())
+            && open.clone().filter(stays).count() < replicas.len();
+        let candidates = open.filter(|broker| needs_all || stays(broker));
         let chosen = candidates
             .clone()
             .filter(|broker| replicas.contains(&broker.broker_id));
@@ -168,27 +168,16 @@ impl AdminRequests {
                 .any(|given| given.broker_ids == replicas)
     }
 
-    fn replication_factors(&self, cx: Context<'_>, name: &Str) -> Vec<usize> {
+    fn replication_factors(&self, cx: Context<'_>, metadata: &Metadata, name: &Str) -> Vec<usize> {
         let configured = |property| usize::try_from(cx.machine.property(property)).unwrap_or(0);
-        if *name == OFFSETS_TOPIC {
-            return vec![configured(broker_key::OFFSETS_TOPIC_REPLICATION_FACTOR)];
+        if let Some(key) = defaults::internal_factor(name) {
+            // A single node that is the only voter does not wait for more brokers.
+            let is_alone = metadata.brokers.len() == 1 && cx.node.quorum().is_alone();
+            let is_derived = is_alone && !cx.machine.properties().contains_key(key.name);
+            return vec![if is_derived { 1 } else { configured(key) }];
         }
-        if *name == trialog_core::config::tiering::METADATA_TOPIC {
-            return vec![configured(
-                broker_key::RLMM_CONFIG_REMOTE_LOG_METADATA_TOPIC_REPLICATION_FACTOR,
-            )];
-        }
-        if *name == TRANSACTIONS_TOPIC {
-            return vec![configured(
-                broker_key::TRANSACTION_STATE_LOG_REPLICATION_FACTOR,
-            )];
-        }
-        if *name == SHARE_STATE_TOPIC {
-            return vec![configured(
-                broker_key::SHARE_COORDINATOR_STATE_TOPIC_REPLICATION_FACTOR,
-            )];
-        }
-        let default = configured(broker_key::DEFAULT_REPLICATION_FACTOR);
+        let default = defaults::derived_factor(cx, metadata)
+            .unwrap_or_else(|| configured(broker_key::DEFAULT_REPLICATION_FACTOR));
         let topics = self
             .all::<CreateTopicsRequest>()
             .flat_map(|request| request.topics)

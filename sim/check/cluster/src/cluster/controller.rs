@@ -25,7 +25,7 @@ use super::isr::Proposals;
 use super::metadata::{Metadata, changed, created, describe, min_isr, topic_config};
 use super::partitions::{self, Change};
 use super::sessions::Sessions;
-use super::{Checked, Context, PartitionId, cordons, ensure};
+use super::{Checked, Context, PartitionId, cordons, defaults, ensure};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct ControllerModel {
@@ -275,6 +275,7 @@ impl Term {
                 self.check_change(cx, record, requests, proposals)
             }
             MetadataRecord::Config(config) => {
+                defaults::check_config(cx, &self.metadata, config)?;
                 self.healing.check_config(&self.metadata, config, requests)
             }
             MetadataRecord::ClearElr(clear) => {
@@ -352,7 +353,8 @@ impl Term {
         if change.is_exempt_election() {
             self.exemptions.push(Exemption::ElectionOutsideIsr);
         }
-        let requested = requests.targets(&name, id.1);
+        let mut requested = requests.targets(&name, id.1);
+        requested.extend(defaults::growth(cx, metadata, id.0, before, after).map(Some));
         let targets = self
             .healing
             .check_change(cx, metadata, id, after, requested);

@@ -6,6 +6,7 @@
 mod assignments;
 mod controller;
 mod cordons;
+mod defaults;
 mod elections;
 mod healing;
 mod heartbeats;

@@ -89,7 +89,8 @@ impl Topics {
                 cx.checker.topics.declare_name(new.id, &topic_name(new.id));
                 if matches!(sent.task, Task::Create(_)) {
                     let rules = TopicRules {
-                        replicated: new.replication_factor > 1 || cx.checker.moves_single_replicas,
+                        replicated: (new.replication_factor != 1 && cx.nodes > 1)
+                            || cx.checker.moves_single_replicas,
                         ..cx.checker.topics.rules_with(&new.configs)
                     };
                     cx.checker

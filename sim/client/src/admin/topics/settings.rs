@@ -15,7 +15,7 @@ pub struct NewTopic {
     pub id: TopicNo,
     /// The initial number of partitions.
     pub partitions: i32,
-    /// The initial number of replicas of each.
+    /// The initial number of replicas of each, or -1 for the cluster's default.
     pub replication_factor: i16,
     /// Topic properties.
     #[serde(deserialize_with = "trialog_sim_base::text::properties")]

@@ -1,0 +1,48 @@
+//! The defaults of replication, and what the active controller stores to apply them.
+//!
+//! Its state consists of cluster-wide broker properties, so it needs no metadata record of its
+//! own. They configure nothing, and no client sees or changes them.
+
+use std::collections::BTreeMap;
+
+use trialog_wire::ids::Uuid;
+
+use crate::config::topic_key;
+
+/// The replication factor that an unset property stands for, in a cluster with enough brokers.
+pub const FACTOR: usize = 3;
+/// The `min.insync.replicas` that a new cluster stores if its first controller's file has none.
+pub const MIN_ISR: i64 = 2;
+
+/// The `min.insync.replicas` that the controller stores for a topic with too few replicas for
+/// [`MIN_ISR`]. Brokers ignore the leading zero, which tells it from an operator's value.
+pub const LOWERED_MIN_ISR: &str = "01";
+
+/// The property that says who has chosen the cluster's `min.insync.replicas`.
+pub const MIN_ISR_ORIGIN: &str = "trialog.replication.state.min.isr";
+const STATE_PREFIX: &str = "trialog.replication.state.";
+
+/// The property that says whether the controller may add replicas to a topic.
+#[must_use]
+pub fn growth_property(topic: Uuid) -> String {
+    format!("{STATE_PREFIX}{topic}")
+}
+
+/// Whether the broker property `name` is a part of the controller's state.
+#[must_use]
+pub fn is_state(name: &str) -> bool {
+    name.starts_with(STATE_PREFIX)
+}
+
+/// The replication factor of a new topic if neither its request nor a property has one.
+#[must_use]
+pub fn derived_factor(brokers: usize) -> usize {
+    brokers.clamp(1, FACTOR)
+}
+
+/// Whether a topic with these `overrides` has [`LOWERED_MIN_ISR`].
+#[must_use]
+pub fn has_lowered_min_isr(overrides: &BTreeMap<String, String>) -> bool {
+    let value = overrides.get(topic_key::MIN_INSYNC_REPLICAS.name);
+    value.is_some_and(|value| value == LOWERED_MIN_ISR)
+}

@@ -1,0 +1,81 @@
+//! The defaults of replication: what a controller may decide where no property does.
+
+use trialog_core::config::{BrokerKey, broker_key, tiering};
+use trialog_core::ids::Uuid;
+use trialog_core::metadata::{
+    OFFSETS_TOPIC, Partition, Resource, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC,
+};
+use trialog_core::replication::growth_property;
+use trialog_core::wire::ConfigRecord;
+use trialog_sim_model::moves::is_fully_cordoned;
+
+use super::assignments::{is_reassigning, target_replicas};
+use super::metadata::{Metadata, is_subset, minus};
+use super::{Checked, Context, ensure};
+
+/// A new cluster stores a minimum ISR of 2, unless the controller's file has one.
+pub(super) fn check_config(cx: Context<'_>, metadata: &Metadata, record: &ConfigRecord) -> Checked {
+    let key = broker_key::MIN_INSYNC_REPLICAS;
+    let is_new_cluster = metadata.brokers.is_empty() && cx.node.image().metadata_version() == 0;
+    if is_new_cluster && record.name == key.name {
+        let expected = setting(cx, key).unwrap_or(2).to_string();
+        ensure!(
+            record.value.as_deref() == Some(&expected),
+            Isr,
+            "the new cluster stores the minimum ISR {:?} instead of {expected}",
+            record.value
+        );
+    }
+    Ok(())
+}
+
+/// The replication factor of a topic that requests none, unless a property sets it.
+pub(super) fn derived_factor(cx: Context<'_>, metadata: &Metadata) -> Option<usize> {
+    let brokers = metadata.brokers.values();
+    let brokers = brokers.filter(|broker| !is_fully_cordoned(broker)).count();
+    let is_set = setting(cx, broker_key::DEFAULT_REPLICATION_FACTOR).is_some();
+    (!is_set).then_some(brokers.min(3))
+}
+
+/// The property for the replication factor of an internal topic.
+pub(super) fn internal_factor(name: &str) -> Option<BrokerKey<i64>> {
+    Some(match name {
+        OFFSETS_TOPIC => broker_key::OFFSETS_TOPIC_REPLICATION_FACTOR,
+        TRANSACTIONS_TOPIC => broker_key::TRANSACTION_STATE_LOG_REPLICATION_FACTOR,
+        SHARE_STATE_TOPIC => broker_key::SHARE_COORDINATOR_STATE_TOPIC_REPLICATION_FACTOR,
+        tiering::METADATA_TOPIC => {
+            broker_key::RLMM_CONFIG_REMOTE_LOG_METADATA_TOPIC_REPLICATION_FACTOR
+        }
+        _ => return None,
+    })
+}
+
+/// The target of the change, if the controller may start it without a request. It only adds active
+/// brokers, up to three replicas, to a topic whose factor was derived.
+pub(super) fn growth(
+    cx: Context<'_>,
+    metadata: &Metadata,
+    topic: Uuid,
+    before: &Partition,
+    after: &Partition,
+) -> Option<Vec<i32>> {
+    let target = target_replicas(after);
+    let added = minus(&target, &before.replicas);
+    if added.is_empty() || is_reassigning(before) || !is_subset(&before.replicas, &target) {
+        return None;
+    }
+    let cluster = metadata.configs.get(&Resource::all_brokers());
+    let may_grow = match cluster.and_then(|all| all.get(&growth_property(topic))) {
+        Some(state) => state == "pending",
+        None => {
+            internal_factor(&metadata.name(topic)).is_some_and(|key| cx.machine.property(key) >= 3)
+        }
+    };
+    let are_active = added.iter().all(|id| metadata.is_active(*id));
+    (may_grow && are_active && target.len() <= 3).then_some(target)
+}
+
+fn setting(cx: Context<'_>, key: BrokerKey<i64>) -> Option<i64> {
+    let is_set = cx.machine.properties().contains_key(key.name);
+    is_set.then(|| cx.machine.property(key))
+}
