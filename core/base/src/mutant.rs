@@ -66,7 +66,7 @@ pub struct Mutants {
 }
 
 /// The size of the set of reached mutants, which limits their numbers.
-const WORDS: usize = 14;
+const WORDS: usize = 15;
 
 impl Mutants {
     /// No mutant is active, as in every deployed node.

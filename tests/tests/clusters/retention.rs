@@ -32,9 +32,14 @@ fn a_backfill_survives_failovers_and_moves_that_do_not_prolong_other_records() {
 
     assert_eq!(count(&cli, "ordinary"), 1);
     for topic in ["replicated", "backfill", "ordinary"] {
-        cli.text(&format!("topic alter {topic} -X retention.ms={}", 4 * DAY_MS));
+        cli.text(&format!(
+            "topic alter {topic} -X retention.ms={}",
+            4 * DAY_MS
+        ));
     }
-    until("the ordinary record expires", || count(&cli, "ordinary") == 0);
+    until("the ordinary record expires", || {
+        count(&cli, "ordinary") == 0
+    });
     assert_eq!(count(&cli, "backfill"), 1);
     assert_eq!(count(&cli, "replicated"), 3);
 }
@@ -46,7 +51,9 @@ fn produce_aged(cli: &Cli, target: &str, days: i64) {
 }
 
 fn reassign(cli: &Cli, topic: &str, broker: i32) {
-    cli.text(&format!("cluster reassign {topic} -p 0 --replicas {broker} --yes"));
+    cli.text(&format!(
+        "cluster reassign {topic} -p 0 --replicas {broker} --yes"
+    ));
 }
 
 fn count(cli: &Cli, topic: &str) -> usize {

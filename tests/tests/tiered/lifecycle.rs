@@ -110,7 +110,9 @@ fn a_backfill_stays_in_the_store_for_the_retention_from_its_arrival() {
     let cli = broker.cli();
     let timestamp = trialog_tests::client::now_ms() - 8 * 86_400_000;
     for topic in ["t", "brief"] {
-        cli.text(&format!("topic create {topic} -p 1 -X remote.storage.enable=true"));
+        cli.text(&format!(
+            "topic create {topic} -p 1 -X remote.storage.enable=true"
+        ));
         let line = format!(r#"{{"value":"x","timestamp":{timestamp}}}"#);
         cli.pipe(&format!("produce {topic} --from-json"), line + "\n");
     }

@@ -101,7 +101,11 @@ fn retention_that_would_delete_restored_records_is_suspended() {
     source.append_as(PLAIN, now_ms() - 7_200_000, "old", 0..2);
     backup.run_once(&source);
 
-    let target = start_node_with(&[("log.retention.ms", "1"), (CHECK_INTERVAL, "50"), ("trialog.retention.from.arrival", "false")]);
+    let target = start_node_with(&[
+        ("log.retention.ms", "1"),
+        (CHECK_INTERVAL, "50"),
+        ("trialog.retention.from.arrival", "false"),
+    ]);
     assert_eq!(
         backup.restore(&target, "")["suspended_retention"],
         json!({"old": 3_600_000})
