@@ -361,7 +361,8 @@ impl Controller {
             value: Some("true".into()),
             ..Default::default()
         };
-        (self.file.explicit(key) != Some(false)).then(|| record.into())
+        let is_off = self.file.set().contains_key(key.name) && !self.file.get(key);
+        (!is_off).then(|| record.into())
     }
 
     /// The record that registers this controller; none if the metadata version does not support it.

@@ -64,7 +64,7 @@ impl Node {
 
     /// A number for the set of tasks that the last step ran, by which the simulator recognizes rare steps.
     #[must_use]
-    pub fn tasks_of_last_step(&self) -> u32 {
+    pub fn tasks_of_last_step(&self) -> u64 {
         self.scheduler.tasks_of_last_step()
     }
 

@@ -20,7 +20,7 @@ const ROUNDS: usize = 8;
 pub(super) type Timer = Option<(Instant, Wake)>;
 
 /// A set of tasks, with one bit for each row of [`TASKS`].
-type TaskSet = u32;
+type TaskSet = u64;
 
 /// The tasks that each trigger wakes.
 const WOKEN: [TaskSet; Triggers::CAPACITY] = {
@@ -83,7 +83,7 @@ impl Scheduler {
         self.first
     }
 
-    pub fn tasks_of_last_step(&self) -> u32 {
+    pub fn tasks_of_last_step(&self) -> u64 {
         self.has_run
     }
 

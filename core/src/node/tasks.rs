@@ -76,7 +76,7 @@ const FINAL: Task = Task {
     ..SHORT
 };
 
-pub(super) const TASKS: [Task; 32] = [
+pub(super) const TASKS: [Task; 33] = [
     Task {
         name: "full and stalled disks",
         triggers: &[Storage, Quorum, Metadata],

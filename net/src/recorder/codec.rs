@@ -533,6 +533,7 @@ enums! {
         12 => Remote {}
         13 => Monitor {}
         14 => Controller {}
+        15 => Clock {}
     }
     Reason {
         0 => DeadBroker {}

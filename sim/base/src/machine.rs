@@ -475,7 +475,7 @@ impl Machine {
 
     /// Formats its disks with `--standalone`, although the cluster has another first voter.
     pub fn format_standalone(&mut self) {
-        self.initial_voters = VoterSet(vec![self.replica()]);
+        self.initial_voters = VoterSet([self.replica()].into());
         self.format(self.features);
     }
 

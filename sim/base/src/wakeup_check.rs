@@ -17,7 +17,7 @@ const STATE_INTERVAL: u32 = 256;
 #[derive(Clone, Debug, Default)]
 pub struct WakeupCheck {
     /// How often each combination has occurred.
-    steps: BTreeMap<(InputKind, u32), u32>,
+    steps: BTreeMap<(InputKind, u64), u32>,
     rare_steps: u32,
 }
 

@@ -16,14 +16,9 @@ pub(crate) fn reported_settings(file: &Config) -> impl Iterator<Item = (Str, i16
     let keys = INTERNAL_TOPICS.into_iter().map(|(_, factor)| factor);
     keys.chain([broker_key::MIN_INSYNC_REPLICAS])
         .filter_map(|key| {
-            let value = i16::try_from(setting(file, key)?).unwrap_or(i16::MAX);
+            let value = i16::try_from(file.explicit(key)?).unwrap_or(i16::MAX);
             Some((Str::from(format!("{PREFIX}{key}")), 0, value))
         })
-}
-
-/// The value of `key`, unless it is the default.
-pub(super) fn setting(config: &Config, key: BrokerKey<i64>) -> Option<i64> {
-    config.set().contains_key(key.name).then(|| config.get(key))
 }
 
 impl Controller {
@@ -40,6 +35,6 @@ impl Controller {
             let feature = features.find(|each| each.name.strip_prefix(PREFIX) == Some(key.name))?;
             Some(i64::from(feature.max_supported_version))
         });
-        reported.chain([setting(&self.file, key)])
+        reported.chain([self.file.explicit(key)])
     }
 }

@@ -14,7 +14,6 @@ use trialog_metadata::{
 use trialog_wire::ids::{NodeId, Uuid};
 use trialog_wire::{MetadataRecord, PartitionChangeRecord};
 
-use super::files::setting;
 use super::{Formation, property};
 use crate::Controller;
 use crate::placement::has_open_directory;
@@ -67,7 +66,10 @@ impl Controller {
     /// The factor of a new topic that requests none. `None` if `default.replication.factor` is set.
     /// Brokers that are down count, or an outage would leave topics with fewer replicas for good.
     pub(crate) fn derived_factor(&self) -> Option<usize> {
-        let is_set = setting(&self.config, broker_key::DEFAULT_REPLICATION_FACTOR).is_some();
+        let is_set = self
+            .config
+            .explicit(broker_key::DEFAULT_REPLICATION_FACTOR)
+            .is_some();
         (!is_set).then(|| derived_factor(self.brokers_for_placement()))
     }
 

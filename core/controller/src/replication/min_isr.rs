@@ -15,7 +15,6 @@ use trialog_metadata::{Partition, Resource};
 use trialog_wire::MetadataRecord;
 use trialog_wire::ids::Uuid;
 
-use super::files::setting;
 use super::property;
 use crate::changes::MIN_INSYNC_REPLICAS;
 use crate::instrumentation::Mutant;
@@ -49,7 +48,7 @@ impl Origin {
 impl Controller {
     /// The records with the minimum of a new cluster.
     pub(crate) fn initial_min_isr(&self, mutants: &mut Mutants) -> [MetadataRecord; 2] {
-        let (origin, minimum) = match setting(&self.file, broker_key::MIN_INSYNC_REPLICAS) {
+        let (origin, minimum) = match self.file.explicit(broker_key::MIN_INSYNC_REPLICAS) {
             Some(minimum) => (Origin::File, minimum),
             None => (Origin::Default, MIN_ISR),
         };

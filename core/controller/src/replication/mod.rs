@@ -70,10 +70,11 @@ impl Reviews {
             {
                 self.topics.insert(change.topic_id);
             }
-            MetadataRecord::Config(config) if config.resource_type == Resource::TOPIC => {
-                if config.name == MIN_INSYNC_REPLICAS {
-                    self.topics.extend(image.topics.id(&config.resource_name));
-                }
+            MetadataRecord::Config(config)
+                if config.resource_type == Resource::TOPIC
+                    && config.name == MIN_INSYNC_REPLICAS =>
+            {
+                self.topics.extend(image.topics.id(&config.resource_name));
             }
             MetadataRecord::Config(config)
                 if config.name == MIN_INSYNC_REPLICAS
