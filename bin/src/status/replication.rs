@@ -62,7 +62,7 @@ pub fn check(cluster: &mut Cluster, responses: &Responses, probes: &Probes) {
                 brokers.join(", ")
             ),
             to_do: format!(
-                "The files take effect once all controllers have restarted with that value, unless an operator has set the stored one. Or run `trialog cluster config -X min.insync.replicas={file}`."
+                "Run `trialog cluster config -X min.insync.replicas={file}`. Restarting all controllers with that value suffices only if the stored one is not from an operator, an earlier release or Apache Kafka."
             ),
         });
     }

@@ -28,6 +28,12 @@ pub fn growth_property(topic: Uuid) -> String {
     format!("{STATE_PREFIX}{topic}")
 }
 
+/// The property that keeps an internal topic's own minimum ISR while that is lowered.
+#[must_use]
+pub fn saved_min_isr_property(topic: Uuid) -> String {
+    format!("{STATE_PREFIX}{topic}.min.isr")
+}
+
 /// Whether the broker property `name` is a part of the controller's state.
 #[must_use]
 pub fn is_state(name: &str) -> bool {

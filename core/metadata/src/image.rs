@@ -432,10 +432,7 @@ impl Image {
 
     /// Clears the ELR of one topic, or of all if the name is empty. A change of `min.insync.replicas` invalidates it (KIP-966).
     fn clear_elr(&mut self, topic_name: &str, delta: &mut Delta) {
-        for topic in self.topics.topics_mut() {
-            if !topic_name.is_empty() && topic.name != topic_name {
-                continue;
-            }
+        let mut clear = |topic: &mut Topic| {
             for (index, partition) in &mut topic.partitions {
                 if partition.elr.is_empty() && partition.last_known_elr.is_empty() {
                     continue;
@@ -445,6 +442,13 @@ impl Image {
                 partition.partition_epoch = partition.partition_epoch.saturating_add(1);
                 delta.partitions.insert((topic.id, *index));
             }
+        };
+        if topic_name.is_empty() {
+            self.topics.topics_mut().for_each(clear);
+        } else if let Some(id) = self.topics.id(topic_name)
+            && let Some(topic) = self.topics.topic_mut(id)
+        {
+            clear(topic);
         }
     }
 

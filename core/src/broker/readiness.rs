@@ -60,7 +60,7 @@ pub fn warn_of_overridden_settings(cx: &mut Cx, file: &Config, config: &Config, 
     let level = Level::Warn;
     const MINIMUM: &str = "min.insync.replicas";
     let (local, cluster) = (file.min_insync_replicas(), config.min_insync_replicas());
-    if local > cluster {
+    if local != cluster && file.set().contains_key(MINIMUM) {
         let message = format!(
             "{MINIMUM}={local} has no effect: the cluster's metadata sets {cluster}. To change that, run: trialog cluster config -X {MINIMUM}={local}"
         );

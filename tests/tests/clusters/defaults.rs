@@ -70,10 +70,7 @@ fn a_topic_survives_the_loss_of_its_leaders_disk() {
 fn three_replicas_need_two_in_sync_and_two_replicas_need_one() {
     let mut cluster = Cluster::start_separate_with(1, Setup::with_default_replication);
     let cli = Cli(cluster.bootstraps().swap_remove(0));
-    assert_eq!(
-        cli.json("cluster config"),
-        serde_json::json!({"min.insync.replicas": "2"})
-    );
+    assert_eq!(min_isr(&cli), "2");
     cli.text("topic create three");
     cli.text("topic create two -r 1");
     cli.text("cluster reassign two -p 0 --replicas 1,2 --yes");

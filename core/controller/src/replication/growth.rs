@@ -42,7 +42,7 @@ const MOVES_PER_TOPIC: usize = 10;
 /// A stored exception to the rule that only internal topics grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Growth {
-    /// The topic got its factor while more brokers were expected.
+    /// The topic got its factor while more brokers were expected, or while some were cordoned.
     Pending,
     /// An operator has chosen the topic's factor.
     Forbidden,
@@ -83,7 +83,8 @@ impl Controller {
         if replicas >= FACTOR {
             None
         } else if is_derived {
-            self.expects_brokers().then_some(Growth::Pending)
+            let is_short = replicas < derived_factor(self.image.brokers.len());
+            (is_short || self.expects_brokers()).then_some(Growth::Pending)
         } else {
             // Only a single node lowers the factor of an internal topic by itself.
             let is_alone = self.image.brokers.len() <= 1 && self.reviews.voters.len() <= 1;
@@ -135,10 +136,17 @@ impl Controller {
             .collect()
     }
 
+    /// Whether this is an internal topic that grows, and the cluster has the brokers for that.
+    pub(super) fn is_growing_internal(&self, topic: &Topic) -> bool {
+        self.image.brokers.len() >= FACTOR
+            && self.growth(topic.id).is_none()
+            && self.grows_by_default(&topic.name)
+    }
+
     /// `None` if the topic does not grow.
     fn factor_to_reach(&self, topic: &Topic) -> Option<usize> {
         match self.growth(topic.id) {
-            Some(Growth::Pending) => Some(derived_factor(self.brokers_for_placement())),
+            Some(Growth::Pending) => Some(derived_factor(self.image.brokers.len())),
             Some(Growth::Forbidden) => None,
             // Two replicas would not do: with their own minimum of 2, either broker stops them.
             None => self.grows_by_default(&topic.name).then_some(FACTOR),
@@ -162,12 +170,15 @@ impl Controller {
     }
 
     /// Whether brokers may still be starting. A voter without a broker shows that: either its own
-    /// has not registered yet, or the brokers are separate nodes, whose number is unknown.
+    /// has not registered yet, or the brokers are separate nodes, whose number is unknown. So
+    /// do further bootstrap servers, which become voters only after their start.
     pub(super) fn expects_brokers(&self) -> bool {
         let mut voters = self.reviews.voters.iter();
+        let brokers = &self.image.brokers;
         self.reviews.formation != Formation::Over
-            && self.image.brokers.len() < FACTOR
-            && voters.any(|id| !self.image.brokers.contains_key(&id.0))
+            && brokers.len() < FACTOR
+            && (voters.any(|id| !brokers.contains_key(&id.0))
+                || self.file.controller_quorum_bootstrap_servers().len() > brokers.len())
     }
 
     fn brokers_for_placement(&self) -> usize {

@@ -3,13 +3,15 @@
 //! All nodes must use the same minimum (`eligible`), so none derives it at run time. A new cluster
 //! stores 2. That would stop the writes of a topic with two replicas while one is down, and those
 //! of a single replica while it moves, so such a topic stores 1 until it has three. A minimum that
-//! a file or an operator has chosen applies to all topics, as in Kafka.
+//! a file or an operator has chosen applies to all topics, as in Kafka. The exception is the
+//! single replica of an internal topic that the controller is about to grow: the new replicas count
+//! for the minimum at once, so its writes would stop until one of them has caught up.
 
 use trialog_base::config::broker_key;
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
 use trialog_base::replication::{
-    FACTOR, LOWERED_MIN_ISR, MIN_ISR, MIN_ISR_ORIGIN, has_lowered_min_isr,
+    FACTOR, LOWERED_MIN_ISR, MIN_ISR, MIN_ISR_ORIGIN, has_lowered_min_isr, saved_min_isr_property,
 };
 use trialog_metadata::{Partition, Resource};
 use trialog_wire::MetadataRecord;
@@ -64,10 +66,9 @@ impl Controller {
     }
 
     /// Whether a topic without a minimum of its own needs a lower one, if its smallest partition
-    /// has so many `replicas`. With one broker no replica can move, and the ISR is always complete.
+    /// has so many `replicas`.
     pub(crate) fn needs_lowered_min_isr(&self, replicas: usize) -> bool {
         replicas < FACTOR
-            && self.image.brokers.len().max(replicas) > 1
             && matches!(self.cluster_min_isr(), Some((_, Some(Origin::Default))))
     }
 
@@ -93,22 +94,48 @@ impl Controller {
         }
     }
 
-    /// The record that lowers a topic's minimum, or that ends this.
-    pub(super) fn review_topic_min_isr(&self, id: Uuid) -> Option<MetadataRecord> {
-        let topic = self.image.topics.by_id(id)?;
-        let resource = Resource::topic(topic.name.clone());
-        let overrides = self.image.config(&resource);
+    /// The records that lower a topic's minimum, or that end this.
+    pub(super) fn review_topic_min_isr(&self, id: Uuid) -> Vec<MetadataRecord> {
+        let Some(topic) = self.image.topics.by_id(id) else {
+            return Vec::new();
+        };
         let original = |each: &Partition| {
             let adding = each.adding_replicas.len();
             each.replicas.len().saturating_sub(adding)
         };
-        let replicas = topic.partitions.values().map(original).min()?;
-        let value = if self.needs_lowered_min_isr(replicas) {
-            (!overrides.contains_key(MIN_INSYNC_REPLICAS)).then(|| Some(LOWERED_MIN_ISR.into()))
+        let replicas = topic.partitions.values().map(original).min();
+        let replicas = replicas.unwrap_or(FACTOR);
+        let resource = Resource::topic(topic.name.clone());
+        let overrides = self.image.config(&resource);
+        let own = overrides.get(MIN_INSYNC_REPLICAS).cloned();
+        let is_lowered = has_lowered_min_isr(overrides);
+        let saved = self.cluster_property(&saved_min_isr_property(id));
+        let set = |value| property(resource.clone(), MIN_INSYNC_REPLICAS, value);
+        let lower = || set(Some(LOWERED_MIN_ISR.to_owned()));
+        let save = |value| property(Resource::all_brokers(), saved_min_isr_property(id), value);
+
+        if replicas == 1 && self.is_growing_internal(topic) {
+            // A value beside a saved one is an operator's, who has set it meanwhile.
+            if is_lowered || saved.is_some() {
+                return Vec::new();
+            }
+            let saving = own.map(|own| save(Some(own)));
+            saving.into_iter().chain([lower()]).collect()
+        } else if let Some(saved) = saved {
+            let restore = is_lowered.then(|| set(Some(saved.to_owned())));
+            restore.into_iter().chain([save(None)]).collect()
+        } else if self.needs_lowered_min_isr(replicas) {
+            Vec::from_iter(own.is_none().then(lower))
         } else {
-            has_lowered_min_isr(overrides).then_some(None)
-        };
-        Some(property(resource, MIN_INSYNC_REPLICAS, value?))
+            Vec::from_iter(is_lowered.then(|| set(None)))
+        }
+    }
+
+    /// The record that deletes the saved minimum of a topic, if it has one.
+    pub(crate) fn forget_saved_min_isr(&self, topic: Uuid) -> Option<MetadataRecord> {
+        let name = saved_min_isr_property(topic);
+        let is_saved = self.cluster_property(&name).is_some();
+        is_saved.then(|| property(Resource::all_brokers(), name, None))
     }
 
     pub(super) fn write_min_isr(

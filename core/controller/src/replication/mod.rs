@@ -165,8 +165,8 @@ impl Controller {
             let topic = self.image.topics.by_id(id);
             partitions += topic.map_or(1, |topic| topic.partitions.len());
             // A lower minimum must precede the new replicas, or writes would pause in between.
-            let change = self.review_topic_min_isr(id);
-            records.extend(self.write_min_isr(Vec::from_iter(change)));
+            let changes = self.review_topic_min_isr(id);
+            records.extend(self.write_min_isr(changes));
             let changes = self.review_growth(id);
             records.extend(self.write_because("the cluster has grown", changes));
         }

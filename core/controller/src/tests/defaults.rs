@@ -1,7 +1,7 @@
 //! The defaults of replication: the derived factor, the stored minimums, and growth.
 
-use trialog_base::replication::MIN_ISR_ORIGIN;
-use trialog_metadata::OFFSETS_TOPIC;
+use trialog_base::replication::{MIN_ISR_ORIGIN, is_state};
+use trialog_metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use trialog_metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
 use trialog_wire::AlterPartitionReassignmentsRequest;
 use trialog_wire::alter_partition_reassignments_request::{
@@ -191,10 +191,34 @@ fn a_topic_grows_only_with_brokers_that_start_in_time() {
     cluster.add_brokers(&[3]);
     assert_eq!(cluster.replicas("t"), [2]);
     let state = cluster.world.committed.config(&Resource::all_brokers());
-    assert_eq!(
-        Vec::from_iter(state.keys()),
-        [MIN_INSYNC_REPLICAS, MIN_ISR_ORIGIN]
-    );
+    let state = state.keys().filter(|name| is_state(name));
+    assert_eq!(Vec::from_iter(state), [MIN_ISR_ORIGIN]);
+}
+
+#[test]
+fn further_bootstrap_servers_are_brokers_that_are_still_starting() {
+    let servers = ("controller.quorum.bootstrap.servers", "a:1,b:1,c:1");
+    let mut cluster = Cluster::new(1, &[servers]);
+    cluster.create("t", 1, -1);
+    cluster.add_brokers(&[2, 3]);
+    cluster.catch_up();
+    assert_eq!(cluster.replicas("t"), [3]);
+}
+
+#[test]
+fn an_internal_topic_gets_its_own_minimum_back_after_its_growth() {
+    let mut cluster = Cluster::new(1, &[]);
+    cluster.create(TRANSACTIONS_TOPIC, 1, 1);
+    let resource = Resource::topic(TRANSACTIONS_TOPIC.into());
+    assert!(cluster.set(resource, MIN_INSYNC_REPLICAS, "3"));
+    cluster.add_brokers(&[2, 3]);
+    assert_eq!(cluster.replicas(TRANSACTIONS_TOPIC), [3]);
+    assert_eq!(cluster.min_isr(TRANSACTIONS_TOPIC), 1);
+    cluster.catch_up();
+    assert_eq!(cluster.min_isr(TRANSACTIONS_TOPIC), 3);
+    let state = cluster.world.committed.config(&Resource::all_brokers());
+    let state = state.keys().filter(|name| is_state(name));
+    assert_eq!(Vec::from_iter(state), [MIN_ISR_ORIGIN]);
 }
 
 #[test]
