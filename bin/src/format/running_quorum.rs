@@ -33,7 +33,7 @@ pub fn require_none(config: &Config, cluster_id: &str) -> Result<(), Failure> {
     match find(config, cluster_id) {
         None => Ok(()),
         Some(server) => Err(Failure::failed(format_args!(
-            "the controller at {server} already has a quorum of cluster {cluster_id}, so --standalone would start a second one. Only the first node of a cluster takes that flag. Format this node with --no-initial-controllers, and start it. Then `trialog cluster add-controller {}` makes it a voter.",
+            "the controller at {server} already has a quorum of cluster {cluster_id}, so --standalone would start a second one. Only the first node of a cluster takes that flag. Format this node with --no-initial-controllers, and start it. Then `trialog cluster add-controller {}` makes it a voter. If the cluster's only voter is lost, see `trialog recover --help`, or start a new cluster with a new id.",
             config.node_id()
         ))),
     }

@@ -80,6 +80,8 @@ struct Copier {
     position: GroupPosition,
     /// The records that the target has acknowledged.
     records: usize,
+    /// Those of them that follow a rejected record, and so lie beyond the position.
+    beyond_position: usize,
 }
 
 /// Copies up to the present end. Succeeds only if all of that is written and committed.
@@ -125,11 +127,17 @@ pub fn run(client: &Client, args: &Args, options: &Options) -> Result<(), Failur
         producer,
         position,
         records: 0,
+        beyond_position: 0,
     };
     let copied = copier.copy(&chunks);
     let committed = copier.commit();
     let (count, group_name) = (counted(copier.records, "record"), plain(&group));
-    let state = if committed.is_ok() {
+    let state = if committed.is_ok() && copier.beyond_position > 0 {
+        format!(
+            "Remove the cause first: each run resumes at the offsets of group {group_name}, and writes {} of them again.",
+            copier.beyond_position
+        )
+    } else if committed.is_ok() {
         format!("The same command resumes at the offsets of group {group_name}.")
     } else {
         format!("Group {group_name} lacks the last offsets, so another run may repeat records.")
@@ -244,13 +252,22 @@ impl Copier {
         }
         self.producer.set_compression(chunk.compression);
         let flushed = self.producer.flush();
-        for (index, origins) in origins {
+        let mut written = Vec::new();
+        for (&index, origins) in &origins {
             let acknowledged = origins.len() - self.producer.unacknowledged(index);
             self.records += acknowledged;
+            written.push(&origins[..acknowledged]);
             for &(partition, offset) in &origins[acknowledged..] {
                 let position = positions.entry(TopicPartition::new(&self.source.name, partition));
                 position.and_modify(|position| *position = offset.min(*position));
             }
+        }
+        if flushed.is_err() {
+            let beyond = written.into_iter().flatten().filter(|(partition, offset)| {
+                let position = positions.get(&TopicPartition::new(&self.source.name, *partition));
+                position.is_some_and(|position| offset >= position)
+            });
+            self.beyond_position = beyond.count();
         }
         self.position.written = positions;
         Ok(flushed?)

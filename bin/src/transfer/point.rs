@@ -77,7 +77,7 @@ pub fn describe(text: &mut Text, point: &Summary) {
     }
     text.list(
         "It lacks any topic that matches these patterns, because the backup's user could not describe it:",
-        &point.hidden,
+        point.hidden.iter(),
     );
     let lags = point.lagging.iter().map(|(name, lag)| match lag.covers_ms {
         Some(time_ms) => format!(

@@ -830,6 +830,8 @@ pub struct Cx<'a> {
     pub now: Now,
     /// The time by which things expire.
     pub expiry: ExpiryTime,
+    /// The machine's own wall clock, which dates its files. `now` has another if this one is wrong.
+    pub machine_wall: WallMs,
     /// Collects effects and events.
     pub out: &'a mut Effects,
     /// The node's randomness.
@@ -849,6 +851,7 @@ impl<'a> Cx<'a> {
         Cx {
             now,
             expiry: ExpiryTime::trusting(now.wall),
+            machine_wall: now.wall,
             out,
             rng,
             mutants,

@@ -1,7 +1,7 @@
 //! Keeps eligible leader replicas correct when `min.insync.replicas` changes (KIP-966).
 //!
 //! A replica that has left the ISR is eligible only while the ISR is too small to commit without it. All nodes must therefore use the same
-//! minimum, which comes from the metadata alone, and a new minimum invalidates the ELR.
+//! minimum, which comes from the metadata alone, and a minimum that lets the ISR commit invalidates the ELR.
 
 use trialog_metadata::{Resource, Topic};
 use trialog_wire::{
@@ -56,8 +56,10 @@ impl Controller {
         }
     }
 
-    /// The records that must follow new properties: a change of `min.insync.replicas` clears the ELR. A partition without a leader commits
-    /// nothing, so its eligible replicas still have all committed records. It keeps its ELR, or it would never get a leader again.
+    /// The records that must follow new properties: a change of `min.insync.replicas` clears the ELR.
+    ///
+    /// A partition that still cannot commit keeps its ELR, because those replicas still have all committed records. Without a leader, it
+    /// would never get one again. And a restarted leader would stop waiting for them, although its own log may be short.
     pub(super) fn end_eligibility(&self, properties: &[MetadataRecord]) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
         for property in properties {
@@ -80,20 +82,47 @@ impl Controller {
                 ..Default::default()
             };
             records.push(clear.into());
-            records.extend(topics.into_iter().flat_map(leaderless));
+            for topic in topics {
+                let min_isr = || self.min_isr_after(properties, topic);
+                records.extend(keep_eligibility(topic, min_isr));
+            }
         }
         records
     }
+
+    /// The minimum ISR of `topic` once `properties` are written.
+    fn min_isr_after(&self, properties: &[MetadataRecord], topic: &Topic) -> usize {
+        let value = |resource: Resource| {
+            let written = properties.iter().rev().find_map(|record| match record {
+                MetadataRecord::Config(record)
+                    if record.name == MIN_INSYNC_REPLICAS
+                        && record.resource_type == resource.kind
+                        && record.resource_name == resource.name =>
+                {
+                    Some(record.value.as_deref())
+                }
+                _ => None,
+            });
+            let stored = self.image.config(&resource).get(MIN_INSYNC_REPLICAS);
+            let text = written.unwrap_or(stored.map(String::as_str))?;
+            text.trim().parse().ok()
+        };
+        let own = value(Resource::topic(topic.name.clone()));
+        own.or_else(|| value(Resource::all_brokers())).unwrap_or(1)
+    }
 }
 
-/// The records that restore the ELR of each partition of `topic` that has no leader.
-fn leaderless(topic: &Topic) -> impl Iterator<Item = MetadataRecord> {
-    let partitions = topic.partitions.iter();
-    let partitions = partitions.filter(|(_, partition)| partition.leader.0 == -1);
-    let known = partitions.filter(|(_, partition)| {
+/// The records that restore the ELR of each partition of `topic` that cannot commit.
+fn keep_eligibility(
+    topic: &Topic,
+    min_isr: impl Fn() -> usize,
+) -> impl Iterator<Item = MetadataRecord> {
+    let kept = topic.partitions.iter().filter(move |(_, partition)| {
         !(partition.elr.is_empty() && partition.last_known_elr.is_empty())
+            && (partition.leader.0 == -1
+                || partition.isr.len() < min_isr().min(partition.replicas.len()))
     });
-    known.map(|(index, partition)| {
+    kept.map(|(index, partition)| {
         let change = PartitionChangeRecord {
             topic_id: topic.id,
             partition_id: *index,

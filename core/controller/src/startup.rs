@@ -342,7 +342,10 @@ impl Controller {
         records.extend_from_slice(bootstrap);
         let elr = features::ELIGIBLE_LEADER_REPLICAS_VERSION;
         // Without the ELR, each broker may use the minimum of its own file.
-        let has_minimum = self.file.explicit(broker_key::MIN_INSYNC_REPLICAS).is_some();
+        let has_minimum = self
+            .file
+            .explicit(broker_key::MIN_INSYNC_REPLICAS)
+            .is_some();
         if image.features.contains_key(elr) || !has_minimum {
             records.extend(self.initial_min_isr(mutants));
         }

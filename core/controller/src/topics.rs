@@ -145,7 +145,11 @@ impl Controller {
         for (id, name) in known {
             let topic = self.image.topics.by_id(id);
             let import_end = imports::end_record(&self.image, &name);
-            let cleanup = [import_end, self.forget_growth(id), self.forget_saved_min_isr(id)];
+            let cleanup = [
+                import_end,
+                self.forget_growth(id),
+                self.forget_saved_min_isr(id),
+            ];
             let cleanup = Vec::from_iter(cleanup.into_iter().flatten());
             let allowed = match records.len() + cleanup.len() {
                 REQUEST_RECORDS_MAX.. => Err(ApiError::bare(ErrorCode::UNKNOWN_SERVER_ERROR)),

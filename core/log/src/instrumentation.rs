@@ -71,8 +71,6 @@ trialog_base::mutants! {
     ExpireByFirstTimestamp = 54,
     ExpireBackfillByTimestamp = 900,
     ExpireOnFollower = 901,
-    RestartRetentionOfCopies = 902,
-    BackdateCopiedBackfill = 903,
     StopRetentionAtDeletedLog = 55,
     ServeDeletedRecords = 56,
     FindDeletedRecord = 57,

@@ -644,6 +644,9 @@ impl Followers {
         if (replica.fetcher, replica.epoch) != (id, sent.epoch) {
             return;
         }
+        if let Some(comparison) = partition.comparison_mut() {
+            comparison.on_response(id.leader);
+        }
         if data.error_code == ErrorCode::NONE && data.diverging_epoch.epoch < 0 {
             self.note_high_watermark(cx, log, view.end, Offset(data.high_watermark));
         }
@@ -731,11 +734,11 @@ impl Followers {
         if block.is_empty() {
             return;
         }
-        store.note_leader_high_watermark(log, partition.leader_high_watermark());
         let check = Check {
             log,
             epoch: replica.epoch,
             block: block.to_bytes(),
+            ages: trialog_log::Ages::from_tagged_fields(&data.unknown_tagged),
             high_watermark: Offset(data.high_watermark),
         };
         self.checks.add(cx, check);

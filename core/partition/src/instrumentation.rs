@@ -96,6 +96,8 @@ trialog_base::mutants! {
     FetchDeclinedReplica = 713,
     StopAwaitedTarget = 714,
     LeadWithoutWitness = 736,
+    RestartRetentionOfCopies = 902,
+    BackdateCopiedBackfill = 903,
 }
 
 trialog_base::marks! {

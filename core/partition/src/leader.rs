@@ -450,12 +450,6 @@ impl Partition {
         (leader != self.node && leader != NodeId::NONE && self.is_open()).then_some(leader)
     }
 
-    /// The greatest high watermark that a leader has reported to this replica.
-    #[must_use]
-    pub fn leader_high_watermark(&self) -> Offset {
-        self.leader_high_watermark
-    }
-
     /// Records the high watermark from the leader's fetch response. True if the local one moved.
     pub fn on_leader_high_watermark(&mut self, high_watermark: Offset) -> bool {
         self.leader_high_watermark = self.leader_high_watermark.max(high_watermark);

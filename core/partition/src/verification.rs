@@ -28,7 +28,7 @@
 //! present replicas have beyond its log:
 //!
 //! - The topic accepts a loss: its minimum ISR is 1, or it permits unclean elections.
-//! - A witness is present, but its log cannot be fetched, so it is the damaged one.
+//! - A witness responds, but its log cannot be fetched, so it is the damaged one.
 //! - No other replica was electable, as when all have registered as unclean. Any of them may have
 //!   the committed records, so the replica compares with all, but truncates for none.
 //! - Self-healing has given up the other replica of a pair.

@@ -215,6 +215,7 @@ fn second_quorum(cause: &str) -> String {
     format!(
         "this node was formatted with --standalone to start the quorum of its cluster, but {cause}. Only one node of a cluster takes that flag. \
          This node has stored nothing yet: empty its log directories, format them with --no-initial-controllers, and start it. \
-         Then `trialog cluster add-controller` makes it a voter"
+         Then `trialog cluster add-controller` makes it a voter. \
+         If the cluster's only voter is lost, see `trialog recover --help`, or start a new cluster with a new id"
     )
 }

@@ -1,8 +1,10 @@
 //! Reads the clocks of the other brokers: when one is unfenced, and then at intervals.
 //!
-//! A broker that stays silent for `trialog.clock.hold.ms` has no vote, so a dead one cannot stop
-//! expiry for good. Only the time in which this node follows the metadata counts for that. Otherwise
-//! an isolated node would come to trust its own clock.
+//! A reading keeps advancing with this node's monotonic clock, so it outlasts its broker's failure.
+//! A broker without a reading since this node's start or last jump has no vote once it has been
+//! silent for `trialog.clock.hold.ms`, so a dead one cannot stop expiry for good. Only the time in
+//! which this node follows the metadata counts for that. Otherwise an isolated node would come to
+//! trust its own clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -128,10 +130,16 @@ impl PeerClocks {
         }
         for broker in self.brokers.iter_mut().flat_map(BTreeMap::values_mut) {
             let silence = INTERVAL * broker.silent_rounds;
-            if silence > self.hold && broker.reading != Reading::Unsupported {
+            let may_lapse = match broker.reading {
+                Reading::Awaited => true,
+                Reading::Taken { requested_at, .. } => requested_at < self.jumped_at,
+                Reading::Lapsed | Reading::Unsupported => false,
+            };
+            if silence > self.hold && may_lapse {
                 broker.reading = Reading::Lapsed;
-                self.has_changed = true;
             }
+            // Also the length of a wait for the first reading counts.
+            self.has_changed |= may_lapse;
             broker.silent_rounds = broker.silent_rounds.saturating_add(1);
         }
     }
@@ -171,7 +179,13 @@ impl PeerClocks {
         }
         // One other clock suffices: if this node's is wrong, that one is right.
         if is_awaited && steady_clocks.is_empty() {
-            return Some(Votes::AWAITED);
+            let mut brokers = self.brokers.iter().flat_map(BTreeMap::values);
+            let is_overdue = brokers.any(|broker| broker.silent_rounds > 1);
+            return Some(if is_overdue {
+                Votes::OVERDUE
+            } else {
+                Votes::AWAITED
+            });
         }
         Some(Votes::count(walls, steady_clocks))
     }

@@ -23,6 +23,8 @@ pub(super) struct Votes {
 enum ExpiryLimit {
     /// Other brokers may have clocks, and none has reported yet.
     Awaited,
+    /// The same, for longer than a start takes.
+    Overdue,
     /// The node has only its own clock.
     Alone,
     /// The latest time that a majority has reached, if this node has.
@@ -39,6 +41,8 @@ pub(super) enum Verdict {
     Disputed(i64, NodeId),
     /// It has jumped forward, and no other clock contradicts it.
     Jumped(i64),
+    /// No other broker has responded since the start.
+    Uncompared,
 }
 
 impl Votes {
@@ -47,6 +51,11 @@ impl Votes {
         earliest: None,
         latest: None,
         middle: None,
+    };
+
+    pub const OVERDUE: Votes = Votes {
+        expiry: ExpiryLimit::Overdue,
+        ..Votes::AWAITED
     };
 
     /// Counts the other brokers' clocks: as they are, and without their recent jumps.
@@ -74,7 +83,7 @@ impl Votes {
     /// that one, which also sets the times of the node's files.
     pub fn expiry(&self, steady: Offset) -> Option<Offset> {
         match self.expiry {
-            ExpiryLimit::Awaited => None,
+            ExpiryLimit::Awaited | ExpiryLimit::Overdue => None,
             ExpiryLimit::Alone => Some(steady),
             ExpiryLimit::Majority(majority) => Some(steady.min(majority)),
         }
@@ -82,7 +91,9 @@ impl Votes {
 
     pub fn verdict(&self, local: Offset, steady: Offset) -> Verdict {
         let wall = self.wall(local);
-        if let Some(ms) = local.lead_ms(wall) {
+        if self.expiry == ExpiryLimit::Overdue {
+            Verdict::Uncompared
+        } else if let Some(ms) = local.lead_ms(wall) {
             Verdict::Ahead(ms)
         } else if let Some(ms) = wall.lead_ms(local) {
             Verdict::Behind(ms)
@@ -100,7 +111,7 @@ impl Votes {
 impl Verdict {
     pub fn error_ms(self) -> i64 {
         match self {
-            Verdict::Agrees => 0,
+            Verdict::Agrees | Verdict::Uncompared => 0,
             Verdict::Ahead(ms) | Verdict::Disputed(ms, _) | Verdict::Jumped(ms) => ms,
             Verdict::Behind(ms) => -ms,
         }
@@ -114,13 +125,14 @@ impl Verdict {
                 rounded(ms)
             ),
             Verdict::Behind(ms) => format!(
-                "is {} behind the other brokers' clocks. The node uses their time for timestamps, and keeps its data that much longer",
+                "is {} behind the other brokers' clocks. The node uses their time for timestamps, and the partitions that it leads keep their data that much longer",
                 rounded(ms)
             ),
             Verdict::Disputed(ms, other) => format!(
                 "is {} ahead of that of node {other}, and no majority tells which is right. Data expires by the earlier one",
                 rounded(ms)
             ),
+            Verdict::Uncompared => "has not been compared with another broker's. Nothing expires by age until one responds, or for trialog.clock.hold.ms. Retention by size and `trialog topic delete-records` still work".to_owned(),
             Verdict::Jumped(ms) => format!(
                 "has jumped {} ahead. Expiry ignores that for trialog.clock.hold.ms, or until the node restarts",
                 rounded(ms)

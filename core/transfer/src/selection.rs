@@ -149,9 +149,15 @@ impl Selection {
         candidates.extend(bounds);
         candidates.retain(|names| match names {
             Names::Exactly(name) => !name.is_empty() && self.has(name),
-            Names::Prefixed(_) => {
-                let example = names.example();
-                !self.exclude.iter().any(|pattern| pattern.matches(&example))
+            // An exclusion that happens to match one example does not exclude the whole prefix.
+            Names::Prefixed(prefix) => {
+                let examples = [
+                    names.example(),
+                    format!("{prefix}a"),
+                    format!("{prefix}Z_9"),
+                ];
+                let is_excluded = |name| self.exclude.iter().any(|pattern| pattern.matches(name));
+                !examples.iter().map(String::as_str).all(is_excluded)
             }
         });
         candidates

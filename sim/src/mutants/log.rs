@@ -265,12 +265,6 @@ bank! {
     /// A follower deletes by its own clock the records that its leader still serves.
     ExpireOnFollower: on 3 [Lost, Tiered],
 
-    /// A new replica counts retention from its copy, so each move keeps the records for longer.
-    RestartRetentionOfCopies: on 3 [Retained],
-
-    /// A new replica counts the retention of a backfill from its timestamps, and deletes it as soon as it leads.
-    BackdateCopiedBackfill: on 3 [Lost],
-
     /// The retention check stops at a deleted log. The logs after it keep expired records for as long as they get no writes.
     StopRetentionAtDeletedLog: on storage [Retained, Progress],
 

@@ -1,6 +1,12 @@
 //! Known bugs that remove records without a cause, where clients rarely notice.
 
 bank! {
+    /// A new replica counts retention from its copy, so each move keeps the records for longer.
+    RestartRetentionOfCopies: on 3 [Retained] missed "a new replica must lead until its copies expire; the scenario retention_moved_replica covers it",
+
+    /// A new replica counts the retention of a backfill from its timestamps, and deletes it as soon as it leads.
+    BackdateCopiedBackfill: on 3 [Lost],
+
     /// A follower moves its log start one record beyond that of its leader.
     DeleteBeyondLeaderStart: on 3 [Lost],
 

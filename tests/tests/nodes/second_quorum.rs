@@ -49,7 +49,7 @@ fn a_running_quorum_rejects_the_format_and_the_first_start_of_another() {
     let [first, second, third] = nodes.each_ref().map(|node| standalone(node, &servers));
     first.format();
     third.format();
-    let running = third.start();
+    let mut running = third.start();
 
     let error = second.try_format().expect_err("rejected");
     assert!(error.contains("would start a second one"), "{error}");

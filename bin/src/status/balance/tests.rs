@@ -35,6 +35,8 @@ fn report(settings: Settings, fenced: Option<i32>, replicas: &[&[i32]]) -> Balan
         ..Default::default()
     }];
     let probe = Probe {
+        clock: None,
+        min_isr: None,
         log_dirs: Vec::new(),
         is_kafka: false,
         budgets: Vec::new(),

@@ -40,7 +40,7 @@ pub fn run(args: &Args, target: &Cluster, common: &Common) -> Result<(), Failure
     session.print(&status, |status| text(status, args))?;
     let is_unreachable = args.source.is_given() && status.source_error.is_some();
     let is_stopped = status.topics.iter().any(|topic| topic.stopped.is_some());
-    if is_unreachable || is_stopped || !status.hidden.is_empty() {
+    if is_unreachable || is_stopped {
         return Err(Failure::failed(""));
     }
     Ok(())

@@ -70,11 +70,7 @@ impl Findings {
                 .iter()
                 .map(|(name, topic)| (name.clone(), self.lag(name, topic)))
                 .collect(),
-            stopped: self
-                .stopped(topics)
-                .into_keys()
-                .chain(self.hidden.clone())
-                .collect(),
+            stopped: self.stopped(topics).into_keys().collect(),
             covers_ms: covers_ms.unwrap_or_else(|| (!self.promoted.is_empty()).then(now_ms)),
             ..Progress::default()
         }

@@ -68,8 +68,7 @@ impl Controller {
     /// Whether a topic without a minimum of its own needs a lower one, if its smallest partition
     /// has so many `replicas`.
     pub(crate) fn needs_lowered_min_isr(&self, replicas: usize) -> bool {
-        replicas < FACTOR
-            && matches!(self.cluster_min_isr(), Some((_, Some(Origin::Default))))
+        replicas < FACTOR && matches!(self.cluster_min_isr(), Some((_, Some(Origin::Default))))
     }
 
     /// Adopts the lowest minimum of the voters' files, if that is no lower than the stored one.

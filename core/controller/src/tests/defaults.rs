@@ -1,8 +1,8 @@
 //! The defaults of replication: the derived factor, the stored minimums, and growth.
 
 use trialog_base::replication::{MIN_ISR_ORIGIN, is_state};
-use trialog_metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use trialog_metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
+use trialog_metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use trialog_wire::AlterPartitionReassignmentsRequest;
 use trialog_wire::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,

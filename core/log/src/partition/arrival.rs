@@ -1,87 +1,98 @@
 //! When the records of a segment have arrived, from which retention counts if their timestamps are
 //! older. It is the segment's modification time, so it needs no file of its own.
 //!
-//! A new replica copies records long after their arrival, and no RPC reports that time. It goes by
-//! what its leader's log proves. With a retention of 7 days, for example:
-//!
-//! 1. A batch is 5 days old by its timestamp. It is taken for an ordinary one, which arrived then.
-//!    The segment is backdated, and expires in 2 days as on the leader.
-//! 2. A batch is 8 days old, and the leader still has it. So it arrived late, and now at the latest.
+//! A new replica copies records long after their arrival, and timestamps cannot tell a backfill
+//! from ordinary records. So the leader reports their [`Ages`] with each fetch response, and the
+//! follower backdates its segment. Without a report, records count as arriving with the copy.
 //!
 //! Batches arrive in the order of their offsets, so the last one of a segment dates all of it.
 
+use std::ops::Range;
+
+use bytes::{Buf, BufMut, Bytes};
 use trialog_base::io::{Cx, DiskOp};
-use trialog_base::mutate;
-use trialog_base::time::WallMs;
-use trialog_wire::batch::BatchHeader;
+use trialog_base::time::{ExpiryTime, WallMs};
+use trialog_wire::TaggedFields;
 use trialog_wire::ids::Offset;
 
 use super::contents::Contents;
 use super::segment::Segment;
 use crate::disk::{Io, Stage, Step};
 use crate::format::names::LOG;
-use crate::instrumentation::Mutant;
-use crate::types::Origin;
 
-/// A leader keeps expired records for up to this many retention checks.
-const CHECKS_UNTIL_DELETION: i64 = 2;
+/// Times that differ by less need no report, and no change of a file.
+const PRECISION_MS: i64 = 1000;
+/// The tag of [`Ages`] in a partition of a Fetch response. Kafka counts its tags from 0, and
+/// ignores those that it does not know.
+const TAG: u32 = 0x7472;
+/// The most segments in one report, and the size of each entry.
+const SEGMENTS_MAX: usize = 64;
+const ENTRY_BYTES: usize = 16;
 
-/// Whether a log is being filled with records that other replicas had before it existed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum InitialCopy {
-    /// The log was created or emptied, and has since received only batches that its leader had
-    /// committed. This is the leader's high watermark.
-    Below(Offset),
-    /// Its batches count as arriving when they are appended, even if it lags.
-    Ended,
-}
+/// How long ago the fetched batches arrived at least: the end offset of each of their segments,
+/// with its age in milliseconds. An age stays right if the follower's clock differs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Ages(Vec<(Offset, i64)>);
 
-impl InitialCopy {
-    pub const START: InitialCopy = InitialCopy::Below(Offset(0));
+impl Ages {
+    /// The ages of the segments that hold `offsets`, as far as they are not fresh.
+    pub(crate) fn of(data: &Contents, offsets: Range<Offset>, time: ExpiryTime) -> Ages {
+        let first = data.segment_at(offsets.start);
+        let Some(first) = first.filter(|_| data.config.retention_from_arrival) else {
+            return Ages::default();
+        };
+        let segments = &data.segments[first..];
+        let ends = segments[1..].iter().map(|next| next.base);
+        let ages = (segments.iter().zip(ends.chain([data.offsets.end])))
+            .take_while(|(segment, _)| segment.base < offsets.end)
+            .map(|(segment, end)| (end, time.age_ms(segment.modified.0)))
+            .take_while(|(_, age_ms)| *age_ms >= PRECISION_MS);
+        Ages(ages.take(SEGMENTS_MAX).collect())
+    }
 
-    pub fn note_leader_high_watermark(&mut self, offset: Offset) {
-        if let InitialCopy::Below(end) = self {
-            *end = offset;
+    /// The tagged fields of the partition in a response to a follower.
+    #[must_use]
+    pub fn to_tagged_fields(&self) -> TaggedFields {
+        let mut value = Vec::with_capacity(self.0.len() * ENTRY_BYTES);
+        for (end, age_ms) in &self.0 {
+            value.put_i64(end.0);
+            value.put_i64(*age_ms);
         }
+        TaggedFields::from_iter((!value.is_empty()).then(|| (TAG, Bytes::from(value))))
+    }
+
+    /// Empty if the leader has reported none.
+    #[must_use]
+    pub fn from_tagged_fields(fields: &TaggedFields) -> Ages {
+        let values = fields.as_slice().iter().filter(|(tag, _)| *tag == TAG);
+        let entries = values.flat_map(|(_, value)| value.chunks_exact(ENTRY_BYTES));
+        let ages = entries.map(|mut entry| (Offset(entry.get_i64()), entry.get_i64()));
+        Ages(ages.take(SEGMENTS_MAX).collect())
+    }
+
+    /// When the batch that ends with the offset `last` has arrived, if that is reported.
+    #[must_use]
+    pub fn arrival(&self, last: Offset, now: WallMs) -> Option<WallMs> {
+        let (_, age_ms) = self.0.iter().find(|(end, _)| last < *end)?;
+        (0..=now.0).contains(age_ms).then(|| WallMs(now.0 - age_ms))
     }
 }
 
-/// Dates the active segment, to which the batch with `header` was just appended.
-pub fn note_append(
-    cx: &mut Cx<'_>,
-    io: &Io,
-    data: &mut Contents,
-    header: &BatchHeader,
-    origin: Origin,
-) {
-    let is_copy = origin == Origin::Leader
-        && matches!(data.initial_copy, InitialCopy::Below(end) if header.last_offset() < end);
-    if !is_copy {
-        data.initial_copy = InitialCopy::Ended;
-    }
-    let (config, timestamp) = (&data.config, header.max_timestamp);
-    let interval_ms = i64::try_from(io.config.retention_check_interval_ms).unwrap_or(i64::MAX);
-    let age_max_ms =
-        (config.retention_ms).saturating_add(interval_ms.saturating_mul(CHECKS_UNTIL_DELETION));
-    let is_late = config.delete
-        && config.retention_ms >= 0
-        && cx.now.wall.0.saturating_sub(timestamp) > age_max_ms;
-    let may_backdate =
-        config.retention_from_arrival && is_copy && (0..cx.now.wall.0).contains(&timestamp);
-    mutate!(cx.mutants, Mutant::BackdateCopiedBackfill if may_backdate => let is_late = false);
-    let is_backdated = may_backdate && !is_late;
-    mutate!(cx.mutants, Mutant::RestartRetentionOfCopies => let is_backdated = false);
+/// Dates the active segment by the `arrival` of the batch that was just appended.
+///
+/// The file gets the time of the machine's clock. That differs for a copied batch, and on a node
+/// that has replaced a wrong clock with the others' time.
+pub fn date_active(cx: &Cx<'_>, data: &mut Contents, arrival: WallMs) {
+    let differs = arrival.0.abs_diff(cx.machine_wall.0) >= PRECISION_MS.unsigned_abs();
+    let needs_file_time = differs && data.config.retention_from_arrival;
     let segment = data.active();
-    segment.is_backdated = is_backdated;
-    if is_backdated {
-        segment.modified = WallMs(timestamp);
-    }
+    segment.modified = arrival;
+    segment.needs_file_time = needs_file_time;
 }
 
-/// The stages that give the complete file of segment `base` its time, if that is backdated. If a
-/// crash prevents that, the records only stay longer.
-pub fn backdate_file(io: &mut Io, data: &Contents, base: Offset) -> Vec<Stage> {
-    let Some(segment) = data.segment(base).filter(|segment| segment.is_backdated) else {
+/// The stages that give the complete file of segment `base` its time, if it needs that.
+pub fn date_file(io: &mut Io, data: &Contents, base: Offset) -> Vec<Stage> {
+    let Some(segment) = data.segment(base).filter(|segment| segment.needs_file_time) else {
         return Vec::new();
     };
     let (file, time) = (io.ops.new_file(), segment.modified);
@@ -111,5 +122,16 @@ mod tests {
         assert_eq!(of_first(&segments, 1000), 900);
         assert_eq!(of_first(&segments, 50), 30);
         assert_eq!(of_first(&segments[..2], 50), 50);
+    }
+
+    #[test]
+    fn a_report_dates_only_the_batches_with_a_plausible_age() {
+        let ages = [(10, 7000), (20, -1), (30, i64::MAX), (40, 2000)];
+        let ages = Ages(ages.map(|(end, age_ms)| (Offset(end), age_ms)).into());
+        let ages = Ages::from_tagged_fields(&ages.to_tagged_fields());
+        let arrivals = [9, 10, 20, 39, 40].map(|last| ages.arrival(Offset(last), WallMs(9000)));
+        let expected = [Some(2000), None, None, Some(7000), None];
+        assert_eq!(arrivals, expected.map(|ms| ms.map(WallMs)));
+        assert!(Ages::default().to_tagged_fields().is_empty());
     }
 }

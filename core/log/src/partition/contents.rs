@@ -12,7 +12,6 @@ use trialog_base::mutate;
 use trialog_wire::batch::BatchHeader;
 use trialog_wire::ids::{FileId, LogId, Offset, PartitionIndex, Uuid};
 
-use super::arrival::InitialCopy;
 use super::checkpointed::Checkpointed;
 use super::corruption::Corruption;
 use super::epoch_cache::EpochCache;
@@ -84,7 +83,6 @@ pub struct Contents {
     pub identity: Identity,
     pub config: LogConfig,
     pub role: Role,
-    pub initial_copy: InitialCopy,
     pub offsets: Offsets,
     /// In ascending order. An online log has at least one, and the last is active.
     pub segments: Vec<Segment>,
@@ -146,7 +144,6 @@ impl Contents {
             restore: None,
             config,
             role: Role::Leader,
-            initial_copy: InitialCopy::Ended,
             offsets: Offsets::default(),
             segments: Vec::new(),
             pending_rolls: VecDeque::new(),

@@ -3,7 +3,7 @@
 //! [`Log`] owns the lifecycle, and decides which component may work on its `Contents`: the writer, reads, recovery, retention or
 //! cleaning. The components know neither the log nor each other.
 
-mod arrival;
+pub(crate) mod arrival;
 mod checkpointed;
 mod cleaning;
 mod contents;

@@ -125,7 +125,7 @@ pub fn seal(
     stages[0].extend(mark);
     stages.push(unmark);
     stages.splice(1..1, index_flush::write_remaining(cx, io, data, base));
-    stages.extend(arrival::backdate_file(io, data, base));
+    stages.extend(arrival::date_file(io, data, base));
     data.run(cx, io, stages, LogPlan::Sealed(base));
 }
 
@@ -184,7 +184,7 @@ pub fn close(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
     // Until the shutdown is clean, recovery trusts no index of the active segment.
     stages[0].extend(mark.into_iter().chain(unmark));
     stages.extend(index_flush::write_remaining(cx, io, data, base));
-    stages.extend(arrival::backdate_file(io, data, base));
+    stages.extend(arrival::date_file(io, data, base));
     if data.epochs.resume_writes()
         && let Some((_, epochs)) = data.epochs.start_write()
     {

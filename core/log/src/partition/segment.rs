@@ -58,8 +58,8 @@ pub struct Segment {
     /// When its last batch has [arrived](super::arrival). After a start, the modification time of
     /// its file.
     pub modified: WallMs,
-    /// `modified` is before the last write, so the file needs to be given that time.
-    pub is_backdated: bool,
+    /// `modified` is not the time that the last write gave the file.
+    pub needs_file_time: bool,
     /// Set while the scrubber has the segment to read.
     pub scrub: Option<Scrub>,
 }
@@ -96,7 +96,7 @@ impl Segment {
             snapshot_size: 0,
             created: now,
             modified: now,
-            is_backdated: false,
+            needs_file_time: false,
             scrub: None,
         }
     }

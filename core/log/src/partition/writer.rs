@@ -323,7 +323,7 @@ impl Writer {
             mark,
             undo,
         });
-        arrival::note_append(cx, io, data, &header, origin);
+        arrival::date_active(cx, data, now);
         let appended = Appended {
             base,
             last,

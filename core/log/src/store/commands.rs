@@ -8,6 +8,7 @@ use trialog_base::event::Level;
 use trialog_base::io::{Component, Cx, Name};
 use trialog_base::mutate;
 use trialog_base::time::Instant;
+use trialog_base::time::WallMs;
 use trialog_wire::batch::BatchHeader;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset, Uuid};
 
@@ -362,11 +363,17 @@ impl LogStore {
         }
     }
 
-    /// Call before replicated batches are appended. A new log does not take those below `offset`
-    /// for new arrivals.
-    pub fn note_leader_high_watermark(&mut self, id: LogId, offset: Offset) {
+    /// What a leader reports to a follower that fetches `offsets`.
+    #[must_use]
+    pub fn ages(&self, cx: &Cx<'_>, id: LogId, offsets: std::ops::Range<Offset>) -> crate::Ages {
+        let ages = self.logs.get(id).map(|log| log.ages(offsets, cx.expiry));
+        ages.unwrap_or_default()
+    }
+
+    /// Call after an append, if that batch has reached its leader at the earlier `time`.
+    pub fn backdate_last_batch(&mut self, cx: &Cx<'_>, id: LogId, time: WallMs) {
         if let Some(log) = self.logs.get_mut(id) {
-            log.note_leader_high_watermark(offset);
+            log.backdate_last_batch(cx, time);
         }
     }
 

@@ -101,6 +101,8 @@ pub struct FetchResult {
     pub diverging: Option<(LeaderEpoch, Offset)>,
     /// Complete record batches.
     pub records: Parts,
+    /// For a follower: how long ago `records` arrived.
+    pub ages: trialog_log::Ages,
     /// For `read_committed`: the aborted transactions in `records`, each with its producer and first offset.
     pub aborted: Vec<(ProducerId, Offset)>,
     /// There is, or may be, more to read than `records`.
@@ -122,6 +124,7 @@ impl FetchResult {
             log_start: Offset(-1),
             diverging: None,
             records: Parts::new(),
+            ages: trialog_log::Ages::default(),
             aborted: Vec::new(),
             more: false,
             preferred_replica: None,

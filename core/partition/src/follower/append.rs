@@ -7,8 +7,9 @@ use trialog_base::log_counts::LogCounts;
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
 use trialog_base::pending::Pending;
+use trialog_base::time::WallMs;
 use trialog_base::work::{Job, Scanned, ScannedBatch, ValidBatch};
-use trialog_log::{Append, LogStore, Origin};
+use trialog_log::{Ages, Append, LogStore, Origin};
 use trialog_wire::batch::PREFIX_LEN;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset};
 
@@ -23,6 +24,7 @@ pub(super) struct Check {
     pub(super) log: LogId,
     pub(super) epoch: LeaderEpoch,
     pub(super) block: Bytes,
+    pub(super) ages: Ages,
     /// The leader's high watermark. Compaction has left no gap above it.
     pub(super) high_watermark: Offset,
 }
@@ -156,5 +158,12 @@ pub(super) fn append(
         "the leader's batch at offset {} is replicated as {appended:?}",
         header.base_offset
     );
+    let arrival = check.ages.arrival(header.last_offset(), cx.now.wall);
+    mutate!(cx.mutants, Mutant::RestartRetentionOfCopies => let arrival = None);
+    mutate!(cx.mutants, Mutant::BackdateCopiedBackfill if header.max_timestamp >= 0
+        => let arrival = arrival.map(|time| time.min(WallMs(header.max_timestamp))));
+    if let Some(time) = arrival {
+        store.backdate_last_batch(cx, check.log, time);
+    }
     Ok(())
 }

@@ -43,6 +43,8 @@ struct Transfer {
     last_end: Offset,
     /// Since the time limit last started, the log has had to wait for the object store.
     is_restoring: bool,
+    /// Since then, the source has responded to a fetch. So a failure is not the network's.
+    has_responded: bool,
 }
 
 /// The inputs of one examination.
@@ -69,7 +71,7 @@ pub(super) enum Outcome {
     /// The local log reaches that of a witness or, without one, those of all peers.
     Confirmed,
     TimedOut,
-    /// The time is over, but only this broker keeps the replica from fetching this peer's log.
+    /// The time is over, but only this broker or the network keeps the replica from fetching this peer's log.
     Blocked(NodeId),
     /// The time is over, but the replica must keep waiting. It serves consumers from now on.
     ReadOnly,
@@ -115,6 +117,13 @@ impl Comparison {
     pub fn on_restore(&mut self) {
         if let Some(transfer) = &mut self.transfer {
             transfer.is_restoring = true;
+        }
+    }
+
+    /// `peer` has responded to a fetch of this replica.
+    pub fn on_response(&mut self, peer: NodeId) {
+        if let Some(transfer) = self.transfer.as_mut().filter(|it| it.source == peer) {
+            transfer.has_responded = true;
         }
     }
 
@@ -211,6 +220,7 @@ impl Comparison {
                 until,
                 last_end: input.end,
                 is_restoring: false,
+                has_responded: false,
             });
             return Outcome::Waiting(Some(until));
         }
@@ -230,13 +240,18 @@ impl Comparison {
         }
         let has_progress = std::mem::replace(&mut transfer.last_end, input.end) != input.end;
         let is_stuck = !has_progress && transfer.until <= input.now;
-        if is_stuck && !(transfer.is_restoring || input.is_full || input.local.is_none()) {
+        let is_unreachable = !transfer.has_responded
+            && (input.needs_witness && !self.is_wait_ended)
+            && self.witnesses.contains(&transfer.source);
+        let is_held_up = transfer.is_restoring || input.is_full || input.local.is_none();
+        if is_stuck && !is_unreachable && !is_held_up {
             self.dismissed.insert(transfer.source);
             return None;
         }
         if has_progress || is_stuck {
             transfer.until = input.now + input.timeout;
             transfer.is_restoring = false;
+            transfer.has_responded = false;
         }
         self.transfer = Some(transfer);
         Some(if is_stuck {

@@ -261,7 +261,7 @@ impl LocalLogs<'_> {
             Outcome::Waiting(next) => next?,
             Outcome::Blocked(source) => {
                 let message = format!(
-                    "{topic}-{index} is unavailable: this replica must first fetch the records of broker {source}, but its disk is full or slow, or the object store is unavailable. Correct that, or stop this broker so that another replica is elected"
+                    "{topic}-{index} is unavailable: this replica must first fetch the records of broker {source}, but it cannot reach that broker, its disk is full or slow, or the object store is unavailable. Correct that, or stop this broker so that another replica is elected"
                 );
                 note(cx, Level::Warn, message);
                 input.now + input.timeout

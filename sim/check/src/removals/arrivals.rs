@@ -1,213 +1,92 @@
-//! Follows when each machine has appended its batches, and derives the time from which their
-//! retention must count under `trialog.retention.from.arrival`.
-//!
-//! That is the time of the append. Only a new replica that copies committed batches takes their
-//! timestamps instead, unless its leader would have deleted them by those.
+//! Follows when each batch first reached any replica. Under `trialog.retention.from.arrival`, no
+//! replica may count its retention from an earlier time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::ops::Range;
 
 use trialog_core::ids::Offset;
-use trialog_core::log::Extent;
 use trialog_core::node::Node;
 use trialog_core::wire::batch::BatchHeader;
 use trialog_sim_base::Invariant;
+use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::machine::node_id;
-use trialog_sim_base::net::MachineId;
+use trialog_sim_model::observation::Step;
 use trialog_sim_model::{Model, NodeView, medium};
 
-use super::{Key, Replica};
+use super::Key;
 
-/// The appends of one machine, over all its processes.
+/// The first appends to each partition, by their end offsets.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Arrivals {
-    logs: BTreeMap<Key, History>,
-    /// The directories that the process has made, until their logs serve.
-    created: BTreeSet<String>,
-    wall_ms: i64,
-}
-
-#[derive(Clone, Debug, Default)]
-struct History {
-    /// By their first offsets.
-    appends: BTreeMap<i64, Append>,
-    /// The log was created or emptied, and has since received only committed batches.
-    is_copying: bool,
-    /// No restart or truncation has replaced the time of an append from this offset on with that of
-    /// its file, which may be later.
-    exact_from: i64,
-    /// Some offsets were appended twice, so a restored disk may have the earlier batches.
-    was_rewritten: bool,
-    was_compacted: bool,
-}
+pub(super) struct Arrivals(BTreeMap<Key, BTreeMap<i64, Append>>);
 
 /// The batches of one step.
 #[derive(Clone, Copy, Debug)]
 struct Append {
-    end: i64,
+    first: i64,
+    /// The simulated time.
+    at: u64,
+    /// The earliest wall clock of all machines.
     wall_ms: i64,
-    /// The batches below this offset count as copies.
-    copied_end: i64,
-    /// The leader would have deleted an ordinary batch with an earlier timestamp.
-    ordinary_from_ms: i64,
 }
 
 impl Arrivals {
-    pub fn on_directory_made(&mut self, name: &str) {
-        self.created.insert(name.to_owned());
-    }
-
-    /// A clock that goes back gives later files earlier times.
-    pub fn on_clock(&mut self, wall_ms: i64) {
-        if std::mem::replace(&mut self.wall_ms, wall_ms) > wall_ms {
-            self.logs.values_mut().for_each(|log| log.appends.clear());
-        }
-    }
-
-    pub fn on_process_end(&mut self) {
-        self.created.clear();
-        for log in self.logs.values_mut() {
-            log.is_copying = false;
-            if std::mem::take(&mut log.was_rewritten) {
-                log.appends.clear();
-            }
-        }
-    }
-
-    /// Follows a log whose extent was `before` and is now `extent`.
-    pub fn follow(&mut self, replica: &Replica<'_>, before: Option<Extent>, extent: Extent) {
-        let view = &replica.view;
-        let log = self.logs.entry((view.topic_id, view.partition));
-        let log = log.or_default();
-        log.was_compacted |= view.config.compact;
-        if !extent.is_serving {
-            log.exact_from = i64::MAX;
-            return;
-        }
-        match before.filter(|before| before.is_serving && before.end <= extent.end) {
-            Some(before) if before.end == extent.end => {}
-            Some(before) => log.append(replica, before.end.0, self.wall_ms),
-            None => {
-                let is_emptied =
-                    before.is_some_and(|before| before.end != extent.end) && view.size_bytes() == 0;
-                log.is_copying |= self.created.remove(&replica.name()) || is_emptied;
-                log.restart_at(extent.end.0, before.is_some());
-            }
+    /// A replica has appended `offsets` in this step.
+    pub fn note_append(&mut self, step: &Step<'_>, key: Key, offsets: Range<i64>) {
+        let appends = self.0.entry(key).or_default();
+        let known_end = appends.last_key_value().map_or(0, |(end, _)| *end);
+        let first = offsets.start.max(known_end);
+        let clocks = step.machines.iter().map(|each| each.clock.now(step.now));
+        if first < offsets.end
+            && let Some(wall_ms) = clocks.map(|now| now.wall.0).min()
+        {
+            let at = step.now;
+            appends.insert(offsets.end, Append { first, at, wall_ms });
         }
     }
 
     /// The earliest time from which the retention of `segment` may count, if it is known.
-    pub fn earliest_ms(&self, key: Key, segment: &[u8]) -> Option<i64> {
-        self.logs.get(&key)?.expected_ms(&last_batch(segment)?)
+    pub fn earliest_ms(&self, key: Key, segment: &[u8], model: &Model) -> Option<i64> {
+        let last = last_batch(segment)?.last_offset().0;
+        let (_, append) = self.0.get(&key)?.range(last + 1..).next()?;
+        // A clock that steps changes all ages that were measured across the step.
+        let has_stepped = model.clocks.is_corrected_since(append.at)
+            || model.clocks.jumps().iter().any(|at| *at >= append.at);
+        // Clocks drift by less than a thousandth, and each reading is rounded.
+        let error_ms = (model.now.saturating_sub(append.at) / MILLISECOND / 1000).cast_signed() + 2;
+        (append.first <= last && !has_stepped).then_some(append.wall_ms - error_ms)
     }
 
-    /// Checks the times of the segments that a new replica has copied. Few runs last until it leads
-    /// and they expire.
+    /// Checks the times of all closed segments. Few runs last until a new replica leads, and its
+    /// copies expire.
     pub fn audit(&self, view: &NodeView<'_>, node: &Node, model: &mut Model) {
-        for (&(topic, index), history) in &self.logs {
-            let has_copies = (history.appends.first_key_value())
-                .is_some_and(|(first, append)| *first < append.copied_end);
-            let log = node.store().find(topic, index).filter(|_| has_copies);
-            let Some((log, state)) = log.and_then(|log| Some((log, node.store().view(log)?)))
-            else {
+        if view.disk.was_faulty() {
+            return;
+        }
+        let store = node.store();
+        for (log, _) in store.extents().filter(|(_, extent)| extent.is_serving) {
+            let state = store.view(log);
+            let Some(state) = state.filter(|state| state.config.retention_from_arrival) else {
                 continue;
             };
-            if view.disk.was_faulty()
-                || !node
-                    .store()
-                    .extents()
-                    .any(|(id, extent)| id == log && extent.is_serving)
-            {
-                continue;
-            }
-            let name = format!("{}-{index}", state.topic);
+            let name = format!("{}-{}", state.topic, state.partition);
+            let key = (state.topic_id, state.partition);
             let files = view.disk.durable_files(state.dir, &name);
             for (base, segment) in medium::segments(&files) {
-                let closed = node.store().closed_segment(log, Offset(base));
-                if let Some((closed, last)) = closed.zip(last_batch(segment))
-                    && closed.offsets == (Offset(base)..last.next_offset())
+                if let Some(closed) = store.closed_segment(log, Offset(base))
+                    && closed.offsets.start.0 == base
+                    && let Some(earliest_ms) = self.earliest_ms(key, segment, model)
+                    && closed.arrival_ms < earliest_ms
                 {
-                    history.check(view.machine, &name, &last, closed.arrival_ms, model);
+                    let what = format!(
+                        "{name}: node {} counts the retention of segment {base} from {} ms before its last batch arrived",
+                        node_id(view.machine),
+                        earliest_ms - closed.arrival_ms
+                    );
+                    let subject = model.topics.subject_of_dir(&name, Some(base));
+                    model.violate_of(subject, Invariant::Lost, what);
                 }
             }
         }
-    }
-}
-
-impl History {
-    fn append(&mut self, replica: &Replica<'_>, first: i64, wall_ms: i64) {
-        let (config, end) = (replica.view.config, replica.view.end.0);
-        let committed = replica.partition.leader_high_watermark().0;
-        let is_copy = self.is_copying && config.retention_from_arrival;
-        self.is_copying &= end <= committed;
-        let delay_ms = (replica.node.config().log_retention_check_interval_ms()).saturating_mul(2);
-        let append = Append {
-            end,
-            wall_ms,
-            copied_end: if is_copy { committed } else { 0 },
-            ordinary_from_ms: if config.delete && config.retention_ms >= 0 {
-                wall_ms.saturating_sub(config.retention_ms.saturating_add(delay_ms))
-            } else {
-                0
-            },
-        };
-        self.appends.insert(first, append);
-    }
-
-    /// The log was opened, truncated or rolled back, and ends at `end`.
-    fn restart_at(&mut self, end: i64, is_running: bool) {
-        self.exact_from = end;
-        self.was_rewritten |= self.appends.values().any(|append| append.end > end);
-        self.appends.split_off(&end);
-        if is_running {
-            // The segment keeps the time of its last batch, which may be gone.
-            self.appends
-                .retain(|first, append| append.copied_end <= *first);
-        }
-    }
-
-    fn expected_ms(&self, last: &BatchHeader) -> Option<i64> {
-        let offset = last.last_offset().0;
-        let (_, append) = self.appends.range(..=offset).next_back()?;
-        let is_copy = offset < append.copied_end;
-        // The cleaner changes the timestamp and the last batch of a segment.
-        if offset >= append.end || (is_copy && self.was_compacted) {
-            return None;
-        }
-        let ordinary = append.ordinary_from_ms.max(0)..append.wall_ms;
-        Some(if is_copy && ordinary.contains(&last.max_timestamp) {
-            last.max_timestamp
-        } else {
-            append.wall_ms
-        })
-    }
-
-    fn check(
-        &self,
-        machine: MachineId,
-        name: &str,
-        last: &BatchHeader,
-        actual_ms: i64,
-        model: &mut Model,
-    ) {
-        let (Some(expected_ms), offset) = (self.expected_ms(last), last.last_offset().0) else {
-            return;
-        };
-        let invariant = if actual_ms < expected_ms {
-            Invariant::Lost
-        } else if actual_ms > expected_ms && offset >= self.exact_from && !self.was_compacted {
-            Invariant::Retained
-        } else {
-            return;
-        };
-        model.violate_of(
-            model.topics.subject_of_dir(name, Some(offset)),
-            invariant,
-            format!(
-                "{name}: node {} counts the retention of offset {offset}, with the timestamp {}, from {actual_ms} instead of {expected_ms}",
-                node_id(machine),
-                last.max_timestamp
-            ),
-        );
     }
 }
 

@@ -64,7 +64,7 @@ pub(crate) struct Removals {
     /// A scenario changes disks and tiers without reporting that to the model.
     is_scenario: bool,
     processes: BTreeMap<MachineId, Process>,
-    arrivals: BTreeMap<MachineId, Arrivals>,
+    arrivals: Arrivals,
     starts: Starts,
 }
 
@@ -142,14 +142,9 @@ impl Check for Removals {
         process.wall_ms_max = process
             .wall_ms_max
             .max(machine.clock.expiry_ms_max(step.now));
-        let arrivals = self.arrivals.entry(step.machine).or_default();
-        arrivals.on_clock(machine.clock.now(step.now).wall.0);
-        process.compare_logs(step, node, &mut self.starts, arrivals, model);
+        process.compare_logs(step, node, &mut self.starts, &mut self.arrivals, model);
         for effect in effects {
             if let Effect::Disk { op, .. } = effect {
-                if let DiskOp::MakeDir { name, .. } = op {
-                    arrivals.on_directory_made(name.as_str());
-                }
                 process.on_disk_op(step, node, op, model);
             }
         }
@@ -158,15 +153,11 @@ impl Check for Removals {
     fn on_process_end(&mut self, machine: MachineId, _: &mut Model) {
         self.processes.remove(&machine);
         self.starts.on_process_end(machine);
-        if let Some(arrivals) = self.arrivals.get_mut(&machine) {
-            arrivals.on_process_end();
-        }
     }
 
     fn on_node_audit(&mut self, audit: &NodeAudit<'_>, model: &mut Model) {
-        let arrivals = self.arrivals.get(&audit.view.machine);
-        if let Some((arrivals, node)) = arrivals.zip(audit.view.node()) {
-            arrivals.audit(audit.view, node, model);
+        if let Some(node) = audit.view.node() {
+            self.arrivals.audit(audit.view, node, model);
         }
     }
 }
@@ -206,8 +197,10 @@ impl Process {
             };
             if let Some(replica) = Replica::of(step, node, log) {
                 let before = before.filter(|before| before.policy.is_some());
-                arrivals.follow(&replica, before.as_ref().map(|state| state.extent), extent);
                 if extent.is_serving {
+                    if let Some(before) = before.as_ref().filter(|it| it.extent.is_serving) {
+                        arrivals.note_append(step, state.key, before.extent.end.0..extent.end.0);
+                    }
                     let result = starts.check(&replica, before.as_ref(), arrivals, model);
                     replica.report(result, model);
                 }

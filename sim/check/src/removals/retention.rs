@@ -58,6 +58,7 @@ pub(super) fn check(
     removed: &Range<i64>,
     [previous, current]: [Limits; 2],
     arrivals: &Arrivals,
+    model: &trialog_sim_model::Model,
 ) -> Result<(), String> {
     if removed.is_empty() {
         return Ok(());
@@ -70,7 +71,7 @@ pub(super) fn check(
     let wall_ms = step.machines[step.machine].clock.expiry_ms_max(step.now);
     let segments = replica.segments();
     let key = (replica.view.topic_id, replica.view.partition);
-    let arrival_ms = |segment: &[u8]| arrivals.earliest_ms(key, segment);
+    let arrival_ms = |segment: &[u8]| arrivals.earliest_ms(key, segment, model);
     let check = |limits: Limits| limits.check(&segments, removed, kept_bytes, wall_ms, arrival_ms);
     check(previous).or_else(|_| check(current))
 }

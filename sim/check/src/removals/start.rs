@@ -89,7 +89,7 @@ impl Starts {
         };
         let local = before.extent.start.0.max(retained_from)..view.start.0;
         let limits = policies.map(|policy| policy.local);
-        retention::check(replica, &local, limits, arrivals).map_err(|why| Unexplained {
+        retention::check(replica, &local, limits, arrivals, model).map_err(|why| Unexplained {
             invariant: Invariant::Tiered,
             offset: local.start,
             what: format!(
@@ -128,7 +128,7 @@ impl Starts {
                 policy.total.of_follower()
             }
         });
-        let Err(why) = retention::check(replica, &removed, limits, arrivals) else {
+        let Err(why) = retention::check(replica, &removed, limits, arrivals, model) else {
             return Ok(());
         };
         let requested = self

@@ -153,13 +153,15 @@ fn a_read_only_user_mirrors_over_tls_and_sasl() {
     assert!(mirror.stderr().contains("topics may be missing"));
     let status = || outcome(&target.cli(), &format!("mirror status {from}"));
     let (code, report) = status();
-    assert_eq!((code, &report["hidden"]), (1, &json!([".*"])));
+    assert_eq!((code, &report["hidden"]), (0, &json!([".*"])));
 
     drop(mirror);
     let _mirror = target
         .cli()
         .spawn(&format!("mirror run {from} --topics t --interval 300ms"));
-    Wait::SLOW.until("no selected topic is hidden", || status().0 == 0);
+    Wait::SLOW.until("no selected topic is hidden", || {
+        status().1["hidden"] == json!([])
+    });
     for subcommand in ["verify", "promote t --quiet-for 100ms"] {
         target.cli().text(&format!("mirror {subcommand} {from}"));
     }

@@ -31,7 +31,6 @@ org.apache.kafka.common.security.scram.ScramLoginModule required username="{{ .V
 {{- define "trialog.nodeProperties" -}}
 {{- $protocol := include "trialog.protocol" . }}
 {{- $factor := min 3 .Values.replicas }}
-{{- $minIsr := max 1 (sub $factor 1) }}
 {{- $servers := list }}
 {{- range until (include "trialog.controllers" . | int) }}
 {{- $servers = append $servers (printf "%s-%d.%s:9093" (include "trialog.name" $) . (include "trialog.domain" $)) }}
@@ -44,13 +43,13 @@ controller.listener.names=CONTROLLER
 controller.quorum.bootstrap.servers={{ join "," $servers }}
 inter.broker.listener.name=INTERNAL
 listener.security.protocol.map=CLIENT:{{ $protocol }},INTERNAL:{{ $protocol }},CONTROLLER:{{ $protocol }}{{ if (.Values.external).enabled }},EXTERNAL:{{ $protocol }}{{ end }}
-default.replication.factor={{ $factor }}
-min.insync.replicas={{ $minIsr }}
 offsets.topic.replication.factor={{ $factor }}
 transaction.state.log.replication.factor={{ $factor }}
-transaction.state.log.min.isr={{ $minIsr }}
 share.coordinator.state.topic.replication.factor={{ $factor }}
-share.coordinator.state.topic.min.isr={{ $minIsr }}
+{{- if eq $factor 2 }}
+transaction.state.log.min.isr=1
+share.coordinator.state.topic.min.isr=1
+{{- end }}
 {{ include "trialog.commonProperties" . }}
 {{- if .Values.scram.secretName }}
 sasl.enabled.mechanisms=SCRAM-SHA-512

@@ -16,7 +16,6 @@ use crate::disk::{Io, LogOp, Signal};
 use crate::format::checkpoint::CheckpointKind;
 use crate::format::names::{DELETE_SUFFIX, name, repairing_name, retired_log_name, unused_name};
 use crate::instrumentation::{Mark, Mutant};
-use crate::partition::arrival::InitialCopy;
 use crate::partition::checkpointed::Checkpointed;
 use crate::partition::cleaning::CleaningInput;
 use crate::partition::contents::{Contents, Identity};
@@ -51,7 +50,6 @@ impl Log {
     ) -> Log {
         let mut data = Contents::new(identity, config);
         data.offsets.truncations = truncations;
-        data.initial_copy = InitialCopy::START;
         data.segments.push(Segment {
             file: Some(io.ops.new_file()),
             ..Segment::new(Offset(0), cx.now.wall)

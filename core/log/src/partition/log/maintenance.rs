@@ -6,6 +6,7 @@ use trialog_base::event::{DeletionEvent, DeletionReason};
 use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
+use trialog_base::time::{ExpiryTime, WallMs};
 use trialog_wire::ids::Offset;
 
 use super::state::{Change, Cleanup, Log, State};
@@ -13,7 +14,7 @@ use crate::disk::{Io, Signal, Timer};
 use crate::format::checkpoint::CheckpointKind;
 use crate::format::truncation::Target;
 use crate::instrumentation::Mutant;
-use crate::partition::arrival::InitialCopy;
+use crate::partition::arrival::{self, Ages};
 use crate::partition::cleaning::CleaningInput;
 use crate::partition::durable::{DurableLog, Measurement};
 use crate::partition::offsets::{DurableStart, Offsets};
@@ -199,7 +200,6 @@ impl Log {
         self.sync.reset();
         if let Target::All(_) = target {
             self.writer.forget_rejected();
-            self.data.initial_copy = InitialCopy::START;
         }
         self.snapshotter.discard_unsynced();
         let recovery = Recovery::for_truncation(cx, io, &mut self.data, target);
@@ -246,8 +246,12 @@ impl Log {
         self.data.role = role;
     }
 
-    pub fn note_leader_high_watermark(&mut self, offset: Offset) {
-        self.data.initial_copy.note_leader_high_watermark(offset);
+    pub fn ages(&self, offsets: std::ops::Range<Offset>, time: ExpiryTime) -> Ages {
+        Ages::of(&self.data, offsets, time)
+    }
+
+    pub fn backdate_last_batch(&mut self, cx: &Cx<'_>, time: WallMs) {
+        arrival::date_active(cx, &mut self.data, time);
     }
 
     /// The periodic check, which expires producers and segments. Returns false if it waits for a read from disk.

@@ -10,7 +10,7 @@ use trialog_wire::fetch_response::{
     PartitionData,
 };
 use trialog_wire::ids::Uuid;
-use trialog_wire::{ErrorCode, FetchRequest, FetchResponse, Parts, Str};
+use trialog_wire::{ErrorCode, FetchRequest, FetchResponse, Parts, Str, TaggedFields};
 
 use super::reader::Reader;
 use crate::api::cluster::leader::Leader;
@@ -18,6 +18,8 @@ use crate::api::context::RequestContext;
 
 /// The first version whose errors name the current leader. KIP-951.
 const LEADER_SINCE: i16 = 16;
+/// The first version with tagged fields.
+const TAGS_SINCE: i16 = 12;
 /// Up to this version a storage error becomes NOT_LEADER_OR_FOLLOWER, which old clients can handle.
 const NO_STORAGE_ERROR_UNTIL: i16 = 5;
 /// Up to this version a top-level error is repeated for each partition.
@@ -203,6 +205,11 @@ fn partition_data(
         diverging_epoch: diverging.unwrap_or_default(),
         aborted_transactions: aborted,
         preferred_read_replica: result.preferred_replica.map_or(-1, |id| id.0),
+        unknown_tagged: if version >= TAGS_SINCE && !records.is_empty() {
+            result.ages.to_tagged_fields()
+        } else {
+            TaggedFields::NONE
+        },
         records: Some(records),
         ..Default::default()
     }

@@ -175,6 +175,9 @@ impl Slot {
             let aborted = logs.store.aborted(log, from, records.next);
             self.result.aborted = aborted.collect();
         }
+        if let Some(log) = self.log.filter(|_| reader.is_follower()) {
+            self.result.ages = logs.store.ages(cx, log, records.first..records.next);
+        }
         self.result.records = records.parts;
         self.buffer = records.buffer;
     }

@@ -49,7 +49,7 @@ struct Term {
     /// Unexplained removals from an ISR and from an ELR.
     evicted: Vec<(i32, PartitionId)>,
     disqualified: Vec<(i32, PartitionId)>,
-    /// Leaderless partitions as they were before a ClearElrRecord. The controller must restore their ELR.
+    /// Partitions that cannot commit, as they were before a ClearElrRecord. The controller must restore their ELR.
     cleared: BTreeMap<PartitionId, Partition>,
     /// For each partition whose preferred replica could lead and does not, the time of the first heartbeat since.
     imbalanced: BTreeMap<PartitionId, Option<u64>>,
@@ -279,14 +279,16 @@ impl Term {
                 self.healing.check_config(&self.metadata, config, requests)
             }
             MetadataRecord::ClearElr(clear) => {
-                let leaderless = self.metadata.partitions.iter().filter(|(id, state)| {
-                    state.leader == NodeId::NONE
-                        && !(state.elr.is_empty() && state.last_known_elr.is_empty())
-                        && (clear.topic_name.is_empty()
-                            || clear.topic_name == self.metadata.name(id.0))
+                let metadata = &self.metadata;
+                let kept = metadata.partitions.iter().filter(|(id, state)| {
+                    let name = metadata.name(id.0);
+                    !(state.elr.is_empty() && state.last_known_elr.is_empty())
+                        && (clear.topic_name.is_empty() || clear.topic_name == name)
+                        && (state.leader == NodeId::NONE
+                            || state.isr.len() < min_isr(cx, &metadata.configs, &name, state))
                 });
                 self.cleared
-                    .extend(leaderless.map(|(id, state)| (*id, state.clone())));
+                    .extend(kept.map(|(id, state)| (*id, state.clone())));
                 Ok(())
             }
             _ => Ok(()),
@@ -410,7 +412,7 @@ impl Term {
         ensure!(
             !self.cleared.contains_key(&id),
             Isr,
-            "the partition lost its ELR while it had no leader"
+            "the partition lost its ELR although it cannot commit"
         );
         Ok(())
     }
