@@ -153,6 +153,14 @@ groups:
           summary: "The p99 sync time of {{ $labels.instance }} is {{ $value | humanizeDuration }}."
           description: "Writes with acks=all wait for these syncs. Check the disk."
 
+      - alert: TrialogClockWrong
+        expr: trialog_clock_error_seconds != 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is off by {{ $value | humanizeDuration }}."
+          description: "trialog status names the effect. Correct the clock before you restart the node."
+
       - alert: TrialogFrequentRebalances
         expr: sum by (job) (increase(trialog_group_rebalances_total[5m])) > 30
         for: 15m

@@ -20,7 +20,7 @@ pub mod node;
 pub use catalog::{mark, mutant};
 pub use trialog_base::{
     acl, balance, chunk, collect, config, decision, escape, event, io, keyring, murmur, object,
-    peer, pending, replication, reservations, rng, time, work,
+    peer, pending, reservations, rng, time, work,
 };
 pub use trialog_controller as controller;
 pub use trialog_coordinator as coordinator;

@@ -139,7 +139,7 @@ install_cargo() { cargo --version; }
 install_chromium() { command -v "${CHROMIUM:-chromium}" || debian chromium chromium; }
 install_clippy() { cargo_tool clippy clippy; }
 install_dpkg() { command -v dpkg-deb || debian dpkg dpkg; }
-install_faketime() { compgen -G "/usr/lib/*/faketime/libfaketimeMT.so.1" || debian faketime libfaketime; }
+install_faketime() { command -v faketime || debian faketime faketime; }
 install_git() { [ -e .git ] && command -v git || missing[git]="this is not a git clone"; }
 install_ip() { command -v ip || debian ip iproute2; }
 install_kcat() { command -v kcat || debian kcat kcat; }

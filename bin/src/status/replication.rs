@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use trialog_core::config::broker_key::MIN_INSYNC_REPLICAS;
 use trialog_core::config::log::Source;
+use trialog_core::config::replication::FACTOR;
 use trialog_core::metadata::Resource;
-use trialog_core::replication::FACTOR;
 use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
 use trialog_core::wire::{DescribeConfigsRequest, DescribeConfigsResponse};
 

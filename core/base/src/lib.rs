@@ -24,7 +24,6 @@ pub mod mutant;
 pub mod object;
 pub mod peer;
 pub mod pending;
-pub mod replication;
 pub mod reservations;
 pub mod rng;
 pub mod time;

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use trialog_base::config::replication;
 use trialog_base::config::table::Kind;
 use trialog_base::config::{Value, broker_key, units};
 use trialog_base::mutant::Mutants;
-use trialog_base::{mutate, replication};
+use trialog_base::mutate;
 use trialog_metadata::{Resource, features, import};
 use trialog_wire::{ConfigRecord, ErrorCode, MetadataRecord, Str};
 

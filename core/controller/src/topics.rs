@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use trialog_base::collect::map_of;
 use trialog_base::config::log::{self, describe_topic};
+use trialog_base::config::replication::LOWERED_MIN_ISR;
 use trialog_base::config::tiering;
-use trialog_base::replication::LOWERED_MIN_ISR;
 use trialog_base::rng::{Purpose, Rng};
 use trialog_metadata::{Partition, Resource, features};
 use trialog_quota::MutationBudget;

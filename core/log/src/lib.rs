@@ -79,9 +79,8 @@ pub use format::epochs::Epochs;
 pub use format::frontier::without_batch_checksums as frontier_without_batch_checksums;
 pub use format::names::StrayKind;
 pub use instrumentation::{Mark, Mutant};
-pub use partition::arrival::Ages;
 pub use partition::{
-    ClosedSegment, Extent, LogView, RestorePoint, SegmentSummary, decode_producer_snapshot,
+    Ages, ClosedSegment, Extent, LogView, RestorePoint, SegmentSummary, decode_producer_snapshot,
 };
 pub use store::{Excerpt, Stray, StrayEvent, StrayId, StraySize};
 pub use store::{IdleFuture, LogStore, MoveView, RemoteBlock, RemoteCache, RemoteRequest};

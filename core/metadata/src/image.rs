@@ -10,8 +10,9 @@ use trialog_base::acl::Acls;
 use trialog_base::balance;
 use trialog_base::config::Dynamic;
 use trialog_base::config::broker_key::TRIALOG_BALANCE_STATE;
+use trialog_base::config::replication;
 use trialog_base::mutant::Mutants;
-use trialog_base::{mutate, replication};
+use trialog_base::mutate;
 use trialog_wire::ids::Uuid;
 use trialog_wire::ids::{LeaderEpoch, Offset};
 use trialog_wire::{

@@ -5,8 +5,6 @@
 
 use trialog_core::time::{Instant, Now, WallMs};
 
-use crate::hardware::SKEW_MS_MAX;
-
 /// One machine's view of time. All arithmetic is in integer nanoseconds, so that no platform rounds differently.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Clock {
@@ -26,6 +24,9 @@ pub struct Clock {
 pub const MILLISECOND: u64 = 1_000_000;
 /// A second of simulated time.
 pub const SECOND: u64 = 1_000_000_000;
+
+/// The largest error of a wall clock that is not wrong by days.
+pub const SKEW_MS_MAX: i64 = 600_000;
 
 /// Simulated time 0 on a wall clock without skew: 2026-01-01T00:00:00Z.
 pub const EPOCH_MS: i64 = 1_767_225_600_000;

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::choice::Draws;
+use crate::clock::SKEW_MS_MAX;
 use crate::net::Link;
 use crate::text::nanos;
 
@@ -37,8 +38,6 @@ pub struct Hardware {
     pub drift_ppm: i64,
 }
 
-/// The largest error of a wall clock.
-pub const SKEW_MS_MAX: i64 = 600_000;
 /// The largest drift. Checkers of timers rely on it.
 pub const DRIFT_PPM_MAX: i64 = 500;
 

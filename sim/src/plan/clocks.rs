@@ -3,7 +3,7 @@
 //! Brokers reject a timestamp that is too far from their own clock.
 //! An operator who tightens these limits keeps the clocks within them, so drawn clock errors do too.
 
-use trialog_sim_base::hardware::SKEW_MS_MAX;
+use trialog_sim_base::clock::SKEW_MS_MAX;
 
 use super::Plan;
 

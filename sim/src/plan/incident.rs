@@ -5,8 +5,8 @@
 
 use serde_json::{Value, json};
 use trialog_core::balance::Reason;
+use trialog_core::config::replication;
 use trialog_core::config::{BrokerKey, broker_key, table};
-use trialog_core::replication;
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::text::lookup;
 use trialog_sim_env::plan::validate::REPLICA_COUNTS;

@@ -9,6 +9,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         "core/src/",
         &[
             &["node", "catalog"],
+            &["clock"],
             &["api"],
             &["broker"],
             &["broker_monitor", "controller_client", "coordinators"],
@@ -91,7 +92,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["target"],
             &["groups", "reader"],
             &["router"],
-            &["fetch", "lanes", "report", "topics"],
+            &["fetch", "hidden", "lanes", "report", "topics"],
         ],
     ),
     (

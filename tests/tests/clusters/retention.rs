@@ -1,4 +1,7 @@
-//! Retention counts from the arrival of a backfill on every replica, and keeps offsets with their records.
+//! Retention counts from the arrival of a backfill on every replica.
+
+use std::fs::File;
+use std::time::{Duration, SystemTime};
 
 use trialog_tests::cli::Cli;
 use trialog_tests::client::now_ms;
@@ -18,11 +21,20 @@ fn a_backfill_survives_failovers_and_moves_that_do_not_prolong_other_records() {
     for partition in 0..3 {
         produce_aged(&cli, &format!("replicated -p {partition}"), 8);
     }
-    // To a new replica, these look like records that have arrived so long ago.
-    for (topic, days) in [("backfill", 8), ("ordinary", 5)] {
+    // Their timestamps are alike, but only the ordinary record has arrived so long ago.
+    for topic in ["backfill", "ordinary"] {
         cli.text(&format!("topic create {topic} -p 1 -r 1"));
         reassign(&cli, topic, 1);
-        produce_aged(&cli, topic, days);
+        produce_aged(&cli, topic, 5);
+    }
+    cluster.stop(0);
+    let segment = cluster.data(0).join("ordinary-0/00000000000000000000.log");
+    let segment = File::open(segment).expect("a segment");
+    let arrival = SystemTime::now() - Duration::from_millis(5 * DAY_MS as u64);
+    segment.set_modified(arrival).expect("backdated");
+    cluster.restart(0);
+    cli.await_health();
+    for topic in ["backfill", "ordinary"] {
         reassign(&cli, topic, 2);
     }
     cluster.stop(1);

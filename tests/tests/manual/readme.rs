@@ -231,7 +231,7 @@ fn the_commands_of_the_operators_pages_work() {
 }
 
 #[test]
-fn the_production_properties_survive_a_lost_disk_and_the_defaults_do_not() {
+fn the_production_properties_survive_a_lost_disk_and_kafkas_defaults_do_not() {
     let (home, page) = (installed(), "docs/production.md");
     let text = std::fs::read_to_string(root().join(page)).expect("the page");
     let mut parts = text.split("```");

@@ -195,7 +195,7 @@ fn check_each(level: Level, properties: &Properties) -> Result<(), String> {
 #[must_use]
 pub fn fit(level: Level, properties: &Properties) -> Properties {
     let fit = properties.iter();
-    let fit = fit.filter(|(name, _)| !crate::replication::is_state(name));
+    let fit = fit.filter(|(name, _)| !super::replication::is_state(name));
     let fit = fit.filter(|(name, text)| check(level, name, text).is_ok());
     fit.map(|(name, text)| (name.clone(), text.clone()))
         .collect()

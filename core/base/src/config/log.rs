@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use super::replication::has_lowered_min_isr;
 use super::table::{self, ConfigError, Property, Value};
 use super::{Config, Dynamic, PropertyType, TopicKey, topic_key};
-use crate::replication::has_lowered_min_isr;
 
 /// Which codec the broker stores batches in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

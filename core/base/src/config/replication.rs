@@ -1,91 +1,54 @@
-//! The broker properties that control where replicas go and who reads them: cordoned log directories (KIP-1066) and the replica
-//! selector (KIP-392).
+//! The defaults of replication, and what the active controller stores to apply them.
+//!
+//! Its state consists of cluster-wide broker properties, so it needs no metadata record of its
+//! own. They configure nothing, and no client sees or changes them.
 
-use super::{Config, Require};
+use std::collections::BTreeMap;
 
-const CORDONED: &str = "cordoned.log.dirs";
-const ALL_DIRECTORIES: &str = "*";
-const SELECTOR: &str = "replica.selector.class";
-const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+use trialog_wire::ids::Uuid;
 
-impl Config {
-    /// True if the log directory at index `dir` of [`Config::log_dirs`] takes no new replicas.
-    #[must_use]
-    pub fn is_cordoned(&self, dir: usize) -> bool {
-        let mut cordoned = self.cordoned_log_dirs().iter();
-        dir < self.data_dirs().len()
-            && cordoned
-                .any(|entry| entry == ALL_DIRECTORIES || self.find_data_dir(entry) == Some(dir))
-    }
+use super::topic_key;
 
-    /// True if a leader sends consumers to a replica in their rack.
-    #[must_use]
-    pub fn selects_replicas_by_rack(&self) -> bool {
-        self.replica_selector_class().unwrap_or_default() == RACK_AWARE_SELECTOR
-    }
+/// The replication factor that an unset property stands for, in a cluster with enough brokers.
+pub const FACTOR: usize = 3;
+/// The `min.insync.replicas` that a new cluster stores if its first controller's file has none.
+pub const MIN_ISR: i64 = 2;
 
-    pub(super) fn require_replication(&self, require: &mut Require) {
-        let selector = self.replica_selector_class().unwrap_or_default();
-        require(
-            selector.is_empty() || self.selects_replicas_by_rack(),
-            SELECTOR,
-            &|| {
-                format!(
-                    "{SELECTOR}={selector}: Trialog loads no Java classes; use {RACK_AWARE_SELECTOR}, or remove the property"
-                )
-            },
-        );
-        if !self.roles.broker {
-            return;
-        }
-        let cordoned = self.cordoned_log_dirs();
-        if cordoned.iter().any(|entry| entry == ALL_DIRECTORIES) {
-            return require(cordoned.len() == 1, CORDONED, &|| {
-                format!("When {CORDONED} is set to *, it must not contain other values")
-            });
-        }
-        let unknown = cordoned
-            .iter()
-            .filter(|dir| self.find_data_dir(dir).is_none());
-        let unknown: Vec<&str> = unknown.map(String::as_str).collect();
-        require(unknown.is_empty(), CORDONED, &|| {
-            format!(
-                "All entries in {CORDONED} must be present in log.dirs or log.dir. Missing entries : {}",
-                unknown.join(", ")
-            )
-        });
-    }
+/// The `min.insync.replicas` that the controller stores for a topic with too few replicas for
+/// [`MIN_ISR`]. Brokers ignore the leading zero, which tells it from an operator's value.
+pub const LOWERED_MIN_ISR: &str = "01";
+
+/// The property that says who has chosen the cluster's `min.insync.replicas`.
+pub const MIN_ISR_ORIGIN: &str = "trialog.replication.state.min.isr";
+const STATE_PREFIX: &str = "trialog.replication.state.";
+
+/// The property that says whether the controller may add replicas to a topic.
+#[must_use]
+pub fn growth_property(topic: Uuid) -> String {
+    format!("{STATE_PREFIX}{topic}")
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// The property that keeps an internal topic's own minimum ISR while that is lowered.
+#[must_use]
+pub fn saved_min_isr_property(topic: Uuid) -> String {
+    format!("{STATE_PREFIX}{topic}.min.isr")
+}
 
-    fn config(name: &str, value: &str) -> Result<Config, String> {
-        Config::single(1, &["/a", "/b"], &[(name, value)]).map_err(|errors| errors.to_string())
-    }
+/// Whether the broker property `name` is a part of the controller's state.
+#[must_use]
+pub fn is_state(name: &str) -> bool {
+    name.starts_with(STATE_PREFIX)
+}
 
-    #[test]
-    fn cordoned_directories_are_log_directories_or_a_star() {
-        for (value, expected) in [
-            ("", [false, false]),
-            ("/b", [false, true]),
-            ("*", [true, true]),
-        ] {
-            let config = config(CORDONED, value).expect("valid");
-            assert_eq!([0, 1].map(|dir| config.is_cordoned(dir)), expected);
-        }
-        for (value, reason) in [("/a,*", "other values"), ("/a,/c", "Missing entries : /c")] {
-            let error = config(CORDONED, value).expect_err(value);
-            assert!(error.ends_with(reason), "{error}");
-        }
-    }
+/// The replication factor of a new topic if neither its request nor a property has one.
+#[must_use]
+pub fn derived_factor(brokers: usize) -> usize {
+    brokers.clamp(1, FACTOR)
+}
 
-    #[test]
-    fn only_the_rack_aware_selector_is_accepted() {
-        let rack_aware = config(SELECTOR, RACK_AWARE_SELECTOR).expect("valid");
-        assert!(rack_aware.selects_replicas_by_rack());
-        let error = config(SELECTOR, "com.example.Nearest").expect_err("unknown");
-        assert!(error.contains("=com.example.Nearest: "), "{error}");
-    }
+/// Whether a topic with these `overrides` has [`LOWERED_MIN_ISR`].
+#[must_use]
+pub fn has_lowered_min_isr(overrides: &BTreeMap<String, String>) -> bool {
+    let value = overrides.get(topic_key::MIN_INSYNC_REPLICAS.name);
+    value.is_some_and(|value| value == LOWERED_MIN_ISR)
 }

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use trialog_base::config::replication::{FACTOR, derived_factor, growth_property};
 use trialog_base::config::{BrokerKey, broker_key, tiering};
-use trialog_base::replication::{FACTOR, derived_factor, growth_property};
 use trialog_metadata::{
     OFFSETS_TOPIC, Partition, Resource, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, Topic,
 };

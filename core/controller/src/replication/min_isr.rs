@@ -8,11 +8,11 @@
 //! for the minimum at once, so its writes would stop until one of them has caught up.
 
 use trialog_base::config::broker_key;
-use trialog_base::mutant::Mutants;
-use trialog_base::mutate;
-use trialog_base::replication::{
+use trialog_base::config::replication::{
     FACTOR, LOWERED_MIN_ISR, MIN_ISR, MIN_ISR_ORIGIN, has_lowered_min_isr, saved_min_isr_property,
 };
+use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_metadata::{Partition, Resource};
 use trialog_wire::MetadataRecord;
 use trialog_wire::ids::Uuid;

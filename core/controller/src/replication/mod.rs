@@ -13,8 +13,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use trialog_base::config::broker_key;
+use trialog_base::config::replication;
 use trialog_base::io::Wake;
-use trialog_base::replication;
 use trialog_base::time::Instant;
 use trialog_metadata::{Image, Resource};
 use trialog_wire::ids::{NodeId, Uuid};

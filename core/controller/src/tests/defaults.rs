@@ -1,6 +1,6 @@
 //! The defaults of replication: the derived factor, the stored minimums, and growth.
 
-use trialog_base::replication::{MIN_ISR_ORIGIN, is_state};
+use trialog_base::config::replication::{MIN_ISR_ORIGIN, is_state};
 use trialog_metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
 use trialog_metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use trialog_wire::AlterPartitionReassignmentsRequest;

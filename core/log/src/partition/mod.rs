@@ -3,7 +3,7 @@
 //! [`Log`] owns the lifecycle, and decides which component may work on its `Contents`: the writer, reads, recovery, retention or
 //! cleaning. The components know neither the log nor each other.
 
-pub(crate) mod arrival;
+mod arrival;
 mod checkpointed;
 mod cleaning;
 mod contents;
@@ -33,6 +33,7 @@ mod tier;
 mod view;
 mod writer;
 
+pub use arrival::Ages;
 pub use checkpointed::Checkpointed;
 pub use cleaning::CleaningInput;
 pub use contents::Identity;

@@ -365,7 +365,12 @@ impl LogStore {
 
     /// What a leader reports to a follower that fetches `offsets`.
     #[must_use]
-    pub fn ages(&self, cx: &Cx<'_>, id: LogId, offsets: std::ops::Range<Offset>) -> crate::Ages {
+    pub fn ages(
+        &self,
+        cx: &Cx<'_>,
+        id: LogId,
+        offsets: std::ops::Range<Offset>,
+    ) -> crate::partition::Ages {
         let ages = self.logs.get(id).map(|log| log.ages(offsets, cx.expiry));
         ages.unwrap_or_default()
     }

@@ -35,7 +35,7 @@ pub fn is_secret(property: &str) -> bool {
         return !is_public(property)
             && !RATES.contains(&property)
             && import::topic_of(property).is_none()
-            && !trialog_core::replication::is_state(property)
+            && !trialog_core::config::replication::is_state(property)
             && !authorizer::is_property(property)
             && !Config::is_detected(property)
             && property != cache::NAME;

@@ -16,8 +16,9 @@ mod workloads;
 
 use trialog_core::log::Sizes;
 use trialog_sim_base::choice::Draws;
+use trialog_sim_base::clock::SKEW_MS_MAX;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
-use trialog_sim_base::hardware::{Hardware, SKEW_MS_MAX};
+use trialog_sim_base::hardware::Hardware;
 use trialog_sim_base::machine::DynamicQuorum;
 use trialog_sim_client::Profile;
 use trialog_sim_env::plan::acls::Acls;

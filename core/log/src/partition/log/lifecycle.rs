@@ -9,8 +9,7 @@ use trialog_base::mutate;
 use trialog_base::rng::Purpose;
 use trialog_wire::ids::{Offset, Uuid};
 
-use super::naming::Naming;
-use super::state::{Change, Cleanup, Disposal, Log, State};
+use super::state::{Change, Cleanup, Disposal, Log, Naming, State};
 use crate::config::LogConfig;
 use crate::disk::{Io, LogOp, Signal};
 use crate::format::checkpoint::CheckpointKind;

@@ -9,8 +9,7 @@ use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
 use trialog_wire::ids::{FileId, Offset};
 
-use super::naming::Naming;
-use super::state::{Change, Log};
+use super::state::{Change, Log, Naming};
 use crate::disk::{Folder, Held, Io};
 use crate::format::checkpoint::CheckpointKind;
 use crate::format::names::{OFFSET_INDEX, TIME_INDEX, parse_file_name};

@@ -8,18 +8,9 @@
 use trialog_base::io::{Cx, Name};
 use trialog_base::mutate;
 
-use super::state::{Log, State};
+use super::state::{Log, Naming, State};
 use crate::disk::{Io, LogPlan};
 use crate::instrumentation::Mutant;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Naming {
-    /// Any directory with the log's name belongs to something else.
-    Unnamed,
-    /// The directory is being made, or the copy of a move is being renamed.
-    Requested,
-    Named,
-}
 
 impl Log {
     /// Whether the log is deleted, and does not know yet whether it has a directory to rename.

@@ -7,7 +7,6 @@ use trialog_base::io::Name;
 use trialog_base::time::Instant;
 use trialog_wire::ids::{LeaderEpoch, Offset, ProducerId};
 
-use super::naming::Naming;
 use crate::config::LogConfig;
 use crate::format::epochs::Epochs;
 use crate::format::journal::LogEnd;
@@ -126,6 +125,16 @@ pub(super) enum Cleanup {
     BelowStart,
     /// Also the segments that had expired when the periodic retention check reached the log.
     Expired(Check),
+}
+
+/// Whether the directory with the log's name is its own. See [`naming`](super::naming).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Naming {
+    /// Any directory with the log's name belongs to something else.
+    Unnamed,
+    /// The directory is being made, or the copy of a move is being renamed.
+    Requested,
+    Named,
 }
 
 impl Log {

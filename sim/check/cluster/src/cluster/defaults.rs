@@ -1,11 +1,11 @@
 //! The defaults of replication: what a controller may decide where no property does.
 
+use trialog_core::config::replication::growth_property;
 use trialog_core::config::{BrokerKey, broker_key, tiering};
 use trialog_core::ids::Uuid;
 use trialog_core::metadata::{
     OFFSETS_TOPIC, Partition, Resource, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC,
 };
-use trialog_core::replication::growth_property;
 use trialog_core::wire::ConfigRecord;
 use trialog_sim_model::moves::is_fully_cordoned;
 
