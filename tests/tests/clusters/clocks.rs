@@ -1,4 +1,4 @@
-//! A wall clock that is days wrong makes nothing expire early.
+//! Nothing expires early if a wall clock is days wrong, or if days pass.
 
 use std::fs;
 use std::path::PathBuf;
@@ -87,6 +87,42 @@ fn a_lone_node_holds_back_a_jump_until_it_restarts() {
 
     broker.restart();
     until("the jump counts", || cli.text("consume kept -e").is_empty());
+}
+
+#[test]
+#[ignore = "needs faketime"]
+fn offsets_stay_with_their_topic_until_a_limit_needs_their_space() {
+    let clock = FakeClock::new();
+    let setup = Setup::temporary(Kind::Trialog)
+        .with_all(&FREQUENT_CHECKS)
+        .with("offsets.topic.num.partitions", "1");
+    let mut broker = clock.attach(setup).format_and_start();
+    let cli = broker.cli();
+    cli.text("topic create week -p 1");
+    cli.text("topic create month -p 1 -X retention.ms=2592000000");
+    cli.pipe("produce month", "read\nbacklog\n");
+    cli.text("group reset weekly --to end --topic week");
+    for group in ["paused", "abandoned"] {
+        cli.text(&format!("group reset {group} --to 1 --topic month"));
+    }
+    let has_group = |name| cli.text("group list").contains(name);
+
+    clock.set("+8d");
+    broker.restart();
+    until("Kafka's rule applies", || {
+        has_group("paused") && !has_group("weekly")
+    });
+    assert_eq!(cli.text("consume month --group paused -n 1"), "backlog\n");
+    assert!(has_group("abandoned"));
+
+    cli.text("cluster config -X trialog.max.groups=2");
+    until("a new group evicts the abandoned one", || {
+        cli.text("group reset new --to end --topic week");
+        let is_evicted = !has_group("abandoned");
+        cli.text("group delete new");
+        is_evicted
+    });
+    assert!(has_group("paused"));
 }
 
 fn await_warning(cli: &Cli, text: &str) {

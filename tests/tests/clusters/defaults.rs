@@ -1,8 +1,11 @@
 //! Clusters without any setting for their replication lose nothing that their brokers can protect.
 
+use kafka_protocol::records::Compression;
 use serde_json::Value;
+use trialog_core::wire::ErrorCode;
 use trialog_tests::broker::{self, Kind, Setup};
 use trialog_tests::cli::Cli;
+use trialog_tests::client::{PLAIN, batch};
 use trialog_tests::cluster::{Cluster, until};
 
 /// Nodes of a dynamic quorum whose only voter is the first.
@@ -94,6 +97,26 @@ fn three_replicas_need_two_in_sync_and_two_replicas_need_one() {
     cli.await_status(&[], "both topics need a second replica", |status| {
         status.stdout.contains("2 partitions are under min ISR")
     });
+}
+
+#[test]
+fn the_last_broker_acknowledges_nothing_that_its_disk_could_lose() {
+    let mut cluster = Cluster::start_separate_with(1, Setup::with_default_replication);
+    let cli = Cli(cluster.bootstraps().swap_remove(0));
+    cli.pipe("produce t", "a\n");
+    cluster.stop(1);
+    cluster.stop(2);
+    await_in_sync(&cli, "t", 1);
+    let record = batch(&[b"b".to_vec()], PLAIN, Compression::None);
+    let response = cluster.running(0).client().produce("t", 0, -1, record);
+    let (code, _) = response.expect("a response");
+    assert_eq!(code, ErrorCode::NOT_ENOUGH_REPLICAS.0);
+
+    cluster.replace_disk(0);
+    cluster.start_node(1);
+    cluster.start_node(2);
+    cli.await_health();
+    assert_eq!(records(&cli, "t"), "a\n");
 }
 
 #[test]
