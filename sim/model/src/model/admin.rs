@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_core::config::replication::has_lowered_min_isr;
+use trialog_core::config::topic_key;
 use trialog_core::ids::Uuid;
 use trialog_core::metadata::{Image, Resource};
 use trialog_core::wire::{
@@ -250,13 +252,15 @@ fn is_same(key: &str, one: Option<&String>, other: Option<&String>) -> bool {
     one == other || (is_throttle(key) && operator_entries(one) == operator_entries(other))
 }
 
-/// The partition count and the properties of a topic in `image`.
-fn state_in(image: &Image, id: Uuid) -> Option<(i32, &Properties)> {
+/// The partition count of a topic in `image`, and the properties that are not the controller's.
+/// The model of the controller checks its lowered minimum ISR.
+fn state_in(image: &Image, id: Uuid) -> Option<(i32, Properties)> {
     let topic = image.topics.by_id(id)?;
-    Some((
-        i32::try_from(topic.partitions.len()).ok()?,
-        image.config(&Resource::topic(topic.name.clone())),
-    ))
+    let mut properties = image.config(&Resource::topic(topic.name.clone())).clone();
+    if has_lowered_min_isr(&properties) {
+        properties.remove(topic_key::MIN_INSYNC_REPLICAS.name);
+    }
+    Some((i32::try_from(topic.partitions.len()).ok()?, properties))
 }
 
 impl Topics {
@@ -406,19 +410,40 @@ impl Topics {
             .existing
             .iter()
             .filter(|(_, topic)| !changing.contains(topic.name.as_str()));
-        settled.find_map(|(id, topic)| {
-let name = &topic.name;
-let unresolved = || changes_of(&self.unresolved, name);
-let Some((count, properties)) = state_in(image, *id) else {
-let is_explained = unresolved().any(|change| matches!(change, Change::Delete(_)));
-return (!is_explained).then(|| format!("{name} ({id}) was created, but it is missing from the metadata image")); };
-let expected = topic.partitions;
-let has_grown = count > expected && unresolved().any(|change| matches!(change, Change::Grow(_, to) if *to == count));
-if count != expected && !has_grown { return Some(format!("{name} has {count} partitions in the metadata image instead of {expected}")); }
-properties.keys().chain(topic.properties.keys()).find_map(|key| {
-let (found, expected) = (properties.get(key), topic.properties.get(key));
-let is_explained = is_same(key, found, expected) || unresolved().any(|change| change.may_set(key, |new| is_same(key, found, new)));
-(!is_explained).then(|| format!("{key} of {name} is {found:?} in the metadata image instead of {expected:?}")) }) })
+        settled.find_map(|(id, topic)| self.difference_of(image, *id, topic))
+    }
+
+    fn difference_of(&self, image: &Image, id: Uuid, topic: &Topic) -> Option<String> {
+        let name = &topic.name;
+        let unresolved = || changes_of(&self.unresolved, name);
+        let Some((count, properties)) = state_in(image, id) else {
+            let is_explained = unresolved().any(|change| matches!(change, Change::Delete(_)));
+            return (!is_explained).then(|| {
+                format!("{name} ({id}) was created, but it is missing from the metadata image")
+            });
+        };
+        let expected = topic.partitions;
+        let has_grown = count > expected
+            && unresolved().any(|change| matches!(change, Change::Grow(_, to) if *to == count));
+        if count != expected && !has_grown {
+            return Some(format!(
+                "{name} has {count} partitions in the metadata image instead of {expected}"
+            ));
+        }
+        properties
+            .keys()
+            .chain(topic.properties.keys())
+            .find_map(|key| {
+                let (found, expected) = (properties.get(key), topic.properties.get(key));
+                let is_explained = is_same(key, found, expected)
+                    || unresolved()
+                        .any(|change| change.may_set(key, |new| is_same(key, found, new)));
+                (!is_explained).then(|| {
+                    format!(
+                        "{key} of {name} is {found:?} in the metadata image instead of {expected:?}"
+                    )
+                })
+            })
     }
 
     /// Takes the outcome of unresolved changes from the newest image, which has no [`Topics::difference`]. Drops those that can no longer take effect.
@@ -444,9 +469,9 @@ let is_explained = is_same(key, found, expected) || unresolved().any(|change| ch
                 let topic = self
                     .existing
                     .entry(id)
-                    .or_insert_with(|| Topic::new(name, partitions, properties));
+                    .or_insert_with(|| Topic::new(name, partitions, &properties));
                 topic.partitions = partitions;
-                topic.properties.clone_from(properties);
+                topic.properties = properties;
             }
         }
         // Without faults the last attempt arrives, and its records are then committed or truncated.

@@ -1,6 +1,6 @@
 //! The defaults of replication: what a controller may decide where no property does.
 
-use trialog_core::config::replication::growth_property;
+use trialog_core::config::replication::{LOWERED_MIN_ISR, growth_property};
 use trialog_core::config::{BrokerKey, broker_key, tiering};
 use trialog_core::ids::Uuid;
 use trialog_core::metadata::{
@@ -13,7 +13,8 @@ use super::assignments::{is_reassigning, target_replicas};
 use super::metadata::{Metadata, is_subset, minus};
 use super::{Checked, Context, ensure};
 
-/// A new cluster stores a minimum ISR of 2, unless the controller's file has one.
+/// A new cluster stores a minimum ISR of 2, unless the controller's file has one. Only a topic
+/// with fewer than three replicas gets a lower one from the controller.
 pub(super) fn check_config(cx: Context<'_>, metadata: &Metadata, record: &ConfigRecord) -> Checked {
     let key = broker_key::MIN_INSYNC_REPLICAS;
     let is_new_cluster = metadata.brokers.is_empty() && cx.node.image().metadata_version() == 0;
@@ -24,6 +25,17 @@ pub(super) fn check_config(cx: Context<'_>, metadata: &Metadata, record: &Config
             Isr,
             "the new cluster stores the minimum ISR {:?} instead of {expected}",
             record.value
+        );
+    }
+    if record.name == key.name && record.value.as_deref() == Some(LOWERED_MIN_ISR) {
+        let name = &record.resource_name;
+        let partitions = metadata.partitions.iter();
+        let partitions = partitions.filter(|(id, _)| metadata.name(id.0) == *name);
+        let original = partitions.map(|(_, each)| minus(&each.replicas, &each.adding_replicas));
+        ensure!(
+            original.map(|replicas| replicas.len()).min() < Some(3),
+            Isr,
+            "{name} gets a minimum ISR of 1, although each of its partitions has three replicas"
         );
     }
     Ok(())
