@@ -77,7 +77,9 @@ impl World {
     }
 
     fn started_at(level: i16, overrides: &[(&str, &str)]) -> World {
-        let config = Config::single(1, &["/a", "/b"], overrides).expect("valid");
+        // Kafka's minimum, so that the controller stores none. `defaults` tests those.
+        let overrides = [&[("min.insync.replicas", "1")], overrides].concat();
+        let config = Config::single(1, &["/a", "/b"], &overrides).expect("valid");
         let mut world = World {
             controller: Controller::new(&config),
             committed: Image::default(),

@@ -115,6 +115,7 @@ fn report_properties<'a>(
             cx.out.event(Event::Note { level, message });
         } else if !effective::is_effective_dynamically(name)
             && crate::import::topic_of(name).is_none()
+            && !trialog_base::config::replication::is_state(name)
             && is_new(name)
         {
             let (resource, property) = (resource.name.clone(), Str::from(name.to_string()));

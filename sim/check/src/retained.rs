@@ -204,10 +204,14 @@ impl Retention {
         }
         let mut needs_space = replica.is_some_and(|replica| replica.is_truncating());
         let mut awaits_metadata = false;
-        let store = node_view.node()?.store();
-        let view = store.view(replica?.log)?;
-        let mut is_last_copy = view.log_start.0 < *end;
+        let log = node_view.node().zip(replica);
+        let view = log.and_then(|(node, replica)| node.store().view(replica.log));
+        let mut is_last_copy = view.as_ref().is_none_or(|view| view.log_start.0 < *end);
+        let counts_from_arrival = view
+            .as_ref()
+            .is_some_and(|view| view.config.retention_from_arrival);
         if is_tiered {
+            let view = view?;
             needs_space |= *end <= view.log_start.0;
             let brokers = [
                 Resource::broker(node_view.node()?.config().node_id()),
@@ -241,14 +245,17 @@ impl Retention {
         let is_too_large = size.is_some_and(|size| size >= 0 && (all - first.len()) as i64 >= size);
         let (machine, file) = (node_view.machine, format!("{base:020}.log"));
         // A node believes a time index only if the segment's batches or its file time agree.
-        let needs_old_file = (is_last_copy && view.config.retention_from_arrival)
+        let needs_old_file = (is_last_copy && counts_from_arrival)
             || model.corruption.was_file_corrupted(machine, dir, &file);
         // `removals/arrivals` checks the node's time, which differs after its clock has gone back.
-        let closed = store.closed_segment(replica?.log, Offset(*base));
+        let closed =
+            log.and_then(|(node, replica)| node.store().closed_segment(replica.log, Offset(*base)));
         let file_ms = (node_view.disk.modified(root, dir, &file).map(|time| time.0))
             .max(closed.map(|closed| closed.arrival_ms))
             .filter(|_| needs_old_file);
-        let is_leader = replica?.assignment().leader.0 == node_view.node()?.config().node_id();
+        let is_leader = node_view.node().is_none_or(|node| {
+            replica.is_some_and(|replica| replica.assignment().leader.0 == node.config().node_id())
+        });
         let is_old = age.is_some_and(|age| {
             let newest = newest(first).max(file_ms);
             age >= 0 && newest.is_some_and(|newest| checks.wall_ms - newest > age)

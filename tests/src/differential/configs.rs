@@ -22,6 +22,8 @@ fn comparable_configs(response: &mut DescribeConfigsResponse, only: Option<&[Str
         "listeners",
         "advertised.listeners",
         "log.dirs",
+        // A new cluster of Trialog stores this.
+        "trialog.retention.from.arrival",
     ];
     for result in &mut response.results {
         result.configs.retain(|c| {

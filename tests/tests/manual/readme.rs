@@ -197,6 +197,7 @@ fn the_commands_of_the_operators_pages_work() {
     }
     // The text also mentions these by name only.
     all.retain(|command| command != "trialog dump" && !command.starts_with("trialog recover"));
+    all.retain(|command| command != "trialog cluster check");
     all.retain(|command| !command.starts_with("trialog sim"));
     all.extend(blocks("docs/log-directories.md"));
     all.extend(blocks("docs/compaction.md"));

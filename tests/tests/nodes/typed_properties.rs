@@ -167,7 +167,7 @@ fn every_flush_property_that_weakens_durability_gets_a_warning() {
     let settings = [
         "log.flush.interval.ms=1000",
         "log.flush.interval.messages=2",
-        "log.flush.scheduler.interval.ms=0",
+        "log.flush.scheduler.interval.ms=500",
     ];
     let (node, mut client) = start(
         home.path(),

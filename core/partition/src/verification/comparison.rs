@@ -403,10 +403,13 @@ mod tests {
     }
 
     #[test]
-    fn a_witness_whose_log_cannot_be_fetched_is_given_up() {
+    fn a_witness_whose_log_cannot_be_fetched_is_given_up_only_if_it_responds() {
         let mut case = Case::new(&[2], 1);
         assert_eq!(case.examine(0, 60, &[(2, 100)]), (until(10), Some(2)));
-        assert_eq!(case.examine(10, 60, &[(2, 100)]), (Outcome::TimedOut, None));
+        let unreachable = (Outcome::Blocked(NodeId(2)), Some(2));
+        assert_eq!(case.examine(10, 60, &[(2, 100)]), unreachable);
+        case.comparison.on_response(NodeId(2));
+        assert_eq!(case.examine(20, 60, &[(2, 100)]), (Outcome::TimedOut, None));
     }
 
     #[test]

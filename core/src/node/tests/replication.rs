@@ -184,7 +184,7 @@ fn all_machines_lose_power_and_nothing_is_lost() {
 /// With one replica in sync and another eligible, the machine that comes back first leads, though neither was stopped cleanly (KIP-966).
 #[test]
 fn a_replica_that_proves_that_it_has_everything_leads_after_a_power_cut() {
-    // The other electable replica stays down, so both the voters and the new leader wait for it.
+    // The other electable replica returns late, so both the voters and the new leader wait for it.
     let wait = ("trialog.leader.verification.timeout.ms", "2000");
     let (mut cluster, topic) = replicated(&[("min.insync.replicas", "2"), wait]);
     let first = cluster.led(topic, None, 3);
@@ -197,7 +197,13 @@ fn a_replica_that_proves_that_it_has_everything_leads_after_a_power_cut() {
     cluster.kill(second);
     cluster.start(first);
     cluster.start(third);
-    let leader = cluster.led(topic, Some(second), 2);
+    let has_grown = cluster.until(SOON, |cluster| {
+        let state = cluster.state_of(topic);
+        state.is_some_and(|state| state.isr.contains(&(first as i32 + 1)))
+    });
+    assert!(!has_grown, "the first is no witness");
+    cluster.start(second);
+    let leader = cluster.led(topic, Some(second), 3);
     assert_eq!(leader, third, "the first lacks what came later");
     let both = batch(&["a"]).len() + batch(&["b"]).len();
     assert_eq!(cluster.read(leader, topic), both);

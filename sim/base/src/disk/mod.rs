@@ -187,6 +187,7 @@ impl Disk {
             cache: content.to_vec(),
             durable: content.to_vec(),
             role: role(name),
+            modified: self.time,
             ..File::default()
         });
         let inode = self.new_inode(root, file);

@@ -422,9 +422,14 @@ fn retention_alarm(
 ) -> Option<u64> {
     let mut node = configured("retention.ms", retention_ms);
     let name = |name: &str| Name::new(name).expect("a name");
-    let second = name("00000000000000000002.log");
+    // The files are new, and their records old.
     node.disk
-        .install(0, Some(&name("topic-0-0")), &second, &record(2));
+        .set_time(trialog_core::time::WallMs(CHECKS.wall_ms));
+    for base in [0, 2] {
+        let file = name(&format!("{base:020}.log"));
+        node.disk
+            .install(0, Some(&name("topic-0-0")), &file, &record(base));
+    }
     (0..100).find(|seconds| {
         node.checker.at(seconds * SECOND);
         each_second(&mut node.checker, *seconds);
@@ -472,23 +477,13 @@ fn retention_may_wait_for_two_cleaning_passes_of_its_own_log() {
 }
 
 #[test]
-fn only_a_corrupt_segment_may_wait_until_its_listed_file_is_old() {
-    for (corrupt_base, alarm) in [(0, 14), (2, 8)] {
-        let list = |checker: &mut Checker, seconds: u64| {
+fn only_a_corrupt_segment_may_wait_until_its_file_is_old() {
+    for (corrupt_base, alarm) in [(0, None), (2, Some(8))] {
+        let corrupt = |checker: &mut Checker, _| {
             let file = format!("{corrupt_base:020}.log");
             checker.corruption.file_corrupted(0, "topic-0-0", &file);
-            let (parent, dir) = (DirId(0), DirId(9));
-            let name = Name::new("topic-0-0").expect("a name");
-            let (after, limit) = (None, 100);
-            let ops = [
-                DiskOp::OpenDir { parent, name, dir },
-                DiskOp::List { dir, after, limit },
-            ];
-            for op in ops.iter().filter(|_| seconds == 5) {
-                checker.retention.disk_op_issued(0, op, seconds * SECOND);
-            }
         };
-        assert_eq!(retention_alarm("1000", list), Some(alarm));
+        assert_eq!(retention_alarm("1000", corrupt), alarm);
     }
 }
 

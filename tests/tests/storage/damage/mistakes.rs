@@ -70,7 +70,7 @@ fn a_damaged_broker_waits_for_the_others_beyond_the_timeout() {
 }
 
 #[test]
-fn a_witness_that_comes_after_a_commit_sets_its_tail_aside() {
+fn a_witness_that_comes_after_an_unclean_election_sets_its_tail_aside() {
     let mut site = Site::with_records(Cluster::start_separate(1, &properties("1000")));
     site.cluster.stop(1);
     let older = snapshot(site.cluster.data(VICTIM));
@@ -84,6 +84,9 @@ fn a_witness_that_comes_after_a_commit_sets_its_tail_aside() {
     let rollback = snapshot(data).damage(cell("log-directory older"), "", EXTENT, &older);
     rollback.edits.iter().for_each(|edit| apply(data, edit));
     site.start(&[NODES, VICTIM, 1]);
+    site.await_status(VICTIM, "serves only reads of");
+    let cli = trialog_tests::cli::Cli(site.cluster.bootstraps().remove(VICTIM));
+    cli.text("cluster elect --unclean --yes --topic t");
     site.write("t", 1, RECORDS..RECORDS + 1);
     site.start(&[2]);
     site.await_status(VICTIM, "broker 3 has set aside records of t-0");
