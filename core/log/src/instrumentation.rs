@@ -71,6 +71,7 @@ trialog_base::mutants! {
     ExpireByFirstTimestamp = 54,
     ExpireBackfillByTimestamp = 900,
     ExpireOnFollower = 901,
+    KeepArrivalAtReplay = 908,
     StopRetentionAtDeletedLog = 55,
     ServeDeletedRecords = 56,
     FindDeletedRecord = 57,

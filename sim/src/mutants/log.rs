@@ -262,6 +262,9 @@ bank! {
     /// Retention ignores the arrival of records, so a backfill is deleted at the next check.
     ExpireBackfillByTimestamp: on 1 [Lost, Tiered],
 
+    /// Batches from the journal count as arriving with the last write to their segment, so a crash shortens their retention.
+    KeepArrivalAtReplay: on 1 [Lost],
+
     /// A follower deletes by its own clock the records that its leader still serves.
     ExpireOnFollower: on 3 [Lost, Tiered],
 

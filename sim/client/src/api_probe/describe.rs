@@ -206,6 +206,9 @@ fn configs(target: &mut Target<'_>) -> Option<Probe> {
     )];
     // Kafka prints the parsed value (`ConfigHelper.createTopicConfigEntry`).
     let is_integral_double = name.ends_with(".ratio") && value.parse::<u8>().is_ok();
+    let value = value
+        .parse::<i64>()
+        .map_or(value.clone(), |number| number.to_string());
     let fraction = if is_integral_double { ".0" } else { "" };
     Some(Probe::returning(
         &message!(DescribeConfigsRequest { resources }),
