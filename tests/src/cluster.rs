@@ -113,10 +113,15 @@ impl Cluster {
 
     /// Kills a node, and restarts it with an empty log directory.
     pub fn replace_disk(&mut self, at: usize) {
+        self.lose_disk(at);
+        self.restart(at);
+    }
+
+    /// Kills a node, and gives it an empty log directory.
+    pub fn lose_disk(&mut self, at: usize) {
         self.kill(at);
         fs::remove_dir_all(self.data(at)).expect("a log directory");
         self.setups[at].format();
-        self.restart(at);
     }
 
     /// Nodes that reach each other where they listen.

@@ -72,6 +72,7 @@ trialog_base::mutants! {
     ExpireBackfillByTimestamp = 900,
     ExpireOnFollower = 901,
     KeepArrivalAtReplay = 908,
+    DateMovedSegmentByListing = 909,
     StopRetentionAtDeletedLog = 55,
     ServeDeletedRecords = 56,
     FindDeletedRecord = 57,

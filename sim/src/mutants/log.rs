@@ -265,6 +265,9 @@ bank! {
     /// Batches from the journal count as arriving with the last write to their segment, so a crash shortens their retention.
     KeepArrivalAtReplay: on 1 [Lost],
 
+    /// A move between log directories gives a segment the time that it had before its last batches, which shortens their retention.
+    DateMovedSegmentByListing: on 1 [Lost],
+
     /// A follower deletes by its own clock the records that its leader still serves.
     ExpireOnFollower: on 3 [Lost, Tiered],
 

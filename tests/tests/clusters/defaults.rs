@@ -112,9 +112,10 @@ fn the_last_broker_acknowledges_nothing_that_its_disk_could_lose() {
     let (code, _) = response.expect("a response");
     assert_eq!(code, ErrorCode::NOT_ENOUGH_REPLICAS.0);
 
-    cluster.replace_disk(0);
-    cluster.start_node(1);
-    cluster.start_node(2);
+    cluster.lose_disk(0);
+    for at in 0..3 {
+        cluster.start_node(at);
+    }
     cli.await_health();
     assert_eq!(records(&cli, "t"), "a\n");
 }

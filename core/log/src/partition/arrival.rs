@@ -23,7 +23,7 @@ use crate::format::names::LOG;
 /// Times that differ by less need no report, and no change of a file.
 const PRECISION_MS: i64 = 1000;
 /// The tag of [`Ages`] in a partition of a Fetch response. Kafka counts its tags from 0, and
-/// ignores those that it does not know.
+/// only Trialog's followers get this one.
 const TAG: u32 = 0x7472;
 /// The most segments in one report, and the size of each entry.
 const SEGMENTS_MAX: usize = 64;

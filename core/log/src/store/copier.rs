@@ -289,7 +289,7 @@ impl Copier {
                     (after, _) => self.actions.push_front(Action::ListOriginal(after)),
                 }
             }
-            (Action::OpenOriginal(_), Ok(DiskDone::Opened { len })) => self.on_opened(log, len),
+            (Action::OpenOriginal(_), Ok(DiskDone::Opened { len })) => self.on_opened(cx, log, len),
             (Action::OpenCopy, _) => {
                 self.unsynced
                     .extend(self.transfer.as_ref().map(|transfer| transfer.copy));
@@ -370,7 +370,7 @@ impl Copier {
         }
     }
 
-    fn on_opened(&mut self, log: Option<&Log>, file_len: u64) {
+    fn on_opened(&mut self, cx: &mut Cx<'_>, log: Option<&Log>, file_len: u64) {
         let Some(transfer) = &mut self.transfer else {
             return;
         };
@@ -379,6 +379,11 @@ impl Copier {
         let copied = self.copies.get(name);
         if let Some(base) = segment_base(name) {
             transfer.len = log.and_then(|log| log.written_bytes(base)).unwrap_or(0);
+            // The segment may have grown since the listing, so the time of that is too early.
+            let arrival = log.and_then(|log| log.arrival(base));
+            mutate!(cx.mutants, Mutant::DateMovedSegmentByListing
+                if transfer.len > transfer.entry.len => let arrival = transfer.entry.modified);
+            transfer.entry.modified = arrival;
             let copied = copied.copied().flatten();
             transfer.position = copied.filter(|len| *len <= transfer.len).unwrap_or(0);
         }
@@ -396,7 +401,7 @@ impl Copier {
         let (name, copy) = (transfer.entry.name.clone(), transfer.copy);
         let copied = (!transfer.is_stale).then_some(transfer.position);
         let is_complete = transfer.position >= transfer.len;
-        // Retention goes by this time if the records have no timestamps.
+        // Retention counts from this time.
         let modified = transfer.entry.modified;
         let modified = modified.filter(|_| is_complete && segment_base(&name).is_some());
         self.record(name, copied);

@@ -78,8 +78,9 @@ pub(super) struct File {
     pub(super) hidden_flip: Option<u64>,
     /// The length of `durable` before each of its last two changes, the older first.
     pub(super) former_lens: [usize; 2],
-    /// A power loss keeps it.
     pub(super) modified: Option<WallMs>,
+    /// Its value at the last sync, which a power loss restores if it keeps none of the later writes.
+    pub(super) synced_modified: Option<WallMs>,
     pub(super) journaled: journal::Journaled,
     pub(super) has_entries_for: journal::Segments,
 }
@@ -160,6 +161,7 @@ impl File {
             change.apply(&mut self.durable);
             self.settled += 1;
         }
+        self.synced_modified = self.modified;
         self.journaled.on_synced(&self.durable);
     }
 

@@ -191,6 +191,9 @@ impl File {
             (_, 4..=6) => WriteOutcome::Scatter(SECTOR),
             (_, _) => WriteOutcome::Scatter(PAGE),
         };
+        if matches!(outcome, WriteOutcome::Lose) {
+            self.modified = self.synced_modified.or(self.modified);
+        }
         let sized = match outcome {
             WriteOutcome::Lose => 0,
             WriteOutcome::Keep => self.dirty.len(),

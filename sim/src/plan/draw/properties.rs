@@ -143,8 +143,8 @@ impl Drawn<'_> {
 
     /// Lets an internal topic fit the cluster.
     fn internal_factor(&mut self, name: &str, cluster: &Cluster) {
-        if !self.cx.has_default_replication(cluster) {
-            self.set(name, &[cluster.brokers.min(3)]);
+        if cluster.brokers < 3 {
+            self.set(name, &[cluster.brokers]);
         }
     }
 

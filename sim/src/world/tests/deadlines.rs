@@ -171,7 +171,7 @@ fn retries_of_remote_metadata_do_not_keep_its_followers_behind() {
         }"#;
         let mut world = world_of(&plan.replace("MUTANT", mutant));
         for machine in &mut world.env.machines {
-            machine.pace.sync = 40 * MILLISECOND;
+            machine.pace.sync = 150 * MILLISECOND;
         }
         world.run_until(40 * SECOND);
         let nodes = world

@@ -44,6 +44,11 @@ impl Log {
         Some(self.data.segment(base)?.written_size().into())
     }
 
+    /// When the last batch of a segment has arrived. `None` if there is no such segment.
+    pub fn arrival(&self, base: Offset) -> Option<trialog_base::time::WallMs> {
+        Some(self.data.segment(base)?.modified)
+    }
+
     /// Whether `file` is an index to which the log still appends.
     pub fn is_growing_index(&self, file: &str) -> bool {
         matches!(parse_file_name(file), Some((base, OFFSET_INDEX | TIME_INDEX)) if self.data.partial_index(base).is_some())

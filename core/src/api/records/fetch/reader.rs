@@ -68,6 +68,11 @@ impl Reader {
         matches!(self, Reader::Follower(..))
     }
 
+    /// Whether it gets the ages of its records, in a field that Kafka does not have.
+    pub(super) fn reads_ages(self) -> bool {
+        matches!(self, Reader::Follower(.., Software::Trialog))
+    }
+
     /// Whether it is not a broker's fetcher.
     pub(super) fn is_client(self) -> bool {
         !self.is_follower() && !self.checks_stray()

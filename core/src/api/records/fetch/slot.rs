@@ -175,7 +175,7 @@ impl Slot {
             let aborted = logs.store.aborted(log, from, records.next);
             self.result.aborted = aborted.collect();
         }
-        if let Some(log) = self.log.filter(|_| reader.is_follower()) {
+        if let Some(log) = self.log.filter(|_| reader.reads_ages()) {
             self.result.ages = logs.store.ages(cx, log, records.first..records.next);
         }
         self.result.records = records.parts;
