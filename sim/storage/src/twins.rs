@@ -41,6 +41,8 @@ impl World {
         self.wait_for("the deletion of the twin", |world| {
             world.process.store.view(id).is_none() || world.process.has_failed
         })?;
+        // The log is gone before its disk operations have ended.
+        self.steps(200)?;
         let names = self.process.disk.list(dir, &[]).unwrap_or_default();
         require!(
             names.contains(&name),

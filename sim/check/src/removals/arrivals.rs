@@ -51,8 +51,8 @@ impl Arrivals {
         // A clock that steps changes all ages that were measured across the step.
         let has_stepped = model.clocks.is_corrected_since(append.at)
             || model.clocks.jumps().iter().any(|at| *at >= append.at);
-        // Clocks drift by less than a thousandth, and each reading is rounded.
-        let error_ms = (model.now.saturating_sub(append.at) / MILLISECOND / 1000).cast_signed() + 2;
+        // Clocks drift by less than a thousandth, and each replica rounds its readings again.
+        let error_ms = (model.now.saturating_sub(append.at) / MILLISECOND / 1000).cast_signed() + 20;
         (append.first <= last && !has_stepped).then_some(append.wall_ms - error_ms)
     }
 

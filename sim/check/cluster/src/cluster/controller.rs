@@ -363,6 +363,10 @@ impl Term {
         let checked = targets.and_then(|targets| {
             change.check()?;
             cordons::check_new_replicas(metadata, &before.replicas, after)?;
+            // This only undoes a ClearElrRecord, which completes no reassignment in Kafka either.
+            if cleared.is_some() && record.isr.is_none() && record.replicas.is_none() {
+                return Ok(());
+            }
             check_reassignment(before, after, &targets)
         });
         checked.map_err(|mut alarm| {
