@@ -86,8 +86,9 @@ impl Controller {
             let is_short = replicas < derived_factor(self.image.brokers.len());
             (is_short || self.expects_brokers()).then_some(Growth::Pending)
         } else {
-            // Only a single node lowers the factor of an internal topic by itself.
-            let is_alone = self.image.brokers.len() <= 1 && self.reviews.voters.len() <= 1;
+            // Only a single voter lowers the factor of an internal topic by itself. It does so by
+            // the committed metadata, which may lack brokers that have just registered.
+            let is_alone = self.reviews.voters.len() <= 1;
             (!is_alone && self.grows_by_default(name)).then_some(Growth::Forbidden)
         }
     }

@@ -206,6 +206,15 @@ fn further_bootstrap_servers_are_brokers_that_are_still_starting() {
 }
 
 #[test]
+fn an_internal_topic_grows_although_brokers_registered_during_its_creation() {
+    let mut cluster = Cluster::new(1, &[]);
+    cluster.add_brokers(&[2, 3]);
+    cluster.create(OFFSETS_TOPIC, 1, 1);
+    cluster.catch_up();
+    assert_eq!(cluster.replicas(OFFSETS_TOPIC), [3]);
+}
+
+#[test]
 fn an_internal_topic_gets_its_own_minimum_back_after_its_growth() {
     let mut cluster = Cluster::new(1, &[]);
     cluster.create(TRANSACTIONS_TOPIC, 1, 1);

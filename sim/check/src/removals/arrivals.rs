@@ -25,19 +25,22 @@ struct Append {
     first: i64,
     /// The simulated time.
     at: u64,
-    /// The earliest wall clock of all machines.
+    /// The earliest wall clock of all machines and nodes.
     wall_ms: i64,
 }
 
 impl Arrivals {
     /// A replica has appended `offsets` in this step.
-    pub fn note_append(&mut self, step: &Step<'_>, key: Key, offsets: Range<i64>) {
+    pub fn note_append(&mut self, step: &Step<'_>, key: Key, offsets: Range<i64>, model: &Model) {
         let appends = self.0.entry(key).or_default();
         let known_end = appends.last_key_value().map_or(0, |(end, _)| *end);
         let first = offsets.start.max(known_end);
-        let clocks = step.machines.iter().map(|each| each.clock.now(step.now));
+        // A node may follow an outdated reading of another clock.
+        let clocks = step.machines.iter().enumerate().map(|(index, machine)| {
+            machine.clock.now(step.now).wall.0 + model.clocks.correction_ms(index).min(0)
+        });
         if first < offsets.end
-            && let Some(wall_ms) = clocks.map(|now| now.wall.0).min()
+            && let Some(wall_ms) = clocks.min()
         {
             let at = step.now;
             appends.insert(offsets.end, Append { first, at, wall_ms });
@@ -52,7 +55,8 @@ impl Arrivals {
         let has_stepped = model.clocks.is_corrected_since(append.at)
             || model.clocks.jumps().iter().any(|at| *at >= append.at);
         // Clocks drift by less than a thousandth, and each replica rounds its readings again.
-        let error_ms = (model.now.saturating_sub(append.at) / MILLISECOND / 1000).cast_signed() + 20;
+        let error_ms =
+            (model.now.saturating_sub(append.at) / MILLISECOND / 1000).cast_signed() + 20;
         (append.first <= last && !has_stepped).then_some(append.wall_ms - error_ms)
     }
 

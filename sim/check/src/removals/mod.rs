@@ -199,7 +199,12 @@ impl Process {
                 let before = before.filter(|before| before.policy.is_some());
                 if extent.is_serving {
                     if let Some(before) = before.as_ref().filter(|it| it.extent.is_serving) {
-                        arrivals.note_append(step, state.key, before.extent.end.0..extent.end.0);
+                        arrivals.note_append(
+                            step,
+                            state.key,
+                            before.extent.end.0..extent.end.0,
+                            model,
+                        );
                     }
                     let result = starts.check(&replica, before.as_ref(), arrivals, model);
                     replica.report(result, model);

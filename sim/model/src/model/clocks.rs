@@ -43,6 +43,11 @@ impl Clocks {
         }
     }
 
+    /// How far a node's timestamps are from its machine's clock.
+    pub fn correction_ms(&self, machine: MachineId) -> i64 {
+        self.corrections_ms.get(&machine).copied().unwrap_or(0)
+    }
+
     /// Whether a node's timestamps have stepped since `time`, to or from the clock of another node.
     pub fn is_corrected_since(&self, time: u64) -> bool {
         self.corrected_at.is_some_and(|at| at >= time)

@@ -172,9 +172,9 @@ impl AdminRequests {
         let configured = |property| usize::try_from(cx.machine.property(property)).unwrap_or(0);
         if let Some(key) = defaults::internal_factor(name) {
             // A single node that is the only voter does not wait for more brokers.
-            let is_alone = metadata.brokers.len() == 1 && cx.node.quorum().is_alone();
+            let is_alone = cx.node.image().brokers.len() == 1 && cx.node.quorum().is_alone();
             let is_derived = is_alone && !cx.machine.properties().contains_key(key.name);
-            return vec![if is_derived { 1 } else { configured(key) }];
+            return Vec::from_iter(is_derived.then_some(1).into_iter().chain([configured(key)]));
         }
         let default = defaults::derived_factor(cx, metadata)
             .unwrap_or_else(|| configured(broker_key::DEFAULT_REPLICATION_FACTOR));
