@@ -47,6 +47,18 @@ impl Arrivals {
         }
     }
 
+    /// A log begins to serve. Its batches below `end` that are not known yet have no known time.
+    pub fn note_end(&mut self, key: Key, end: i64) {
+        let appends = self.0.entry(key).or_default();
+        if appends
+            .last_key_value()
+            .is_none_or(|(known, _)| *known < end)
+        {
+            let (first, at, wall_ms) = (end, 0, 0);
+            appends.insert(end, Append { first, at, wall_ms });
+        }
+    }
+
     /// The earliest time from which the retention of `segment` may count, if it is known.
     pub fn earliest_ms(&self, key: Key, segment: &[u8], model: &Model) -> Option<i64> {
         let last = last_batch(segment)?.last_offset().0;

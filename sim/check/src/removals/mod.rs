@@ -205,6 +205,8 @@ impl Process {
                             before.extent.end.0..extent.end.0,
                             model,
                         );
+                    } else {
+                        arrivals.note_end(state.key, extent.end.0);
                     }
                     let result = starts.check(&replica, before.as_ref(), arrivals, model);
                     replica.report(result, model);
