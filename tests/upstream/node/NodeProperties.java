@@ -24,6 +24,9 @@ final class NodeProperties {
                 properties.putIfAbsent("share.coordinator.state.topic." + key, "1");
             }
         }
+        // Tests rely on Kafka's defaults, which are less safe.
+        properties.putIfAbsent("default.replication.factor", "1");
+        properties.putIfAbsent("min.insync.replicas", "1");
         // Tests let records expire by giving them old timestamps.
         properties.putIfAbsent("trialog.retention.from.arrival", "false");
         // A directory replaces the plugins of tiered storage.
