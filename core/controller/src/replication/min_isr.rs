@@ -106,7 +106,7 @@ impl Controller {
         let replicas = replicas.unwrap_or(FACTOR);
         let resource = Resource::topic(topic.name.clone());
         let overrides = self.image.config(&resource);
-        let own = overrides.get(MIN_INSYNC_REPLICAS).cloned();
+        let current = overrides.get(MIN_INSYNC_REPLICAS).cloned();
         let is_lowered = has_lowered_min_isr(overrides);
         let saved = self.cluster_property(&saved_min_isr_property(id));
         let set = |value| property(resource.clone(), MIN_INSYNC_REPLICAS, value);
@@ -118,13 +118,13 @@ impl Controller {
             if is_lowered || saved.is_some() {
                 return Vec::new();
             }
-            let saving = own.map(|own| save(Some(own)));
+            let saving = current.map(|value| save(Some(value)));
             saving.into_iter().chain([lower()]).collect()
         } else if let Some(saved) = saved {
             let restore = is_lowered.then(|| set(Some(saved.to_owned())));
             restore.into_iter().chain([save(None)]).collect()
         } else if self.needs_lowered_min_isr(replicas) {
-            Vec::from_iter(own.is_none().then(lower))
+            Vec::from_iter(current.is_none().then(lower))
         } else {
             Vec::from_iter(is_lowered.then(|| set(None)))
         }
