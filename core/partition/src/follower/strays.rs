@@ -310,7 +310,7 @@ impl Followers {
             if let Some(stray) = logs.store.stray(id)
                 && let Ok(witnesses) = Witnesses::of(cx, logs, stray)
             {
-                let rules = witnesses.rules(cx, logs, stray.kind);
+                let rules = witnesses.rules(cx, logs);
                 let kept = self.strays.kept.get(&id).map_or(0, |kept| kept.segments);
                 logs.store.examine_stray(cx, id, kept);
                 if logs.store.is_examining_stray() {

@@ -2,7 +2,6 @@
 
 use trialog_base::config::LogConfig;
 use trialog_base::io::Cx;
-use trialog_base::metadata_log::RECOVERY_OFFSET_STEP;
 use trialog_base::mutate;
 use trialog_log::{Stray, StrayKind};
 use trialog_metadata::Resource;
@@ -72,18 +71,13 @@ impl Witnesses {
     /// The witnesses may also lack records because a last replica has lost segments. So their log
     /// start excuses only what the topic's retention explains.
     ///
-    /// No batch shows whether compaction has removed it. That is believed only of two other brokers,
-    /// which clean their logs separately, and only after a repair. While a broker is away, its
-    /// partition may have had a last replica, from which all witnesses have copied. And `trialog
-    /// recover` can restart a partition empty, with offsets and leader epochs that a stray has too.
-    pub fn rules(&self, cx: &mut Cx, logs: &LocalLogs, kind: StrayKind) -> Rules {
+    /// No batch shows whether compaction has removed it, or a last replica has lost it before all
+    /// witnesses copied that replica. So compaction excuses nothing.
+    pub fn rules(&self, cx: &mut Cx, logs: &LocalLogs) -> Rules {
         let properties = properties(logs, &self.topic);
-        let is_recovered = logs.image.offset.0 >= RECOVERY_OFFSET_STEP;
-        let node = NodeId(logs.config.node_id());
-        let others = self.brokers.iter().filter(|id| **id != node).count();
-        mutate!(cx.mutants, Mutant::TrustCompactionOfOneWitness if properties.compact && others < 2
-            => let others = 2);
-        let trusts_cleaners = others >= 2 && kind != StrayKind::Unused && !is_recovered;
+        let is_compacted = false;
+        mutate!(cx.mutants, Mutant::TrustCompactionOfOneWitness
+            => let is_compacted = properties.compact);
         let expired_before_ms = if properties.delete && properties.retention_ms >= 0 {
             cx.expiry.cutoff_ms(properties.retention_ms)
         } else {
@@ -91,7 +85,7 @@ impl Witnesses {
         };
         let retention_bytes = u64::try_from(properties.retention_bytes).ok();
         Rules {
-            is_compacted: properties.compact && trusts_cleaners,
+            is_compacted,
             expired_before_ms,
             counts_from_arrival: properties.retention_from_arrival,
             retention_bytes: retention_bytes.filter(|_| properties.delete),
