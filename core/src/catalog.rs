@@ -1,7 +1,7 @@
 //! The mutants and marks of all packages, for the simulator. Each package declares its own in its `instrumentation` module.
 
-/// Merges the lists of several packages into `ALL`, in the order of their numbers. A number that is used twice does not compile.
-macro_rules! merge {
+/// Joins the lists of several packages into `ALL`. It does not compile unless their numbers ascend.
+macro_rules! join {
     ($(#[$doc:meta])+ $id:ty: $($package:ty,)+) => {
         const LEN: usize = 0 $(+ <$package>::ALL.len())+;
 
@@ -14,16 +14,11 @@ macro_rules! merge {
                 let mut index = 0;
                 while index < lists[list].len() {
                     let id = lists[list][index];
-                    let mut position = len;
-                    while position > 0 && all[position - 1].number >= id.number {
-                        assert!(
-                            all[position - 1].number != id.number,
-                            "two packages use the same number: give the new entry a free one"
-                        );
-                        all[position] = all[position - 1];
-                        position -= 1;
-                    }
-                    all[position] = id;
+                    assert!(
+                        len == 0 || all[len - 1].number < id.number,
+                        "each package needs a higher number than the one before it"
+                    );
+                    all[len] = id;
                     (index, len) = (index + 1, len + 1);
                 }
                 list += 1;
@@ -37,7 +32,7 @@ macro_rules! merge {
 pub mod mutant {
     pub use trialog_base::mutant::{MutantId as Mutant, Mutants};
 
-    merge! {
+    join! {
         /// Every mutant, in the order of reports.
         Mutant:
         trialog_base::Mutant,
@@ -77,14 +72,14 @@ pub mod mutant {
 pub mod mark {
     pub use trialog_base::mark::MarkId as Mark;
 
-    merge! {
+    join! {
         /// Every mark, in the order of reports.
         Mark:
         trialog_log::Mark,
+        trialog_group::Mark,
         trialog_quorum::Mark,
         trialog_partition::Mark,
         trialog_remote::Mark,
-        trialog_group::Mark,
         trialog_coordinator::Mark,
         crate::instrumentation::Mark,
     }

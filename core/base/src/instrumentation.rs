@@ -1,7 +1,8 @@
-//! The mutants of this package. The numbers order reports, and are unique across packages.
+//! The mutants of this package.
 
 crate::mutants! {
-    AcceptStaleToken = 3,
-    FixedConnectTimeout = 65,
-    NeverRenewLogin = 285,
+    package 0;
+    AcceptStaleToken,
+    FixedConnectTimeout,
+    NeverRenewLogin,
 }

@@ -27,10 +27,10 @@ impl fmt::Debug for MarkId {
     }
 }
 
-/// Declares a package's `Mark` enum from documented `Name = number,` entries. See [`MarkId::number`](crate::mark::MarkId::number).
+/// Declares a package's `Mark` enum from documented names, after `package N;` as in [`mutants!`](crate::mutants).
 #[macro_export]
 macro_rules! marks {
-    ($($(#[$doc:meta])+ $name:ident = $number:literal,)+) => {
+    (package $package:literal; $($(#[$doc:meta])+ $name:ident,)+) => {
         /// A rare branch of this package that some simulation must reach.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Mark {
@@ -39,8 +39,10 @@ macro_rules! marks {
 
         impl Mark {
             /// Every mark of this package.
-            pub const ALL: &[$crate::mark::MarkId] =
-                &[$($crate::mark::MarkId::new($number, stringify!($name))),+];
+            pub const ALL: &[$crate::mark::MarkId] = &[$($crate::mark::MarkId::new(
+                $crate::mutant::number($package, Mark::$name as usize),
+                stringify!($name),
+            )),+];
         }
 
         impl From<Mark> for $crate::mark::MarkId {

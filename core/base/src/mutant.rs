@@ -6,7 +6,7 @@
 
 mod declare;
 
-pub use declare::{MutantId, Rule};
+pub use declare::{MutantId, Rule, number};
 
 /// Breaks the rule beside it while a mutant is enabled. A reader can skip these statements: the code
 /// without them is the deployed code.
@@ -65,8 +65,8 @@ pub struct Mutants {
     reached: Option<[u64; WORDS]>,
 }
 
-/// The size of the set of reached mutants, which limits their numbers.
-const WORDS: usize = 15;
+/// The size of the set of reached mutants, which limits the number of packages.
+const WORDS: usize = 14 * declare::PACKAGE_CAPACITY / 64;
 
 impl Mutants {
     /// No mutant is active, as in every deployed node.
@@ -150,9 +150,10 @@ mod tests {
     use super::*;
 
     crate::mutants! {
-        AckBeforeSync = 0,
-        DeleteStray = 25,
-        VoteTwice = 164,
+        package 1;
+        AckBeforeSync,
+        DeleteStray,
+        VoteTwice,
     }
 
     #[test]

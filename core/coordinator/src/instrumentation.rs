@@ -1,26 +1,28 @@
-//! The mutants and marks of this package. The numbers order reports, and are unique across packages.
+//! The mutants and marks of this package.
 
 trialog_base::mutants! {
-    DenyCoordinatorWhileWriting = 686,
-    AnswerBeforeCommit = 82,
-    ServeWhileLoading = 83,
-    SkipGroupsWhileReadOnly = 799,
-    KeepRefusedState = 84,
-    AnswerOneAtATime = 97,
-    ForgetDeletionWhileLoading = 98,
-    NeverTimeOutGroupWrites = 100,
-    HoldGroupReads = 101,
-    ReadUncommittedGroups = 102,
-    ActBeforeCommit = 126,
-    DeduplicateOffsetBatches = 130,
-    LendStateReserveToAnyClient = 619,
+    package 9;
+    DenyCoordinatorWhileWriting,
+    AnswerBeforeCommit,
+    ServeWhileLoading,
+    SkipGroupsWhileReadOnly,
+    KeepRefusedState,
+    AnswerOneAtATime,
+    ForgetDeletionWhileLoading,
+    NeverTimeOutGroupWrites,
+    HoldGroupReads,
+    ReadUncommittedGroups,
+    ActBeforeCommit,
+    DeduplicateOffsetBatches,
+    LendStateReserveToAnyClient,
 }
 
 trialog_base::marks! {
+    package 9;
     /// A response failed because its records were not committed within `offsets.commit.timeout.ms`.
-    CoordinatorWriteTimedOut = 372,
+    CoordinatorWriteTimedOut,
     /// A coordinator discarded its state after a failed append.
-    CoordinatorReloaded = 373,
+    CoordinatorReloaded,
     /// A load waited for the records of an earlier leader to be committed.
-    LoadAwaitedCommit = 374,
+    LoadAwaitedCommit,
 }

@@ -1,6 +1,7 @@
-//! The mutants of this package. The numbers order reports, and are unique across packages.
+//! The mutants of this package.
 
 trialog_base::mutants! {
-    DropMetadataRecordAtReplay = 131,
-    KeepResetProperty = 134,
+    package 1;
+    DropMetadataRecordAtReplay,
+    KeepResetProperty,
 }

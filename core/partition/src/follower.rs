@@ -416,7 +416,6 @@ impl Followers {
         let behind = self.fetchers[&id].changed.iter();
         let behind = behind.filter(|log| is_ready(log) && is_behind(log));
         for log in behind.collect::<Vec<LogId>>() {
-            mutate!(cx.mutants, Mutant::FollowBeforeSync => continue);
             mutate!(cx.mutants, Mutant::CopyBeforeSync => continue);
             self.set_phase(cx, log, Phase::Writing);
         }

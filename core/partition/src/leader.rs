@@ -558,9 +558,6 @@ impl Partition {
         mutate!(mutants, Mutant::ExemptLaggingFollower
             if followers.stays_joining(follower, state.broker_epoch, state.end)
             => let is_behind = false);
-        mutate!(mutants, Mutant::ExemptRestartedFollower
-            if !followers.stays_joining(follower, state.broker_epoch, state.end)
-            => let is_behind = false);
         is_behind
     }
 

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use trialog_base::config::Config;
 use trialog_base::io::Cx;
-use trialog_base::mutate;
 use trialog_log::{LogStore, LogView};
 use trialog_metadata::Image;
 use trialog_wire::ids::{LogId, NodeId, Offset, PartitionIndex, Uuid};
@@ -13,7 +12,6 @@ use trialog_wire::{ErrorCode, Str};
 use super::eligibility::Eligibility;
 use super::in_sync::FollowerState;
 use super::{Acks, Partition, Partitions};
-use crate::instrumentation::Mutant;
 
 /// The local replicas, with the metadata and configuration that describe them. Borrowed for one call.
 #[derive(Debug)]
@@ -61,21 +59,14 @@ impl LocalLogs<'_> {
 
     /// Checks that the log still knows the aborted transactions from offset `from` on. A truncation
     /// or a deletion waits for the reads from disk, but not for the use of their results.
-    pub fn check_aborted_known(
-        &self,
-        cx: &mut Cx,
-        log: LogId,
-        from: Offset,
-    ) -> Result<(), ErrorCode> {
-        let error = if self.partitions.of(log).is_none_or(Partition::is_truncating) {
-            Some(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+    pub fn check_aborted_known(&self, log: LogId, from: Offset) -> Result<(), ErrorCode> {
+        if self.partitions.of(log).is_none_or(Partition::is_truncating) {
+            Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
         } else if from < self.view(log)?.log_start {
-            Some(ErrorCode::OFFSET_OUT_OF_RANGE)
+            Err(ErrorCode::OFFSET_OUT_OF_RANGE)
         } else {
-            None
-        };
-        mutate!(cx.mutants, Mutant::ServeWithoutAborted => let error = None);
-        error.map_or(Ok(()), Err)
+            Ok(())
+        }
     }
 
     /// The result of an append that ends at `end`; `None` while it still waits for `acks`.

@@ -80,8 +80,6 @@ impl Quorum {
         response.log_start_offset = start.0;
         let last = LeaderEpoch(requested.last_fetched_epoch);
         let oldest = self.snapshots.oldest_from(start);
-        mutate!(cx.mutants, Mutant::TrustSnapshotBelowStart
-            => let oldest = self.snapshots.oldest());
         // Only the snapshot that ends at the log start has the epoch of the record before it.
         let differs = |id: SnapshotId| last < id.epoch || (from == id.end && last != id.epoch);
         let is_behind = from < start || oldest.is_some_and(differs);

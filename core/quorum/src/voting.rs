@@ -148,7 +148,6 @@ impl Quorum {
         // A node can become the only voter during its survey, which no report then ends.
         let is_surveying = self.state.is_surveying(&self.log, &self.membership);
         let awaits_reports = is_surveying && !self.is_alone();
-        mutate!(cx.mutants, Mutant::SurveyAsOnlyVoter => let awaits_reports = is_surveying);
         let is_unfit = !pre
             && (awaits_reports
                 || self.state.is_below_survey(end)
@@ -828,14 +827,10 @@ impl Quorum {
         let timeout = self.config.request_timeout;
         // A survey takes the epoch of a Vote request for its sender's current one.
         let current = self.state.epoch();
-        let is_outdated = |cx: &mut Cx, sent: &SentRequest| {
-            let is_earlier = matches!(sent, SentRequest::Vote { epoch, .. } if *epoch < current);
-            mutate!(cx.mutants, Mutant::SendOutdatedVoteRequest => let is_earlier = false);
-            is_earlier
-        };
-        self.peers.withdraw(|sent| is_outdated(cx, sent));
+        let is_outdated = |sent: &SentRequest| matches!(sent, SentRequest::Vote { epoch, .. } if *epoch < current);
+        self.peers.withdraw(is_outdated);
         for held in held {
-            if !is_outdated(cx, &held.waiter) {
+            if !is_outdated(&held.waiter) {
                 self.send(cx, held.to, held.request, timeout, held.waiter);
             }
         }

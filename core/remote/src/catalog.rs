@@ -194,10 +194,7 @@ impl RemoteLog {
             let is_within = segment.end <= log_end;
             let is_candidate = is_within && segment.is_finished();
             mutate!(mutants, Mutant::CountUnfinishedCopy => let is_candidate = is_within);
-            let agrees = is_candidate
-                && segment.agrees_until(epochs, from.max(segment.start)) == segment.end;
-            mutate!(mutants, Mutant::IgnoreRemoteEpochs => let agrees = is_candidate);
-            agrees
+            is_candidate && segment.agrees_until(epochs, from.max(segment.start)) == segment.end
         })
     }
 

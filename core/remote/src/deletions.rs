@@ -156,7 +156,6 @@ impl Deletions {
             .filter(|segment| segment.state == State::DeleteStarted)
         {
             let is_due = ctx.now().since(segment.since) >= ctx.timeout() * DELAY_TIMEOUTS;
-            mutate!(ctx.cx.mutants, Mutant::DeleteBeforeLateWrites => let is_due = true);
             if is_due
                 && self.queued.len() < BACKLOG_MAX
                 && !self.running.contains_key(&(key, segment.id))

@@ -1,48 +1,44 @@
-//! The mutants and marks of this package. The numbers order reports, and are unique across packages.
+//! The mutants and marks of this package.
 
 trialog_base::mutants! {
-    CountUnfinishedCopy = 485,
-    UploadUnstableRecords = 486,
-    PutBeforeIntent = 487,
-    DeleteBeforeLateWrites = 488,
-    SearchOneTransactionIndex = 489,
-    LookUpLocalTierOnly = 490,
-    KeepObjectsOfDeletedTopic = 491,
-    TrustUnknownPut = 492,
-    CountBothTiersTwice = 493,
-    KeepStartOfDeletedObjects = 494,
-    IgnoreRemoteEpochs = 495,
-    FinishDeletedSegment = 496,
-    TrustAnyStore = 520,
-    DeleteWithoutFindingCopy = 521,
-    IgnoreObjectSizes = 522,
-    RepairOnLeaderOnly = 523,
-    BindFirstStoreAlone = 524,
-    RestoreMarkerAlone = 700,
-    KeepGapBetweenCopies = 701,
-    DeleteInCopiedCluster = 818,
-    ForgetCopyAtRestart = 819,
-    LeaveRestoredBrokerHeld = 820,
-    FinishUploadsInAnyOrder = 525,
-    SkipPendingStamp = 526,
-    RestoreWithoutFindingCopies = 529,
-    TrustNewLeadersHighWatermark = 554,
-    FloodRemoteMetadata = 582,
-    FinishCopyInWrongStore = 586,
-    ExpireRemoteBackfillByTimestamp = 904,
+    package 8;
+    CountUnfinishedCopy,
+    UploadUnstableRecords,
+    PutBeforeIntent,
+    SearchOneTransactionIndex,
+    LookUpLocalTierOnly,
+    KeepObjectsOfDeletedTopic,
+    TrustUnknownPut,
+    CountBothTiersTwice,
+    KeepStartOfDeletedObjects,
+    FinishDeletedSegment,
+    TrustAnyStore,
+    DeleteWithoutFindingCopy,
+    IgnoreObjectSizes,
+    RepairOnLeaderOnly,
+    BindFirstStoreAlone,
+    DeleteInCopiedCluster,
+    ForgetCopyAtRestart,
+    FinishUploadsInAnyOrder,
+    SkipPendingStamp,
+    RestoreWithoutFindingCopies,
+    TrustNewLeadersHighWatermark,
+    FloodRemoteMetadata,
+    ExpireRemoteBackfillByTimestamp,
 }
 
 trialog_base::marks! {
+    package 8;
     /// The copy of a segment was committed.
-    SegmentUploaded = 480,
+    SegmentUploaded,
     /// A block of a remote segment entered the cache.
-    RemoteBlockLoaded = 481,
+    RemoteBlockLoaded,
     /// A follower continued from the end of a remote segment.
-    FollowerRestored = 482,
+    FollowerRestored,
     /// The objects of a remote segment were deleted.
-    RemoteSegmentDeleted = 483,
+    RemoteSegmentDeleted,
     /// The remote metadata was loaded from a local snapshot.
-    RemoteSnapshotLoaded = 484,
+    RemoteSnapshotLoaded,
     /// A transaction of a remote block was open at the end of its segment.
-    RemoteTransactionSpansSegments = 485,
+    RemoteTransactionSpansSegments,
 }

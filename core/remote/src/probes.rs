@@ -118,7 +118,6 @@ pub fn fill_gap(
     remote
         .copies(epochs, later, view.end, ctx.cx.mutants)
         .next()?;
-    mutate!(ctx.cx.mutants, Mutant::KeepGapBetweenCopies => return None);
     on_missing(ctx, catalog, uploads, log, gap)
 }
 

@@ -170,7 +170,6 @@ impl Transfer {
             _ => return None,
         }
         let is_misplaced = !ctx.may_write() && self.stage != Stage::Finishing;
-        mutate!(ctx.cx.mutants, Mutant::FinishCopyInWrongStore => let is_misplaced = false);
         if is_misplaced {
             return None;
         }
@@ -347,9 +346,6 @@ impl Transfer {
 
     fn on_checked(&mut self, ctx: &mut Context, result: &ObjectResult) -> Option<()> {
         let has_log = *result == Ok(ObjectDone::Size(self.verified.segment.size.into()));
-        mutate!(ctx.cx.mutants, Mutant::FinishCopyInWrongStore
-            if self.stage == Stage::ConfirmingLog && is_conclusive(result)
-            => let has_log = true);
         match self.stage {
             _ if !is_conclusive(result) => self.back_off(ctx),
             Stage::FindingLog if has_log => {

@@ -1,9 +1,10 @@
-//! The mutants of this package. The numbers order reports, and are unique across packages.
+//! The mutants of this package.
 
 trialog_base::mutants! {
-    YieldToEverySync = 763,
-    AwaitStalledTransfer = 764,
-    OvertakeQueuedTransfer = 765,
-    IgnoreWriteWindow = 766,
-    IgnoreMeasuredRate = 767,
+    package 3;
+    YieldToEverySync,
+    AwaitStalledTransfer,
+    OvertakeQueuedTransfer,
+    IgnoreWriteWindow,
+    IgnoreMeasuredRate,
 }

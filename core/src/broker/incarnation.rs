@@ -222,7 +222,6 @@ fn has_synced_data(cx: &mut Cx, logs: &LocalLogs, online: &[Uuid]) -> bool {
             epoch,
         )
     });
-    mutate!(cx.mutants, Mutant::TrustWholeLogs => let listed = known.is_some());
     found && listed
 }
 

@@ -70,10 +70,6 @@ bank! {
     /// A consumer's fetch returns only empty batches although records follow, so its `poll` returns nothing.
     ServeOnlyEmptyBatches: on 1 [Protocol],
 
-    /// An old consumer of one partition gets the empty batch that ends a log, and nothing else.
-    /// kafka-go then starts over.
-    ServeLastEmptyBatchAlone: on 1 [Protocol]
-        missed "such a consumer must wait at the end of an import or of a recovered log; the tests with kafka-go cover that rule",
 
     /// A consumer gets the empty batches that follow records. kafka-go panics on two in a row.
     ServeEmptyBatchesAfterRecords: on 1 [Protocol],

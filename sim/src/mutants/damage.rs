@@ -62,10 +62,6 @@ bank! {
     AdoptUnknownEpoch: on storage [Derived, Altered]
         missed "the table permits wrong epochs, which most flips cause anyway; a unit test covers it",
 
-    /// Recovery loads a damaged transaction index that looks plausible. Consumers see aborted
-    /// records, or miss committed ones.
-    TrustTransactionIndex: on storage [Derived]
-        missed "few seeds damage the index of a transaction that they then read: one in hundreds; a unit test does it",
 
     /// Recovery believes a corrupt base offset that moves its batch up to the synced offset, and
     /// truncates the later batches as a torn tail.

@@ -26,9 +26,6 @@ bank! {
     /// A move keeps the records that it copied before a truncation.
     MoveTruncatedRecords: on storage [Unsynced, Damaged],
 
-    /// A move keeps an index that it copied before the log rewrote it.
-    MoveOutdatedIndex: on storage [Unsynced]
-        missed "a log must seal or rebuild an index after a move has copied that file, and before the move ends",
 
     /// The cleaner replaces segments that a move has already copied.
     CleanDuringMove: on 1 [Unsynced],

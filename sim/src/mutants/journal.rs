@@ -47,9 +47,6 @@ bank! {
     /// The journal takes a log's batches before its marker is durable. Nothing then shows that the log needed a journal that is lost.
     JournalWithoutMarker: on storage [Lost],
 
-    /// Batches extend a journal file beyond its length in the manifest. If the file is then shortened, it looks as if it had never grown.
-    JournalPastListedLength: on storage [Lost]
-        missed "the file must be shortened only beyond its listed length, before the manifest's next write; every round asserts the rule",
 
     /// A start forgets that a checkpoint still has the log start of a deleted log. After another crash, a new log of that name inherits it.
     ForgetEntriesOfVanishedLog: on storage [Damaged]

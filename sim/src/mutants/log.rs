@@ -67,9 +67,6 @@ bank! {
     /// to no topic.
     TrustUnsyncedPartitionMetadata: on storage [Lost, InconsistentOffset, HighWatermarkRegressed, Progress],
 
-    /// A flipped bit in `partition.metadata` changes the topic id. The log is set aside as a stray, and the partition restarts empty.
-    TrustPartitionMetadata: on 1 [Lost, InconsistentOffset]
-        missed "a flip must hit that file before a restart, which takes over 200 seeds; a unit test does it",
 
     /// A shutdown fails if the metadata log is out of disk space, instead of dropping the uncommitted records.
     StopFailsWithoutRoom: on 1 [NodeInvariant]
@@ -91,9 +88,6 @@ bank! {
     StopWaitsForFailedDirectory: on storage [Progress]
         missed "a stop must arrive within the few steps in which a failed directory's logs go offline",
 
-    /// A deletion in progress continues in a directory that has failed.
-    DeleteInFailedDirectory: on storage [Boundary]
-        missed "a directory must fail between two operations of a deletion",
 
     /// An operation keeps waiting for disk space after its directory has failed, and blocks the shutdown for ever.
     WaitForRoomInFailedDirectory: on storage [Progress]

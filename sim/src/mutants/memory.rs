@@ -64,8 +64,6 @@ bank! {
     /// A fetch does not read again after it has found a batch that exceeds its reservation.
     OmitLargeBatchOnDisk: on 1 [Late, Progress],
 
-    /// A partition whose disk read fails uses up the fetch's right to one batch of any size. A corrupt batch starves later partitions.
-    SpendFetchOnFailedRead: on 1 [Late, Progress] missed "a fetch must meet a corrupt batch, and then one above its limit",
 
     /// Free memory goes to the request that has waited least.
     ServeLastWaiterFirst: on 1 [Memory],

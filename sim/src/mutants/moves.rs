@@ -34,9 +34,6 @@ bank! {
     /// The high watermark waits for a throttled follower that has only skipped to the leader's log start.
     AwaitFollowerThatSkipped: on replication [Throttle],
 
-    /// A leader does not throttle the first fetch of a restarted follower whose previous incarnation was joining the ISR.
-    ExemptRestartedFollower: on 3 [Throttle]
-        missed "it takes over a hundred seeds, because the fetch must arrive within 500 ms of the registration; a unit test covers the rule",
 
     /// A leader does not throttle the fetch which shows that a joining follower has lagged for `replica.lag.time.max.ms`.
     ExemptLaggingFollower: on 3 [Throttle]

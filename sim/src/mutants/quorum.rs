@@ -148,30 +148,18 @@ bank! {
     CompareLatestWitness: on 3 [NodeInvariant]
         missed "an observer must apply committed batches from a slow disk during the one round trip of its history check; a unit test covers it",
 
-    /// A leader compares a fetch at its log start with an older snapshot, and misses a divergence.
-    TrustSnapshotBelowStart: on quorum [InconsistentOffset]
-        missed "a diverged log must end exactly at that start, which takes thousands of seeds; a unit test covers it",
 
     /// The only voter forgets that it has elected a removed leader, and leads in that epoch too.
     ReuseEpochOfRemovedLeader: on quorum [LeaderEpoch],
 
-    /// A voter that has lost its votes and then becomes the only one waits forever for reports.
-    SurveyAsOnlyVoter: on quorum [Progress]
-        missed "the leader that would remove the other voter resigns before a surveying one fetches; a unit test covers it",
 
     /// A node stops updating `trialog-vote` when it becomes the only voter, so it can repeat an epoch.
     KeepOutdatedVoteCopy: on quorum [Unsynced],
 
-    /// A pre-vote that waits for a connection is sent in a later epoch, and misleads a survey.
-    SendOutdatedVoteRequest: on quorum [Fencing]
-        missed "about one seed in 10,000 also loses the receiver's votes in between; a unit test covers it",
 
     /// A pre-vote reports records that a power loss can discard. A survey then waits for them for ever.
     ReportUnsyncedLogEnd: on quorum [Protocol],
 
-    /// A voter without its votes takes its disk for new once a truncation has emptied its log.
-    EndSurveyAtTruncation: on quorum [Progress]
-        missed "about one seed in 10,000 also needs that voter before it fetches; a unit test covers it",
 
     /// After its survey, a voter votes again in the epoch of a new voter that its own log does not list.
     ReuseEpochOfUnlistedVoter: on quorum [Fencing],

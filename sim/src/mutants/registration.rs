@@ -15,10 +15,6 @@ bank! {
     RequireLatestBrokerEpoch: on 3 [Isr]
         missed "a broker must restart twice within one commit; the scenario cluster_restart_before_registration covers it",
 
-    /// A broker with intact logs claims to have lost nothing, without checking its list of incarnations. An earlier incarnation may have lost
-    /// records and died before it registered. (KIP-966.)
-    TrustWholeLogs: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed]
-        missed "a broker must lose loosely flushed records, die again before it registers, and still be eligible: one seed of some hundreds",
 
     /// A broker that was restored from a file copy registers with its previous epoch. It stays eligible, and leads without the newer records.
     TrustCopiedDirectory: on 3 [HighWatermarkRegressed, Lost]

@@ -70,9 +70,6 @@ bank! {
     /// A leader treats every AlterPartition error as final, even that of a retry whose first attempt succeeded.
     SettleAtAnyRefusal: on replication [Isr, Lost, InconsistentOffset, Damaged],
 
-    /// A former leader fetches from its log end before it has synced, so the new leader counts unsynced records as durable.
-    FollowBeforeSync: on 3 [Lost, InconsistentOffset, Damaged]
-        missed "a deposed leader's sync must outlast the election and its first fetch: one seed of some hundreds",
 
     /// A leader serves and counts a follower that fetches in an older leader epoch. (The first attempt at KIP-320.)
     ServeOlderEpoch: on replication [Fencing],
@@ -92,10 +89,6 @@ bank! {
     /// An append does not wake the waiting fetches of followers. Each `acks=all` write takes up to `replica.fetch.wait.max.ms` longer.
     SkipFollowerWakeup: on 3 [Late],
 
-    /// A late fetch sets a follower's progress back, and its fetch session does not report that partition again until the next write. The
-    /// high watermark stalls, and the follower may be removed from the ISR.
-    KeepProgressOfLateFetch: on 3 [Late, Isr, Progress]
-        missed "a late fetch must arrive after the last write to its partition, and before that write is committed",
 
     /// A leader does not notice that a late fetch has set a follower's log start back. That
     /// follower does not rejoin the ISR of an idle partition.

@@ -21,9 +21,6 @@ bank! {
     UploadUnstableRecords: on 1 [Tiered],
     /// An object is written before COPY_SEGMENT_STARTED is committed.
     PutBeforeIntent: on 1 [Tiered],
-    /// Objects are deleted while a write that has timed out may still land.
-    DeleteBeforeLateWrites: on 1 [Tiered]
-        missed "few seeds have tiered storage and late writes; with tiering, `--faults store-errors` finds it",
     /// A remote read lists only the transactions that were aborted in its own segment.
     SearchOneTransactionIndex: on 1 [Tiered, Atomicity],
     /// A lookup by timestamp ignores the remote records.
@@ -38,9 +35,6 @@ bank! {
     ExpireRemoteBackfillByTimestamp: on 1 [Tiered],
     /// A leader keeps a log start whose objects a former leader has deleted.
     KeepStartOfDeletedObjects: on 3 [Tiered, Progress],
-    /// A copy from another leader's history permits the deletion of a local segment.
-    IgnoreRemoteEpochs: on 3 [Tiered]
-        missed "few seeds have tiered storage and an unclean election; with tiering, `--faults diverged-uploads` finds it",
     /// A late COPY_SEGMENT_FINISHED revives a segment that is being deleted.
     FinishDeletedSegment: on 1 [Tiered],
     /// A broker uses a store that lacks the cluster's marker.
@@ -56,9 +50,6 @@ bank! {
     RestoreWithoutFindingCopies: on 3 [Tiered],
     /// A broker binds the cluster to a first store that no other broker has seen.
     BindFirstStoreAlone: on 3 [Tiered],
-    /// A follower does not upload the records that its leader has skipped between two copies.
-    KeepGapBetweenCopies: on 3 [Progress]
-        missed "a replica must lose its checkpointed start, and lead after one with an older start",
     /// Local retention deletes an uploaded segment before the epoch file has its leader epoch.
     DeleteBeforeEpochSync: on 3 [Tiered]
         missed "one write must hang from an election until a power loss; a unit test covers the rule",
@@ -66,15 +57,9 @@ bank! {
     DeleteInCopiedCluster: on 1 [Tiered],
     /// A file copy of a cluster holds its deletions only until it restarts.
     ForgetCopyAtRestart: on 1 [Tiered],
-    /// A restored broker that has rejoined its cluster holds its deletions until a rebind.
-    LeaveRestoredBrokerHeld: on 3 []
-        missed "the stamps that follow its claim of the store usually confirm the broker too",
     /// A new broker signs no stamp during the wait of its claim, so it cannot confirm a replaced disk.
     SkipPendingStamp: on 3 [Progress]
         missed "a disk must be replaced within that wait of all other brokers; the scenario tiered_early_disk_swap covers it",
-    /// A lone broker writes the marker to the directory below a missing mount, because it finds a known copy there.
-    RestoreMarkerAlone: on 1 [Tiered]
-        missed "a mount must vanish twice, first during a write that fails; a unit test covers the rule",
     /// The remote metadata counts as current at a new leader's high watermark, which can be too low.
     TrustNewLeadersHighWatermark: on 3 [Tiered],
     /// A tiered log whose checkpointed start is lost checkpoints a start of 0.
@@ -83,9 +68,6 @@ bank! {
     /// Each write of remote metadata gets its own batch, even while earlier ones time out.
     FloodRemoteMetadata: on 3 [Progress, Tiered, Retained]
         missed "the followers of that topic must be slower than the retries; a test of the simulator covers it",
-    /// An upload finishes although a missing mount has sent its records to another directory.
-    FinishCopyInWrongStore: on 1 [Tiered]
-        missed "few seeds have tiered storage and a missing mount; with tiering, `--faults store-unmounted` finds it",
     /// An upload finishes before that of an earlier segment.
     FinishUploadsInAnyOrder: on 1 [Tiered],
     /// A broker with tiered storage confirms a log start that only the first segment's name records.

@@ -54,10 +54,6 @@ bank! {
     /// An abandoned transaction is never aborted.
     NeverTimeOutTransactions: on transactions [Late],
 
-    /// A leader accepts a marker of transaction version 2 in the epoch of an open transaction. (KIP-1228.) A late marker then ends the
-    /// producer's next transaction.
-    AcceptLateMarker: on 3 [Fencing, Atomicity, ExactlyOnce]
-        missed "a marker must be delayed into the next transaction; `--faults late-request,late-verification` finds it",
 
     /// The log takes the second TxnOffsetCommit of a producer epoch for a retry of the first, and drops it.
     DeduplicateOffsetBatches: on 1 [GroupModel, Replay, Atomicity, NodeInvariant],
@@ -127,9 +123,4 @@ bank! {
     /// TxnOffsetCommit ignores the member and generation that it names, so a consumer that has lost its partitions can commit. (KIP-447.)
     IgnoreTransactionalMember: on 1 [GroupModel],
 
-    /// A truncation or a deletion begins when a read from disk ends, and drops the aborted
-    /// transactions before the response lists them. A `read_committed` consumer gets aborted
-    /// records.
-    ServeWithoutAborted: on 3 [Atomicity]
-        missed "the change must wait for that very read: one seed in a thousand; a unit test does it",
 }

@@ -224,7 +224,7 @@ impl Journal {
         mut admit: impl FnMut(&mut Cx<'_>, &Log) -> bool,
     ) -> (Vec<(LogId, Entry)>, Parts) {
         let (mut entries, mut batches) = (Vec::new(), Parts::new());
-        let limit = self.files.record_limit(cx.mutants, io);
+        let limit = self.files.record_limit(io);
         // The logs that may not fit any more wait for the next round, which has the next file.
         let enough = limit
             .saturating_sub(self.files.margin(io))

@@ -15,7 +15,6 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use trialog_base::collect::map_of;
 use trialog_base::io::{Cx, DiskOp, Name};
-use trialog_base::mutant::Mutants;
 use trialog_base::rng::Purpose;
 use trialog_base::{invariant, mutate};
 use trialog_wire::ids::{FileId, Lsn};
@@ -210,16 +209,12 @@ impl JournalFiles {
     }
 
     /// The greatest length of the next record, if it has batches. The journal always takes marks.
-    pub(super) fn record_limit(&self, mutants: &mut Mutants, io: &Io) -> u64 {
+    pub(super) fn record_limit(&self, io: &Io) -> u64 {
         let current = self.current.filter(|current| {
             current.outcome != Outcome::Replace
                 && self.full_bytes + current.position < io.space(self.root.dir).journal_bytes
         });
-        let limit = current.and_then(|file| {
-            let len = file.listed_len?;
-            mutate!(mutants, Mutant::JournalPastListedLength => let len = u64::MAX);
-            len.checked_sub(file.position)
-        });
+        let limit = current.and_then(|file| file.listed_len?.checked_sub(file.position));
         limit.unwrap_or(0)
     }
 

@@ -4,12 +4,10 @@ use std::collections::BTreeMap;
 
 use trialog_base::event::Level;
 use trialog_base::io::{Cx, DiskDone, DiskError, DiskOp, Name};
-use trialog_base::mutate;
 use trialog_base::rng::Purpose;
 
 use crate::disk::{DiskResult, Folder, Io, Waiter};
 use crate::format::names::{DELETE_SUFFIX, retired_log_name};
-use crate::instrumentation::Mutant;
 
 #[derive(Clone, Debug, Default)]
 pub struct Removals(BTreeMap<u64, Removal>);
@@ -106,9 +104,7 @@ impl Removal {
     /// Returns false when the removal has ended.
     fn advance(&mut self, cx: &mut Cx<'_>, io: &mut Io, id: u64, result: DiskResult) -> bool {
         let folder = self.folder;
-        let has_failed = io.has_failed(folder.dir);
-        mutate!(cx.mutants, Mutant::DeleteInFailedDirectory => let has_failed = false);
-        if has_failed {
+        if io.has_failed(folder.dir) {
             return false;
         }
         if let Err(error) = result

@@ -103,7 +103,7 @@ impl LogStore {
             LogPlan::Sealed(base) | LogPlan::IndexRebuilt(base) | LogPlan::IndexFlushed(base),
         ) = purpose
         {
-            self.on_indexes_replaced(cx, id, base);
+            self.on_indexes_replaced(id, base);
         }
         if let Purpose::Log(id, LogPlan::MarkerCreated | LogPlan::MarkerRemoved) = purpose {
             let directory = &mut self.dirs[dir];

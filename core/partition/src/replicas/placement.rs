@@ -40,7 +40,7 @@ pub(super) fn reconcile(
     };
     let (index, stored_id) = (view.partition, view.topic_id);
     let topic = image.topics.by_id(stored_id);
-    let topic = topic.or_else(|| topic_of_damaged(cx, image, view));
+    let topic = topic.or_else(|| topic_of_damaged(image, view));
     let replica = topic.and_then(|topic| Some((topic.id, topic.partitions.get(&index.0)?)));
     let Some((topic_id, state)) = replica.filter(|(_, state)| state.replicas.contains(&node.0))
     else {
@@ -242,11 +242,10 @@ pub(super) fn is_electable(state: &Partition, node: NodeId) -> bool {
 
 /// The topic with the log's name, if the log's topic id is unknown or differs from that topic's in one character. Two random ids are never
 /// that similar, so `partition.metadata` is corrupt.
-fn topic_of_damaged<'a>(cx: &mut Cx, image: &'a Image, view: LogView<'_>) -> Option<&'a Topic> {
+fn topic_of_damaged<'a>(image: &'a Image, view: LogView<'_>) -> Option<&'a Topic> {
     let topic = image.topics.by_name(view.topic)?;
     let (stored, expected) = (view.topic_id.to_string(), topic.id.to_string());
     let differences = stored.chars().zip(expected.chars()).filter(|(a, b)| a != b);
     let is_damaged = view.topic_id == Uuid::ZERO || differences.count() == 1;
-    mutate!(cx.mutants, Mutant::TrustPartitionMetadata => let is_damaged = false);
     is_damaged.then_some(topic)
 }

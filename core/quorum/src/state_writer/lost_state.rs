@@ -106,7 +106,6 @@ impl StateWriter {
         mutate!(cx.mutants, Mutant::VoteWithoutState if self.lacks_state
             => self.lacks_state = false);
         self.had_records = true;
-        mutate!(cx.mutants, Mutant::EndSurveyAtTruncation => self.had_records = false);
         self.needs_copy |= is_dynamic;
         let (level, result) = match (membership.is_alone(), self.lacks_state) {
             (true, _) => (

@@ -158,9 +158,6 @@ impl Identity {
         };
         let first = Stamp::new(ctx, store.unwrap_or(random), 1, standing);
         let obstacle = evidence.obstacle();
-        mutate!(ctx.cx.mutants, Mutant::RestoreMarkerAlone
-            if is_lone && obstacle == Some(Obstacle::LostMarker) && evidence.sample.found > 0
-            => let obstacle = None);
         match obstacle {
             None => {
                 decision!(

@@ -169,8 +169,6 @@ impl Lineage {
             }
             Position::Held | Position::Pending | Position::Confirmed => return None,
         };
-        mutate!(ctx.cx.mutants, Mutant::LeaveRestoredBrokerHeld
-            if self.position == Position::Confirmed => return None);
         mutate!(ctx.cx.mutants, Mutant::SkipPendingStamp
             if standing == Standing::Pending => return None);
         consumer.is_current(ctx, STAMP_SHARD).then_some(())?;

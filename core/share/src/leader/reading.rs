@@ -229,7 +229,7 @@ impl SharePartition {
         let is_unknown = |span: &BatchSpan| {
             span.producer.is_some()
                 && (logs.store.awaits_remote(self.log, span.last)
-                    || logs.check_aborted_known(cx, self.log, span.last).is_err())
+                    || logs.check_aborted_known(self.log, span.last).is_err())
         };
         if source.is_read_committed && spans.iter().any(is_unknown) {
             return;

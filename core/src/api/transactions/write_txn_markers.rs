@@ -159,7 +159,6 @@ pub fn write_marker(
     }
     let batch = batch_of(marker, cx.now.wall);
     let version = marker.transaction_version;
-    mutate!(cx.mutants, Mutant::AcceptLateMarker => let version = 0);
     let origin = Origin::Marker { version };
     let appended = append(
         cx,

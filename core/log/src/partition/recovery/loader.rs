@@ -280,11 +280,8 @@ impl Loader {
         content: Option<Bytes>,
     ) {
         let end = data.next_base(base).unwrap_or(Offset(i64::MAX));
-        let content = content.filter(|content| {
-            let is_intact = self.matches_marker(data, ChecksumMarker::of(base, content));
-            mutate!(cx.mutants, Mutant::TrustTransactionIndex => let is_intact = true);
-            is_intact
-        });
+        let content =
+            content.filter(|content| self.matches_marker(data, ChecksumMarker::of(base, content)));
         mutate!(cx.mutants, Mutant::SkipTransactionIndexAtLoad if content.is_some() => return);
         if content.is_some_and(|content| data.aborted.load(content, base, end)) {
             return;

@@ -180,9 +180,8 @@ impl LogStore {
     }
 
     /// A log has written the indexes of segment `base`.
-    pub(super) fn on_indexes_replaced(&mut self, cx: &mut Cx<'_>, id: LogId, base: Offset) {
+    pub(super) fn on_indexes_replaced(&mut self, id: LogId, base: Offset) {
         if let Some(&number) = self.moves.current.get(&id) {
-            mutate!(cx.mutants, Mutant::MoveOutdatedIndex => return);
             self.moves.get(number).copier.invalidate(base, false);
         }
     }

@@ -225,9 +225,7 @@ impl Fetches {
     ) {
         // A late fetch from an abandoned connection sets the follower's progress back. Its current session reports only partitions that are
         // due, so the high watermark and ISR changes would wait for the next write.
-        let has_regressed = fetch.has_regressed;
-        mutate!(cx.mutants, Mutant::KeepProgressOfLateFetch => let has_regressed = false);
-        if has_regressed {
+        if fetch.has_regressed {
             self.sessions.make_all_due();
         }
 

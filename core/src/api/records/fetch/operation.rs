@@ -47,12 +47,12 @@ impl DelayedOperation for PendingFetch {
                         if records.parts.is_empty()
                             && slot.limits.first_bytes_max == Limits::ANY_SIZE =>
                     {
-                        self.on_fruitless_read(cx, index);
+                        self.on_fruitless_read(index);
                     }
                     Ok(records) => {
                         slot.set_records(cx, &env.logs, self.reader, records);
                         if slot.result.error != ErrorCode::NONE {
-                            self.on_fruitless_read(cx, index);
+                            self.on_fruitless_read(index);
                         }
                     }
                     // The segment has left the disk meanwhile. The second read requests its copy.
@@ -64,7 +64,7 @@ impl DelayedOperation for PendingFetch {
                     }
                     Err(error) => {
                         slot.fail(ErrorCode(error.code()));
-                        self.on_fruitless_read(cx, index);
+                        self.on_fruitless_read(index);
                     }
                 }
                 self.reads.is_empty()

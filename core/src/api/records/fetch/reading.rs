@@ -98,11 +98,10 @@ impl PendingFetch {
 
     /// The disk read of a slot has failed, or has found no batch. As in Kafka, that slot spends neither the
     /// response's bytes nor its right to one batch of any size. Otherwise a corrupt batch would starve later partitions.
-    pub(super) fn on_fruitless_read(&mut self, cx: &mut Cx, index: usize) {
+    pub(super) fn on_fruitless_read(&mut self, index: usize) {
         let is_unserved = |slot: &Slot| slot.result.more && slot.result.records.is_empty();
         let mut slots = self.slots.iter().enumerate();
         if slots.any(|(other, slot)| other != index && is_unserved(slot)) {
-            mutate!(cx.mutants, Mutant::SpendFetchOnFailedRead => return);
             let slot = &mut self.slots[index];
             slot.log = None;
             slot.is_shortened = false;

@@ -159,8 +159,6 @@ impl Slot {
             return;
         }
         let is_withheld = records.parts.len() == HEADER_LEN && reader.rewinds_at_empty_batch();
-        mutate!(cx.mutants, Mutant::ServeLastEmptyBatchAlone if is_withheld
-            => let is_withheld = false);
         if is_withheld {
             (self.bytes, self.readable) = (0, 0);
             self.result.more = false;
@@ -169,7 +167,7 @@ impl Slot {
         let filters = reader.reads_committed_only() && !records.parts.is_empty();
         if let Some(log) = self.log.filter(|_| filters) {
             let from = self.result.position.offset;
-            if let Err(error) = logs.check_aborted_known(cx, log, from) {
+            if let Err(error) = logs.check_aborted_known(log, from) {
                 return self.fail(error);
             }
             let aborted = logs.store.aborted(log, from, records.next);
