@@ -9,13 +9,13 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use trialog_core::config::Config;
 use trialog_core::format::FormatFile;
-use trialog_core::ids::{LeaderEpoch, Offset};
+use trialog_core::ids::Offset;
 use trialog_core::log::Epochs;
 use trialog_core::log::format::checkpoint::LEADER_EPOCHS;
 use trialog_core::log::format::names::{LOG, METADATA_LOG, name};
 use trialog_core::log::format::truncation::{self, Target, TruncationFile};
 use trialog_core::log::verdict::JournalEvidence;
-use trialog_core::quorum::{QuorumState, state_file};
+use trialog_core::quorum::{LogEnd, QuorumState, state_file};
 
 use super::{files, now_ms, partitions};
 use crate::dump::evidence::LogEvidence;
@@ -67,9 +67,9 @@ fn files_of_voter(config: &Config, dir: &LogDir, log: &Listing) -> Option<Vec<Fo
     let state = text(state_file::FILE_NAME)?;
     let journaled = dir.journaled(&log.path).unwrap_or_default();
     let evidence = LogEvidence::read(log, Some(dir), JournalEvidence::from(&journaled));
-    let (epoch, end) = log_end(log, evidence.records.proven_end())?;
-    let epoch = epoch.min(QuorumState::parse(&state).ok()?.epoch);
-    let copy = state_file::require_log_end(&text(state_file::COPY_NAME)?, (epoch, end))?;
+    let mut end = log_end(log, evidence.records.proven_end())?;
+    end.epoch = end.epoch.min(QuorumState::parse(&state).ok()?.epoch);
+    let copy = state_file::require_log_end(&text(state_file::COPY_NAME)?, end)?;
     // It voids what the checkpoints and the journal say about the old log.
     let truncation = TruncationFile {
         truncations: journaled
@@ -92,9 +92,12 @@ fn files_of_voter(config: &Config, dir: &LogDir, log: &Listing) -> Option<Vec<Fo
 }
 
 /// The last epoch and the end of the log, which had at least the records below `proven_end`.
-fn log_end(log: &Listing, proven_end: Offset) -> Option<(LeaderEpoch, Offset)> {
+fn log_end(log: &Listing, proven_end: Offset) -> Option<LogEnd> {
     let epochs = Epochs::decode(&read(&log.path.join(LEADER_EPOCHS)).ok()?)?;
-    let snapshot = log.snapshots().pop().map(|id| (id.epoch, id.end));
+    let snapshot = log.snapshots().pop().map(|id| LogEnd {
+        epoch: id.epoch,
+        offset: id.end,
+    });
     let (mut epoch, mut end) = (epochs.at(proven_end.previous()), proven_end);
     for base in log.offsets(LOG) {
         let mut segment = Segment::open(&log.file(base, LOG)).ok()?;
@@ -107,5 +110,5 @@ fn log_end(log: &Listing, proven_end: Offset) -> Option<(LeaderEpoch, Offset)> {
             }
         }
     }
-    Some((epoch, end)).max(snapshot)
+    Some(LogEnd { epoch, offset: end }).max(snapshot)
 }

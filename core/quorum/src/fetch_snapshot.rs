@@ -16,8 +16,7 @@ use trialog_wire::{
 };
 
 use super::follower::Fetching;
-use super::voting::TOPIC;
-use super::{CheckpointReader, MetadataLog, Quorum, ReplicaKey, SentRequest, SnapshotId};
+use super::{CheckpointReader, MetadataLog, Quorum, ReplicaKey, SentRequest, SnapshotId, TOPIC};
 use crate::instrumentation::Mark;
 
 /// The maximum size of one chunk, both requested and served.

@@ -23,8 +23,7 @@ use super::joining::Joining;
 use super::leader::end_epoch_request;
 use super::local_log::AppendFailure;
 use super::membership::address_in;
-use super::voting::TOPIC;
-use super::{MetadataLog, Phase, Quorum, Role, SentRequest, SnapshotId};
+use super::{MetadataLog, Phase, Quorum, Role, SentRequest, SnapshotId, TOPIC};
 use crate::instrumentation::{Mark, Mutant};
 
 /// The `max_wait_ms` of a Fetch, as in Kafka.
@@ -363,7 +362,7 @@ impl Quorum {
                 }
                 match reply.waiter {
                     SentRequest::Fetch { from, .. } => {
-                        self.on_fetch_response(cx, store, (epoch, from), response)
+                        self.on_fetch_response(cx, store, epoch, from, response)
                     }
                     _ => self.on_witness(cx, store, epoch, response),
                 }
@@ -410,7 +409,8 @@ impl Quorum {
         &mut self,
         cx: &mut Cx,
         store: &mut L,
-        (epoch, from): (LeaderEpoch, Offset),
+        epoch: LeaderEpoch,
+        from: Offset,
         response: Option<FetchResponse>,
     ) {
         let Role::Follower(following) = &self.role else {
@@ -534,7 +534,7 @@ impl Quorum {
     fn is_of_epoch<L: MetadataLog>(&self, store: &L, end: Offset) -> bool {
         let epoch = self.state.epoch();
         let former = LeaderEpoch(epoch.0.saturating_sub(1));
-        let begin = self.log.id().map(|log| store.epoch_end(log, former).1);
+        let begin = self.log.id().map(|log| store.epoch_end(log, former).offset);
         self.last_written_epoch(store) == epoch && begin.is_some_and(|begin| end > begin)
     }
 
@@ -549,7 +549,7 @@ impl Quorum {
             return;
         };
         let diverging = &partition.diverging_epoch;
-        let (_, local_end) = store.epoch_end(log, LeaderEpoch(diverging.epoch));
+        let local_end = store.epoch_end(log, LeaderEpoch(diverging.epoch)).offset;
         let common_end = Offset(diverging.end_offset).min(local_end.max(Offset(0)));
         // A leader never loses records of its own epoch, so this one has reused the epoch. Only an observer can outlive a history.
         let is_reused = diverging.epoch == self.state.epoch().0 && !self.is_voter();

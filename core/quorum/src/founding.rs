@@ -23,8 +23,9 @@ use trialog_base::time::Instant;
 use trialog_wire::ids::{LeaderEpoch, NodeId, Offset};
 use trialog_wire::{ErrorCode, Str, VoteRequest, VoteResponse, vote_request};
 
-use super::voting::TOPIC;
-use super::{MetadataLog, Phase, Quorum, QuorumConfig, QuorumEvent, ReplicaKey, SentRequest};
+use super::{
+    MetadataLog, Phase, Quorum, QuorumConfig, QuorumEvent, ReplicaKey, SentRequest, TOPIC,
+};
 use crate::instrumentation::Mutant;
 
 /// The wait for a server that neither accepts nor refuses the connection.

@@ -21,9 +21,8 @@ use super::local_log::LocalLog;
 use super::membership::Membership;
 use super::progress::Replicas;
 use super::voters::listeners_of;
-use super::voting::TOPIC;
 use super::{
-    Batch, Control, MetadataLog, Phase, Quorum, QuorumConfig, ReplicaKey, Role, SentRequest,
+    Batch, Control, MetadataLog, Phase, Quorum, QuorumConfig, ReplicaKey, Role, SentRequest, TOPIC,
     VoterSet,
 };
 use crate::instrumentation::{Mark, Mutant};

@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod applier;
+mod campaign;
 mod changes;
 pub mod checkpoint;
 mod commits;
@@ -13,6 +14,7 @@ mod config;
 mod contacts;
 mod divergence;
 mod epoch_check;
+mod epochs;
 mod fetch_snapshot;
 mod follower;
 mod founding;
@@ -22,6 +24,7 @@ mod invariants;
 mod joining;
 mod leader;
 mod local_log;
+mod log_end;
 mod membership;
 mod observer;
 mod outage;
@@ -29,6 +32,7 @@ mod progress;
 pub mod records;
 mod restore;
 mod role;
+mod sending;
 mod serving;
 mod snapshots;
 mod startup;
@@ -36,6 +40,7 @@ pub mod state_file;
 mod state_writer;
 pub mod status;
 mod store;
+mod survey;
 mod suspicion;
 mod voter_reports;
 mod voters;
@@ -74,6 +79,7 @@ pub use checkpoint::{Checkpoint, SnapshotId};
 pub use config::QuorumConfig;
 use fetch_snapshot::SnapshotFetch;
 pub use instrumentation::{Mark, Mutant};
+pub use log_end::LogEnd;
 pub use outage::Outage;
 pub use records::{Batch, Content, Control};
 pub use serving::FetchOutcome;
@@ -83,6 +89,9 @@ pub use voters::{Address, Endpoints, ReplicaKey, Voter, VoterSet};
 
 /// The greatest `kraft.version` that is implemented: voters as records, with the directory of each (KIP-853).
 pub const KRAFT_VERSION_MAX: i16 = 1;
+
+/// The metadata log's topic.
+const TOPIC: &str = "__cluster_metadata";
 
 /// The size of one read during replay: a few hundred records.
 const CHUNK_BYTES: u32 = 64 << 10;

@@ -12,9 +12,6 @@ use trialog_wire::{Parts, batch};
 use super::{Control, MetadataLog, SnapshotId, records};
 use crate::instrumentation::Mutant;
 
-/// The epoch of a log's last record, and its end offset. Votes compare logs in this order.
-pub(super) type LogEnd = (LeaderEpoch, Offset);
-
 /// Why fetched records were not appended.
 pub(super) enum AppendFailure {
     /// The log is closing. This is normal during a shutdown, so it is not logged.

@@ -84,7 +84,7 @@ impl Quorum {
                 "An election needs {needed} of the {all} voters, with their disks and at these addresses. If they cannot return, stop all nodes and run `trialog recover` on the one with the longest metadata log; this node's ends at offset {}.",
                 self.log.end()
             ));
-        } else if self.state.is_surveying(&self.log, &self.membership) && self.is_voter() {
+        } else if self.is_surveying() && self.is_voter() {
             let voters = Vec::from_iter(
                 self.reports
                     .unreported(&self.membership)

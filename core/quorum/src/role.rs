@@ -1,4 +1,5 @@
-//! A node's role in its epoch (KIP-595), with the state that ends when the role changes.
+//! A node's role in its epoch (KIP-595), with the state and the timer that end when the role
+//! changes.
 
 use std::time::Duration;
 
@@ -6,11 +7,11 @@ use trialog_base::io::Cx;
 use trialog_base::time::Instant;
 use trialog_wire::ids::Offset;
 
-use super::ReplicaKey;
+use super::campaign::{Campaign, jitter};
 use super::follower::{Fetching, Following};
 use super::leader::Leading;
 use super::local_log::LocalLog;
-use super::voting::Campaign;
+use super::{MetadataLog, Quorum, ReplicaKey};
 
 /// A node's role in its epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,5 +73,53 @@ impl Role {
         };
         let caught_up_at = leading.replicas.get(key).caught_up_at;
         caught_up_at.is_some_and(|at| cx.now.mono.since(at.mono) < timeout)
+    }
+}
+
+impl Quorum {
+    /// Changes the role. A leader that has opened its epoch emits `Resigned`.
+    pub(super) fn become_role(&mut self, role: Role) {
+        let previous = std::mem::replace(&mut self.role, role);
+        if matches!(previous, Role::Leader(leading) if leading.opened) {
+            self.applier.on_resigned();
+        }
+    }
+
+    /// Becomes unattached: waits for a leader, and starts an election if none appears.
+    pub(super) fn unattached(&mut self, cx: &mut Cx) {
+        let wait = self.config.election_timeout;
+        let election_at = match self.membership.may_campaign(self.log.high_watermark()) {
+            false => cx.now.mono,
+            true => cx.now.mono + wait + jitter(cx, self.config.node_id, wait),
+        };
+        self.become_role(Role::Unattached { election_at });
+    }
+
+    /// When [`Quorum::on_role_timer`] is due.
+    pub(super) fn role_deadline(&self) -> Option<Instant> {
+        match &self.role {
+            _ if self.is_storing_snapshot() => None,
+            Role::Unattached { election_at } => Some(*election_at),
+            Role::Candidate(campaign) => Some(campaign.deadline()),
+            Role::Follower(following) => Some(self.follower_deadline(following)),
+            Role::Leader(_) if self.is_alone() => None,
+            Role::Leader(leading) => Some(leading.check_at),
+        }
+    }
+
+    /// Handles the role's timer, if it has expired.
+    pub(super) fn on_role_timer<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
+        if self.role_deadline().is_none_or(|due| due > cx.now.mono) {
+            return;
+        }
+        match &self.role {
+            Role::Unattached { .. } if !self.membership.may_campaign(self.log.high_watermark()) => {
+                self.seek_leader(cx, store)
+            }
+            Role::Unattached { .. } => self.start_election(cx, store, true),
+            Role::Candidate(_) => self.on_campaign_timer(cx, store),
+            Role::Follower(_) => self.on_follower_timer(cx, store),
+            Role::Leader(_) => self.check_quorum(cx),
+        }
     }
 }

@@ -20,8 +20,7 @@ use trialog_wire::{ErrorCode, FetchRequest, Parts};
 
 use super::progress::Progress;
 use super::voters::listeners_of;
-use super::voting::TOPIC;
-use super::{MetadataLog, Quorum, ReplicaKey, Role, SnapshotId};
+use super::{LogEnd, MetadataLog, Quorum, ReplicaKey, Role, SnapshotId, TOPIC};
 use crate::instrumentation::Mutant;
 
 /// The outcome of a replica's fetch.
@@ -93,7 +92,7 @@ impl Quorum {
             }
             return FetchOutcome::Ready(Box::new(response));
         }
-        let (epoch, end) = store.epoch_end(log, last);
+        let LogEnd { epoch, offset: end } = store.epoch_end(log, last);
         // A snapshot covers only committed records, which cannot diverge.
         let follows_snapshot = self.snapshots.has(SnapshotId {
             end: from,

@@ -7,21 +7,14 @@ use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_log::{ReadError, ReadOutcome, Records};
 use trialog_wire::batch;
-use trialog_wire::ids::{LeaderEpoch, Offset};
+use trialog_wire::ids::{NodeId, Offset};
 
 use super::local_log::chunk_read;
 use super::{
-    CHUNK_BYTES, Checkpoint, MetadataLog, Phase, Quorum, QuorumEvent, checkpoint, divergence,
+    CHUNK_BYTES, Checkpoint, MetadataLog, Phase, Quorum, QuorumEvent, Role, checkpoint, divergence,
     readable, records, state_file,
 };
 use crate::instrumentation::Mutant;
-
-/// A voter of a dynamic quorum skips so many epochs if it has lost the record of its votes.
-///
-/// Suppose that the voters are A and B, and B removes itself in epoch 10. A elects B in epoch 11,
-/// fetches the removal, and forgets its vote. Its log ends in epoch 10, but observers may have
-/// records of epoch 11, and no other voter can report that epoch.
-const FORGOTTEN_EPOCHS_MAX: i32 = 1_000;
 
 /// The bytes of one read in the search for voter sets, which decodes control batches only.
 const SCAN_BYTES: u32 = 512 << 10;
@@ -184,6 +177,33 @@ impl Quorum {
         }
     }
 
+    /// Ends the startup of an observer, or of one of several voters.
+    fn join<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
+        self.phase = Phase::Voting;
+        self.log.skip_replay(store);
+        let epoch = self.last_epoch(store);
+        if epoch > self.state.epoch() {
+            // The log has a later epoch only if `quorum-state` was lost. The vote of that epoch is unknown, so this node casts no other in it.
+            let vote = self.config.is_controller.then(|| self.replica_key());
+            self.state.enter_epoch(epoch, vote);
+        }
+        self.reports
+            .start_restart_wait(cx, self.state.epoch(), self.config.verification_timeout);
+        // After a snapshot a follower fetches at once. If it waited, a busy leader could trim its log past that snapshot again and again.
+        match &self.role {
+            Role::Follower(following) if self.state.leader() != NodeId::NONE => {
+                // The snapshot proves that the leader is alive, so this voter keeps rejecting pre-votes (KIP-996).
+                let is_alive = following.has_responded
+                    && cx.now.mono.since(following.last_contact_at) < self.config.fetch_timeout;
+                self.follow(cx, store, self.state.epoch(), self.state.leader());
+                if is_alive {
+                    self.role.on_leader_contact(cx);
+                }
+            }
+            _ => self.unattached(cx),
+        }
+    }
+
     pub(super) fn start_loading<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
         self.phase = Phase::Loading(None);
         self.load(cx, store);
@@ -250,37 +270,10 @@ impl Quorum {
         }
     }
 
-    /// The last epoch in which this node may have voted, if `known` is the last that it remembers.
-    pub(super) fn last_possible_epoch(&self, cx: &mut Cx, known: LeaderEpoch) -> LeaderEpoch {
-        let is_unknown = self.is_alone() && self.state.is_lacking() && self.kraft_version() > 0;
-        mutate!(cx.mutants, Mutant::ReuseEpochOfRemovedLeader => let is_unknown = false);
-        if is_unknown {
-            LeaderEpoch(known.0.saturating_add(FORGOTTEN_EPOCHS_MAX))
-        } else {
-            known
-        }
-    }
-
-    /// The last epoch in which this node may have elected a voter that its survey did not know of.
-    pub(super) fn last_unsurveyed_epoch<L: MetadataLog>(
-        &self,
-        cx: &mut Cx,
-        store: &L,
-    ) -> LeaderEpoch {
-        let end = (self.last_written_epoch(store), self.log.end());
-        match self.state.surveyed_log_epoch(end) {
-            Some(epoch) if self.kraft_version() > 0 => {
-                mutate!(cx.mutants, Mutant::ReuseEpochOfUnlistedVoter => return LeaderEpoch::NONE);
-                LeaderEpoch(epoch.0.saturating_add(FORGOTTEN_EPOCHS_MAX))
-            }
-            _ => LeaderEpoch::NONE,
-        }
-    }
-
     /// The only voter leads in a new epoch: its own vote is the majority.
     fn lead_alone<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
         let last = self.last_possible_epoch(cx, self.last_epoch(store));
-        let epoch = match super::voting::next_epoch(last) {
+        let epoch = match super::epochs::next_epoch(last) {
             Ok(epoch) => epoch,
             Err(message) => return self.fail(message),
         };

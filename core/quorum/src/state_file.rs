@@ -4,8 +4,7 @@
 
 use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, Uuid};
 
-use super::ReplicaKey;
-use super::local_log::LogEnd;
+use super::{LogEnd, ReplicaKey};
 
 /// The file's name, in the directory of the metadata log.
 pub const FILE_NAME: &str = "quorum-state";
@@ -113,7 +112,7 @@ pub(super) struct VoteCopy {
 /// The text of a [`COPY_NAME`] with which its voter votes only for logs that reach `end`; `None` if
 /// `copy` is damaged. A voter that discards its log needs that until it has fetched it again.
 #[must_use]
-pub fn require_log_end(copy: &str, end: (LeaderEpoch, Offset)) -> Option<String> {
+pub fn require_log_end(copy: &str, end: LogEnd) -> Option<String> {
     let mut copy = VoteCopy::parse(copy)?;
     copy.min_log_end = copy.min_log_end.max(Some(end));
     Some(copy.to_text())
@@ -122,9 +121,12 @@ pub fn require_log_end(copy: &str, end: (LeaderEpoch, Offset)) -> Option<String>
 impl VoteCopy {
     pub fn to_text(self) -> String {
         let (state, fingerprint) = (self.state.to_text(1, []), self.fingerprint);
-        let (epoch, end) = self.min_log_end.unwrap_or((LeaderEpoch::NONE, Offset(-1)));
+        let LogEnd { epoch, offset } = self.min_log_end.unwrap_or(LogEnd {
+            epoch: LeaderEpoch::NONE,
+            offset: Offset(-1),
+        });
         format!(
-            "{state}\n{{\"version\":0,\"fingerprint\":{fingerprint},\"minLogEpoch\":{epoch},\"minLogEnd\":{end}}}\n"
+            "{state}\n{{\"version\":0,\"fingerprint\":{fingerprint},\"minLogEpoch\":{epoch},\"minLogEnd\":{offset}}}\n"
         )
     }
 
@@ -133,11 +135,11 @@ impl VoteCopy {
         let fields = fields(text.lines().nth(1)?)?;
         let find = |name: &str| Some(fields.iter().find(|(key, _)| *key == name)?.1);
         let epoch = LeaderEpoch(find("minLogEpoch")?.parse().ok()?);
-        let end = Offset(find("minLogEnd")?.parse().ok()?);
+        let offset = Offset(find("minLogEnd")?.parse().ok()?);
         (find("version")? == "0").then_some(VoteCopy {
             state: QuorumState::parse(text).ok()?,
             fingerprint: find("fingerprint")?.parse().ok()?,
-            min_log_end: (end >= Offset(0)).then_some((epoch, end)),
+            min_log_end: (offset >= Offset(0)).then_some(LogEnd { epoch, offset }),
         })
     }
 }

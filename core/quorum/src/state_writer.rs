@@ -3,6 +3,7 @@
 //! One write is in progress at a time. Requests wait here until the latest state is synced.
 
 mod lost_state;
+mod vote_record;
 
 use bytes::Bytes;
 use trialog_base::io::Cx;
@@ -10,9 +11,10 @@ use trialog_base::peer::PeerRequest;
 use trialog_log::ReadId;
 use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Uuid};
 
-use super::local_log::LogEnd;
 use super::membership::Membership;
-use super::{MetadataLog, QuorumState, ReplicaKey, SentRequest, state_file};
+use super::{LogEnd, MetadataLog, QuorumState, ReplicaKey, SentRequest, state_file};
+use lost_state::CopyStatus;
+use vote_record::VoteRecord;
 
 /// A request that is sent once `quorum-state` is synced.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,19 +38,11 @@ pub(super) enum SaveProgress {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct StateWriter {
     state: QuorumState,
-    /// This node has no record of its votes: it has never been in the quorum, or it has lost
-    /// `quorum-state` and not recovered from that yet.
-    lacks_state: bool,
-    /// The log had records at startup, so the disk is not new, even if a truncation empties it.
-    had_records: bool,
-    /// Startup found no `quorum-state`, and has not logged that yet.
-    is_missing: bool,
-    /// The last write of `quorum-state` included the copy.
-    has_copy: bool,
-    /// Even as the only voter, this node writes the copy: it has one, or has had to skip epochs.
-    needs_copy: bool,
+    /// Whether `state` has all votes of this node.
+    record: VoteRecord,
+    copy: CopyStatus,
     /// The result of the survey: this node elects no shorter log, not even its own. The copy keeps
-    /// it across restarts.
+    /// it across restarts, so it can hold with any `record`.
     min_log_end: Option<LogEnd>,
     /// The writes of `quorum-state` and its copy that are in progress.
     saving: Vec<ReadId>,
@@ -67,11 +61,8 @@ impl StateWriter {
         };
         StateWriter {
             state,
-            lacks_state: true,
-            had_records: false,
-            is_missing: false,
-            has_copy: false,
-            needs_copy: false,
+            record: VoteRecord::Blank,
+            copy: CopyStatus::Unneeded,
             min_log_end: None,
             saving: Vec::new(),
             unsaved: false,
@@ -83,12 +74,13 @@ impl StateWriter {
     pub fn load(&mut self, file: Option<&Bytes>, membership: &Membership) -> Result<(), String> {
         if let Some(bytes) = file {
             let text = String::from_utf8_lossy(bytes);
-            self.lacks_state = false;
+            self.record = VoteRecord::Known;
             self.state = QuorumState::parse(&text).map_err(|why| {
                 format!("quorum-state is damaged: {why}. It records this voter's epoch and vote; restore it from a backup")
             })?;
+        } else if membership.is_controller() {
+            self.record = VoteRecord::Missing;
         }
-        self.is_missing = self.lacks_state && membership.is_controller();
         Ok(())
     }
 
@@ -120,7 +112,7 @@ impl StateWriter {
 
     pub fn vote(&mut self, candidate: ReplicaKey) {
         self.state.set_vote(Some(candidate));
-        self.lacks_state = false;
+        self.record.become_known();
     }
 
     pub fn follow(&mut self, epoch: LeaderEpoch, leader: NodeId) {
@@ -134,7 +126,7 @@ impl StateWriter {
     pub fn lead(&mut self, me: NodeId) {
         self.state.leader = me;
         self.state.set_vote(None);
-        self.lacks_state = false;
+        self.record.become_known();
     }
 
     /// Writes the state. A node whose disk may have been replaced writes none until it has caught
@@ -146,7 +138,7 @@ impl StateWriter {
         log: LogId,
         membership: &Membership,
     ) {
-        if self.lacks_state {
+        if self.record.is_lacking() {
             return;
         }
         if self.is_saving() {

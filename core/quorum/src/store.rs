@@ -8,6 +8,8 @@ use trialog_log::{Append, AppendError, Appended, LogStore, Read, ReadError, Read
 use trialog_wire::Str;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset, Uuid};
 
+use super::LogEnd;
+
 /// The signs that a log directory was restored from a backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DirectoryOrigin {
@@ -40,7 +42,7 @@ pub trait MetadataLog {
     /// The epoch of the last batch.
     fn last_epoch(&self, log: LogId) -> LeaderEpoch;
     /// The greatest epoch in the log up to `epoch`, and its end offset; (-1, -1) if there is none.
-    fn epoch_end(&self, log: LogId, epoch: LeaderEpoch) -> (LeaderEpoch, Offset);
+    fn epoch_end(&self, log: LogId, epoch: LeaderEpoch) -> LogEnd;
     /// Removes every batch that ends above `to`. [`LogEvent::Truncated`](trialog_log::LogEvent::Truncated) follows.
     fn truncate(&mut self, cx: &mut Cx, log: LogId, to: Offset);
     /// Removes every record, and restarts the log at `start`. The same event follows.
@@ -103,8 +105,9 @@ impl MetadataLog for LogStore {
             .map_or(LeaderEpoch::NONE, |view| view.last_epoch)
     }
 
-    fn epoch_end(&self, log: LogId, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
-        self.epoch_end_offset(log, epoch)
+    fn epoch_end(&self, log: LogId, epoch: LeaderEpoch) -> LogEnd {
+        let (epoch, offset) = self.epoch_end_offset(log, epoch);
+        LogEnd { epoch, offset }
     }
 
     fn truncate(&mut self, cx: &mut Cx, log: LogId, to: Offset) {

@@ -335,8 +335,11 @@ impl MetadataLog for Fake {
     fn note_high_watermark(&mut self, _: LogId, offset: Offset) {
         self.high_watermark = offset;
     }
-    fn epoch_end(&self, _: LogId, _: LeaderEpoch) -> (LeaderEpoch, Offset) {
-        (LeaderEpoch(self.epoch), Offset(self.end()))
+    fn epoch_end(&self, _: LogId, _: LeaderEpoch) -> LogEnd {
+        LogEnd {
+            epoch: LeaderEpoch(self.epoch),
+            offset: Offset(self.end()),
+        }
     }
     fn truncate(&mut self, _: &mut Cx, _: LogId, to: Offset) {
         panic!("a lone voter never truncates: to {to}");

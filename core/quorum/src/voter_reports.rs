@@ -28,7 +28,7 @@ use trialog_base::time::Instant;
 use trialog_wire::ids::{LeaderEpoch, NodeId, Offset};
 
 use super::Quorum;
-use super::local_log::LogEnd;
+use super::log_end::{LogEnd, SyncedLogEnd};
 use super::membership::Membership;
 use crate::instrumentation::Mutant;
 
@@ -44,7 +44,7 @@ enum RestartWait {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct VoterReports {
     /// The log end that each voter has reported since this node last had a leader.
-    ends: BTreeMap<NodeId, LogEnd>,
+    ends: BTreeMap<NodeId, SyncedLogEnd>,
     restart_wait: RestartWait,
     absence: Absence,
 }
@@ -85,7 +85,13 @@ impl Quorum {
 }
 
 impl VoterReports {
-    pub fn insert(&mut self, now: Instant, membership: &Membership, voter: NodeId, end: LogEnd) {
+    pub fn insert(
+        &mut self,
+        now: Instant,
+        membership: &Membership,
+        voter: NodeId,
+        end: SyncedLogEnd,
+    ) {
         self.ends.insert(voter, end);
         if self.absence == Absence::Unknown && self.ends.len() + 1 >= membership.voters().majority()
         {
@@ -108,14 +114,14 @@ impl VoterReports {
         self.ends.clear();
     }
 
-    pub fn greatest(&self) -> Option<LogEnd> {
+    pub fn greatest(&self) -> Option<SyncedLogEnd> {
         self.ends.values().copied().max()
     }
 
     pub fn has_empty_log(&self, voter: NodeId) -> bool {
         self.ends
             .get(&voter)
-            .is_some_and(|(_, end)| *end == Offset(0))
+            .is_some_and(|end| end.get().offset == Offset(0))
     }
 
     /// The voters whose report the survey still needs.
@@ -159,7 +165,8 @@ impl VoterReports {
         };
         let awaited = self.awaited(membership);
         if cx.now.mono < until {
-            let is_doubtful = !awaited.is_empty() || Some(end) < self.greatest();
+            let is_doubtful =
+                !awaited.is_empty() || Some(end) < self.greatest().map(SyncedLogEnd::get);
             mutate!(cx.mutants, Mutant::VoteUnverified => let is_doubtful = false);
             return is_doubtful;
         }

@@ -10,7 +10,8 @@ use trialog_core::log::{
     Append, AppendError, Appended, Epochs, LogEvent, Read, ReadError, ReadId, ReadOutcome, Records,
 };
 use trialog_core::quorum::{
-    Content, Control, DirectoryOrigin, MetadataLog, ReplicaKey, SnapshotId, VoterSet, records,
+    Content, Control, DirectoryOrigin, LogEnd, MetadataLog, ReplicaKey, SnapshotId, VoterSet,
+    records,
 };
 use trialog_core::wire::{Str, batch};
 use trialog_sim_base::choice::Draws;
@@ -278,8 +279,9 @@ impl MetadataLog for MemoryLog {
         self.epochs.latest().unwrap_or(LeaderEpoch::NONE)
     }
 
-    fn epoch_end(&self, _: LogId, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
-        self.epochs.end_offset(epoch, self.end())
+    fn epoch_end(&self, _: LogId, epoch: LeaderEpoch) -> LogEnd {
+        let (epoch, offset) = self.epochs.end_offset(epoch, self.end());
+        LogEnd { epoch, offset }
     }
 
     fn truncate(&mut self, _: &mut Cx, _: LogId, to: Offset) {

@@ -33,26 +33,39 @@ use trialog_log::ReadId;
 use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset};
 
 use super::StateWriter;
+use super::vote_record::{ScannedLog, VoteRecord};
 use crate::instrumentation::Mutant;
-use crate::local_log::{LocalLog, LogEnd};
+use crate::local_log::LocalLog;
+use crate::log_end::{LogEnd, SyncedLogEnd};
 use crate::membership::Membership;
 use crate::state_file::{self, VoteCopy};
 use crate::{MetadataLog, QuorumConfig};
 
+/// Whether this node keeps the copy, `trialog-vote`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CopyStatus {
+    /// The node has none, and writes one only as a controller that is not the only voter.
+    Unneeded,
+    /// Even the only voter must write it: startup has found one, or the node has had to skip epochs.
+    Due,
+    /// The last write of `quorum-state` included it, and so will all later ones.
+    Written,
+}
+
 impl StateWriter {
     /// Does this node have no record of its votes?
     pub fn is_lacking(&self) -> bool {
-        self.lacks_state
+        self.record.is_lacking()
     }
 
     /// Did the last write include the copy?
     pub fn has_copy(&self) -> bool {
-        self.has_copy
+        self.copy == CopyStatus::Written
     }
 
     /// No committed record is missing, so this node can vote from now on.
     pub fn on_caught_up(&mut self) {
-        self.lacks_state = false;
+        self.record.become_known();
     }
 
     /// Takes the content of `trialog-vote` at startup. A corrupt copy counts as missing.
@@ -69,8 +82,8 @@ impl StateWriter {
             return;
         };
         self.min_log_end = copy.min_log_end;
-        self.needs_copy = true;
-        if !self.is_missing {
+        self.copy = CopyStatus::Due;
+        if self.record != VoteRecord::Missing {
             return;
         }
         mutate!(cx.mutants, Mutant::AwaitLeaderWithoutState => return);
@@ -80,10 +93,12 @@ impl StateWriter {
         let is_restored = origin.is_copy
             || origin.fingerprint != copy.fingerprint
             || (config.is_broker && !origin.lists_incarnations);
-        match is_restored {
+        if is_restored {
             // The next start may no longer see those signs.
-            true => store.remove_file(cx, log, state_file::COPY_NAME),
-            false => (self.state, self.lacks_state) = (copy.state, false),
+            store.remove_file(cx, log, state_file::COPY_NAME);
+        } else {
+            self.state = copy.state;
+            self.record = VoteRecord::Copied;
         }
     }
 
@@ -96,18 +111,24 @@ impl StateWriter {
         membership: &Membership,
         log_end: Offset,
     ) {
-        let is_dynamic = membership.kraft_version() > 0;
-        // In a dynamic quorum the directory id distinguishes a new disk from the voter. A restored backup keeps that id, but it has records.
-        self.lacks_state &= log_end > Offset(0) || (!is_dynamic && !membership.voters().is_empty());
-        if !std::mem::take(&mut self.is_missing) || log_end == Offset(0) {
+        let scanned = if log_end == Offset(0) {
+            ScannedLog::Empty
+        } else if log.last_epoch(store) > self.state.epoch {
+            ScannedLog::BeyondEpoch
+        } else {
+            ScannedLog::WithinEpoch
+        };
+        let was_missing = self.record.awaits_scan();
+        self.record = self.record.after_scan(scanned, membership);
+        if !was_missing || scanned == ScannedLog::Empty {
             return;
         }
-        self.lacks_state |= log.last_epoch(store) > self.state.epoch;
-        mutate!(cx.mutants, Mutant::VoteWithoutState if self.lacks_state
-            => self.lacks_state = false);
-        self.had_records = true;
-        self.needs_copy |= is_dynamic;
-        let (level, result) = match (membership.is_alone(), self.lacks_state) {
+        mutate!(cx.mutants, Mutant::VoteWithoutState if self.is_lacking()
+            => self.record = VoteRecord::Known);
+        if membership.kraft_version() > 0 {
+            self.copy = CopyStatus::Due;
+        }
+        let (level, result) = match (membership.is_alone(), self.is_lacking()) {
             (true, _) => (
                 Level::Info,
                 "This node is the only voter, and continues from its metadata log.",
@@ -134,18 +155,21 @@ impl StateWriter {
         log: LogId,
         membership: &Membership,
     ) -> Option<ReadId> {
-        self.has_copy = membership.is_controller() && (!membership.is_alone() || self.needs_copy);
-        mutate!(cx.mutants, Mutant::KeepOutdatedVoteCopy if self.has_copy && membership.is_alone()
-            => self.has_copy = false);
-        self.needs_copy |= self.has_copy;
-        self.has_copy.then(|| {
-            let copy = VoteCopy {
-                state: self.state,
-                fingerprint: store.origin(log).fingerprint,
-                min_log_end: self.min_log_end,
-            };
-            store.replace_file(cx, log, state_file::COPY_NAME, Bytes::from(copy.to_text()))
-        })
+        let is_unneeded = membership.is_alone() && self.copy == CopyStatus::Unneeded;
+        if !membership.is_controller() || is_unneeded {
+            return None;
+        }
+        mutate!(cx.mutants, Mutant::KeepOutdatedVoteCopy if membership.is_alone() => {
+            self.copy = CopyStatus::Due;
+            return None;
+        });
+        self.copy = CopyStatus::Written;
+        let copy = VoteCopy {
+            state: self.state,
+            fingerprint: store.origin(log).fingerprint,
+            min_log_end: self.min_log_end,
+        };
+        Some(store.replace_file(cx, log, state_file::COPY_NAME, Bytes::from(copy.to_text())))
     }
 
     /// Every other voter has reported, and the longest of their logs ends at `greatest`.
@@ -155,10 +179,10 @@ impl StateWriter {
         store: &mut L,
         log: LogId,
         membership: &Membership,
-        greatest: Option<LogEnd>,
+        greatest: Option<SyncedLogEnd>,
     ) {
-        self.lacks_state = false;
-        self.min_log_end = greatest;
+        self.record.become_known();
+        self.min_log_end = greatest.map(SyncedLogEnd::get);
         if self.state.leader == NodeId::NONE {
             // The forgotten vote may be from this epoch.
             self.state.set_vote(Some(membership.replica_key()));
@@ -176,16 +200,20 @@ impl StateWriter {
 
     /// Does this node have metadata, but no record of its votes?
     pub fn is_surveying(&self, log: &LocalLog, membership: &Membership) -> bool {
-        self.lacks_state
-            && membership.is_controller()
-            && (self.had_records || log.end() > Offset(0))
+        match self.record {
+            VoteRecord::Lost => true,
+            VoteRecord::Missing | VoteRecord::Blank => {
+                membership.is_controller() && log.end() > Offset(0)
+            }
+            VoteRecord::Copied | VoteRecord::Known => false,
+        }
     }
 
     /// The last epoch of the greatest log that a survey has found, unless this node's `end` is beyond it.
     pub fn surveyed_log_epoch(&self, end: LogEnd) -> Option<LeaderEpoch> {
         self.min_log_end
             .filter(|greatest| end <= *greatest)
-            .map(|(epoch, _)| epoch)
+            .map(|greatest| greatest.epoch)
     }
 
     /// Could a log that ends at `end` lack committed records, according to the survey?

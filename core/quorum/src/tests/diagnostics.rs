@@ -26,7 +26,7 @@ fn a_rejection_names_the_unknown_replica_and_the_voters() {
 
 #[test]
 fn a_follower_reports_a_commit_only_if_its_high_watermark_rises() {
-    let first = Subject::records(crate::voting::TOPIC, 0, Offset(0)..Offset(1));
+    let first = Subject::records(TOPIC, 0, Offset(0)..Offset(1));
     for (high_watermark, expected) in [(0, None), (1, Some(first))] {
         let response = FetchResponse {
             responses: vec![FetchableTopicResponse {
@@ -45,7 +45,7 @@ fn a_follower_reports_a_commit_only_if_its_high_watermark_rises() {
             quorum.epoch_check.on_report(NodeId(3), LeaderEpoch(1));
             quorum.follow(cx, store, LeaderEpoch(1), NodeId(2));
             cx.out.decisions.enable();
-            quorum.on_fetch_response(cx, store, (LeaderEpoch(1), Offset(0)), Some(response));
+            quorum.on_fetch_response(cx, store, LeaderEpoch(1), Offset(0), Some(response));
             cx.out.decisions.take()
         });
         let commit = decisions

@@ -179,3 +179,15 @@ fn a_campaign_counts_only_its_own_responses_from_voters() {
         });
     }
 }
+
+#[test]
+fn a_log_has_no_synced_end_until_all_of_it_is_synced() {
+    voter().with(|quorum, _, store| {
+        quorum.log.on_replayed(Offset(3));
+        quorum.log.on_synced(Offset(2));
+        assert_eq!(quorum.synced_log_end(store), None);
+        quorum.log.on_synced(Offset(3));
+        let synced = quorum.synced_log_end(store).map(|end| end.get());
+        assert_eq!(synced, Some(quorum.log_end(store)));
+    });
+}

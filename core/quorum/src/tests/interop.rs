@@ -27,8 +27,9 @@ fn a_batch_fragment_at_the_end_of_a_fetch_is_dropped() {
         }],
         ..Default::default()
     };
-    let request = (LeaderEpoch(1), Offset(0));
-    world.with(|quorum, cx, store| quorum.on_fetch_response(cx, store, request, Some(response)));
+    world.with(|quorum, cx, store| {
+        quorum.on_fetch_response(cx, store, LeaderEpoch(1), Offset(0), Some(response))
+    });
     let quorum = &world.quorum;
     assert_eq!(
         (quorum.next_offset(), quorum.high_watermark()),

@@ -1,0 +1,127 @@
+//! The survey of a voter that has lost the record of its votes: how the other voters' log ends
+//! reach it, and which epochs it skips afterwards. `lost_state` has the rules and their proof.
+
+use trialog_base::io::Cx;
+use trialog_base::mutate;
+use trialog_wire::ids::{LeaderEpoch, NodeId};
+
+use super::epochs::EPOCH_LIMIT;
+use super::log_end::{LogEnd, SyncedLogEnd};
+use super::{MetadataLog, Quorum, ReplicaKey};
+use crate::instrumentation::Mutant;
+
+/// A voter of a dynamic quorum skips so many epochs if it has lost the record of its votes.
+///
+/// Suppose that the voters are A and B, and B removes itself in epoch 10. A elects B in epoch 11,
+/// fetches the removal, and forgets its vote. Its log ends in epoch 10, but observers may have
+/// records of epoch 11, and no other voter can report that epoch.
+const FORGOTTEN_EPOCHS_MAX: i32 = 1_000;
+
+impl Quorum {
+    /// Does this node have metadata, but no record of its votes?
+    pub(super) fn is_surveying(&self) -> bool {
+        self.state.is_surveying(&self.log, &self.membership)
+    }
+
+    /// Records that the log of `voter` ends at or before `end`. This node must already be in that voter's epoch, or a later one.
+    pub(super) fn on_voter_report<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        voter: ReplicaKey,
+        end: SyncedLogEnd,
+    ) {
+        if !self.voters().contains(voter) {
+            return;
+        }
+        self.reports
+            .insert(cx.now.mono, &self.membership, voter.id, end);
+        let Some(log) = self.log.id().filter(|_| self.is_surveying()) else {
+            return;
+        };
+        if !self.reports.unreported(&self.membership).is_empty() {
+            return;
+        }
+        mutate!(cx.mutants, Mutant::AwaitLeaderWithoutState => return);
+        self.state
+            .end_survey(cx, store, log, &self.membership, self.reports.greatest());
+    }
+
+    /// A removed voter starts no election, but the survey of a voter that has missed the removal
+    /// waits for its log end. So it sends a pre-vote to that one voter, and ignores the response.
+    pub(super) fn report_longer_log<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &L,
+        voter: NodeId,
+        voter_end: LogEnd,
+    ) {
+        if voter_end < self.log_end(store)
+            && !self.membership.may_campaign(self.log.high_watermark())
+        {
+            mutate!(cx.mutants, Mutant::HideLogOfRemovedVoter => return);
+            self.request_votes(cx, store, true, |other| other == voter);
+        }
+    }
+
+    /// A new voter whose log does not list it yet starts no election either, so a removed voter has
+    /// no reason to report to its survey. It sends those pre-votes when a candidate needs its vote.
+    pub(super) fn request_reports<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &L,
+        candidate: NodeId,
+        candidate_end: LogEnd,
+    ) {
+        if candidate_end > self.log_end(store)
+            && self.is_surveying()
+            && !self.membership.may_campaign(self.log.high_watermark())
+        {
+            let unreported = self.reports.unreported(&self.membership);
+            self.request_votes(cx, store, true, |voter| {
+                voter != candidate && unreported.contains(&voter)
+            });
+        }
+    }
+
+    /// Returns whether this node may have forgotten a vote in its epoch. It then moves on to the last
+    /// such epoch, and the candidate follows.
+    pub(super) fn skip_unsurveyed_epochs<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+    ) -> bool {
+        let (current, last) = (self.state.epoch(), self.last_unsurveyed_epoch(cx, store));
+        if current < last && last < EPOCH_LIMIT {
+            self.enter_epoch(cx, store, last);
+        }
+        current <= last
+    }
+
+    /// The last epoch in which this node may have elected a voter that its survey did not know of.
+    pub(super) fn last_unsurveyed_epoch<L: MetadataLog>(
+        &self,
+        cx: &mut Cx,
+        store: &L,
+    ) -> LeaderEpoch {
+        let end = self.log_end(store);
+        match self.state.surveyed_log_epoch(end) {
+            Some(epoch) if self.kraft_version() > 0 => {
+                mutate!(cx.mutants, Mutant::ReuseEpochOfUnlistedVoter => return LeaderEpoch::NONE);
+                LeaderEpoch(epoch.0.saturating_add(FORGOTTEN_EPOCHS_MAX))
+            }
+            _ => LeaderEpoch::NONE,
+        }
+    }
+
+    /// The last epoch in which this node may have voted, if `known` is the last that it remembers.
+    pub(super) fn last_possible_epoch(&self, cx: &mut Cx, known: LeaderEpoch) -> LeaderEpoch {
+        let is_unknown = self.is_alone() && self.state.is_lacking() && self.kraft_version() > 0;
+        mutate!(cx.mutants, Mutant::ReuseEpochOfRemovedLeader => let is_unknown = false);
+        if is_unknown {
+            LeaderEpoch(known.0.saturating_add(FORGOTTEN_EPOCHS_MAX))
+        } else {
+            known
+        }
+    }
+}
