@@ -6,6 +6,7 @@
 mod append;
 mod import;
 mod operation;
+mod phase;
 mod producer_limits;
 mod request;
 mod response;
@@ -14,10 +15,10 @@ mod transactional;
 use std::collections::{BTreeMap, VecDeque};
 
 use trialog_base::io::{Component, Cx, Token};
-use trialog_base::mutate;
 use trialog_base::pending::Pending;
 use trialog_base::trigger::Trigger;
 use trialog_base::work::JobResult;
+use trialog_base::{invariant, mutate};
 use trialog_log::Sizes;
 use trialog_partition::{Acks, LocalLogs};
 use trialog_txn::verification::Verification;
@@ -27,6 +28,7 @@ use trialog_wire::ids::{ConnId, RequestId};
 use append::State;
 use import::Import;
 pub use operation::on_writes_blocked;
+use phase::ProducePhase;
 use producer_limits::ProducerLimits;
 use request::{PendingProduce, Validation};
 
@@ -47,8 +49,8 @@ pub struct Produces {
     validations: Pending<Validation>,
     /// For each connection, its requests that are not fully appended, oldest first.
     queues: BTreeMap<ConnId, VecDeque<RequestId>>,
-    /// Connections whose first request is partly appended, in round-robin order.
-    resumable: VecDeque<ConnId>,
+    /// The round-robin order of the requests in [`ProducePhase::Appending`].
+    resumable: VecDeque<RequestId>,
     /// Verifications for the node to start. Each holds up its connection, so that batches keep their order.
     verifications: VecDeque<(trialog_coordinator::Waiter, Verification)>,
 }
@@ -87,23 +89,23 @@ impl Produces {
                 usize::MAX,
             );
             assert!(
-                produce.is_appended(),
+                matches!(produce.phase, ProducePhase::AwaitingAcks { .. }),
                 "only a transaction needs a verification"
             );
             if produce.is_complete() {
                 return response::send(cx, conns, logs, produce);
             }
-            let deadline = produce.acks_deadline();
+            let deadline = produce.deadline();
             return delayed.insert_watching(cx, id, Box::new(produce), deadline);
         }
-        delayed.insert(cx, logs.partitions, id, Box::new(produce), None);
+        Box::new(produce).wait(cx, logs, delayed);
         self.queues.entry(conn).or_default().push_back(id);
         self.append_in_order(cx, conns, logs, delayed, conn);
     }
 
     /// True if the request would wait for nothing in its connection's queue.
     fn can_append_at_once(&self, logs: &LocalLogs, produce: &PendingProduce) -> bool {
-        produce.unchecked == 0
+        produce.phase.is_queued()
             && produce.transaction.is_none()
             && produce.slots.len() <= self.appends_per_step
             && !self.queues.contains_key(&produce.ctx.conn)
@@ -128,19 +130,18 @@ impl Produces {
             return;
         };
         let conn = produce.ctx.conn;
-        if let Some(slot) = produce.slots.get_mut(validation.slot)
-            && matches!(slot.state, State::Checking(_))
-        {
-            slot.state = match (result, validation.imported) {
-                (JobResult::Validated(result), None) => State::Checked(result),
-                (JobResult::Scanned(scanned), Some(block)) => {
-                    State::Scanned(Import { block, scanned })
-                }
-                _ => unreachable!("a job returns a result of its own kind"),
-            };
-            produce.unchecked -= 1;
-        }
-        if produce.unchecked == 0 {
+        let slot = &mut produce.slots[validation.slot];
+        assert!(
+            matches!(slot.state, State::Checking(_)),
+            "a slot has one validation"
+        );
+        slot.state = match (result, validation.imported) {
+            (JobResult::Validated(result), None) => State::Checked(result),
+            (JobResult::Scanned(scanned), Some(block)) => State::Scanned(Import { block, scanned }),
+            _ => unreachable!("a job returns a result of its own kind"),
+        };
+        produce.phase.on_validated();
+        if produce.phase.is_queued() {
             self.append_in_order(cx, conns, logs, delayed, conn);
         }
     }
@@ -154,9 +155,6 @@ impl Produces {
         delayed: &mut DelayedOperations,
         conn: ConnId,
     ) {
-        if self.resumable.contains(&conn) {
-            return;
-        }
         while let Some(queue) = self.queues.get_mut(&conn) {
             let Some(&id) = queue.front() else {
                 self.queues.remove(&conn);
@@ -165,45 +163,50 @@ impl Produces {
             let produce = delayed
                 .get_mut::<PendingProduce>(id)
                 .expect("queued requests are pending");
-            if produce.unchecked > 0 || produce.is_verifying() {
-                return;
-            }
-            if let Some(log) = produce.awaited_log.take() {
-                delayed.unwatch(logs.partitions, Key::LogOpened(log), id);
-                continue;
+            match produce.phase {
+                ProducePhase::Queued { .. } => {}
+                ProducePhase::Validating { .. }
+                | ProducePhase::Verifying { .. }
+                | ProducePhase::Appending { .. } => return,
+                // The reason for its wait may be gone, for example with its client.
+                ProducePhase::AwaitingLog(log) => {
+                    produce.phase.resume();
+                    delayed.unwatch(logs.partitions, Key::LogOpened(log), id);
+                    continue;
+                }
+                ProducePhase::AwaitingAcks { .. } => unreachable!("{id:?} is appended, but queued"),
             }
             // The log of a new topic usually opens in a moment. A producer that disconnected without its response will retry anyway.
-            if produce.appended == 0
+            if !produce.phase.has_begun_appending()
                 && cx.now.mono < produce.logs_deadline
                 && let Some(log) = produce.opening(logs)
                 && (produce.acks == Acks::None || !conns.is_gone(&produce.ctx))
             {
-                produce.awaited_log = Some(log);
-                let deadline = produce.logs_deadline;
+                produce.phase.await_log(log);
+                let deadline = produce.deadline();
                 delayed.watch(logs.partitions, Key::LogOpened(log), id);
-                return delayed.set_deadline(cx, id, Some(deadline));
+                return delayed.set_deadline(cx, id, deadline);
             }
-            if let Some(verification) = produce.append_chunk(
+            let verification = produce.append_chunk(
                 cx,
                 logs,
                 &mut self.limits,
                 &mut conns.id_reserve,
                 self.appends_per_step,
-            ) {
+            );
+            let deadline = produce.deadline();
+            if let Some(verification) = verification {
                 self.verifications.push_back(verification);
-                let deadline = produce.acks_deadline();
-                mutate!(cx.mutants, Mutant::ForgetVerifierWakeup
-                    => return delayed.set_deadline(cx, id, deadline));
-                cx.wake(Trigger::Transaction);
-                return delayed.set_deadline(cx, id, deadline);
+                delayed.set_deadline(cx, id, deadline);
+                mutate!(cx.mutants, Mutant::ForgetVerifierWakeup => return);
+                return cx.wake(Trigger::Transaction);
             }
-            if !produce.is_appended() {
-                delayed.set_deadline(cx, id, None);
+            if let ProducePhase::Appending { .. } = produce.phase {
+                delayed.set_deadline(cx, id, deadline);
                 cx.wake(Trigger::LargeRequests);
-                return self.resumable.push_back(conn);
+                return self.resumable.push_back(id);
             }
             queue.pop_front();
-            let deadline = produce.acks_deadline();
             if !produce.is_complete() {
                 delayed.set_deadline(cx, id, deadline);
             } else if let Some(produce) = delayed.take(cx, logs.partitions, id) {
@@ -224,10 +227,20 @@ impl Produces {
         logs: &mut LocalLogs,
         delayed: &mut DelayedOperations,
     ) -> bool {
-        let Some(conn) = self.resumable.pop_front() else {
+        let Some(id) = self.resumable.pop_front() else {
             return false;
         };
-        self.append_in_order(cx, conns, logs, delayed, conn);
+        let produce = delayed.get_mut::<PendingProduce>(id);
+        invariant!(
+            cx.mutants,
+            produce.is_some(),
+            "{id:?} was dropped while it was appending"
+        );
+        if let Some(produce) = produce {
+            produce.phase.resume();
+            let conn = produce.ctx.conn;
+            self.append_in_order(cx, conns, logs, delayed, conn);
+        }
         true
     }
 
@@ -259,7 +272,7 @@ impl Produces {
         let first = queue
             .front()
             .and_then(|id| delayed.get::<PendingProduce>(*id));
-        let is_partly_appended = first.is_some_and(|produce| produce.appended > 0);
+        let is_partly_appended = first.is_some_and(|produce| produce.phase.has_begun_appending());
         let kept = queue
             .partition_point(|id| id <= last_served)
             .max(usize::from(is_partly_appended));

@@ -1,4 +1,5 @@
-//! A Produce request as a delayed operation. It waits for a new log or a verification while it is queued, and then for its acks.
+//! A Produce request as a delayed operation. Its phase decides what it watches, and what happens at
+//! its deadline.
 
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use trialog_partition::{Acks, LocalLogs};
 use trialog_wire::ErrorCode;
 
 use super::append::Outcome;
+use super::phase::ProducePhase;
 use super::request::PendingProduce;
 use super::response;
 use crate::api::delayed::{DelayedOperation, DelayedOperations, Key, Progress};
@@ -26,20 +28,27 @@ pub fn on_writes_blocked(cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperat
 }
 
 impl PendingProduce {
+    /// Enters the table with the keys and the deadline of its phase.
+    pub fn wait(
+        self: Box<Self>,
+        cx: &mut Cx,
+        logs: &mut LocalLogs,
+        delayed: &mut DelayedOperations,
+    ) {
+        let (id, deadline) = (self.ctx.id, self.deadline());
+        delayed.insert(cx, logs.partitions, id, self, deadline);
+    }
+
     /// Returns true if that completes the request.
-    ///
-    /// A request that waits for no append is left alone. One without partitions, such as a denied
-    /// one, looks complete while it is still in its connection's queue.
     fn fail_blocked(&mut self, logs: &LocalLogs) -> bool {
         let awaited = self.watches().map(|(log, _)| log);
         let views = awaited.filter_map(|log| Some((log, logs.store.view(log)?)));
         let full = Vec::from_iter(views.filter(|(_, view)| logs.store.is_full(view.dir)));
-        let mut is_complete = false;
         for (log, view) in full {
             let error = || Outcome::because(ErrorCode::KAFKA_STORAGE_ERROR, BLOCKED);
-            is_complete = self.resolve(log, |end, _| (end > view.acknowledged).then(error));
+            self.resolve(log, |end, _| (end > view.acknowledged).then(error));
         }
-        is_complete
+        self.is_complete()
     }
 
     /// Fails the batches that are not acknowledged.
@@ -64,7 +73,7 @@ impl PendingProduce {
 
 impl DelayedOperation for PendingProduce {
     fn for_each_key(&self, visit: &mut dyn FnMut(Key)) {
-        if let Some(log) = self.awaited_log {
+        if let ProducePhase::AwaitingLog(log) = self.phase {
             visit(Key::LogOpened(log));
         }
         for (log, watch) in self.watches() {
@@ -92,7 +101,10 @@ impl DelayedOperation for PendingProduce {
                 self.fail_blocked(&env.logs)
             }
             Progress::Reached(Key::LogOpened(_)) => true,
-            Progress::Verified(rejections) if self.is_verifying() => {
+            // The result of an abandoned verification may arrive in any later phase.
+            Progress::Verified(rejections)
+                if matches!(self.phase, ProducePhase::Verifying { .. }) =>
+            {
                 self.on_verified(&mut env.logs, rejections);
                 true
             }
@@ -101,13 +113,20 @@ impl DelayedOperation for PendingProduce {
     }
 
     fn complete(mut self: Box<Self>, cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {
-        if self.is_appended() {
-            return response::send(cx, env.conns, &env.logs, *self);
+        match self.phase {
+            ProducePhase::AwaitingAcks { .. } => {
+                return response::send(cx, env.conns, &env.logs, *self);
+            }
+            ProducePhase::AwaitingLog(_) => self.phase.resume(),
+            // Its verification has ended.
+            ProducePhase::Queued { .. } => {}
+            ProducePhase::Validating { .. }
+            | ProducePhase::Verifying { .. }
+            | ProducePhase::Appending { .. } => unreachable!("{:?} cannot complete", self.phase),
         }
         // It is still the first in its connection's queue, and may now be appended.
-        let (id, conn) = (self.ctx.id, self.ctx.conn);
-        self.awaited_log = None;
-        delayed.insert(cx, env.logs.partitions, id, self, None);
+        let conn = self.ctx.conn;
+        self.wait(cx, &mut env.logs, delayed);
         env.handlers
             .produce
             .append_in_order(cx, env.conns, &mut env.logs, delayed, conn);
@@ -116,18 +135,26 @@ impl DelayedOperation for PendingProduce {
     /// Unacknowledged partitions get REQUEST_TIMED_OUT. Before the append, the wait for a new log
     /// ends, and so does that for a verification if the disk is full.
     fn expire(mut self: Box<Self>, cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {
-        self.fail_verification_on_full_disk(&mut env.logs);
-        if self.is_verifying() || (self.is_appended() && !self.may_time_out(&env.logs)) {
-            let (id, deadline) = (self.ctx.id, cx.now.mono + FULL_DISK_CHECK_INTERVAL);
-            return delayed.insert(cx, env.logs.partitions, id, self, Some(deadline));
-        }
-        if self.is_appended() {
-            self.time_out(cx, &env.logs);
-            if !self.is_complete() {
-                cx.out.mark(Mark::SyncOutlastedTimeout);
-                let (id, deadline) = (self.ctx.id, self.sync_deadline);
-                return delayed.insert(cx, env.logs.partitions, id, self, Some(deadline));
+        match self.phase {
+            ProducePhase::AwaitingLog(_) => {}
+            ProducePhase::Verifying { .. } if self.verifies_on_full_disk(&env.logs) => {
+                self.abandon_verification(&mut env.logs);
             }
+            ProducePhase::AwaitingAcks { .. } if self.may_time_out(&env.logs) => {
+                self.time_out(cx, &env.logs);
+                if !self.is_complete() {
+                    cx.out.mark(Mark::SyncOutlastedTimeout);
+                    self.phase.extend(self.sync_deadline);
+                    return self.wait(cx, &mut env.logs, delayed);
+                }
+            }
+            ProducePhase::Verifying { .. } | ProducePhase::AwaitingAcks { .. } => {
+                self.phase.extend(cx.now.mono + FULL_DISK_CHECK_INTERVAL);
+                return self.wait(cx, &mut env.logs, delayed);
+            }
+            ProducePhase::Validating { .. }
+            | ProducePhase::Queued { .. }
+            | ProducePhase::Appending { .. } => unreachable!("{:?} has no deadline", self.phase),
         }
         self.complete(cx, env, delayed);
     }

@@ -17,6 +17,7 @@ use trialog_wire::{ErrorCode, ProduceRequest, Str};
 
 use super::append::{Outcome, State, append_batch};
 use super::import::ordinary_write_rejection;
+use super::phase::ProducePhase;
 use super::producer_limits::ProducerLimits;
 use super::transactional::Transaction;
 use crate::api::context::RequestContext;
@@ -35,22 +36,18 @@ pub const TOPIC_IDS_SINCE: i16 = 13;
 pub(super) struct PendingProduce {
     pub ctx: RequestContext,
     pub acks: Acks,
-    pub deadline: Instant,
+    pub phase: ProducePhase,
+    /// The end of its timeout.
+    pub acks_deadline: Instant,
     /// The end of its wait for the partitions that need only this node's sync.
     pub sync_deadline: Instant,
     /// The end of its wait for new logs: at most half of its timeout, so that its other partitions are acknowledged before the producer
     /// retries them.
     pub logs_deadline: Instant,
-    /// The log whose creation it waits for.
-    pub awaited_log: Option<LogId>,
     /// Set if the request has a transactional id.
     pub transaction: Option<Transaction>,
     pub topics: Vec<Topic>,
     pub slots: Vec<Slot>,
-    /// The number of slots that are being validated.
-    pub unchecked: usize,
-    /// The slots before this index are appended or rejected.
-    pub appended: usize,
     /// The number of slots that wait for their acks.
     awaiting: usize,
     /// The index of each slot that has a log, sorted.
@@ -107,15 +104,13 @@ impl PendingProduce {
         let mut produce = PendingProduce {
             ctx,
             acks: acks.unwrap_or(Acks::Leader),
-            deadline: cx.now.mono + timeout,
+            phase: ProducePhase::new(0),
+            acks_deadline: cx.now.mono + timeout,
             sync_deadline: cx.now.mono + timeout.max(DISK_TIMEOUT_MIN),
             logs_deadline: cx.now.mono + NEW_LOG_TIMEOUT.min(timeout / 2),
-            awaited_log: None,
             transaction: (request.transactional_id.clone()).map(|id| Transaction::new(id, version)),
             topics: Vec::with_capacity(request.topic_data.len()),
             slots: Vec::with_capacity(partitions.sum()),
-            unchecked: 0,
-            appended: 0,
             awaiting: 0,
             by_log: Vec::new(),
         };
@@ -124,6 +119,7 @@ impl PendingProduce {
         let mut repeated = repeated(&request);
         let mut positions: BTreeMap<Topic, usize> = BTreeMap::new();
         let has_one_topic = request.topic_data.len() == 1;
+        let mut jobs = 0;
         for topic in request.topic_data {
             let (name, id) = (topic.name, topic.topic_id);
             let (topic, partitions) = (Topic { name, id }, topic.partition_data);
@@ -160,7 +156,7 @@ impl PendingProduce {
                 } else {
                     produce.validate(cx, logs, validations, target, partition.records)
                 };
-                produce.unchecked += usize::from(matches!(state, State::Checking(_)));
+                jobs += usize::from(matches!(state, State::Checking(_)));
                 produce.slots.push(Slot {
                     topic: position,
                     index,
@@ -170,6 +166,9 @@ impl PendingProduce {
                     watch: None,
                 });
             }
+        }
+        if jobs > 0 {
+            produce.phase = ProducePhase::new(jobs);
         }
         let slots = produce.slots.iter().enumerate();
         produce.by_log.reserve_exact(slots.len());
@@ -251,9 +250,17 @@ impl PendingProduce {
         opening.next().map(|partition| partition.log)
     }
 
-    /// When its wait for acks ends, if it [may time out](Self::may_time_out).
-    pub fn acks_deadline(&self) -> Option<Instant> {
-        (self.acks != Acks::None).then_some(self.deadline)
+    /// When its current phase expires. With `acks=0`, no client waits for a response.
+    pub fn deadline(&self) -> Option<Instant> {
+        match self.phase {
+            ProducePhase::Validating { .. }
+            | ProducePhase::Queued { .. }
+            | ProducePhase::Appending { .. } => None,
+            ProducePhase::AwaitingLog(_) => Some(self.logs_deadline),
+            ProducePhase::Verifying { deadline, .. } | ProducePhase::AwaitingAcks { deadline } => {
+                (self.acks != Acks::None).then_some(deadline)
+            }
+        }
     }
 
     /// As in Kafka, `acks=1` waits for a slow disk: the batch is appended, so a retry would duplicate it. But a full disk
@@ -270,12 +277,8 @@ impl PendingProduce {
         watches.take(self.awaiting)
     }
 
-    pub fn is_appended(&self) -> bool {
-        self.appended == self.slots.len()
-    }
-
     pub fn is_complete(&self) -> bool {
-        self.awaiting == 0 && self.is_appended()
+        self.awaiting == 0 && matches!(self.phase, ProducePhase::AwaitingAcks { .. })
     }
 
     /// Ends the wait of the slot for `log` if `outcome` returns one, given the append's end offset and result. True if that completes
@@ -298,7 +301,8 @@ impl PendingProduce {
         self.is_complete()
     }
 
-    /// Appends the batches of up to `limit` further slots. Stops at one that needs a verification, and returns that.
+    /// Appends the batches of up to `limit` further slots, and enters the next phase. Stops at a
+    /// slot that needs a verification, and returns that.
     pub fn append_chunk(
         &mut self,
         cx: &mut Cx,
@@ -307,14 +311,16 @@ impl PendingProduce {
         reserve: &mut IdReserve,
         limit: usize,
     ) -> Option<(trialog_coordinator::Waiter, Verification)> {
+        let ProducePhase::Queued { mut next } = self.phase else {
+            unreachable!("{:?} cannot append", self.phase);
+        };
         let mut left = limit;
-        while left > 0 && !self.is_appended() {
-            if let Some(verification) = self.verify_next(cx, logs) {
+        while left > 0 && next < self.slots.len() {
+            if let Some(verification) = self.verify(cx, logs, next) {
                 return Some(verification);
             }
-            let at = self.appended;
-            self.appended += 1;
-            let slot = &mut self.slots[at];
+            let slot = &mut self.slots[next];
+            next += 1;
             let Some(log) = slot.log else { continue };
             let placeholder = State::Done(Outcome::failed(ErrorCode::UNKNOWN_SERVER_ERROR));
             slot.state = match std::mem::replace(&mut slot.state, placeholder) {
@@ -352,6 +358,12 @@ impl PendingProduce {
                 slot.state = State::Done(result.clone());
             }
         }
+        self.phase = if next < self.slots.len() {
+            ProducePhase::Appending { next }
+        } else {
+            let deadline = self.acks_deadline;
+            ProducePhase::AwaitingAcks { deadline }
+        };
         None
     }
 }

@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use trialog_base::io::Cx;
 use trialog_coordinator::Waiter;
 use trialog_partition::LocalLogs;
+use trialog_txn::Producer;
 use trialog_txn::verification::{self, Admission, Protocol, ROUNDS_MAX, Rejections, Verification};
-use trialog_txn::{Producer, TopicPartition};
 use trialog_wire::batch::BatchHeader;
 use trialog_wire::ids::{LogId, Offset};
 use trialog_wire::{ErrorCode, Str};
 
 use super::append::{Outcome, State};
+use super::phase::ProducePhase;
 use super::request::{PendingProduce, Slot};
 use crate::api::transactions::split::is_valid_id;
 
@@ -21,8 +22,6 @@ pub(super) struct Transaction {
     id: Str,
     protocol: Protocol,
     rounds: u32,
-    /// The slots of the verification in progress, with their partitions.
-    awaited: Vec<(usize, TopicPartition)>,
 }
 
 impl Transaction {
@@ -35,7 +34,6 @@ impl Transaction {
                 _ => Protocol::Add,
             },
             rounds: 0,
-            awaited: Vec::new(),
         }
     }
 
@@ -77,20 +75,16 @@ impl Slot {
 }
 
 impl PendingProduce {
-    pub fn is_verifying(&self) -> bool {
-        let transaction = self.transaction.as_ref();
-        transaction.is_some_and(|transaction| !transaction.awaited.is_empty())
-    }
-
-    /// Checks the next slot before its append, and may reject it. If it must wait, returns the verification for it and for the later slots
-    /// of its producer.
-    pub fn verify_next(
+    /// Checks slot `next` before its append, and may reject it. If it must wait, enters
+    /// [`ProducePhase::Verifying`] for it and for the later slots of its producer.
+    pub fn verify(
         &mut self,
         cx: &mut Cx,
         logs: &mut LocalLogs,
+        next: usize,
     ) -> Option<(Waiter, Verification)> {
         let transaction = self.transaction.as_mut()?;
-        let slot = &mut self.slots[self.appended];
+        let slot = &mut self.slots[next];
         let (log, header) = slot.transactional_batch()?;
         let rejection = match transaction.admission(cx, logs, slot)? {
             // The log itself rejects an old epoch.
@@ -119,20 +113,24 @@ impl PendingProduce {
             Admission::Verify(_) if transaction.rounds == ROUNDS_MAX => {
                 failure(ErrorCode::COORDINATOR_NOT_AVAILABLE, transaction.protocol)
             }
-            Admission::Verify(_) => return Some(self.verification(cx, logs, producer_of(&header))),
+            Admission::Verify(_) => {
+                return Some(self.begin_verification(cx, logs, next, producer_of(&header)));
+            }
         };
         slot.reject(logs, rejection);
         None
     }
 
-    fn verification(
+    fn begin_verification(
         &mut self,
         cx: &mut Cx,
         logs: &LocalLogs,
+        next: usize,
         producer: Producer,
     ) -> (Waiter, Verification) {
         let transaction = self.transaction.as_mut().expect("a transactional request");
-        for (at, slot) in self.slots.iter_mut().enumerate().skip(self.appended) {
+        let mut slots = Vec::new();
+        for (at, slot) in self.slots.iter_mut().enumerate().skip(next) {
             if let Some((log, header)) = slot.transactional_batch()
                 && producer_of(&header) == producer
                 && let Some(Admission::Verify(guard)) = transaction.admission(cx, logs, slot)
@@ -140,7 +138,7 @@ impl PendingProduce {
             {
                 slot.guard = Some(guard);
                 let partition = (replica.topic.clone(), slot.index.0);
-                transaction.awaited.push((at, partition));
+                slots.push((at, partition));
             }
         }
         let waiter = Waiter {
@@ -148,38 +146,46 @@ impl PendingProduce {
             part: transaction.rounds,
         };
         transaction.rounds += 1;
-        let partitions = transaction.awaited.iter().map(|(_, partition)| partition);
+        let partitions = slots.iter().map(|(_, partition)| partition);
         let what = Verification {
             transactional_id: transaction.id.clone(),
             producer,
             partitions: BTreeSet::from_iter(partitions.cloned()),
             protocol: transaction.protocol,
         };
+        self.phase = ProducePhase::Verifying {
+            next,
+            slots,
+            deadline: self.acks_deadline,
+        };
         (waiter, what)
     }
 
-    /// The coordinator's write may wait for the same space as the batches. Their producer retries them.
-    pub fn fail_verification_on_full_disk(&mut self, logs: &mut LocalLogs) {
-        let Some(transaction) = &mut self.transaction else {
-            return;
+    /// Whether a slot that is being verified belongs to a full log directory. The coordinator's
+    /// write may wait for the same space.
+    pub fn verifies_on_full_disk(&self, logs: &LocalLogs) -> bool {
+        let ProducePhase::Verifying { slots, .. } = &self.phase else {
+            return false;
         };
-        let awaited = transaction.awaited.iter();
-        let mut views = awaited.filter_map(|(at, _)| logs.store.view(self.slots[*at].log?));
-        if views.any(|view| logs.store.is_full(view.dir)) {
-            // The late result must not count for another verification.
-            transaction.rounds = ROUNDS_MAX;
-            for (at, _) in std::mem::take(&mut transaction.awaited) {
-                let outcome = failure(ErrorCode::COORDINATOR_NOT_AVAILABLE, transaction.protocol);
-                self.slots[at].reject(logs, outcome);
-            }
+        let targets = slots.iter().filter_map(|(at, _)| self.slots[*at].log);
+        let mut views = targets.filter_map(|log| logs.store.view(log));
+        views.any(|view| logs.store.is_full(view.dir))
+    }
+
+    /// Rejects the slots that are being verified. Their producer retries them.
+    pub fn abandon_verification(&mut self, logs: &mut LocalLogs) {
+        let transaction = self.transaction.as_mut().expect("a transactional request");
+        // The late result must not count for another verification.
+        transaction.rounds = ROUNDS_MAX;
+        for (at, _) in self.phase.end_verification() {
+            let outcome = failure(ErrorCode::COORDINATOR_NOT_AVAILABLE, transaction.protocol);
+            self.slots[at].reject(logs, outcome);
         }
     }
 
     pub fn on_verified(&mut self, logs: &mut LocalLogs, rejections: &Rejections) {
-        let Some(transaction) = &mut self.transaction else {
-            return;
-        };
-        for (at, partition) in std::mem::take(&mut transaction.awaited) {
+        let transaction = self.transaction.as_ref().expect("a transactional request");
+        for (at, partition) in self.phase.end_verification() {
             if let Some(error) = rejections.get(&partition) {
                 self.slots[at].reject(logs, failure(*error, transaction.protocol));
             }
