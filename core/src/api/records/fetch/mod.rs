@@ -9,6 +9,7 @@ mod allowance;
 mod first_partition;
 mod operation;
 mod permission;
+mod phase;
 mod reader;
 mod reading;
 mod request;
@@ -230,7 +231,7 @@ impl Fetches {
         }
 
         if fetch.may_wait
-            && fetch.reads.is_empty()
+            && fetch.phase.is_running()
             && !fetch.is_satisfied(cx)
             && !self.owes_high_watermark(&fetch)
             && !self.throttling.holds_in_vain(cx, logs, &fetch)
@@ -262,8 +263,8 @@ impl Fetches {
         mut fetch: PendingFetch,
     ) {
         cx.wake(Trigger::Fetches);
-        if !fetch.reads.is_empty() {
-            return delayed.insert(cx, logs.partitions, fetch.ctx.id, Box::new(fetch), None);
+        if fetch.phase.has_reads() {
+            return fetch.wait(cx, logs, delayed);
         }
         if fetch.needs_grant() && fetch.can_wait(conns) {
             return self.await_grant(cx, conns, logs, delayed, fetch);

@@ -1,14 +1,13 @@
-//! A Fetch request as a delayed operation. It waits for records in the long poll, then for memory,
-//! and then for its disk reads.
+//! A Fetch request as a delayed operation. Its phase decides what it watches, and its deadline.
 
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_base::trigger::Trigger;
-use trialog_log::ReadError;
-use trialog_partition::Watch;
+use trialog_log::{ReadError, Records};
+use trialog_partition::{LocalLogs, Watch};
 use trialog_wire::ErrorCode;
 
-use super::reading::Stage;
+use super::phase::{FetchPhase, WithoutGrant};
 use super::request::PendingFetch;
 use super::slot::Limits;
 use crate::api::connection::Response;
@@ -16,16 +15,72 @@ use crate::api::delayed::{DelayedOperation, DelayedOperations, Key, Progress};
 use crate::api::env::Env;
 use crate::instrumentation::{Mark, Mutant};
 
+impl PendingFetch {
+    /// Enters the table with the keys and the deadline of its phase.
+    pub(super) fn wait(self, cx: &mut Cx, logs: &mut LocalLogs, delayed: &mut DelayedOperations) {
+        let deadline = match self.phase {
+            FetchPhase::LongPoll(_) => Some(self.poll_deadline),
+            FetchPhase::AwaitingMemory { deadline } => deadline,
+            FetchPhase::Reading(..) | FetchPhase::Rereading(_) => None,
+            FetchPhase::Running(_) => unreachable!("{:?} waits for nothing", self.ctx.id),
+        };
+        delayed.insert(cx, logs.partitions, self.ctx.id, Box::new(self), deadline);
+    }
+
+    /// Takes the result of the disk read of slot `index`.
+    fn on_read(
+        &mut self,
+        cx: &mut Cx,
+        logs: &LocalLogs,
+        index: usize,
+        outcome: Result<Records, ReadError>,
+    ) {
+        let slot = &mut self.slots[index];
+        slot.reading = None;
+        match outcome {
+            // It has joined a read ahead, whose block is not limited by this reservation.
+            Ok(records) if !self.memory.covers(records.parts.len()) => {
+                self.on_large_batch(records.parts.len() as u32);
+            }
+            Ok(records)
+                if records.parts.is_empty() && slot.limits.first_bytes_max == Limits::ANY_SIZE =>
+            {
+                self.on_fruitless_read(index);
+            }
+            Ok(records) => {
+                slot.set_records(cx, logs, self.reader, records);
+                if slot.result.error != ErrorCode::NONE {
+                    self.on_fruitless_read(index);
+                }
+            }
+            // The segment has left the disk meanwhile. The second read requests its copy.
+            Err(ReadError::Remote) => self.phase.reread(),
+            Err(ReadError::LargeBatch(bytes)) => {
+                mutate!(cx.mutants, Mutant::OmitLargeBatchOnDisk => return);
+                self.on_large_batch(bytes);
+            }
+            Err(error) => {
+                slot.fail(ErrorCode(error.code()));
+                self.on_fruitless_read(index);
+            }
+        }
+    }
+}
+
 impl DelayedOperation for PendingFetch {
     fn for_each_key(&self, visit: &mut dyn FnMut(Key)) {
-        self.reads.keys().for_each(|read| visit(Key::Read(*read)));
-        // A session watches its partitions itself, also between its fetches.
-        if let Some(long_poll) = &self.long_poll {
-            let watch = Watch::of_reader(self.reader.is_follower());
-            long_poll
-                .by_log
-                .keys()
-                .for_each(|log| visit(Key::Partition(*log, watch)));
+        match &self.phase {
+            // A session watches its partitions itself, also between its fetches.
+            FetchPhase::LongPoll(long_poll) => {
+                let watch = Watch::of_reader(self.reader.is_follower());
+                for log in long_poll.by_log.keys() {
+                    visit(Key::Partition(*log, watch));
+                }
+            }
+            FetchPhase::Reading(reads, _) | FetchPhase::Rereading(reads) => {
+                reads.keys().for_each(|read| visit(Key::Read(*read)));
+            }
+            FetchPhase::AwaitingMemory { .. } | FetchPhase::Running(_) => {}
         }
     }
 
@@ -35,69 +90,58 @@ impl DelayedOperation for PendingFetch {
                 env.handlers.fetch.recount(cx, &mut env.logs, self, log);
                 false
             }
-            Progress::Read(read, outcome) if let Some(index) = self.reads.remove(&read) => {
-                let slot = &mut self.slots[index];
-                slot.reading = None;
-                match outcome {
-                    // It has joined a read ahead, whose block is not limited by this reservation.
-                    Ok(records) if !self.memory.covers(records.parts.len()) => {
-                        self.memory.on_large_batch(records.parts.len() as u32);
-                    }
-                    Ok(records)
-                        if records.parts.is_empty()
-                            && slot.limits.first_bytes_max == Limits::ANY_SIZE =>
-                    {
-                        self.on_fruitless_read(index);
-                    }
-                    Ok(records) => {
-                        slot.set_records(cx, &env.logs, self.reader, records);
-                        if slot.result.error != ErrorCode::NONE {
-                            self.on_fruitless_read(index);
-                        }
-                    }
-                    // The segment has left the disk meanwhile. The second read requests its copy.
-                    Err(ReadError::Remote) => self.memory.stage = Stage::Misjudged,
-                    Err(ReadError::LargeBatch(bytes)) => {
-                        mutate!(cx.mutants, Mutant::OmitLargeBatchOnDisk
-                            => return self.reads.is_empty());
-                        self.memory.on_large_batch(bytes);
-                    }
-                    Err(error) => {
-                        slot.fail(ErrorCode(error.code()));
-                        self.on_fruitless_read(index);
-                    }
-                }
-                self.reads.is_empty()
+            Progress::Read(read, outcome) => {
+                let index = self.phase.end_read(read);
+                self.on_read(cx, &env.logs, index, outcome);
+                !self.phase.has_reads()
             }
-            Progress::Memory => true,
+            Progress::Memory => {
+                assert!(
+                    matches!(self.phase, FetchPhase::AwaitingMemory { .. }),
+                    "{:?} is in the queue for memory",
+                    self.phase
+                );
+                true
+            }
             _ => false,
         }
     }
 
     fn complete(mut self: Box<Self>, cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {
         let (fetches, logs) = (&mut env.handlers.fetch, &mut env.logs);
-        match self.memory.stage {
-            Stage::Read | Stage::TimedOut if self.long_poll.is_none() => {
+        match self.phase {
+            FetchPhase::Reading(_, without_grant) => {
+                self.phase.resume(without_grant);
                 return fetches.respond_after_reads(cx, env.conns, logs, delayed, *self);
             }
-            Stage::Misjudged => {
+            FetchPhase::Rereading(_) => {
                 cx.out.mark(Mark::LargeBatchReread);
                 fetches.drop_records(cx, &mut self);
                 env.conns.memory.release(cx, self.ctx.conn);
             }
-            Stage::Read | Stage::Queued | Stage::TimedOut => {}
+            FetchPhase::AwaitingMemory { .. } => {}
+            // `Fetches` takes a satisfied long poll out of the table itself.
+            FetchPhase::LongPoll(_) | FetchPhase::Running(_) => {
+                unreachable!("{:?} cannot complete", self.phase)
+            }
         }
-        self.memory.stage = Stage::Read;
-        fetches.end_wait(cx, env.conns, logs, delayed, *self);
+        fetches.end_wait(cx, env.conns, logs, delayed, *self, WithoutGrant::Wait);
     }
 
-    fn expire(mut self: Box<Self>, cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {
+    fn expire(self: Box<Self>, cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {
         cx.out.mark(Mark::FetchTimedOut);
-        if self.memory.stage == Stage::Queued {
-            cx.out.mark(Mark::MemoryWaitTimedOut);
-            self.memory.stage = Stage::TimedOut;
-        }
-        (env.handlers.fetch).end_wait(cx, env.conns, &mut env.logs, delayed, *self);
+        let without_grant = match self.phase {
+            FetchPhase::LongPoll(_) => WithoutGrant::Wait,
+            FetchPhase::AwaitingMemory { .. } => {
+                cx.out.mark(Mark::MemoryWaitTimedOut);
+                WithoutGrant::Respond
+            }
+            FetchPhase::Running(_) | FetchPhase::Reading(..) | FetchPhase::Rereading(_) => {
+                unreachable!("{:?} has no deadline", self.phase)
+            }
+        };
+        let (fetches, logs) = (&mut env.handlers.fetch, &mut env.logs);
+        fetches.end_wait(cx, env.conns, logs, delayed, *self, without_grant);
     }
 
     fn is_cancellable(&self) -> bool {
@@ -106,7 +150,7 @@ impl DelayedOperation for PendingFetch {
 
     fn cancel(mut self: Box<Self>, cx: &mut Cx, env: &mut Env) {
         let fetches = &mut env.handlers.fetch;
-        fetches.stop_polling(&mut self);
+        fetches.leave_session(&self);
         fetches.throttling.forget_request(&self);
         for slot in &mut self.slots {
             fetches.throttling.refund(slot);

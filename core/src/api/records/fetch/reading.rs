@@ -11,6 +11,7 @@ use trialog_wire::ids::{ConnId, LogId};
 
 use super::Fetches;
 use super::allowance::{Allowance, Portion};
+use super::phase::{DiskReads, FetchPhase, WithoutGrant};
 use super::request::PendingFetch;
 use super::slot::{Limits, Slot};
 use super::throttling::LeaderThrottle;
@@ -36,7 +37,6 @@ pub(super) struct Hints {
 #[derive(Clone, Debug)]
 pub(super) struct FetchMemory {
     budget: Budget,
-    pub stage: Stage,
     hints: Hints,
     /// The grant of the last read.
     grant: Option<u64>,
@@ -48,23 +48,10 @@ pub(super) struct FetchMemory {
     has_skipped_loads: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stage {
-    /// The slots have their records, or their disk reads.
-    Read,
-    /// A disk read has returned nothing, or found a batch that exceeds its reservation. So all slots are read again.
-    Misjudged,
-    /// It waits its turn.
-    Queued,
-    /// That wait has timed out, so it responds with what needs no grant.
-    TimedOut,
-}
-
 impl Default for FetchMemory {
     fn default() -> FetchMemory {
         FetchMemory {
             budget: Budget::TailFetches,
-            stage: Stage::Read,
             hints: Hints::default(),
             grant: None,
             first_slot: 0,
@@ -83,17 +70,21 @@ impl FetchMemory {
     pub fn covers(&self, bytes: usize) -> bool {
         bytes as u64 <= self.grant.unwrap_or(0).max(self.hints.batch_bytes.into())
     }
-
-    pub fn on_large_batch(&mut self, bytes: u32) {
-        self.stage = Stage::Misjudged;
-        self.hints.batch_bytes = self.hints.batch_bytes.max(with_margin(bytes));
-    }
 }
 
 impl PendingFetch {
-    /// Whether it has records to return, but no grant for them.
+    /// Whether it has records to return, and should wait for a grant for them.
     pub(super) fn needs_grant(&self) -> bool {
-        self.memory.grant.is_none() && self.memory.stage != Stage::TimedOut && self.is_shortened()
+        self.memory.grant.is_none()
+            && matches!(self.phase, FetchPhase::Running(WithoutGrant::Wait))
+            && self.is_shortened()
+    }
+
+    /// A disk read has found a batch that exceeds its reservation.
+    pub(super) fn on_large_batch(&mut self, bytes: u32) {
+        let hints = &mut self.memory.hints;
+        hints.batch_bytes = hints.batch_bytes.max(with_margin(bytes));
+        self.phase.reread();
     }
 
     /// The disk read of a slot has failed, or has found no batch. As in Kafka, that slot spends neither the
@@ -105,7 +96,7 @@ impl PendingFetch {
             let slot = &mut self.slots[index];
             slot.log = None;
             slot.is_shortened = false;
-            self.memory.stage = Stage::Misjudged;
+            self.phase.reread();
         }
     }
 
@@ -219,6 +210,7 @@ impl Fetches {
                 block_bytes: 0,
             },
             is_recorded,
+            reads: DiskReads::new(),
         };
         let first = reading.read_first_partition(cx, logs, fetch);
         fetch.memory.one_batch_slot = first;
@@ -228,10 +220,13 @@ impl Fetches {
                 portion = Portion::Remainder;
             }
         }
-        let allowance = reading.allowance;
+        let Reading {
+            allowance, reads, ..
+        } = reading;
         fetch.memory.has_skipped_loads = allowance.has_skipped_loads();
         let used_bytes = allowance.used_bytes;
-        if !fetch.reads.is_empty() {
+        if !reads.is_empty() {
+            fetch.phase.await_reads(reads);
             mutate!(cx.mutants, Mutant::ReadDiskWithoutReservation => let used_bytes = 0);
             conns.memory.reserve(cx, fetch.ctx.conn, budget, used_bytes);
         }
@@ -249,11 +244,11 @@ impl Fetches {
         fetch.charge_wait(conns);
         // It reads as soon as it gets its turn, and reserves the exact size then.
         conns.memory.wait(cx, &fetch.ctx, fetch.memory.budget, 0);
-        fetch.memory.stage = Stage::Queued;
         cx.out.mark(Mark::FetchAwaitedMemory);
-        let deadline = fetch.deadline.max(cx.now.mono + FETCH_WAIT);
+        let deadline = fetch.poll_deadline.max(cx.now.mono + FETCH_WAIT);
         let deadline = Some(deadline).filter(|_| !fetch.must_return_records());
-        delayed.insert(cx, logs.partitions, fetch.ctx.id, Box::new(fetch), deadline);
+        fetch.phase.await_memory(deadline);
+        fetch.wait(cx, logs, delayed);
     }
 
     /// A waiting fetch holds no records. It reads them again when it completes.
@@ -298,6 +293,7 @@ struct Reading<'a> {
     /// What remains of the client's limits.
     left: Limits,
     is_recorded: bool,
+    reads: DiskReads,
 }
 
 impl Reading<'_> {
@@ -365,7 +361,7 @@ impl Reading<'_> {
             None => self.allowance.read(cx, logs, slot, log, left, portion),
         }
         if let Some(read) = slot.reading {
-            fetch.reads.insert(read, index);
+            self.reads.insert(read, index);
         }
         let unspent = left.max_bytes.saturating_sub_unsigned(slot.bytes).max(0);
         mutate!(cx.mutants, Mutant::ForgetSpentBytes => let unspent = left.max_bytes);

@@ -1,13 +1,10 @@
 //! The state of one Fetch request.
 
-use std::collections::BTreeMap;
-
 use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_base::time::Instant;
-use trialog_log::ReadId;
 use trialog_partition::LocalLogs;
 use trialog_partition::fetch::session::{FetchContext, PARTITIONS_PER_FETCH, SessionRequest};
 use trialog_partition::fetch::{FetchKey, FetchPosition, TopicRef};
@@ -15,6 +12,7 @@ use trialog_partition::in_sync::FollowerState;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, Uuid};
 use trialog_wire::{ErrorCode, FetchRequest, Str};
 
+use super::phase::{FetchPhase, WithoutGrant};
 use super::reader::Reader;
 use super::reading::FetchMemory;
 use super::slot::Slot;
@@ -39,16 +37,14 @@ pub struct PendingFetch {
     pub(super) min_bytes: u64,
     /// If negative, reading a partition that has records fails.
     pub(super) max_bytes: i64,
-    pub(super) deadline: Instant,
+    pub(super) phase: FetchPhase,
+    /// The end of its long poll.
+    pub(super) poll_deadline: Instant,
     pub(super) may_wait: bool,
     /// Its connection also serves a member of a group.
     pub(super) delays_heartbeats: bool,
     pub(super) slots: Vec<Slot>,
-    /// The slot of each disk read in flight.
-    pub(super) reads: BTreeMap<ReadId, usize>,
     pub(super) memory: FetchMemory,
-    /// Set during the long poll.
-    pub(super) long_poll: Option<LongPoll>,
     /// The follower's progress has moved a high watermark.
     pub(super) has_committed: bool,
     /// The follower's offset, log start or broker epoch is below that of its previous fetch.
@@ -57,17 +53,6 @@ pub struct PendingFetch {
     has_waited: bool,
     /// The slots before this index have reported the follower's progress.
     reported: usize,
-}
-
-/// Finds the slot of a changed partition without scanning thousands.
-#[derive(Clone, Debug, Default)]
-pub(super) struct LongPoll {
-    /// Empty in a session, which knows the slots itself.
-    pub by_log: BTreeMap<LogId, usize>,
-    /// The sum of [`Slot::readable`].
-    pub readable: u64,
-    /// It only waits for the other changes of this step.
-    pub is_satisfied: bool,
 }
 
 impl PendingFetch {
@@ -88,13 +73,12 @@ impl PendingFetch {
             rack: None,
             min_bytes: u64::try_from(min_bytes).unwrap_or(0),
             max_bytes,
-            deadline: now + millis(request.max_wait_ms),
+            phase: FetchPhase::Running(WithoutGrant::Wait),
+            poll_deadline: now + millis(request.max_wait_ms),
             may_wait: request.max_wait_ms > 0,
             delays_heartbeats: false,
             slots: Vec::new(),
-            reads: BTreeMap::new(),
             memory: FetchMemory::default(),
-            long_poll: None,
             has_committed: false,
             has_regressed: false,
             has_waited: false,
@@ -184,7 +168,7 @@ impl PendingFetch {
         self.may_wait = true;
         self.min_bytes = 1;
         let wait = millis(logs.config.remote_fetch_max_wait_ms() as i32);
-        self.deadline = self.deadline.max(now + wait);
+        self.poll_deadline = self.poll_deadline.max(now + wait);
     }
 
     pub(super) fn fetcher(&self) -> Fetcher {

@@ -11,7 +11,8 @@ use trialog_wire::{ErrorCode, Str};
 
 use super::Fetches;
 use super::permission::ReadPermission;
-use super::request::{LongPoll, PendingFetch};
+use super::phase::{FetchPhase, LongPoll, WithoutGrant};
+use super::request::PendingFetch;
 use super::slot::Slot;
 use super::throttling::Fetcher;
 use crate::api::connection::Connections;
@@ -49,15 +50,8 @@ impl Fetches {
         }
         self.drop_records(cx, &mut fetch);
         long_poll.readable = fetch.slots.iter().map(|slot| slot.readable).sum();
-        fetch.long_poll = Some(long_poll);
-        let deadline = fetch.deadline;
-        delayed.insert(
-            cx,
-            logs.partitions,
-            fetch.ctx.id,
-            Box::new(fetch),
-            Some(deadline),
-        );
+        fetch.phase.await_data(long_poll);
+        fetch.wait(cx, logs, delayed);
     }
 
     /// `log` has more records or has failed. Counts them for the sessionless fetch `id`.
@@ -82,7 +76,9 @@ impl Fetches {
         fetch: &mut PendingFetch,
         log: LogId,
     ) {
-        if let Some(&index) = (fetch.long_poll.as_ref()).and_then(|poll| poll.by_log.get(&log)) {
+        if let FetchPhase::LongPoll(long_poll) = &fetch.phase
+            && let Some(&index) = long_poll.by_log.get(&log)
+        {
             self.recount_slot(cx, logs, fetch, log, index);
         }
     }
@@ -96,9 +92,12 @@ impl Fetches {
         index: usize,
     ) {
         let fetcher = fetch.fetcher();
-        let Some(long_poll) = fetch.long_poll.as_mut().filter(|poll| !poll.is_satisfied) else {
-            return;
+        let FetchPhase::LongPoll(long_poll) = &mut fetch.phase else {
+            unreachable!("{:?} counts no records", fetch.phase);
         };
+        if long_poll.is_satisfied {
+            return;
+        }
         let slot = &mut fetch.slots[index];
         mutate!(cx.mutants, Mutant::SleepThroughMarker
             if fetch.reader.reads_committed_only()
@@ -139,7 +138,7 @@ impl Fetches {
     ) {
         for id in std::mem::take(&mut self.satisfied) {
             let fetch = delayed.get::<PendingFetch>(id);
-            if fetch.is_some_and(|fetch| fetch.long_poll.is_some()) {
+            if fetch.is_some_and(|fetch| fetch.phase.is_polling()) {
                 self.end_wait_of(cx, conns, logs, delayed, id);
             }
         }
@@ -273,9 +272,9 @@ impl Fetches {
         let in_sessions = sessions.filter_map(|(id, _)| self.session_waits.get(id).copied());
         let sessionless = partition.watchers.requests(Watch::Commits).into_iter();
         let awaiting = sessionless.chain(in_sessions).filter(|id| {
-            delayed.get::<PendingFetch>(*id).is_some_and(|fetch| {
-                fetch.long_poll.is_some() && fetch.slots.iter().any(is_deleted)
-            })
+            delayed
+                .get::<PendingFetch>(*id)
+                .is_some_and(|fetch| fetch.phase.is_polling() && fetch.slots.iter().any(is_deleted))
         });
         awaiting.collect()
     }
@@ -311,7 +310,7 @@ impl Fetches {
         session: i32,
     ) -> Option<&'a mut PendingFetch> {
         let fetch = delayed.get_mut::<PendingFetch>(*self.session_waits.get(&session)?);
-        fetch.filter(|fetch| fetch.long_poll.is_some())
+        fetch.filter(|fetch| fetch.phase.is_polling())
     }
 
     /// Has the response to the waiting `fetch` cover the changed partition `key`.
@@ -371,10 +370,11 @@ impl Fetches {
         id: RequestId,
     ) {
         if let Some(fetch) = delayed.take(cx, logs.partitions, id) {
-            self.end_wait(cx, conns, logs, delayed, *fetch);
+            self.end_wait(cx, conns, logs, delayed, *fetch, WithoutGrant::Wait);
         }
     }
 
+    /// Reads the slots of a fetch that has left the table again. It then responds or waits again.
     pub(super) fn end_wait(
         &mut self,
         cx: &mut Cx,
@@ -382,8 +382,10 @@ impl Fetches {
         logs: &mut LocalLogs,
         delayed: &mut DelayedOperations,
         mut fetch: PendingFetch,
+        without_grant: WithoutGrant,
     ) {
-        self.stop_polling(&mut fetch);
+        self.leave_session(&fetch);
+        fetch.phase.resume(without_grant);
         let mut permission = ReadPermission::new(
             cx,
             &fetch.ctx,
@@ -415,8 +417,9 @@ impl Fetches {
         self.respond_after_reads(cx, conns, logs, delayed, fetch);
     }
 
-    pub(super) fn stop_polling(&mut self, fetch: &mut PendingFetch) {
-        if fetch.long_poll.take().is_some()
+    /// The changes in its session no longer wake `fetch`.
+    pub(super) fn leave_session(&mut self, fetch: &PendingFetch) {
+        if fetch.phase.is_polling()
             && let Some(id) = fetch.session.session()
             && self.session_waits.get(&id) == Some(&fetch.ctx.id)
         {
