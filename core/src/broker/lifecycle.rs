@@ -12,6 +12,7 @@ use trialog_wire::{
 };
 
 use super::previous_epoch::PreviousEpoch;
+use super::state::BrokerState;
 
 /// The interval between requests while the broker waits for a change of state.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -42,6 +43,16 @@ pub(super) struct Status<'a> {
     pub is_successor: bool,
 }
 
+/// How the last registration or heartbeat has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LastResult {
+    Accepted,
+    /// No active controller has responded since the start, or since the last accepted request.
+    Unreached,
+    /// It stays until a controller responds otherwise, so that each rejection is logged once.
+    Rejected(ErrorCode),
+}
+
 /// In the methods, `alone` means that this node is the entire cluster. Its broker needs no heartbeats once it is unfenced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lifecycle {
@@ -50,6 +61,7 @@ pub struct Lifecycle {
     /// The broker cannot follow the metadata log, and lets its session expire. A controlled shutdown still sends heartbeats.
     pub(super) is_suspended: bool,
     node: NodeId,
+    state: BrokerState,
     /// `None` until the log directories are known.
     registration: Option<BrokerRegistrationRequest>,
     /// The last known active controller.
@@ -59,21 +71,11 @@ pub struct Lifecycle {
     next_at: Instant,
     /// Since when the registration has waited for the previous epoch.
     waits_since: Option<Instant>,
-    /// The last error, so that each is logged once.
-    last_error: Option<ErrorCode>,
-    /// The last request has succeeded.
-    was_accepted: bool,
-    /// The broker has requested to be unfenced, and the metadata does not show it yet. Taking that back would look like a restart.
-    wants_unfence: bool,
-    /// This incarnation has sent a heartbeat without `want_fence`, so only a stalled disk sets the flag again (Kafka's `readyToUnfence`).
-    was_ready: bool,
+    last_result: LastResult,
     /// The broker cannot write its metadata log, and requests to be fenced until it can.
     wants_fence: bool,
-    wants_shutdown: bool,
     /// The next heartbeat reports a change, so even a single node sends it.
     wants_heartbeat: bool,
-    /// The controller has moved this broker's leaderships and permitted the shutdown.
-    may_stop: bool,
 }
 
 impl Lifecycle {
@@ -84,18 +86,14 @@ impl Lifecycle {
             registration: None,
             is_suspended: false,
             node: NodeId(config.node_id()),
+            state: BrokerState::Registering,
             controller: None,
             in_flight: false,
             next_at: Instant(0),
             waits_since: None,
-            last_error: None,
-            was_accepted: false,
-            wants_unfence: false,
-            was_ready: false,
+            last_result: LastResult::Unreached,
             wants_fence: false,
-            wants_shutdown: false,
             wants_heartbeat: false,
-            may_stop: false,
         }
     }
 
@@ -133,9 +131,8 @@ impl Lifecycle {
     }
 
     /// True if the broker is registered and no heartbeat is due.
-    pub(super) fn is_idle(&mut self, now: Instant, image: &Image, alone: bool) -> bool {
+    pub(super) fn is_idle(&self, now: Instant, image: &Image, alone: bool) -> bool {
         let entry = self.entry(image);
-        self.wants_unfence &= entry.is_some_and(|entry| entry.fenced);
         let alone = alone && !self.wants_heartbeat;
         entry.is_some_and(|entry| (alone && !entry.fenced) || self.in_flight || self.next_at > now)
     }
@@ -153,7 +150,7 @@ impl Lifecycle {
         if self.in_flight || self.next_at > now {
             return None;
         }
-        if self.is_suspended && !self.wants_shutdown {
+        if self.is_suspended && !self.state.wants_shutdown() {
             self.next_at = now + RETRY_BACKOFF;
             return None;
         }
@@ -194,10 +191,8 @@ impl Lifecycle {
         status: Status<'_>,
     ) -> BrokerHeartbeatRequest {
         self.wants_heartbeat = false;
-        self.was_ready |= !entry.fenced || status.settled;
-        self.wants_unfence |= entry.fenced && self.was_ready;
-        let is_urgent =
-            self.wants_unfence || self.wants_shutdown || is_any_shutting_down(status.image);
+        self.state.advance(entry.fenced, status.settled);
+        let is_urgent = self.state.requests_change() || is_any_shutting_down(status.image);
         self.next_at = now
             + if is_urgent {
                 RETRY_BACKOFF
@@ -205,9 +200,8 @@ impl Lifecycle {
                 self.interval
             };
         BrokerHeartbeatRequest {
-            // An unfenced broker keeps serving while it opens the logs of new partitions.
-            want_fence: self.wants_fence || (entry.fenced && !self.wants_unfence),
-            want_shut_down: self.wants_shutdown,
+            want_fence: self.wants_fence || self.state == BrokerState::Fenced,
+            want_shut_down: self.state.wants_shutdown(),
             offline_log_dirs: status.offline.to_vec(),
             cordoned_log_dirs: status.cordoned.clone(),
             ..fence_request(entry, status.image)
@@ -234,7 +228,7 @@ impl Lifecycle {
         let mut dirs = previous.log_dirs.iter();
         // After an early fence, the controller still keeps the id for it.
         let is_reserved = status.is_successor
-            && self.last_error == Some(ErrorCode::DUPLICATE_BROKER_REGISTRATION);
+            && self.last_result == LastResult::Rejected(ErrorCode::DUPLICATE_BROKER_REGISTRATION);
         ((!previous.fenced || is_reserved) && dirs.any(|dir| status.online.contains(dir)))
             .then_some(previous)
     }
@@ -267,13 +261,13 @@ impl Lifecycle {
     }
 
     pub(super) fn request_shutdown(&mut self, now: Instant) {
-        self.wants_shutdown = true;
+        self.state.request_shutdown();
         self.expedite(now);
     }
 
     /// True if the broker has requested a controlled shutdown that the controller has not permitted yet.
     pub fn awaits_shutdown(&self) -> bool {
-        self.wants_shutdown && !self.may_stop
+        self.state == BrokerState::ShuttingDown
     }
 
     /// As [`Lifecycle::on_result`].
@@ -282,25 +276,33 @@ impl Lifecycle {
         now: Instant,
         response: Option<BrokerHeartbeatResponse>,
     ) -> Option<ErrorCode> {
-        self.may_stop |= self.wants_shutdown
-            && response
-                .as_ref()
-                .is_some_and(|response| response.should_shut_down);
+        if response
+            .as_ref()
+            .is_some_and(|response| response.should_shut_down)
+        {
+            self.state.permit_shutdown();
+        }
         self.on_result(now, response.map(|response| response.error_code))
     }
 
     /// Takes the error code of a response; `None` if the request failed. Returns a rejection that differs from the last one.
     pub(super) fn on_result(&mut self, now: Instant, code: Option<ErrorCode>) -> Option<ErrorCode> {
         self.in_flight = false;
-        let was_accepted = std::mem::replace(&mut self.was_accepted, code == Some(ErrorCode::NONE));
+        let previous = self.last_result;
+        self.last_result = match (code, previous) {
+            (Some(ErrorCode::NONE), _) => LastResult::Accepted,
+            (None | Some(ErrorCode::NOT_CONTROLLER), LastResult::Rejected(_)) => previous,
+            (None | Some(ErrorCode::NOT_CONTROLLER), _) => LastResult::Unreached,
+            (Some(code), _) => LastResult::Rejected(code),
+        };
         match code {
-            Some(ErrorCode::NONE) => self.last_error = None,
+            Some(ErrorCode::NONE) => {}
             // The controller suspects this broker until a heartbeat arrives on a new connection.
-            None if was_accepted => self.next_at = now,
+            None if previous == LastResult::Accepted => self.next_at = now,
             None | Some(ErrorCode::NOT_CONTROLLER) => self.next_at = now + RETRY_BACKOFF,
             Some(code) => {
                 self.next_at = now + RETRY_BACKOFF * 5;
-                return (self.last_error.replace(code) != Some(code)).then_some(code);
+                return (self.last_result != previous).then_some(code);
             }
         }
         None

@@ -16,6 +16,7 @@ mod relaxed_replicas;
 mod repair;
 mod shutdown;
 mod stall;
+mod state;
 mod timeouts;
 mod unsupported;
 
