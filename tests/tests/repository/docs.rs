@@ -138,6 +138,14 @@ fn every_fault_invariant_and_exemption_is_documented() {
 }
 
 #[test]
+fn examples_name_the_image_of_this_release() {
+    let image = concat!(" trialog:", env!("CARGO_PKG_VERSION"));
+    for path in ["docs/deployment.md", "sim/examples/kubernetes-job.yaml"] {
+        assert!(read(path).contains(image), "{path} must name{image}");
+    }
+}
+
+#[test]
 fn the_index_lists_every_page() {
     const INDEX: &str = "docs/README.md";
     assert!(read("README.md").contains(&format!("({INDEX})")));
