@@ -164,7 +164,7 @@ impl Snapshot {
         )?;
         out.gauges(
             "trialog_limit_capacity",
-            "The value of trialog_limit_used from which new ids need the reserve.",
+            "The value of trialog_limit_used at which the limit is reached. Only a reserve for other clients remains.",
             Limit::ALL.map(|limit| (labels(limit), usage(limit).capacity)),
         )?;
         let rejections = &self.counters.limit_rejections;
@@ -320,7 +320,7 @@ impl Snapshot {
         )?;
         out.counters(
             "trialog_log_dir_commit_wait_seconds_total",
-            "Time of those commits. For the journal it starts at the append of the first batch.",
+            "Duration of the commits in trialog_log_dir_commits_total. For the journal it starts at the append of the first batch.",
             waits().map(|(labels, waits)| (labels, waits.commit_time.as_secs_f64())),
         )?;
         out.counters(
@@ -574,12 +574,12 @@ impl Snapshot {
         )?;
         out.counter(
             "trialog_cleaner_input_bytes_total",
-            "Size of the segments that those passes cleaned.",
+            "Size of the cleaned segments before their cleaning.",
             self.counters.cleaned_bytes_before,
         )?;
         out.counter(
             "trialog_cleaner_output_bytes_total",
-            "Size of the same segments afterwards.",
+            "Size of the cleaned segments after their cleaning.",
             self.counters.cleaned_bytes_after,
         )
     }
