@@ -48,6 +48,7 @@ pub mod mutant {
         trialog_txn::Mutant,
         trialog_share::Mutant,
         crate::instrumentation::Mutant,
+        trialog_log::format::Mutant,
     }
 
     /// The mutant called `name`.

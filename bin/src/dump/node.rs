@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 
 use trialog_core::ids::{Offset, Uuid};
-use trialog_core::log::format::frontier::LogKey;
+use trialog_core::log::format::LogKey;
 use trialog_core::log::format::journal_check::Verdict;
 use trialog_core::log::format::journal_marker::{self, JournalId};
 use trialog_core::log::format::names::METADATA_LOG;

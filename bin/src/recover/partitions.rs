@@ -19,7 +19,7 @@ use trialog_client::address;
 use trialog_core::config::{Config, LogConfig, tiering};
 use trialog_core::format::recovery::MetadataCopy;
 use trialog_core::ids::Uuid;
-use trialog_core::log::format::frontier::LogKey;
+use trialog_core::log::format::LogKey;
 use trialog_core::log::format::names::{parse_log_name, parse_topic_marker};
 use trialog_core::metadata::Resource;
 

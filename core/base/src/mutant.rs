@@ -66,7 +66,7 @@ pub struct Mutants {
 }
 
 /// The size of the set of reached mutants, which limits the number of packages.
-const WORDS: usize = 14 * declare::PACKAGE_CAPACITY / 64;
+const WORDS: usize = 15 * declare::PACKAGE_CAPACITY / 64;
 
 impl Mutants {
     /// No mutant is active, as in every deployed node.

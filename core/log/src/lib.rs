@@ -52,8 +52,8 @@
 //! | `cache` | The memory budgets that all logs share |
 //! | `batch_list` | The batches of a block, and those that one read selects |
 //! | `verdict` | The walk over a log's batches, and whether a finding is a torn write or corruption. No I/O. |
-//! | `format` | File names and contents, as pure functions |
 //! | `types`, `config` | The values in the public interface |
+//! | `format` | File names and contents, as pure functions. It is the package `trialog-log-format`. |
 #![forbid(unsafe_code)]
 
 mod batch_list;
@@ -62,9 +62,6 @@ mod config;
 mod directory;
 mod disk;
 mod instrumentation;
-// Public for `trialog dump`, which reads the files of a stopped node.
-#[doc(hidden)]
-pub mod format;
 mod partition;
 mod store;
 mod types;
@@ -84,6 +81,8 @@ pub use partition::{
 };
 pub use store::{Excerpt, Stray, StrayEvent, StrayId, StraySize};
 pub use store::{IdleFuture, LogStore, MoveView, RemoteBlock, RemoteCache, RemoteRequest};
+// Public for `trialog dump`, which reads the files of a stopped node.
+pub use trialog_log_format as format;
 pub use types::{
     Append, AppendError, Appended, Buffer, DiskUsage, FoundTimestamp, LogEvent, Lookup,
     LookupOutcome, NewLog, Origin, ProducerState, Read, ReadError, ReadId, ReadOutcome, Records,

@@ -14,10 +14,11 @@ const LAYERS: [&str; 11] = [
     "cache",
     "batch_list",
     "verdict",
-    "format",
     "types",
     "config",
     "instrumentation",
+    // The package `trialog-log-format`, which the log re-exports.
+    "format",
 ];
 
 /// Checks the sources of the log, given as paths and contents. Other files are ignored.

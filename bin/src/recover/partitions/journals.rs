@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use trialog_core::ids::Offset;
-use trialog_core::log::format::frontier::LogKey;
+use trialog_core::log::format::LogKey;
 use trialog_core::log::format::journal;
 use trialog_core::log::format::journal_marker::JournalId;
 use trialog_core::wire::batch::{self, BatchView};

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use trialog_core::config::tiering::METADATA_TOPIC;
-use trialog_core::log::format::frontier::LogKey;
+use trialog_core::log::format::LogKey;
 use trialog_core::log::format::names::LOG;
 use trialog_core::metadata::Image;
 use trialog_core::remote::RemoteListing;

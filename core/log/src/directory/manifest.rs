@@ -18,8 +18,8 @@ use trialog_base::mutate;
 
 use super::journal_files::JournalFiles;
 use crate::disk::{DirectoryPlan, Folder, Io, Stage, files};
+use crate::format::LogKey;
 use crate::format::checkpoint::Key;
-use crate::format::frontier::LogKey;
 use crate::format::manifest::{FILE, ListedFile, ListedJournal, Manifest};
 use crate::instrumentation::Mutant;
 use crate::partition::{Log, Logs};

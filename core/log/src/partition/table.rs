@@ -9,7 +9,7 @@ use trialog_wire::ids::{FileId, LogId, Offset, Uuid};
 use super::checkpointed::Checkpointed;
 use super::log::Log;
 use crate::disk::{Folder, Io};
-use crate::format::frontier::LogKey;
+use crate::format::LogKey;
 use crate::types::ReadId;
 
 /// Limits the work of one step.

@@ -9,7 +9,7 @@ use trialog_base::io::Cx;
 use trialog_wire::ids::{LogId, NodeId, PartitionIndex, Uuid};
 
 use super::state::LogStore;
-use crate::format::frontier::LogKey;
+use crate::format::LogKey;
 use crate::format::names::repaired_name;
 use crate::instrumentation::Mark;
 use crate::partition::Disposal;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_base::io::Name;
 
-use crate::format::frontier::LogKey;
+use crate::format::LogKey;
 use crate::format::names::{StrayKind, parse_stray_name, repaired_name};
 
 /// The directories that were set aside, each with its index in `log.dirs`.

@@ -14,7 +14,7 @@ use trialog_wire::ids::{LeaderEpoch, Offset, PartitionIndex, Uuid};
 use super::state::LogStore;
 use super::stray_state::{Examination, Listed, Listing, Stray, StrayEvent, StrayId};
 use crate::disk::{DiskResult, StrayOp};
-use crate::format::frontier::LogKey;
+use crate::format::LogKey;
 use crate::format::names::{StrayKind, parse_stray_name};
 use crate::instrumentation::Mutant;
 

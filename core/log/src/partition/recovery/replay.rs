@@ -43,7 +43,8 @@ impl Replay {
         let found = entries.len();
         entries.retain(|(entry, batches)| {
             let is_unsynced = entry.log.end > synced;
-            mutate!(cx.mutants, Mutant::ReplayOverCleanedSegment => let is_unsynced = true);
+            mutate!(cx.mutants, crate::format::Mutant::ReplayOverCleanedSegment
+                => let is_unsynced = true);
             let is_complete = batches.len() == entry.len as usize;
             let is_current = log.truncations == data.offsets.truncations;
             mutate!(cx.mutants, Mutant::ReplayTruncatedEntries if is_unsynced && is_complete

@@ -8,7 +8,7 @@ use trialog_base::trigger::Trigger;
 use super::examination::Examination;
 use super::listing::{Listed, Listing};
 use super::types::{Stray, StrayId, StraySize};
-use crate::format::frontier::LogKey;
+use crate::format::LogKey;
 
 #[derive(Clone, Debug, Default)]
 pub struct Strays {

@@ -117,6 +117,7 @@ impl IndexFiles {
 }
 
 /// `offset` relative to `base`, if an index can hold it.
+#[inline]
 pub fn relative(base: Offset, offset: Offset) -> Option<u32> {
     let delta = offset.0.checked_sub(base.0)?;
     i32::try_from(delta)
@@ -126,6 +127,7 @@ pub fn relative(base: Offset, offset: Offset) -> Option<u32> {
 
 impl SegmentIndex {
     /// Indexes a batch at `position`, with one entry per `interval` bytes. `max` already includes the batch.
+    #[inline]
     pub fn note(
         &mut self,
         base: Offset,
@@ -164,6 +166,7 @@ impl SegmentIndex {
     }
 
     /// Whether either index has reached `segment.index.bytes`. The time index keeps its last slot for the roll.
+    #[inline]
     pub fn is_full(&self, max_bytes: u32) -> bool {
         let (max, counts) = (max_bytes as usize, self.counts());
         counts.offsets as usize >= (max / OFFSET_ENTRY).max(1)

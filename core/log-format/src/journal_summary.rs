@@ -7,8 +7,9 @@ use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
 use trialog_wire::ids::{Lsn, Offset};
 
-use super::frontier::{LogKey, Mark};
+use super::frontier::Mark;
 use super::journal::{self, Defect, Entry, LogEnd};
+use crate::LogKey;
 use crate::instrumentation::Mutant;
 
 const DISCONTINUED: &str = "its last record is corrupt";

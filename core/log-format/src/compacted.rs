@@ -56,7 +56,7 @@ impl PassResults {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::gaps;
+    use crate::gaps;
 
     #[test]
     fn without_corruption_the_file_is_that_of_earlier_releases() {

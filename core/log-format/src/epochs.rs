@@ -52,6 +52,7 @@ impl Epochs {
     }
 
     /// The latest epoch.
+    #[inline]
     pub fn latest(&self) -> Option<LeaderEpoch> {
         self.entries.last().map(|entry| entry.0)
     }
@@ -122,6 +123,7 @@ impl Epochs {
     }
 
     /// Whether a batch at `offset` with `epoch` changes the entries.
+    #[inline]
     pub fn is_news(&self, offset: Offset, epoch: LeaderEpoch) -> bool {
         let last = self.entries.last();
         last.is_none_or(|last| last.0 < epoch || last.0 > epoch && last.1 == offset)

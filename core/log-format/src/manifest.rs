@@ -17,8 +17,8 @@ use bytes::{Buf, BufMut, Bytes};
 use trialog_wire::batch::crc32c;
 use trialog_wire::ids::{PartitionIndex, Uuid};
 
-use super::frontier::LogKey;
 use super::journal_marker::JournalId;
+use crate::LogKey;
 
 pub const FILE: &str = "trialog-manifest";
 const VERSION: u16 = 1;

@@ -21,7 +21,7 @@ use trialog_wire::Parts;
 use trialog_wire::batch::crc32c;
 use trialog_wire::ids::{LeaderEpoch, Lsn, Offset, PartitionIndex, Uuid};
 
-use super::frontier::LogKey;
+use crate::LogKey;
 
 /// Begins the name of every journal file.
 pub const NAME_PREFIX: &str = "trialog-journal-";
@@ -72,6 +72,7 @@ pub struct Digest {
 }
 
 impl Digest {
+    #[inline]
     pub fn add(&mut self, base: Offset, epoch: LeaderEpoch, crc: u32) {
         // The factor is odd, so a change of any one word changes the result.
         let mix = |sum: u32, word: u32| (sum ^ word).wrapping_mul(0x9e37_79b1).rotate_left(13);

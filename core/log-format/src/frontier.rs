@@ -16,6 +16,8 @@ use bytes::{Buf, Bytes};
 use trialog_wire::batch::crc32c;
 use trialog_wire::ids::{LeaderEpoch, Lsn, Offset, PartitionIndex, Uuid};
 
+use crate::LogKey;
+
 const MAGIC: [u8; 4] = *b"TLFR";
 const VERSION: u16 = 2;
 const NAME_PREFIX: &str = "trialog-frontier-";
@@ -29,9 +31,6 @@ const RECORD_BODY: usize = 20;
 const ENTRY: usize = 40;
 /// Without truncations.
 const ENTRY_OF_VERSION_1: usize = 36;
-
-/// Which log.
-pub type LogKey = (Uuid, PartitionIndex);
 
 /// One log in a record: it was written up to `end` when the round began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
