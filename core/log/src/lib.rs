@@ -77,7 +77,8 @@ pub use format::frontier::without_batch_checksums as frontier_without_batch_chec
 pub use format::names::StrayKind;
 pub use instrumentation::{Mark, Mutant};
 pub use partition::{
-    Ages, ClosedSegment, Extent, LogView, RestorePoint, SegmentSummary, decode_producer_snapshot,
+    Ages, ClosedSegment, Extent, HoleCause, Integrity, LogHealth, LogStatus, LogView, RestorePoint,
+    SegmentSummary, decode_producer_snapshot,
 };
 pub use store::{Excerpt, Stray, StrayEvent, StrayId, StraySize};
 pub use store::{IdleFuture, LogStore, MoveView, RemoteBlock, RemoteCache, RemoteRequest};

@@ -465,7 +465,7 @@ impl Followers {
                     mutate!(cx.mutants, Mutant::ForgetLastEpoch => let last_epoch = None);
                     let last_epoch = last_epoch.unwrap_or(LeaderEpoch::NONE);
                     // Without a start, the replica cannot join the ISR before it has compared that.
-                    let start = if view.lacks_head {
+                    let start = if view.health.lacks_head {
                         Offset(-1)
                     } else {
                         view.durable_start
@@ -702,7 +702,7 @@ impl Followers {
             self.diverged.push((log, common_end));
             return self.set_phase(cx, log, Phase::Truncating);
         }
-        if view.lacks_head && !partition.is_verifying() {
+        if view.health.lacks_head && !partition.is_verifying() {
             let start = view.log_start;
             mutate!(cx.mutants, Mutant::SpreadRemovedHead => {
                 store.accept_holes(cx, log, start);

@@ -25,7 +25,9 @@ impl Partitions {
         let log = store.view(partition.log)?;
         let is_unwritable = store.is_full(log.dir) || store.is_stalled(log.dir);
         let awaits_disk = partition.is_opening() && is_unwritable;
-        log.offline.or(awaits_disk.then_some(AWAITS_DISK))
+        log.health
+            .offline_cause()
+            .or(awaits_disk.then_some(AWAITS_DISK))
     }
 
     /// Records why a replica in the metadata gets no log, and so no [`Partition`](crate::Partition).

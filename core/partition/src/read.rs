@@ -97,7 +97,7 @@ pub fn read(
         let is_later = request.from > partition.high_watermark();
         mutate!(cx.mutants, Mutant::AcceptPositionBeyondKnownCommit
             => let is_later = request.from > view.end);
-        if view.lacks_head || is_later || !request.last_epoch.is_none_or(agrees) {
+        if view.health.lacks_head || is_later || !request.last_epoch.is_none_or(agrees) {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
     }

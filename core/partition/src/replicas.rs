@@ -455,7 +455,7 @@ impl Replicas {
         let (Some(partition), Some(view)) = (partitions.of_mut(log), store.view(log)) else {
             return;
         };
-        if !view.online {
+        if !view.health.is_online() {
             partition.went_offline();
             partitions.review(log);
             return;

@@ -333,7 +333,10 @@ impl Context<'_, '_, '_> {
             .partitions
             .of(log)
             .filter(|partition| partition.is_open() && !partition.is_truncating())?;
-        self.logs.store.view(log).filter(|view| view.online)
+        self.logs
+            .store
+            .view(log)
+            .filter(|view| view.health.is_online())
     }
 
     /// The epoch in which this broker leads `log`.

@@ -11,7 +11,7 @@ use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
-use trialog_log::LogView;
+use trialog_log::{HoleCause, Integrity, LogView};
 use trialog_metadata::{Image, Partition};
 use trialog_partition::LocalLogs;
 use trialog_wire::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
@@ -219,7 +219,7 @@ impl DirectoryReports {
                 .filter(|_| is_online(logs, assigned));
         }
         let lost = (known.replicas.len() > 1).then_some(Uuid::LOST);
-        if view.offline.is_some() || view.has_hole {
+        if view.health.is_offline() || view.health.has_hole() {
             return lost;
         }
         // Under an old metadata.version a broker registers no directories, and the controller would take any for lost.
@@ -243,7 +243,7 @@ impl DirectoryReports {
             return lost;
         }
         let topic = &partition.topic;
-        if view.is_corrupt && repair::can_be_spared(known, node, min_isr(logs, topic)) {
+        if view.health.is_corrupt() && repair::can_be_spared(known, node, min_isr(logs, topic)) {
             return lost;
         }
         // A leader keeps sending the consumers of another rack to its in-sync follower there.
@@ -251,9 +251,9 @@ impl DirectoryReports {
         let serves_consumers = known.leader == node
             || (logs.config.selects_replicas_by_rack()
                 && rack_of(node).is_some_and(|rack| Some(rack) != rack_of(known.leader)));
-        mutate!(cx.mutants, Mutant::FollowWithUnreadableBatch if view.has_failed_read
+        mutate!(cx.mutants, Mutant::FollowWithUnreadableBatch if view.health.has_failed_read()
             => let serves_consumers = known.leader == node);
-        let must_hand_over = view.has_failed_read
+        let must_hand_over = view.health.has_failed_read()
             && serves_consumers
             && has_substitute(logs.image, known, node, &view);
         mutate!(cx.mutants, Mutant::LeadWithUnreadableBatch => let must_hand_over = false);
@@ -276,7 +276,9 @@ impl DirectoryReports {
         if goes_offline {
             return lost;
         }
-        store.directory_id(view.dir).filter(|_| view.online)
+        store
+            .directory_id(view.dir)
+            .filter(|_| view.health.is_online())
     }
 
     /// The metadata has the right directory for a log, and no report can change that.
@@ -362,7 +364,11 @@ fn is_online(logs: &LocalLogs, directory: Uuid) -> bool {
 /// An eligible leader replica lacks the records that were written with `acks=1` since it left the
 /// ISR. So it must join the ISR first, unless the corrupt batch prevents that.
 fn has_substitute(image: &Image, known: &Partition, node: NodeId, log: &LogView<'_>) -> bool {
-    let elr = known.elr.iter().filter(|_| log.blocks_followers);
+    let blocks_followers = log.health.integrity
+        == Integrity::Unreadable {
+            blocks_followers: true,
+        };
+    let elr = known.elr.iter().filter(|_| blocks_followers);
     let mut electable = known.isr.iter().chain(elr);
     electable.any(|id| *id != node.0 && is_available(image, known, *id))
 }
@@ -399,17 +405,18 @@ fn is_blocked_and_replaceable(
 
 /// A hole that only a read has found may be in all replicas, which must not all leave the ISR.
 fn must_accept_hole(logs: &LocalLogs, log: LogId, known: &Partition, node: NodeId) -> bool {
-    let view = logs.store.view(log).filter(|view| view.has_hole);
+    let view = logs.store.view(log).filter(|view| view.health.has_hole());
     view.zip(logs.partitions.of(log))
         .is_some_and(|(view, partition)| {
             let is_needed = known.isr.contains(&node.0)
                 && !repair::can_be_spared(known, node, partition.effective_min_isr());
-            repair::is_last_resort(known, node) || (is_needed && !view.has_removed_segment)
+            repair::is_last_resort(known, node)
+                || (is_needed && view.health.hole == Some(HoleCause::Unknown))
         })
 }
 
 fn is_corrupt(logs: &LocalLogs, log: LogId) -> bool {
     logs.store
         .view(log)
-        .is_some_and(|view| view.is_corrupt || view.has_hole)
+        .is_some_and(|view| view.health.is_damaged())
 }

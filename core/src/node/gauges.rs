@@ -353,7 +353,10 @@ impl Gauges {
         let outage = node
             .partitions()
             .outage(store, topic.id, PartitionIndex(index));
-        if outage.or(log.and_then(|log| log.offline)).is_some() {
+        if outage
+            .or(log.and_then(|log| log.health.offline_cause()))
+            .is_some()
+        {
             totals.offline_replicas += 1;
             totals.unserved_partitions += usize::from(partition.leader == node_id);
         }
@@ -364,7 +367,7 @@ impl Gauges {
         *fullest = log
             .producer_usage(node.config(), Limit::PartitionProducerIds)
             .max(*fullest);
-        totals.damaged_replicas += usize::from(log.is_corrupt || log.has_hole);
+        totals.damaged_replicas += usize::from(log.health.is_damaged());
         totals.uncleanable_replicas += usize::from(log.is_uncleanable);
         let local = node.partitions().find(topic.id, PartitionIndex(index));
         let leader = local

@@ -55,7 +55,7 @@ impl Check for SingleNode {
         let Some(node) = machine.node() else { return };
         let quorum = node.quorum();
         let metadata = quorum.log().and_then(|log| node.store().view(log));
-        if let Some(view) = metadata.filter(|view| view.online && quorum.is_leading()) {
+        if let Some(view) = metadata.filter(|view| view.health.is_online() && quorum.is_leading()) {
             check_end(
                 METADATA_LOG,
                 view.end.0,
@@ -66,7 +66,11 @@ impl Check for SingleNode {
         }
         for change in self.states.changes(step.machine, step.machines, node) {
             let replica = change.replica;
-            let Some(view) = node.store().view(replica.log).filter(|view| view.online) else {
+            let Some(view) = node
+                .store()
+                .view(replica.log)
+                .filter(|view| view.health.is_online())
+            else {
                 continue;
             };
             let key = (replica.topic_id, replica.index);

@@ -308,7 +308,9 @@ impl VoterHistory {
         let log = quorum.log().and_then(|log| node.store().view(log));
         // The high watermark is below the log's start while the node loads a snapshot of its leader. It takes no part meanwhile.
         let is_stable = log.is_some_and(|log| {
-            log.online && log.end == quorum.next_offset() && log.start <= quorum.high_watermark()
+            log.health.is_online()
+                && log.end == quorum.next_offset()
+                && log.start <= quorum.high_watermark()
         });
         if !is_stable {
             return Ok(());

@@ -82,7 +82,7 @@ impl World {
         let (commits, restarts) = (draws.one_in(2), draws.one_in(8));
         let partition = &self.partitions[index];
         let view = partition.id.and_then(|id| self.process.store.view(id));
-        let is_offline = view.is_some_and(|view| view.offline.is_some());
+        let is_offline = view.is_some_and(|view| view.health.is_offline());
         match self.serving(index) {
             Some((id, _)) => action(self, index, id)?,
             None if partition.id.is_none() => self.create_log(index)?,

@@ -57,9 +57,9 @@ impl World {
             |world| {
                 world.partitions.iter().all(|partition| {
                     let view = partition.id.and_then(|id| world.process.store.view(id));
-                    view.filter(|view| view.offline.is_none())
+                    view.filter(|view| !view.health.is_offline())
                         .is_none_or(|view| {
-                            view.online
+                            view.health.is_online()
                                 && view.durable == view.end
                                 && partition.truncation.is_none()
                         })
@@ -102,7 +102,12 @@ impl World {
     /// checkpoint is behind: Kafka's `LogSegment.recover` too takes the epochs from the batches.
     fn is_in_hole(&self, index: usize, id: LogId, base: Offset) -> bool {
         let (disk, folder) = (&self.process.disk, self.partitions[index].to_string());
-        let Some(view) = self.process.store.view(id).filter(|view| view.has_hole) else {
+        let Some(view) = self
+            .process
+            .store
+            .view(id)
+            .filter(|view| view.health.has_hole())
+        else {
             return false;
         };
         let files = disk.list(view.dir, &[&folder]).unwrap_or_default();
@@ -217,7 +222,7 @@ impl World {
         let view = partition.id.and_then(|id| self.process.store.view(id));
         if let (ReadError::Damaged(cause), Some(view)) = (error, view) {
             require!(
-                partition.is_metadata() || view.offline != Some(cause.as_str()),
+                partition.is_metadata() || view.health.offline_cause() != Some(cause.as_str()),
                 Progress,
                 "one read of {partition} has taken all its records offline: {cause}"
             );

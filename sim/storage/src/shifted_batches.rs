@@ -58,7 +58,7 @@ impl World {
         let partition = &self.partitions[index];
         let view = partition.id.and_then(|id| self.process.store.view(id));
         require!(
-            view.is_none_or(|view| !view.has_hole),
+            view.is_none_or(|view| !view.health.has_hole()),
             Lost,
             "a read of {partition} from offset {from} skips a corrupt batch, and reports a hole"
         );

@@ -104,12 +104,16 @@ impl World {
                 partition.damage == Outcome::Reported && self.damaged_dir.is_none();
             if partition.is_metadata()
                 && is_own_file_damaged
-                && view.online
+                && view.health.is_online()
                 && view.start > partition.start
             {
                 continue;
             }
-            if let Some(cause) = view.offline.filter(|_| partition.may_be_rejected()) {
+            if let Some(cause) = view
+                .health
+                .offline_cause()
+                .filter(|_| partition.may_be_rejected())
+            {
                 self.process
                     .trace
                     .note(|| format!("  {partition} is offline: {cause}"));
@@ -117,23 +121,24 @@ impl World {
             }
             // A leader takes such a log offline, and a follower fetches again from the gap.
             // A log without its oldest segments is compared with another replica first.
-            if (view.gap.is_some() || view.lacks_head) && partition.may_be_rejected() {
+            if (view.health.gap.is_some() || view.health.lacks_head) && partition.may_be_rejected()
+            {
                 continue;
             }
             require!(
-                !(view.has_hole || view.lacks_head) || partition.may_be_rejected(),
+                !(view.health.has_hole() || view.health.lacks_head) || partition.may_be_rejected(),
                 Damaged,
                 "{partition} has a hole after recovery"
             );
             // Such a log is repaired before it takes a write, but must serve no wrong read.
-            if view.has_hole {
+            if view.health.has_hole() {
                 partition.damage = Outcome::WrongProducers;
             }
             require!(
-                view.online,
+                view.health.is_online(),
                 Damaged,
                 "{partition} is offline after recovery: {}",
-                view.offline.unwrap_or_default()
+                view.health.offline_cause().unwrap_or_default()
             );
             self.process.trace.note(|| {
                 format!(
@@ -165,7 +170,7 @@ impl World {
                 || self.has_stopped
                 || self.damaged_dir.is_some()
                 || self.partitions.iter().any(Partition::may_be_rejected)
-                || found.iter().any(|(_, view)| !view.online)
+                || found.iter().any(|(_, view)| !view.health.is_online())
                 || self
                     .partitions
                     .iter()

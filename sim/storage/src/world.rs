@@ -323,5 +323,5 @@ impl World {
 fn serving<'a>(store: &'a LogStore, partition: &Partition) -> Option<(LogId, LogView<'a>)> {
     let id = partition.id.filter(|_| partition.truncation.is_none())?;
     let view = store.view(id)?;
-    (view.online && store.directory_online(view.dir)).then_some((id, view))
+    (view.health.is_online() && store.directory_online(view.dir)).then_some((id, view))
 }

@@ -101,7 +101,7 @@ fn log_state(node: &Node, log: LogId, leads: bool, leader: Option<NodeId>) -> Op
     let view = node.store().view(log)?;
     Some(Replica {
         role: match leader {
-            _ if !view.online => Role::Offline,
+            _ if !view.health.is_online() => Role::Offline,
             _ if leads => Role::Leader,
             Some(leader) if leader.0 != node.config().node_id() => Role::Follower,
             _ => Role::Leaderless,

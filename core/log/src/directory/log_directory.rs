@@ -495,7 +495,7 @@ impl Directory {
         let ids = logs.in_directory(self.root.dir).iter();
         let has_gap = ids
             .filter_map(|id| logs.get(*id))
-            .any(|log| log.view().gap.is_some());
+            .any(|log| log.view().health.gap.is_some());
         let is_intact = !self.has_failed(io)
             && !has_gap
             && startup.offline_logs.is_empty()

@@ -4,6 +4,7 @@ use trialog_base::config::Config;
 use trialog_base::config::limits::Limit;
 use trialog_wire::ids::{LeaderEpoch, Offset, PartitionIndex, Uuid};
 
+use super::health::LogHealth;
 use super::segment::Segment;
 use crate::config::LogConfig;
 
@@ -66,33 +67,12 @@ pub struct LogView<'a> {
     pub producers: usize,
     /// Their memory.
     pub producer_bytes: usize,
-    /// Whether the log serves reads and, unless it is being truncated, appends.
-    pub online: bool,
+    /// Whether the log serves, and what is known of its damage.
+    pub health: LogHealth<'a>,
     /// Whether the last cleaning pass failed.
     pub is_uncleanable: bool,
-    /// Whether the log has lost synced data. It stays online unless a recovery has noticed.
-    pub is_corrupt: bool,
-    /// A read has failed at a corrupt batch that the log still has.
-    pub has_failed_read: bool,
-    /// A corrupt batch lies at or above the high watermark, so no follower can catch up.
-    pub blocks_followers: bool,
-    /// A segment may still be corrupt, as after a restart, and is being verified again.
-    pub is_suspect: bool,
-    /// The log lacks offsets that nothing has deleted, and fails the reads below them. The replica
-    /// needs a repair, or [`LogStore::accept_holes`](crate::LogStore::accept_holes).
-    pub has_hole: bool,
-    /// A length marker proves that this very replica has had the records of a hole.
-    pub has_removed_segment: bool,
-    /// Its oldest segments were removed by hand, so other replicas must not adopt its start before
-    /// [`LogStore::compare_start`](crate::LogStore::compare_start). A new leader accepts the loss.
-    pub lacks_head: bool,
     /// Its directory has a file with records that the replica has set aside.
     pub has_tail_file: bool,
-    /// The first offset of a gap that recovery has found and that compaction does not explain. A
-    /// follower must truncate there before it fetches. A log that becomes leader goes offline.
-    pub gap: Option<Offset>,
-    /// The message for the operator, if the log is offline.
-    pub offline: Option<&'a str>,
 }
 
 impl LogView<'_> {

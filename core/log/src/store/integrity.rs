@@ -1,4 +1,4 @@
-//! The commands that resolve the [holes](crate::LogView::has_hole) of a log, and the queries about
+//! The commands that resolve the [holes](crate::LogHealth::hole) of a log, and the queries about
 //! what a power loss may have taken.
 
 use std::collections::BTreeSet;
@@ -14,7 +14,7 @@ impl LogStore {
         self.with_log(cx, id, |log, cx, io| log.accept_holes(cx, io, end));
     }
 
-    /// Another replica starts at `other_start`. A log that [lacks](crate::LogView::lacks_head) some
+    /// Another replica starts at `other_start`. A log that [lacks](crate::LogHealth::lacks_head) some
     /// of its records goes offline as corrupt.
     pub fn compare_start(&mut self, cx: &mut Cx<'_>, id: LogId, other_start: Offset) {
         self.with_log(cx, id, |log, cx, io| log.compare_start(cx, io, other_start));

@@ -23,7 +23,7 @@ impl LogStore {
         };
         let (dir, key) = (view.dir, (view.topic_id, view.partition));
         let log = format!("{}-{}", view.topic, view.partition);
-        if view.offline.is_none() {
+        if !view.health.is_offline() {
             let message = format!("{} has a corrupt or missing batch", self.path_of(id));
             self.with_log(cx, id, |log, cx, io| log.take_offline(cx, io, message));
             return;

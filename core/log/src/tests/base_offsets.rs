@@ -21,7 +21,7 @@ fn assert_offline_and_unchanged(world: &mut World, position: usize) {
     let before = world.disk.tree().remove(SEGMENT);
     world.start();
     let view = world.store.view(world.find("t")).expect("there");
-    let message = view.offline.expect("offline");
+    let message = view.health.offline_cause().expect("offline");
     assert!(
         message.contains(&format!("at byte {position},")),
         "{message}"
@@ -96,7 +96,7 @@ fn a_raised_batch_at_the_end_of_a_block_is_corrupt_and_no_hole() {
                     matches!(result, Err(ReadError::Damaged(_))),
                     "{base} from {from}: {result:?}"
                 );
-                assert!(!world.store.view(id).expect("there").has_hole);
+                assert!(!world.store.view(id).expect("there").health.has_hole());
             }
         }
     }

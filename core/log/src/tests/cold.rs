@@ -154,7 +154,7 @@ fn a_gap_that_compaction_left_is_read_over() {
         .filter_map(|value| value.chars().next())
         .collect();
     assert_eq!(there, ['0', '1', '4', '5', '6', '7']);
-    assert!(world.store.view(id).expect("there").online);
+    assert!(world.store.view(id).expect("there").health.is_online());
 }
 
 /// Once much data is unsynced, writes are acknowledged at the pace of the device, not that of the page cache.

@@ -186,7 +186,7 @@ impl Fixture {
     /// Reads the log as a `read_committed` consumer does.
     fn read(&mut self) -> Vec<Record> {
         let view = self.world.store.view(self.id).expect("a log");
-        assert!(view.online, "{:?}", view.offline);
+        assert!(view.health.is_online(), "{:?}", view.health.offline_cause());
         let (mut next, end, mut found) = (view.start, view.end, Vec::new());
         assert_eq!(self.world.store.last_stable_offset(self.id, end), end);
         while next < end {
@@ -488,7 +488,14 @@ fn a_corrupt_batch_stops_the_pass_and_changes_no_segment() {
     for name in log.segments() {
         assert_eq!(before[&name], after[&name]);
     }
-    assert!(log.world.store.view(log.id).expect("a log").online);
+    assert!(
+        log.world
+            .store
+            .view(log.id)
+            .expect("a log")
+            .health
+            .is_online()
+    );
     log.roll();
 }
 
@@ -615,8 +622,11 @@ fn a_compacted_log_that_has_lost_a_segment_or_its_end_goes_offline() {
             }
             log.world.start();
             let view = log.world.store.view(log.world.find("t")).expect("a log");
-            let message = view.offline.expect("the log is offline");
-            assert!(view.is_corrupt && message.contains(path), "{message}");
+            let message = view.health.offline_cause().expect("the log is offline");
+            assert!(
+                view.health.is_corrupt() && message.contains(path),
+                "{message}"
+            );
         }
     };
     scenario(Mutants::NONE);
@@ -641,8 +651,11 @@ fn damage_to_a_closed_segment_is_no_torn_write_even_without_a_recovery_point() {
         });
         log.world.start();
         let view = log.world.store.view(log.world.find("t")).expect("a log");
-        let message = view.offline.expect("the log is offline");
-        assert!(view.is_corrupt && message.contains(path), "{message}");
+        let message = view.health.offline_cause().expect("the log is offline");
+        assert!(
+            view.health.is_corrupt() && message.contains(path),
+            "{message}"
+        );
     };
     scenario(Mutants::NONE);
     assert!(fails_with(Mutant::TruncateClosedSegmentAsTorn, scenario));

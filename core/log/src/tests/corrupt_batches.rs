@@ -71,7 +71,7 @@ fn only_the_reads_that_need_the_batch_fail() {
         world.put(id, &batch(&values(100, 1), 5, None));
         world.settle();
         assert_eq!(world.acknowledged(id), 101);
-        assert!(view(&world, id).is_corrupt && view(&world, id).has_failed_read);
+        assert!(view(&world, id).health.is_corrupt() && view(&world, id).health.has_failed_read());
         let reports = world.events.iter().filter(|event| {
             matches!(event, Event::Note { message, .. } if message.contains("below offset 4 also"))
         });
@@ -114,14 +114,14 @@ fn the_finding_ends_when_all_of_the_batch_is_deleted() {
         assert!(is_damaged(&mut world, id, 2));
         for (start, is_corrupt) in [(3, true), (4, false)] {
             delete_records(&mut world, id, start);
-            assert_eq!(view(&world, id).is_corrupt, is_corrupt, "{start}");
+            assert_eq!(view(&world, id).health.is_corrupt(), is_corrupt, "{start}");
             world.sleep(1000);
             world.stop();
             start_again(&mut world, id);
-            assert_eq!(view(&world, id).is_corrupt, is_corrupt, "{start}");
+            assert_eq!(view(&world, id).health.is_corrupt(), is_corrupt, "{start}");
         }
         assert_eq!(world.read(id, 4).expect("intact").first, Offset(4));
-        assert!(!view(&world, id).is_corrupt);
+        assert!(!view(&world, id).health.is_corrupt());
     }
     scenario(Mutants::NONE);
     assert!(fails_with(Mutant::ReportDeletedCorruption, scenario));
@@ -131,7 +131,7 @@ fn the_finding_ends_when_all_of_the_batch_is_deleted() {
 fn start_again(world: &mut World, id: LogId) {
     assert_eq!(start(world), id);
     world.sleep(1000);
-    assert!(!view(world, id).is_suspect);
+    assert!(!view(world, id).health.is_suspect());
 }
 
 #[test]
@@ -141,18 +141,18 @@ fn a_start_verifies_the_findings_of_the_previous_incarnation() {
         assert!(is_damaged(&mut world, id, 2));
         world.crash(true);
         start(&mut world);
-        assert!(view(&world, id).is_suspect);
+        assert!(view(&world, id).health.is_suspect());
         world.sleep(1000);
-        assert!(view(&world, id).is_corrupt && !view(&world, id).has_failed_read);
+        assert!(view(&world, id).health.is_corrupt() && !view(&world, id).health.has_failed_read());
 
         // An operator restores the file.
         world.stop();
         flip(&mut world, IN_A_RECORD);
         start_again(&mut world, id);
-        assert!(!view(&world, id).is_corrupt);
+        assert!(!view(&world, id).health.is_corrupt());
         world.stop();
         start(&mut world);
-        assert!(!view(&world, id).is_suspect);
+        assert!(!view(&world, id).health.is_suspect());
     }
     scenario(Mutants::NONE);
     assert!(fails_with(Mutant::ForgetCorruptionAtRestart, scenario));

@@ -235,7 +235,14 @@ fn a_segment_that_lost_its_end_or_its_file_fails_its_reads() {
             matches!(&error, ReadError::Damaged(m) if m.contains(file)),
             "{error:?}"
         );
-        assert!(world.store.view(id).expect("there").has_failed_read);
+        assert!(
+            world
+                .store
+                .view(id)
+                .expect("there")
+                .health
+                .has_failed_read()
+        );
     }
 }
 
@@ -255,8 +262,15 @@ fn a_read_that_fails_is_reported_for_its_log_and_no_other() {
         matches!(&error, ReadError::Damaged(m) if m.contains("reported an error")),
         "{error:?}"
     );
-    assert!(world.store.view(id).expect("there").has_failed_read);
-    assert!(!world.store.view(other).expect("there").is_corrupt);
+    assert!(
+        world
+            .store
+            .view(id)
+            .expect("there")
+            .health
+            .has_failed_read()
+    );
+    assert!(!world.store.view(other).expect("there").health.is_corrupt());
     assert!(world.store.directory_online(0));
     assert!(world.read(other, 0).is_ok());
 }
@@ -340,7 +354,7 @@ fn goes_offline_and_rotates(mutants: Mutants) {
         let before = world.store.view(id).expect("there").end;
         assert!(world.read(id, before.0 - 2).is_err());
         world.call(|store, cx| store.start_repair(cx, id, NodeId(2)));
-        let offline = |world: &World, id| world.store.view(id).expect("there").offline.is_some();
+        let offline = |world: &World, id| world.store.view(id).expect("there").health.is_offline();
         assert!(offline(&world, id));
         // Journal files come and go.
         let other = world.create("u", small_log());
@@ -432,7 +446,11 @@ fn corrupts_while_journal_files_rotate(mutants: Mutants) {
         });
         world.start();
         let view = world.store.view(world.find("u")).expect("there");
-        assert!(!view.online, "seed {seed}: cut at {} of {proven}", view.end);
+        assert!(
+            !view.health.is_online(),
+            "seed {seed}: cut at {} of {proven}",
+            view.end
+        );
         corrupted += 1;
     }
     assert!(corrupted > 100, "{corrupted}");
@@ -470,7 +488,7 @@ fn a_producer_snapshot_reveals_the_loss_of_the_only_segment() {
         world.mutants = mutants;
         for _ in 0..2 {
             let id = world.restart(true);
-            let message = world.store.view(id).expect("there").offline;
+            let message = world.store.view(id).expect("there").health.offline_cause();
             assert!(message.is_some_and(|message| message.contains("has no segment")));
         }
     }

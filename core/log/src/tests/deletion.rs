@@ -144,7 +144,11 @@ fn deletes_and_creates(mutants: Mutants) {
             id
         });
         let view = world.store.view(id).expect("there");
-        assert!(view.online, "seed {seed}, {steps}: {:?}", view.offline);
+        assert!(
+            view.health.is_online(),
+            "seed {seed}, {steps}: {:?}",
+            view.health.offline_cause()
+        );
         assert_eq!((view.start, view.end), (Offset(0), Offset(0)));
         world.put(id, &batch(&values(0, 2), 5, None));
         world.settle();
@@ -178,7 +182,10 @@ fn a_log_that_is_not_made_yet_may_be_deleted_and_left_to_a_stop() {
         world.start();
         let known = world.store.find(topic_id("another id"), PartitionIndex(0));
         let view = known.and_then(|id| world.store.view(id));
-        assert!(view.is_none_or(|view| view.online), "seed {seed}, {steps}");
+        assert!(
+            view.is_none_or(|view| view.health.is_online()),
+            "seed {seed}, {steps}"
+        );
     }
 }
 
@@ -196,7 +203,8 @@ fn a_log_may_be_deleted_at_any_moment() {
             for _ in 0..world.draws.below(6) {
                 world.step();
             }
-            if world.draws.one_in(20) && world.store.view(id).is_some_and(|v| v.online) {
+            if world.draws.one_in(20) && world.store.view(id).is_some_and(|v| v.health.is_online())
+            {
                 let read = crate::Read {
                     from: Offset(0),
                     max_bytes: 100,

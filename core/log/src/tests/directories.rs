@@ -150,7 +150,12 @@ fn a_stop_does_not_wait_for_the_logs_of_a_directory_that_fails() {
         world.settle();
         assert!(world.reported.contains(&LogEvent::Stopped), "seed {seed}");
         assert!(world.reported.contains(&LogEvent::DirectoryFailed(1)));
-        let offline = |log: &&LogId| !world.store.view(**log).is_some_and(|view| view.online);
+        let offline = |log: &&LogId| {
+            !world
+                .store
+                .view(**log)
+                .is_some_and(|view| view.health.is_online())
+        };
         assert_eq!(logs.iter().filter(offline).count(), 7);
         assert!(world.disk.tree().contains_key(".kafka_cleanshutdown"));
         assert!(!world.disk.tree().contains_key("other/.kafka_cleanshutdown"));
@@ -283,7 +288,7 @@ fn a_log_of_a_former_topic_is_found_and_frees_its_name() {
     world.settle();
     for id in [latter, new] {
         let view = world.store.view(id).expect("there");
-        assert!(view.online, "{:?}", view.offline);
+        assert!(view.health.is_online(), "{:?}", view.health.offline_cause());
     }
 }
 
@@ -295,7 +300,7 @@ fn both_logs_of_a_duplicated_partition_are_opened() {
         put_logs(&mut world, ["t", "t"]);
         world.start();
         let logs = world.store.logs().filter_map(|log| world.store.view(log));
-        let open = logs.filter(|view| view.topic == "t" && view.online);
+        let open = logs.filter(|view| view.topic == "t" && view.health.is_online());
         assert!(open.map(|view| view.dir).eq([0, 1]), "seed {seed}");
     }
 }

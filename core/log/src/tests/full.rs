@@ -124,7 +124,14 @@ fn the_metadata_log_continues_in_the_reserve() {
         world.settle();
         assert_eq!(world.acknowledged(metadata), 20, "seed {seed}");
         assert!(!world.disk.tree().contains_key(RESERVE));
-        assert!(world.store.view(metadata).expect("there").online);
+        assert!(
+            world
+                .store
+                .view(metadata)
+                .expect("there")
+                .health
+                .is_online()
+        );
         world.crash(true);
         world.start();
         assert_eq!(world.acknowledged(world.find_metadata()), 20);
@@ -337,7 +344,11 @@ fn retention_keeps_a_segment_until_the_next_is_there() {
         world.disk.free_bytes = None;
         world.start();
         let view = world.store.view(world.find("t")).expect("there");
-        assert!(view.online, "seed {seed}: {:?}", view.offline);
+        assert!(
+            view.health.is_online(),
+            "seed {seed}: {:?}",
+            view.health.offline_cause()
+        );
         assert_eq!(view.end, Offset(1));
     }
 }

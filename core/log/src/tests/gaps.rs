@@ -32,7 +32,7 @@ fn world_with_gap() -> World {
 }
 
 fn gap(world: &World) -> Option<Offset> {
-    world.store.view(world.find("t")).expect("there").gap
+    world.store.view(world.find("t")).expect("there").health.gap
 }
 
 fn lead(world: &mut World, config: LogConfig) -> LogId {
@@ -79,8 +79,8 @@ fn a_log_with_a_gap_goes_offline_instead_of_leading() {
         world.start();
         let id = lead(&mut world, LogConfig::default());
         let view = world.store.view(id).expect("there");
-        assert!(view.is_corrupt);
-        let message = view.offline.expect("offline");
+        assert!(view.health.is_corrupt());
+        let message = view.health.offline_cause().expect("offline");
         assert!(message.contains("lacks the offsets 7 to 9"), "{message}");
         world.write_back();
         world.stop();

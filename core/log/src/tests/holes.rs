@@ -55,7 +55,7 @@ fn a_hole_is_found_at_each_start_until_it_is_accepted() {
     let mut world = world_without(1, small());
     for power in [false, true] {
         let id = open(&mut world);
-        assert!(view(&world, id).has_hole);
+        assert!(view(&world, id).health.has_hole());
         assert!(world.read(id, 0).is_err() && world.read(id, 1).is_err());
         assert!(world.read(id, 2).is_ok());
         world.crash(power);
@@ -81,13 +81,13 @@ fn without_its_marker_a_read_or_the_scrubber_finds_the_hole() {
         );
         world.remove_length_markers();
         let id = open(&mut world);
-        assert!(!view(&world, id).has_hole);
+        assert!(!view(&world, id).health.has_hole());
         if scrub_period_ms == 0 {
             assert!(world.read(id, 1).is_err());
         } else {
             (0..100).for_each(|_| world.sleep(10));
         }
-        assert!(view(&world, id).has_hole && view(&world, id).online);
+        assert!(view(&world, id).health.has_hole() && view(&world, id).health.is_online());
     }
 }
 
@@ -111,15 +111,15 @@ fn the_oldest_segment_counts_as_deleted_unless_another_replica_has_it() {
     let mut world = world_without(0, small());
     let id = open(&mut world);
     world.call(|store, cx| store.compare_start(cx, id, Offset(0)));
-    assert!(view(&world, id).is_corrupt && !view(&world, id).online);
+    assert!(view(&world, id).health.is_corrupt() && !view(&world, id).health.is_online());
     world.crash(false);
 
     let id = open(&mut world);
     world.call(|store, cx| store.compare_start(cx, id, Offset(1)));
-    assert!(view(&world, id).lacks_head && view(&world, id).online);
+    assert!(view(&world, id).health.lacks_head && view(&world, id).health.is_online());
     world.call(|store, cx| store.begin_epoch(cx, id, LeaderEpoch(9)));
     world.stop();
     let id = open(&mut world);
-    assert!(!view(&world, id).lacks_head);
+    assert!(!view(&world, id).health.lacks_head);
     assert_eq!(view(&world, id).log_start, Offset(1));
 }

@@ -57,7 +57,12 @@ fn restart_with_damage(offset: i64, damage: impl FnOnce(&mut [u8], usize)) -> Wo
 }
 
 fn is_corrupt(world: &World) -> bool {
-    world.store.view(world.find("t")).expect("found").is_corrupt
+    world
+        .store
+        .view(world.find("t"))
+        .expect("found")
+        .health
+        .is_corrupt()
 }
 
 #[test]
@@ -180,7 +185,14 @@ fn a_corrupt_batch_takes_its_log_offline_unless_it_is_in_the_last_round() {
     for byte in [7, 15, 70] {
         let world = restart_with_damage(5, |record, batch| record[batch + byte] ^= 2);
         let view = world.store.view(world.find("t")).expect("found");
-        assert!(view.is_corrupt && view.offline.expect("offline").contains("at offset 5"));
+        assert!(
+            view.health.is_corrupt()
+                && view
+                    .health
+                    .offline_cause()
+                    .expect("offline")
+                    .contains("at offset 5")
+        );
         assert!(!world.store.found_all_synced_records(|_| true));
 
         let mut world = restart_with_damage(9, |record, batch| record[batch + byte] ^= 2);
@@ -241,7 +253,14 @@ fn an_offline_log_keeps_only_the_files_of_its_last_incarnation() {
     for _ in 0..4 {
         world.stop();
         world.start();
-        assert!(world.store.view(world.find("t")).expect("found").is_corrupt);
+        assert!(
+            world
+                .store
+                .view(world.find("t"))
+                .expect("found")
+                .health
+                .is_corrupt()
+        );
     }
     assert_eq!(
         Vec::from_iter(
@@ -266,7 +285,12 @@ fn a_log_that_was_moved_by_hand_after_a_crash_is_offline() {
     }
     world.start();
     let view = world.store.view(world.find("t")).expect("found");
-    assert!(view.offline.expect("offline").contains("Move it back"));
+    assert!(
+        view.health
+            .offline_cause()
+            .expect("offline")
+            .contains("Move it back")
+    );
     world.stop();
     assert!(world.disk.tree().contains_key(&journal::name(1)));
 }

@@ -43,8 +43,8 @@ fn with_older_file() -> (World, Vec<u8>) {
 
 fn why_offline(world: &World, topic: &str) -> Option<String> {
     let view = world.store.view(world.find(topic)).expect("found");
-    assert_eq!(view.is_corrupt, view.offline.is_some());
-    view.offline.map(str::to_owned)
+    assert_eq!(view.health.is_corrupt(), view.health.is_offline());
+    view.health.offline_cause().map(str::to_owned)
 }
 
 fn paths(world: &World, part: &str) -> Vec<String> {

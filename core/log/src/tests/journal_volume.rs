@@ -141,7 +141,14 @@ fn a_rollback_of_the_volume_takes_the_log_offline() {
         world.disk.put(&path, &content);
     }
     start(&mut world, FIRST);
-    assert!(world.store.view(world.find("t")).expect("found").is_corrupt);
+    assert!(
+        world
+            .store
+            .view(world.find("t"))
+            .expect("found")
+            .health
+            .is_corrupt()
+    );
 }
 
 #[test]

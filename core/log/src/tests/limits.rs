@@ -96,7 +96,7 @@ fn from_producer(producer: i64, sequence: i32) -> Bytes {
 /// Checks that the log still has the state of every producer.
 fn assert_producers(world: &mut World, id: LogId) {
     let view = world.store.view(id).expect("there");
-    assert!(view.online, "{:?}", view.offline);
+    assert!(view.health.is_online(), "{:?}", view.health.offline_cause());
     for n in 0..60 {
         assert!(world.put(id, &from_producer(n, 0)).duplicate, "{n}");
         let gap = world.append(id, &from_producer(n, 2));

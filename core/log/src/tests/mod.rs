@@ -210,7 +210,7 @@ fn power_cuts(seed: u64, mutants: Mutants) -> Result<(), String> {
                 world.begin_create("t", small_log());
             }
             let Some(log) = known else { continue };
-            let Some(view) = world.store.view(log).filter(|view| view.online) else {
+            let Some(view) = world.store.view(log).filter(|view| view.health.is_online()) else {
                 continue;
             };
             exists |= world.reported.contains(&LogEvent::Opened(log));
@@ -347,7 +347,7 @@ fn corruption_below_the_frontier_takes_the_partition_offline_and_names_the_posit
     world.start();
     let id = world.find("t");
     let view = world.store.view(id).expect("there");
-    let message = view.offline.expect("offline").to_owned();
+    let message = view.health.offline_cause().expect("offline").to_owned();
     assert!(message.contains(".log is damaged at byte"), "{message}");
     assert!(
         message.contains("trialog recover --partitions"),
@@ -359,7 +359,7 @@ fn corruption_below_the_frontier_takes_the_partition_offline_and_names_the_posit
     assert!(!world.disk.tree().contains_key(".kafka_cleanshutdown"));
     world.start();
     let id = world.find("t");
-    assert!(world.store.view(id).expect("there").offline.is_some());
+    assert!(world.store.view(id).expect("there").health.is_offline());
 }
 
 #[test]

@@ -12,7 +12,10 @@ fn the_frontier_of_the_former_log_is_void_after_a_restart_too() {
     world.start();
     world.create("t", small_log());
     let id = world.restart(true);
-    assert_eq!(world.store.view(id).map(|view| view.offline), Some(None));
+    assert_eq!(
+        world.store.view(id).map(|view| view.health.offline_cause()),
+        Some(None)
+    );
 }
 
 #[test]

@@ -108,7 +108,7 @@ fn serves_old_messages(mutants: Mutants) {
             let id = world.find("t");
             let view = world.store.view(id).expect("there");
             assert_eq!(
-                (view.offline, view.end.0),
+                (view.health.offline_cause(), view.end.0),
                 (None, 10),
                 "clean: {clean}, life {incarnation}"
             );
@@ -178,7 +178,7 @@ fn a_torn_message_is_truncated_and_a_corrupt_one_takes_the_log_offline() {
     world.store = LogStore::new(world.config.clone(), &boot());
     world.start();
     let id = world.find("t");
-    assert!(world.store.view(id).expect("there").offline.is_some());
+    assert!(world.store.view(id).expect("there").health.is_offline());
     assert_eq!(world.disk.tree()[LOG], corrupted);
 }
 
@@ -191,7 +191,7 @@ fn a_message_that_is_not_where_its_offset_says_takes_the_log_offline() {
     let mut world = kafkas(1, &messages, false);
     world.start();
     let view = world.store.view(world.find("t")).expect("there");
-    let why = view.offline.expect("offline");
+    let why = view.health.offline_cause().expect("offline");
     assert!(why.contains("offset 3 cannot follow"), "{why}");
     assert_eq!(world.disk.tree()[LOG], messages);
 }

@@ -52,7 +52,7 @@ fn a_log_that_is_deleted_during_its_truncation_leaves_no_entry_to_the_next() {
         world.create("t", small_log());
         let id = world.restart(true);
         assert_eq!(
-            world.store.view(id).expect("there").offline,
+            world.store.view(id).expect("there").health.offline_cause(),
             None,
             "{steps}"
         );

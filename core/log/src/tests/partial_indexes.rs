@@ -298,7 +298,7 @@ fn a_corrupt_batch_behind_an_omitted_entry_fails_its_read() {
         file[tenth + 100] ^= 1;
     });
     assert!(world.read(id, 10).is_err());
-    assert!(world.store.view(id).expect("there").is_corrupt);
+    assert!(world.store.view(id).expect("there").health.is_corrupt());
 }
 
 #[test]

@@ -207,7 +207,7 @@ fn rolls_and_trims(mut mutants: Mutants) {
         world.start();
         let view = world.store.view(world.find("t")).expect("there");
         assert!(
-            !view.online || view.end >= durable_end,
+            !view.health.is_online() || view.end >= durable_end,
             "{steps} steps: cut at {:?} of {durable_end:?}",
             view.end
         );
@@ -248,7 +248,7 @@ fn loses_an_index(mutants: Mutants) {
     world.disk.corrupt(last, |bytes| bytes[100] ^= 1);
     world.start();
     let view = world.store.view(world.find("t")).expect("there");
-    assert!(!view.online, "rot was cut at {:?}", view.end);
+    assert!(!view.health.is_online(), "rot was cut at {:?}", view.end);
 }
 
 /// After a crash during a log's creation, the next incarnation trusts only the parts that would also survive a power loss.
@@ -412,7 +412,7 @@ fn a_gap_after_an_empty_first_segment_is_truncated() {
     world.start();
     let id = world.find("t");
     let view = world.store.view(id).expect("there");
-    assert!(view.online, "{:?}", view.offline);
+    assert!(view.health.is_online(), "{:?}", view.health.offline_cause());
     assert_eq!((view.start, view.end), (Offset(0), Offset(0)));
     world.put(id, &batch(&values(0, 2), 1002, None));
     world.settle();
@@ -433,7 +433,7 @@ fn a_corrupt_offset_below_the_recovery_point_is_no_gap() {
     world.start();
     let id = world.find("t");
     let view = world.store.view(id).expect("there");
-    assert!(!view.online, "it ends at {}", view.end);
+    assert!(!view.health.is_online(), "it ends at {}", view.end);
     assert!(world.marked(Mark::RotDetected));
 }
 
@@ -532,7 +532,7 @@ fn shorten_after_a_stop(mutants: Mutants) {
         }
         world.start();
         let view = world.store.view(world.find("t")).expect("there");
-        assert!(!view.online, "it ends at {}", view.end);
+        assert!(!view.health.is_online(), "it ends at {}", view.end);
         assert!(world.marked(Mark::RotDetected));
     }
 }
@@ -654,7 +654,11 @@ fn loses_epochs(mutants: Mutants) {
         world.events.clear();
         let id = world.restart(false);
         let view = world.store.view(id).expect("there");
-        assert!(view.online, "seed {seed}: {:?}", view.offline);
+        assert!(
+            view.health.is_online(),
+            "seed {seed}: {:?}",
+            view.health.offline_cause()
+        );
         assert!(
             view.end >= end.next().next(),
             "seed {seed}: {end} {}",

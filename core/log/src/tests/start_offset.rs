@@ -50,7 +50,11 @@ fn crash_and_check(world: &mut World, power: bool, reported: Offset, which: &str
     for power in [power, true] {
         let id = world.restart(power);
         let view = world.store.view(id).expect("there");
-        assert!(view.online, "{which}: {:?}", view.offline);
+        assert!(
+            view.health.is_online(),
+            "{which}: {:?}",
+            view.health.offline_cause()
+        );
         let start = view.start;
         assert!(
             start >= reported,
@@ -294,7 +298,7 @@ fn a_new_log_does_not_inherit_the_start_of_one_that_was_deleted_before_a_crash()
         }
         let id = world.restart(true);
         let view = world.store.view(id).expect("there");
-        assert_eq!((view.offline, view.start), (None, Offset(0)));
+        assert_eq!((view.health.offline_cause(), view.start), (None, Offset(0)));
     };
     scenario(Mutants::NONE);
     assert!(fails_with(Mutant::ForgetEntriesOfVanishedLog, scenario));
@@ -315,7 +319,7 @@ fn a_log_without_its_only_segment_is_offline() {
     }
     world.start();
     let view = world.store.view(world.find("t")).expect("there");
-    let cause = view.offline.expect("it is offline");
+    let cause = view.health.offline_cause().expect("it is offline");
     assert!(cause.contains("has no segment"), "{cause}");
 }
 

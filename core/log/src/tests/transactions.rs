@@ -146,7 +146,11 @@ impl Fixture {
     fn check(&self, what: &str) {
         let store = &self.world.store;
         let view = store.view(self.id).expect("there");
-        assert!(view.online, "{what}: {:?}", view.offline);
+        assert!(
+            view.health.is_online(),
+            "{what}: {:?}",
+            view.health.offline_cause()
+        );
         let (start, end) = (view.start, view.end);
         let (open, aborted) = self.transactions();
         let first = open.values().min().map(|first| start.max(Offset(*first)));
@@ -322,7 +326,12 @@ fn a_log_that_ends_below_the_snapshot_of_its_clean_stop_goes_offline() {
         .corrupt("t-0/00000000000000000000.log", |bytes| bytes.truncate(len));
     world.disk.remove("", "recovery-point-offset-checkpoint");
     world.start();
-    let cause = world.store.view(world.find("t")).expect("there").offline;
+    let cause = world
+        .store
+        .view(world.find("t"))
+        .expect("there")
+        .health
+        .offline_cause();
     assert!(
         cause.is_some_and(|cause| cause.contains("files were lost")),
         "{cause:?}"

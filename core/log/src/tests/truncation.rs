@@ -45,7 +45,7 @@ fn truncate(world: &mut World, id: LogId, what: Truncation) -> i64 {
 
 fn bounds(world: &World, id: LogId) -> (i64, i64) {
     let view = world.store.view(id).expect("there");
-    assert!(view.online, "{:?}", view.offline);
+    assert!(view.health.is_online(), "{:?}", view.health.offline_cause());
     (view.start.0, view.end.0)
 }
 
@@ -470,7 +470,7 @@ fn frontier_files_of_version_1_still_prove() {
     world.start();
     let known = world.store.find(topic_id("t"), PartitionIndex(0));
     let view = world.store.view(known.expect("known")).expect("there");
-    assert!(view.offline.is_some());
+    assert!(view.health.is_offline());
 }
 
 fn with_records(mut file: Vec<u8>) -> Vec<u8> {
@@ -531,7 +531,11 @@ fn corruption_in_the_remaining_records_takes_the_log_offline() {
             .corrupt("t-0/00000000000000000000.log", |bytes| bytes[100] ^= 1);
         world.start();
         let view = world.store.view(world.find("t")).expect("there");
-        assert!(view.offline.is_some(), "{steps} steps: cut at {}", view.end);
+        assert!(
+            view.health.is_offline(),
+            "{steps} steps: cut at {}",
+            view.end
+        );
     }
 }
 
@@ -568,7 +572,7 @@ fn a_log_may_be_deleted_or_fail_while_it_is_truncated() {
         world.settle();
         world.disk.fail_sync = false;
         let over = reported_end(&world, id).is_some();
-        assert!(over || world.store.view(id).expect("there").offline.is_some());
+        assert!(over || world.store.view(id).expect("there").health.is_offline());
         assert_eq!(world.store.truncations.running, 0);
         let id = world.restart(true);
         let (_, end) = bounds(&world, id);
@@ -730,7 +734,7 @@ fn a_corrupt_offset_is_not_taken_for_the_truncation_point() {
     start_truncation(&mut world, id, Truncation::To(8));
     world.settle();
     assert_eq!(reported_end(&world, id), None);
-    let offline = world.store.view(id).expect("there").offline;
+    let offline = world.store.view(id).expect("there").health.offline_cause();
     assert!(
         offline.is_some_and(|why| why.contains("is damaged")),
         "{offline:?}"
@@ -760,7 +764,12 @@ fn a_pending_truncation_does_not_excuse_the_loss_of_records_that_it_keeps() {
         }
         world.mutants = mutants;
         world.start();
-        let offline = world.store.view(world.find("t")).expect("there").offline;
+        let offline = world
+            .store
+            .view(world.find("t"))
+            .expect("there")
+            .health
+            .offline_cause();
         assert!(
             offline.is_some_and(|why| why.contains("records were lost")),
             "{offline:?}"

@@ -363,7 +363,7 @@ impl World {
     /// The values of all records from the start on, in order of offset; offsets must be dense.
     pub(super) fn values(&mut self, id: LogId) -> Vec<String> {
         let view = self.store.view(id).expect("there");
-        assert!(view.online, "{:?}", view.offline);
+        assert!(view.health.is_online(), "{:?}", view.health.offline_cause());
         let (mut next, end) = (view.start, view.end);
         let mut values = Vec::new();
         while next < end {

@@ -35,7 +35,7 @@ impl Followers {
         id: FetcherId,
     ) {
         let gaps = self.fetchers[&id].changed.iter().filter_map(|log| {
-            let gap = store.view(log)?.gap?;
+            let gap = store.view(log)?.health.gap?;
             (self.replicas.get(&log)?.phase == Phase::Ready).then_some((log, gap))
         });
         for (log, gap) in gaps.collect::<Vec<_>>() {

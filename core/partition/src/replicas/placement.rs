@@ -51,10 +51,10 @@ pub(super) fn reconcile(
             "the metadata does not assign it to this broker",
             stored_topic_id = stored_id,
             topic_id = image.topics.by_name(view.topic).map(|topic| topic.id),
-            online = view.online
+            online = view.health.is_online()
         );
         mutate!(cx.mutants, Mutant::KeepUnreadableLog
-            if !view.online && store.find(stored_id, index) != Some(log)
+            if !view.health.is_online() && store.find(stored_id, index) != Some(log)
             => return);
         if let Some((path, renamed)) = store.set_aside(cx, log) {
             strays.add(replica.is_some(), path, renamed);
@@ -112,7 +112,7 @@ pub(super) fn locate(
         (Some(log), _) => {
             // The log that was found may be an outdated duplicate of one in the failed directory.
             let is_elsewhere =
-                assigned.is_some() && store.view(log).is_some_and(|view| view.online);
+                assigned.is_some() && store.view(log).is_some_and(|view| view.health.is_online());
             if !(is_elsewhere && is_electable && may_have_failed) {
                 return Ok(Source::Found(log));
             }
@@ -216,7 +216,7 @@ fn directory_among(
     if assigned != Uuid::LOST || state.isr.contains(&node.0) || state.elr.contains(&node.0) {
         return store.directory_of(assigned);
     }
-    let [first, second] = logs.map(|log| store.view(log).filter(|view| view.online));
+    let [first, second] = logs.map(|log| store.view(log).filter(|view| view.health.is_online()));
     let (first, second) = first.zip(second)?;
     let longer = if is_behind(first, second) {
         second

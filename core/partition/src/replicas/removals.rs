@@ -76,7 +76,8 @@ impl Removals {
         let epoch = self.epochs.remove(&(id, index))?;
         let log = store.find(id, PartitionIndex(index))?;
         let view = store.view(log)?;
-        let is_outdated = view.online && view.start < view.end && view.last_epoch < epoch;
+        let is_outdated =
+            view.health.is_online() && view.start < view.end && view.last_epoch < epoch;
         (is_outdated && !is_electable(state, node)).then_some(log)
     }
 }

@@ -199,7 +199,10 @@ impl LocalLogs<'_> {
         absent_since: &dyn Fn(NodeId) -> Option<Instant>,
     ) -> Option<()> {
         let partition = self.partitions.of_mut(log)?;
-        let view = self.store.view(log).filter(|view| view.offline.is_none())?;
+        let view = self
+            .store
+            .view(log)
+            .filter(|view| !view.health.is_offline())?;
         // A full disk can still roll back the records that are not synced.
         let is_settled =
             partition.is_open() && !partition.is_truncating() && view.acknowledged == view.end;
@@ -233,7 +236,8 @@ impl LocalLogs<'_> {
             now: cx.now.mono,
             timeout: Duration::from_millis(timeout_ms.unsigned_abs()),
             end: view.end,
-            local: is_settled.then(|| LogEnd::of(self.store, log, view.gap.unwrap_or(view.end))),
+            local: is_settled
+                .then(|| LogEnd::of(self.store, log, view.health.gap.unwrap_or(view.end))),
             is_full: self.store.is_full(view.dir),
             needs_witness,
             followers_min,

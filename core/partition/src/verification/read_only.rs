@@ -158,7 +158,7 @@ impl LocalLogs<'_> {
             && partition.follows().is_none()
             && self.store.clean_epoch().is_some()
             && state.is_some_and(|state| state.leader_recovery_state == 0)
-            && view.is_some_and(|view| !view.lacks_head && view.gap.is_none())
+            && view.is_some_and(|view| !view.health.lacks_head && view.health.gap.is_none())
     }
 
     /// Lets a read-only replica lead without the absent ones, as after a timeout.

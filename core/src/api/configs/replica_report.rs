@@ -52,8 +52,8 @@ impl Concern {
 
     fn applies(self, partition: &Partition, log: &LogView) -> bool {
         match self {
-            Concern::Damaged => log.online && (log.is_corrupt || log.has_hole),
-            Concern::Suspect => log.online && log.is_suspect && !log.is_corrupt,
+            Concern::Damaged => log.health.is_online() && log.health.is_damaged(),
+            Concern::Suspect => log.health.is_online() && log.health.is_suspect(),
             Concern::ReadOnly => partition.is_read_only(),
             Concern::TailSetAside => log.has_tail_file,
         }

@@ -92,7 +92,7 @@ fn alter(
     })?;
     let view = logs.view(log)?;
     // A replica counts as offline until its repair has finished.
-    if view.offline.is_some() || (view.dir != dir && logs.store.is_repairing(log)) {
+    if view.health.is_offline() || (view.dir != dir && logs.store.is_repairing(log)) {
         return Err(ErrorCode::KAFKA_STORAGE_ERROR);
     }
     // After a crash, only the directory id in the metadata distinguishes the moved log from its original.

@@ -29,7 +29,7 @@ pub fn handle(
     let is_requested = |log: &LogView| {
         let named = named.as_ref();
         log.topic_id != Uuid::METADATA_TOPIC
-            && log.offline.is_none()
+            && !log.health.is_offline()
             && named.is_none_or(|named| named.contains(&(log.topic, log.partition.0)))
     };
     let mut found: BTreeMap<usize, BTreeMap<&str, Vec<DescribeLogDirsPartition>>> = BTreeMap::new();

@@ -285,7 +285,7 @@ fn list_offset(
     // An elected leader may be fetching this follower's longer log.
     let is_elected = replica_id >= 0 && replica_id == partition.assignment().leader.0;
     let is_read_only =
-        replica_id == CONSUMER && partition.is_read_only() && !logs.view(log)?.lacks_head;
+        replica_id == CONSUMER && partition.is_read_only() && !logs.view(log)?.health.lacks_head;
     if replica_id == DEBUGGING_CONSUMER || is_elected || is_read_only {
         partition.readable(epoch)?;
     } else {

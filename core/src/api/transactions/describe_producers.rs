@@ -60,7 +60,7 @@ fn active_producers(
     index: PartitionIndex,
 ) -> Result<Vec<ProducerState>, ErrorCode> {
     let log = logs.log_of(topic, index)?;
-    if !logs.view(log)?.online {
+    if !logs.view(log)?.health.is_online() {
         return Err(ErrorCode::KAFKA_STORAGE_ERROR);
     }
     let producers = logs.store.producers(log).map(|producer| ProducerState {

@@ -91,7 +91,7 @@ fn violate(model: &mut Model, of: &Partition, end: Offset, invariant: Invariant,
 /// The log of a replica that is open and not being truncated.
 fn log<'a>(node: &'a Node, replica: &Partition) -> Option<LogView<'a>> {
     let view = node.store().view(replica.log);
-    view.filter(|view| view.online && replica.is_open() && !replica.is_truncating())
+    view.filter(|view| view.health.is_online() && replica.is_open() && !replica.is_truncating())
 }
 
 impl History {

@@ -262,7 +262,7 @@ impl<'a> Replica<'a> {
         let log = node
             .store()
             .find(topic, PartitionIndex(index.parse().ok()?))?;
-        Replica::of(step, node, log).filter(|replica| replica.view.online)
+        Replica::of(step, node, log).filter(|replica| replica.view.health.is_online())
     }
 
     fn name(&self) -> String {

@@ -38,7 +38,7 @@ pub(super) fn follow(
         return tail;
     }
     // A follower fetches everything behind a gap again.
-    if replica.is_leader() || replica.view.gap.is_some() {
+    if replica.is_leader() || replica.view.health.gap.is_some() {
         return None;
     }
     let assignment = replica.partition.assignment();
@@ -74,7 +74,7 @@ impl Tail {
         let epoch = self.epochs.at(offset);
         let is_shared = leader.leads()
             && leader.assignment().leader_epoch == self.leader_epoch
-            && log.online
+            && log.health.is_online()
             && (log.start..log.end).contains(&offset)
             && epoch != LeaderEpoch::NONE
             && node.store().epoch_at(leader.log, offset) == epoch;

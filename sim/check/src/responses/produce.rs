@@ -213,7 +213,7 @@ impl Responses {
         };
         if let Some(view) = node_view
             .view(log)
-            .filter(|view| view.online && view.written.0 < end)
+            .filter(|view| view.health.is_online() && view.written.0 < end)
         {
             let message = format!(
                 "acks=1 acknowledged offsets below {end}, but the leader has written only up to {}",

@@ -54,7 +54,7 @@ impl TieredModel {
                 let name = format!("{}-{}", view.topic, view.partition);
                 model.remote_records_dropped(&name, view.start.0);
             }
-            if view.online && view.config.tiering.is_some() {
+            if view.health.is_online() && view.config.tiering.is_some() {
                 *tiered = image.offset.max(*tiered);
             }
         }

@@ -672,7 +672,9 @@ fn replicas(machine: &Machine) -> impl Iterator<Item = (&Node, &Partition, LogVi
             Some((
                 node,
                 replica,
-                node.store().view(replica.log).filter(|view| view.online)?,
+                node.store()
+                    .view(replica.log)
+                    .filter(|view| view.health.is_online())?,
             ))
         })
     })
@@ -687,7 +689,9 @@ fn metadata_replicas(machine: &Machine) -> impl Iterator<Item = (&Partition, Log
                 && !replica.is_truncating()
         });
         open.filter_map(move |replica| Some((replica, node.store().view(replica.log)?)))
-            .filter(|(_, view)| view.online || (machine.stopping && view.offline.is_none()))
+            .filter(|(_, view)| {
+                view.health.is_online() || (machine.stopping && !view.health.is_offline())
+            })
     })
 }
 

@@ -142,7 +142,7 @@ impl TieredModel {
             let views = Vec::from_iter(views.filter(|view| key_of(view) == segment.partition));
             batches.retain(|header| {
                 views.iter().any(|view| {
-                    let serves_corruption = view.is_corrupt && view.online;
+                    let serves_corruption = view.health.is_corrupt() && view.health.is_online();
                     let needed_end = if serves_corruption {
                         view.end
                     } else {

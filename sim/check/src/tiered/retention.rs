@@ -246,7 +246,7 @@ impl TieredModel {
                     .last_stable_offset(replica.log, replica.high_watermark())
                     == view.end;
                 // A last replica stays online with a corrupt batch, but must not upload or delete it.
-                let is_due = is_stable && !view.is_corrupt;
+                let is_due = is_stable && !view.health.is_corrupt();
                 if is_due && (0..later as i64).contains(&tiering.local_retention_bytes) {
                     return Some(format!("the local retention of {dir}"));
                 }

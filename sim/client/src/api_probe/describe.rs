@@ -330,7 +330,14 @@ fn open_log<'a>(target: &mut Target<'a>) -> Option<(LogId, LogView<'a>)> {
                 .filter(|replica| replica.is_open()),
         )?
         .log;
-    Some((id, target.node.store().view(id).filter(|log| log.online)?))
+    Some((
+        id,
+        target
+            .node
+            .store()
+            .view(id)
+            .filter(|log| log.health.is_online())?,
+    ))
 }
 
 fn delegation_tokens(target: &mut Target<'_>) -> Option<Probe> {

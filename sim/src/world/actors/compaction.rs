@@ -70,7 +70,7 @@ fn each_compacted(env: &mut Env, machine: MachineId, visit: impl Fn(&mut Checker
             let log = node.store().find(topic.id, PartitionIndex(index));
             let partition = log.and_then(|log| node.partitions().of(log));
             let view = log.and_then(|log| node.store().view(log));
-            if let Some((log, view)) = log.zip(view.filter(|view| view.online))
+            if let Some((log, view)) = log.zip(view.filter(|view| view.health.is_online()))
                 && partition.is_none_or(|partition| !partition.is_truncating())
             {
                 let replica = Replica {

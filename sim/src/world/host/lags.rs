@@ -140,7 +140,7 @@ fn log_ends(machines: &[Machine]) -> BTreeMap<Follower, (i64, i64)> {
         let end_on = |node: i32| {
             let store = machines.get(machine_of(node)?)?.node()?.store();
             let log = store.view(store.find(topic, PartitionIndex(index))?)?;
-            log.online.then_some(log.end.0)
+            log.health.is_online().then_some(log.end.0)
         };
         let leader_end = end_on(partition.leader.0);
         for &node in partition.replicas.iter() {

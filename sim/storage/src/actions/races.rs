@@ -64,7 +64,7 @@ impl World {
         self.wait_for("the truncations", |world| {
             world.partitions.iter().all(|partition| {
                 let view = partition.id.and_then(|id| world.process.store.view(id));
-                partition.truncation.is_none() || view.is_none_or(|view| view.offline.is_some())
+                partition.truncation.is_none() || view.is_none_or(|view| view.health.is_offline())
             })
         })?;
         self.crash_somehow();

@@ -13,6 +13,7 @@ use crate::format::journal::LogEnd;
 use crate::format::truncation::Target;
 use crate::partition::cleaning::Pass;
 use crate::partition::contents::{Contents, Identity};
+use crate::partition::health::{HoleCause, Integrity, LogHealth, LogStatus};
 use crate::partition::offsets::{DurableOffsets, Offsets};
 use crate::partition::read::Reads;
 use crate::partition::recovery::Recovery;
@@ -274,7 +275,6 @@ impl Log {
             offsets,
             config,
             segments,
-            corruption,
             ..
         } = &self.data;
         LogView {
@@ -300,21 +300,45 @@ impl Log {
             producers: self.data.producers.len(),
             producer_bytes: self.data.producers.memory_bytes(),
             is_uncleanable: config.compact && self.cleaning_retry.is_some(),
-            is_corrupt: self.is_corrupt || corruption.is_found_from(offsets.start),
-            has_failed_read: corruption.has_failed_read(offsets.start),
-            blocks_followers: corruption.is_found_from(offsets.high_watermark),
-            is_suspect: corruption.first_suspected(offsets.start).is_some(),
-            has_hole: self.data.has_hole(),
-            has_removed_segment: self.data.holes.markers().next().is_some(),
-            lacks_head: self.data.holes.head(self.data.log_start()).is_some(),
             has_tail_file: self.data.tail_file.is_some(),
-            gap: self.data.holes.of_crash().map(|gap| gap.start),
-            online: matches!(self.state, State::Online),
-            offline: if let State::Offline { message, .. } = &self.state {
-                Some(message)
-            } else {
-                None
-            },
+            health: self.health(),
+        }
+    }
+
+    #[inline]
+    fn health(&self) -> LogHealth<'_> {
+        let holes = &self.data.holes;
+        let status = match &self.state {
+            State::Creating { .. } | State::Opening => LogStatus::Opening,
+            State::Online => LogStatus::Online,
+            State::Offline { message, .. } => LogStatus::Offline(message),
+            State::Closed | State::Deleting { .. } | State::Deleted { .. } => LogStatus::Closed,
+        };
+        let hole = self.data.has_hole().then(|| match holes.markers().next() {
+            Some(_) => HoleCause::RemovedSegment,
+            None => HoleCause::Unknown,
+        });
+        LogHealth {
+            status,
+            integrity: self.integrity(),
+            hole,
+            lacks_head: holes.head(self.data.log_start()).is_some(),
+            gap: holes.of_crash().map(|gap| gap.start),
+        }
+    }
+
+    #[inline]
+    fn integrity(&self) -> Integrity {
+        let (corruption, offsets) = (&self.data.corruption, &self.data.offsets);
+        if corruption.has_failed_read(offsets.start) {
+            let blocks_followers = corruption.is_found_from(offsets.high_watermark);
+            Integrity::Unreadable { blocks_followers }
+        } else if self.is_corrupt || corruption.is_found_from(offsets.start) {
+            Integrity::Corrupt
+        } else if corruption.first_suspected(offsets.start).is_some() {
+            Integrity::Suspect
+        } else {
+            Integrity::Intact
         }
     }
 

@@ -24,7 +24,7 @@ impl LogStore {
 
     /// Restarts the move that a future directory of this log was created for, by Trialog or by Apache Kafka.
     pub fn resume_move(&mut self, cx: &mut Cx<'_>, id: LogId) {
-        let Some(view) = self.view(id).filter(|view| view.online) else {
+        let Some(view) = self.view(id).filter(|view| view.health.is_online()) else {
             return;
         };
         let mut futures = self.idle_futures(view.topic, view.partition).iter();

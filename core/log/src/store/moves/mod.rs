@@ -51,7 +51,7 @@ impl LogStore {
         let is_possible = self.directory_online(dir)
             && !self.io.stopping
             && !self.is_repairing(id)
-            && (self.view(id)).is_some_and(|view| view.dir != dir && view.offline.is_none());
+            && (self.view(id)).is_some_and(|view| view.dir != dir && !view.health.is_offline());
         if is_possible {
             self.start_move(cx, id, dir);
         }
@@ -204,7 +204,7 @@ impl LogStore {
             () if self.dirs[dir].reserve.is_full() => {
                 Some(format!("{} is full", self.io.path(dir)))
             }
-            () if self.io.has_failed(log.dir()) || log.view().offline.is_some() => {
+            () if self.io.has_failed(log.dir()) || log.view().health.is_offline() => {
                 Some("the log is offline".to_owned())
             }
             () => None,

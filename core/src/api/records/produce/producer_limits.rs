@@ -64,7 +64,7 @@ impl ProducerLimits {
             .filter(|partition| partition.usable(None).is_ok());
         let Some(view) = partition
             .and(logs.store.view(log))
-            .filter(|view| view.online)
+            .filter(|view| view.health.is_online())
         else {
             return Ok(());
         };

@@ -207,7 +207,7 @@ impl<'a> Case<'a> {
                 view.log_start,
                 view.end,
                 view.start,
-                view.offline.unwrap_or("not offline")
+                view.health.offline_cause().unwrap_or("not offline")
             )
         });
         format!(

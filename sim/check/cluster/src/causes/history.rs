@@ -191,7 +191,7 @@ impl History {
             };
             if !replica.is_open() {
                 let view = node.store().view(replica.log);
-                if view.is_none_or(|view| view.offline.is_some()) {
+                if view.is_none_or(|view| view.health.is_offline()) {
                     note(ReplicaCondition::Offline);
                 } else {
                     note(ReplicaCondition::Opening);

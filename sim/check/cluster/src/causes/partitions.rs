@@ -98,7 +98,7 @@ pub(super) fn is_damaged(case: &Case<'_>) -> bool {
     let is_unusable = case.replica_was(ReplicaCondition::Offline)
         || target
             .view(cx.node)
-            .is_none_or(|view| !view.online || view.is_corrupt || view.has_hole);
+            .is_none_or(|view| !view.health.is_online() || view.health.is_damaged());
     cx.machine.has_disk_failure
         || cx.model.is_dir_corrupt(cx.at, &name)
         || cx.has_disk_faults && is_unusable

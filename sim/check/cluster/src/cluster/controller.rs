@@ -458,5 +458,5 @@ fn rebalance_interval(cx: Context<'_>) -> Option<u64> {
 fn is_offline(cx: Context<'_>, broker: i32, (topic, index): PartitionId) -> Option<bool> {
     let node = cx.machines.get(machine_of(broker)?)?.node()?;
     let replica = node.partitions().find(topic, PartitionIndex(index))?;
-    Some(node.store().view(replica.log)?.offline.is_some())
+    Some(node.store().view(replica.log)?.health.is_offline())
 }

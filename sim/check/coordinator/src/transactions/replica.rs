@@ -46,12 +46,14 @@ pub(super) type Rule = fn(&ReplicaLog, &OpenReplica<'_>) -> Option<Difference>;
 impl<'a> OpenReplica<'a> {
     pub fn new(disk: &'a Disk, node: &'a Node, replica: &'a Partition) -> Option<OpenReplica<'a>> {
         let view = node.store().view(replica.log)?;
-        (view.online && replica.is_open() && !replica.is_truncating()).then_some(OpenReplica {
-            disk,
-            node,
-            replica,
-            view,
-        })
+        (view.health.is_online() && replica.is_open() && !replica.is_truncating()).then_some(
+            OpenReplica {
+                disk,
+                node,
+                replica,
+                view,
+            },
+        )
     }
 
     /// The name of its directory.
