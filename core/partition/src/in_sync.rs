@@ -74,11 +74,12 @@ pub(super) struct IsrCheck<'a> {
 }
 
 impl InSync {
-    /// Starts a new leader epoch, and discards the followers' progress in the previous one.
-    pub(super) fn begin_epoch(&mut self, now: Instant) {
-        self.progress.clear();
-        self.epoch_started_at = now;
-        self.proposed = None;
+    /// No follower has fetched in the leader epoch that starts at `now`.
+    pub(super) fn new(now: Instant) -> InSync {
+        InSync {
+            epoch_started_at: now,
+            ..InSync::default()
+        }
     }
 
     /// Records a follower's fetch. `end` is the leader's log end.

@@ -32,7 +32,7 @@ use removals::Removals;
 use strays::Strays;
 
 use super::Partitions;
-use super::leader::{Assignment, Partition};
+use super::partition::{Assignment, Partition};
 use super::watchers::Wakeups;
 use crate::instrumentation::Mutant;
 

@@ -34,12 +34,13 @@ pub fn preferred_read_replica(
         })
     };
     let assignment = partition.assignment();
-    if !partition.leads() || is_near(assignment.leader) {
+    let followers = partition.followers()?;
+    if is_near(assignment.leader) {
         return None;
     }
     let best = |replicas: &[NodeId]| {
         let near = replicas.iter().copied().filter(|id| is_near(*id));
-        let ranked = near.filter_map(|id| Some((partition.followers().rank(id, offset)?, id)));
+        let ranked = near.filter_map(|id| Some((followers.rank(id, offset)?, id)));
         ranked.max().map(|(_, id)| id)
     };
     let preferred = best(&assignment.isr);

@@ -6,7 +6,7 @@ use trialog_base::rng::Rng;
 use trialog_base::time::{Instant, Now};
 use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset, PartitionIndex, Uuid};
 
-use crate::leader::{Assignment, Partition};
+use crate::partition::{Assignment, Partition};
 
 /// The replica of node 1 in epoch 5, with 10 records of which 6 are committed. `leader` is alone in
 /// the ISR, below its minimum of 2, and `eligible` is in the ELR.

@@ -47,13 +47,10 @@ mod comparison;
 mod examinations;
 mod read_only;
 
-use std::collections::BTreeSet;
-
-use trialog_base::collect::set_of;
 use trialog_log::LogStore;
 use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset};
 
-use super::leader::Assignment;
+use crate::partition::Assignment;
 
 pub(super) use comparison::Comparison;
 pub(super) use examinations::Examinations;
@@ -86,205 +83,60 @@ impl LogEnd {
     }
 }
 
-/// What a replica knows about the completeness of its log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Verification {
-    /// The log comes from an earlier incarnation, or is new and has not caught up.
-    Unverified,
-    /// The replica is elected, and does not lead yet.
-    Comparing(Box<Comparison>),
-    /// The replica leads after a timeout, and has committed nothing since.
+/// What a leader knows about the completeness of its log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Standing {
+    /// It has all committed records.
+    Verified,
+    /// It leads after a timeout, and has committed nothing since.
     Provisional {
         /// The end of its log when it began to lead.
         end: LogEnd,
-        /// A witness that has come since, with a longer log.
-        successor: Option<NodeId>,
     },
-    /// The replica has all committed records for as long as it is electable.
-    Verified,
+    /// It is provisional, and a witness has come since with a log that exceeds `end`.
+    HandingOver { end: LogEnd, to: NodeId },
 }
 
-impl Verification {
-    /// The state of a replica whose first assignment in this incarnation is `first`. A restarted
-    /// broker is fenced then, so only a new partition has it in a working ISR.
-    pub fn new(node: NodeId, first: &Assignment) -> Verification {
-        if first.leader != NodeId::NONE && first.isr.contains(&node) {
-            Verification::Verified
-        } else {
-            Verification::Unverified
+impl Standing {
+    pub fn successor(self) -> Option<NodeId> {
+        match self {
+            Standing::HandingOver { to, .. } => Some(to),
+            Standing::Verified | Standing::Provisional { .. } => None,
         }
     }
 
-    /// Applies the change from `old` to `new`. `min_isr` is the effective `min.insync.replicas`.
-    pub fn assign(&mut self, node: NodeId, old: &Assignment, new: &Assignment, min_isr: usize) {
-        // An election from the ELR makes the winner the only ISR member. So can the admission that
-        // completes a reassignment, if that removes the leader.
-        let replaces_leader = old.leader != NodeId::NONE
-            && !new.replicas.contains(&old.leader)
-            && !old.elr.contains(&node);
-        let is_admitted = !old.isr.contains(&node)
-            && new.isr.contains(&node)
-            && new.leader != NodeId::NONE
-            && (new.leader != node || new.isr.len() > 1 || replaces_leader);
-        let mut comparison = match std::mem::replace(self, Verification::Verified) {
-            Verification::Verified => return,
-            Verification::Provisional { .. } if new.leader != node => {
-                *self = Verification::Unverified;
-                return;
+    /// The standing of a replica that still leads in the assignment `new`.
+    pub fn after(self, new: &Assignment) -> Standing {
+        match self {
+            // The ELR is cleared as soon as the ISR can commit.
+            _ if new.elr.is_empty() => Standing::Verified,
+            Standing::HandingOver { end, to } if !new.elr.contains(&to) => {
+                Standing::Provisional { end }
             }
-            Verification::Provisional { end, successor } => {
-                // The ELR is cleared as soon as the ISR can commit.
-                if !new.elr.is_empty() {
-                    let successor = successor.filter(|id| new.elr.contains(id));
-                    *self = Verification::Provisional { end, successor };
-                }
-                return;
-            }
-            Verification::Unverified | Verification::Comparing(_) if is_admitted => return,
-            Verification::Unverified | Verification::Comparing(_) if new.leader != node => {
-                *self = Verification::Unverified;
-                return;
-            }
-            Verification::Unverified => {
-                Box::new(Comparison::new(witnesses(node, old, new, min_isr)))
-            }
-            Verification::Comparing(comparison) => comparison,
-        };
-        if new.leader_epoch != old.leader_epoch {
-            comparison.on_new_epoch();
-        }
-        // The controller rejects a request that names an older partition epoch.
-        if new.partition_epoch != old.partition_epoch {
-            comparison.epoch_request = None;
-        }
-        // A broker leaves the ELR when it reports that it may have lost records.
-        let has_left =
-            |id: &NodeId| new.isr.len() < min_isr && old.elr.contains(id) && !new.elr.contains(id);
-        comparison.witnesses.retain(|id| !has_left(id));
-        comparison.set_peers(set_of(
-            new.replicas.iter().copied().filter(|id| *id != node),
-        ));
-        // With a minimum of 1, no other replica need have the records of a sole ISR member.
-        // A read-only replica still needs its new epoch.
-        if !comparison.witnesses.is_empty() || min_isr > 1 || comparison.is_read_only() {
-            *self = Verification::Comparing(comparison);
+            _ => self,
         }
     }
 
     /// The log of `follower` matches the leader's, so it has no records to take over with. As a
     /// successor it would keep the ISR from growing.
     pub fn on_matching_fetch(&mut self, follower: NodeId) {
-        if let Verification::Provisional { successor, .. } = self {
-            successor.take_if(|id| *id == follower);
+        if let Standing::HandingOver { end, to } = *self
+            && to == follower
+        {
+            *self = Standing::Provisional { end };
         }
     }
-
-    pub fn comparison(&self) -> Option<&Comparison> {
-        match self {
-            Verification::Comparing(comparison) => Some(comparison),
-            Verification::Unverified
-            | Verification::Provisional { .. }
-            | Verification::Verified => None,
-        }
-    }
-
-    pub fn comparison_mut(&mut self) -> Option<&mut Comparison> {
-        match self {
-            Verification::Comparing(comparison) => Some(comparison),
-            Verification::Unverified
-            | Verification::Provisional { .. }
-            | Verification::Verified => None,
-        }
-    }
-}
-
-/// The replicas that were electable when `node` was elected. An unclean election has none.
-fn witnesses(node: NodeId, old: &Assignment, new: &Assignment, min_isr: usize) -> BTreeSet<NodeId> {
-    let mut witnesses = set_of(new.elr.iter().copied());
-    // With a minimum of 1, the election itself clears the ELR.
-    if old.elr.contains(&node) && new.isr.len() >= min_isr {
-        witnesses.extend(&old.elr);
-    }
-    // Without the ELR feature, the last ISR outlasts its brokers.
-    if old.isr.contains(&node) && old.leader == NodeId::NONE {
-        witnesses.extend(&old.isr);
-    }
-    witnesses
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const NODE: NodeId = NodeId(1);
-
-    fn state(leader: i32, isr: &[i32], elr: &[i32]) -> Assignment {
-        let nodes = |ids: &[i32]| ids.iter().copied().map(NodeId).collect();
-        Assignment {
-            leader: NodeId(leader),
-            leader_epoch: LeaderEpoch(0),
-            isr: nodes(isr),
-            elr: nodes(elr),
-            replicas: nodes(&[1, 2, 3]),
-            partition_epoch: 0,
-        }
-    }
-
-    /// The witnesses that node 1 waits for after these assignments.
-    fn awaited(min_isr: usize, states: &[Assignment]) -> Vec<i32> {
-        let mut verification = Verification::new(NODE, &states[0]);
-        for pair in states.windows(2) {
-            verification.assign(NODE, &pair[0], &pair[1], min_isr);
-        }
-        let witnesses = verification.comparison().into_iter();
-        let witnesses = witnesses.flat_map(Comparison::awaited);
-        witnesses.map(|id| id.0).collect()
-    }
-
     fn end(epoch: i32, offset: i64) -> LogEnd {
         LogEnd {
             epoch: (epoch >= 0).then_some(LeaderEpoch(epoch)),
             offset: Offset(offset),
         }
-    }
-
-    #[test]
-    fn a_restarted_replica_waits_for_those_that_were_electable() {
-        let down = || state(-1, &[], &[1, 2]);
-        assert_eq!(awaited(2, &[down(), state(1, &[1], &[2])]), [2]);
-        assert_eq!(awaited(1, &[down(), state(1, &[1], &[])]), [2]);
-        let without_elr = [state(-1, &[1, 3], &[]), state(1, &[1], &[])];
-        assert_eq!(awaited(2, &without_elr), [3]);
-        let before_catching_up = [state(2, &[2], &[1]), state(1, &[1], &[2])];
-        assert_eq!(awaited(2, &before_catching_up), [2]);
-    }
-
-    #[test]
-    fn no_other_election_waits() {
-        let (down, joined) = (state(-1, &[], &[1, 2]), state(2, &[1, 2], &[]));
-        let failover = [down, joined.clone(), state(1, &[1], &[2])];
-        assert!(awaited(2, &failover).is_empty());
-        assert!(awaited(2, &[joined, state(1, &[1], &[2])]).is_empty());
-        let unclean = [state(-1, &[], &[2, 3]), state(1, &[1], &[])];
-        assert!(awaited(1, &unclean).is_empty());
-    }
-
-    #[test]
-    fn the_replica_that_completes_a_reassignment_leads_at_once() {
-        let moved = Assignment {
-            replicas: vec![NodeId(2), NODE],
-            ..state(1, &[1], &[])
-        };
-        assert!(awaited(2, &[state(3, &[3], &[]), moved.clone()]).is_empty());
-        assert_eq!(awaited(2, &[state(3, &[3], &[1]), moved]), [2]);
-    }
-
-    #[test]
-    fn without_a_witness_a_restarted_replica_waits_for_all() {
-        let alone = || state(1, &[1], &[]);
-        assert_eq!(awaited(2, &[state(-1, &[], &[]), alone()]), [2, 3]);
-        let damaged_witness = [state(-1, &[], &[1, 2]), state(1, &[1], &[2]), alone()];
-        assert_eq!(awaited(2, &damaged_witness), [2, 3]);
     }
 
     #[test]

@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use trialog_base::collect::set_of;
 use trialog_base::time::Instant;
 use trialog_wire::ids::{NodeId, Offset};
 
 use super::LogEnd;
 use super::read_only::EpochRequest;
+use crate::partition::Assignment;
 
 /// A replica repeats its rejected fetch at least this often, whatever the timeout is.
 const REPORT_INTERVAL_MAX: Duration = Duration::from_secs(2);
@@ -80,7 +82,52 @@ pub(super) enum Outcome {
 }
 
 impl Comparison {
-    pub(super) fn new(witnesses: BTreeSet<NodeId>) -> Comparison {
+    /// Starts to compare with the replicas that were electable when `node` was elected. An unclean
+    /// election has none. `min_isr` is the effective `min.insync.replicas`.
+    pub fn after_election(
+        node: NodeId,
+        old: &Assignment,
+        new: &Assignment,
+        min_isr: usize,
+    ) -> Comparison {
+        let mut witnesses = set_of(new.elr.iter().copied());
+        // With a minimum of 1, the election itself clears the ELR.
+        if old.elr.contains(&node) && new.isr.len() >= min_isr {
+            witnesses.extend(&old.elr);
+        }
+        // Without the ELR feature, the last ISR outlasts its brokers.
+        if old.isr.contains(&node) && old.leader == NodeId::NONE {
+            witnesses.extend(&old.isr);
+        }
+        Comparison::new(witnesses)
+    }
+
+    /// Applies a change from `old` to `new`, after which `node` is still elected.
+    pub fn reassign(&mut self, node: NodeId, old: &Assignment, new: &Assignment, min_isr: usize) {
+        // Consumers validate their positions again in a new leader epoch.
+        if new.leader_epoch != old.leader_epoch {
+            self.is_read_only = false;
+        }
+        // The controller rejects a request that names an older partition epoch.
+        if new.partition_epoch != old.partition_epoch {
+            self.epoch_request = None;
+        }
+        // A broker leaves the ELR when it reports that it may have lost records.
+        let has_left =
+            |id: &NodeId| new.isr.len() < min_isr && old.elr.contains(id) && !new.elr.contains(id);
+        self.witnesses.retain(|id| !has_left(id));
+        self.set_peers(set_of(
+            new.replicas.iter().copied().filter(|id| *id != node),
+        ));
+    }
+
+    /// With a minimum of 1, no other replica need have the records of a sole ISR member. A read-only
+    /// replica still needs its new epoch.
+    pub fn is_needed(&self, min_isr: usize) -> bool {
+        !self.witnesses.is_empty() || min_isr > 1 || self.is_read_only
+    }
+
+    fn new(witnesses: BTreeSet<NodeId>) -> Comparison {
         Comparison {
             witnesses,
             ..Comparison::default()
@@ -94,11 +141,6 @@ impl Comparison {
 
     pub fn is_read_only(&self) -> bool {
         self.is_read_only
-    }
-
-    /// Consumers validate their positions again in a new leader epoch.
-    pub(super) fn on_new_epoch(&mut self) {
-        self.is_read_only = false;
     }
 
     /// Ends the wait for the absent peers, as if it had timed out.
@@ -138,7 +180,7 @@ impl Comparison {
         self.dismissed.extend(source);
     }
 
-    pub(super) fn set_peers(&mut self, peers: BTreeSet<NodeId>) {
+    fn set_peers(&mut self, peers: BTreeSet<NodeId>) {
         self.witnesses.retain(|id| peers.contains(id));
         self.reports.retain(|id, _| peers.contains(id));
         self.transfer
@@ -152,7 +194,7 @@ impl Comparison {
     }
 
     /// The peers whose logs can confirm the local one.
-    pub(super) fn awaited(&self) -> &BTreeSet<NodeId> {
+    pub fn awaited(&self) -> &BTreeSet<NodeId> {
         if self.witnesses.is_empty() {
             &self.peers
         } else {

@@ -16,7 +16,7 @@ use trialog_metadata::{Image, Resource};
 use trialog_wire::ids::{LogId, NodeId, Offset, Uuid};
 
 use super::comparison::{Examination, Outcome};
-use super::{LogEnd, Verification};
+use super::{LogEnd, Standing};
 use crate::fetch::FetchPosition;
 use crate::instrumentation::{Mark, Mutant};
 use crate::{LocalLogs, Partition};
@@ -127,7 +127,9 @@ impl LocalLogs<'_> {
         let Some(partition) = self.partitions.of_mut(log) else {
             return false;
         };
-        let Verification::Provisional { end, .. } = partition.verification else {
+        let Some(Standing::Provisional { end } | Standing::HandingOver { end, .. }) =
+            partition.standing()
+        else {
             return false;
         };
         let other = LogEnd {
@@ -152,10 +154,7 @@ impl LocalLogs<'_> {
                 );
                 note(cx, Level::Info, message);
             }
-            partition.verification = Verification::Provisional {
-                end,
-                successor: Some(follower),
-            };
+            partition.set_standing(Standing::HandingOver { end, to: follower });
             self.partitions.review(log);
             cx.wake(Trigger::Follow);
         }
@@ -336,16 +335,13 @@ impl LocalLogs<'_> {
         let expects_witness = outcome == Outcome::TimedOut
             && !input.timeout.is_zero()
             && !partition.assignment().elr.is_empty();
-        partition.verification = match input.local.filter(|_| expects_witness) {
-            Some(end) => Verification::Provisional {
-                end,
-                successor: None,
-            },
-            None => Verification::Verified,
+        let standing = match input.local.filter(|_| expects_witness) {
+            Some(end) => Standing::Provisional { end },
+            None => Standing::Verified,
         };
         // A witness may have reported commits that this replica has not fetched.
         partition.forget_commits_beyond(end);
-        partition.begin_leading(end, input.now);
+        partition.begin_leading(standing, end, input.now);
         if partition.is_open() {
             let epoch = partition.assignment().leader_epoch;
             self.store

@@ -76,7 +76,7 @@ impl Partitions {
 impl Partition {
     /// The brokers that this replica waits for while it is read-only.
     pub fn awaited_brokers(&self) -> impl Iterator<Item = NodeId> {
-        let comparison = self.verification.comparison().into_iter();
+        let comparison = self.comparison().into_iter();
         comparison
             .filter(|comparison| comparison.is_read_only())
             .flat_map(Comparison::missing)
@@ -85,7 +85,7 @@ impl Partition {
     /// Whether this replica has requested a new leader epoch, which the metadata does not show yet.
     #[must_use]
     pub fn awaits_new_epoch(&self) -> bool {
-        let comparison = self.verification.comparison();
+        let comparison = self.comparison();
         comparison.is_some_and(|comparison| comparison.epoch_request == Some(EpochRequest::Sent))
     }
 

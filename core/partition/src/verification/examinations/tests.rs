@@ -12,17 +12,15 @@ use crate::in_sync::FollowerState;
 use crate::testing::{in_step, replica};
 
 const WITNESS: NodeId = NodeId(2);
+const END: LogEnd = LogEnd {
+    epoch: Some(LeaderEpoch(3)),
+    offset: Offset(10),
+};
 
 /// It leads epoch 5, and began with a log that ended at offset 10 in epoch 3.
 fn provisional_leader(replicas: i32) -> Partition {
     let mut leader = replica(replicas, NodeId(1), WITNESS);
-    leader.verification = Verification::Provisional {
-        end: LogEnd {
-            epoch: Some(LeaderEpoch(3)),
-            offset: Offset(10),
-        },
-        successor: None,
-    };
+    leader.set_standing(Standing::Provisional { end: END });
     leader
 }
 
@@ -78,9 +76,10 @@ fn only_the_leader_of_a_pair_keeps_its_uncommitted_writes() {
 }
 
 fn hand_over(leader: &mut Partition) {
-    if let Verification::Provisional { successor, .. } = &mut leader.verification {
-        *successor = Some(WITNESS);
-    }
+    leader.set_standing(Standing::HandingOver {
+        end: END,
+        to: WITNESS,
+    });
 }
 
 #[test]

@@ -1,8 +1,14 @@
 //! The high watermark of one partition, and the order in which it releases its waiters.
 
+use std::time::Duration;
+
+use trialog_base::mutant::Mutants;
 use trialog_wire::ids::RequestId;
 
 use super::*;
+use crate::in_sync::FollowerState;
+use crate::instrumentation::Mutant;
+use crate::watchers::{Waiter, Watch};
 
 fn partition(isr: &[i32]) -> Partition {
     let nodes = |ids: &[i32]| ids.iter().copied().map(NodeId).collect();
@@ -136,6 +142,27 @@ fn a_wrong_leader_epoch_is_fenced_or_unknown() {
 }
 
 #[test]
+fn the_progress_of_a_follower_ends_with_the_leader_epoch() {
+    let state = FollowerState {
+        end: Offset(0),
+        start: Offset(0),
+        broker_epoch: 7,
+    };
+    for (leader, epoch, expected) in [(1, 3, Some(Offset(0))), (1, 4, None), (2, 4, None)] {
+        let mut partition = partition(&[1, 2]);
+        partition.on_fetched(NodeId(2), state, Instant(0), &mut no_mutants());
+        let next = Assignment {
+            leader: NodeId(leader),
+            leader_epoch: LeaderEpoch(epoch),
+            partition_epoch: 1,
+            ..partition.assignment().clone()
+        };
+        partition.assign(next, 1, Offset(0), Instant(0));
+        assert_eq!(partition.fetch_offset(NodeId(2)), expected);
+    }
+}
+
+#[test]
 fn a_topic_cannot_demand_more_replicas_than_it_has() {
     let mut partition = partition(&[1]);
     partition.configure(2);
@@ -161,7 +188,8 @@ fn a_joining_follower_loses_its_exemption_with_the_fetch_that_shows_its_lag() {
     for (offset, end) in [(10, 10), (12, 20)] {
         partition.on_acknowledged(Offset(end));
         partition.on_fetched(follower, state(offset, 7), at(0), &mut no_mutants());
-        partition.in_sync.update_joining(at(0), lag, |_, _| true);
+        let leadership = partition.role.leadership_mut().expect("it leads");
+        leadership.followers.update_joining(at(0), lag, |_, _| true);
         partition.advance();
     }
     assert_eq!(partition.high_watermark(), Offset(12), "it waits");
