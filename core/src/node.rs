@@ -476,8 +476,8 @@ impl Node {
                     usable_bytes,
                 };
                 self.store.note_usage(dir as usize, usage);
-                let repairs = &mut self.followers.repair_queue;
-                repairs.on_usage(cx.now.mono, &self.store, dir as usize);
+                let space = &mut self.partitions.repairs.space;
+                space.on_usage(cx.now.mono, &self.store, dir as usize);
                 self.review_healing_targets(cx);
             }
             Input::DriverMemory { budgets } => self.driver_memory = budgets,

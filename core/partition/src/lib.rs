@@ -14,6 +14,7 @@ mod local_logs;
 mod outages;
 mod partition;
 pub mod read;
+pub mod repair;
 pub mod replicas;
 pub mod selector;
 #[cfg(test)]
@@ -30,6 +31,7 @@ use trialog_base::time::Instant;
 use trialog_wire::ErrorCode;
 use trialog_wire::ids::{LogId, PartitionIndex, Uuid};
 
+use repair::Repairs;
 use verification::Examinations;
 
 pub use instrumentation::{Mark, Mutant};
@@ -60,6 +62,8 @@ pub struct Partitions {
     waits_to_review: BTreeSet<LogId>,
     /// Elected here, and not leading yet.
     examinations: Examinations,
+    /// The replicas that replace a damaged log.
+    pub repairs: Repairs,
     /// The replicas that get no log, each with the message for the operator.
     without_log: BTreeMap<(Uuid, PartitionIndex), String>,
     /// Logs that this node has given up although their topics exist. A request may still hold one.
@@ -82,6 +86,7 @@ impl Partitions {
         self.without_log.remove(&(topic_id, index));
         let log = self.by_topic.remove(&(topic_id, index))?;
         let partition = self.by_log.remove(&log);
+        self.repairs.on_removed(log);
         self.review(log);
         partition.map(|partition| *partition)
     }

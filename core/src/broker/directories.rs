@@ -1,6 +1,6 @@
 //! Reports the log directory of each replica where the metadata differs, above all that a replica is lost (KIP-858).
 //!
-//! The only replica of a partition is never reported as lost, because no other broker could lead.
+//! `availability` decides that. The only replica of a partition is never reported as lost, because no other broker could lead.
 //!
 //! A repair or a move takes its irreversible step only when the metadata shows what the broker has reported last.
 
@@ -11,14 +11,15 @@ use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
-use trialog_log::{HoleCause, Integrity, LogView};
 use trialog_metadata::{Image, Partition};
 use trialog_partition::LocalLogs;
+use trialog_partition::repair::Repair;
 use trialog_wire::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
-use trialog_wire::ids::{LogId, NodeId, Offset, Uuid};
+use trialog_wire::ids::{LogId, NodeId, Uuid};
 use trialog_wire::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, ErrorCode};
 
-use super::disk_space::{DiskSpace, is_unwritable, min_isr};
+use super::availability::{Availability, Reason, Replica, availability};
+use super::disk_space::DiskSpace;
 use super::healing_targets::HealingTargets;
 use super::repair;
 use crate::instrumentation::Mutant;
@@ -40,8 +41,6 @@ pub struct DirectoryReports {
     in_flight: BTreeSet<LogId>,
     /// The directories that were reported and are not in the metadata yet. The controller may still apply such a report.
     unconfirmed: BTreeMap<LogId, Uuid>,
-    /// Logs that replace a corrupt one and have caught up.
-    repaired: BTreeSet<LogId>,
     /// The request in flight reports free space.
     is_reporting_space: bool,
     next_at: Instant,
@@ -56,7 +55,6 @@ impl DirectoryReports {
             to_repeat: BTreeSet::new(),
             in_flight: BTreeSet::new(),
             unconfirmed: BTreeMap::new(),
-            repaired: BTreeSet::new(),
             is_reporting_space: false,
             next_at: Instant(0),
             disk_space: DiskSpace::new(log_dirs),
@@ -64,15 +62,9 @@ impl DirectoryReports {
         }
     }
 
-    /// A log has opened or failed, or its metadata has changed.
+    /// A log has opened, failed or caught up, or its metadata has changed.
     pub fn review(&mut self, log: LogId) {
         self.due.insert(log);
-    }
-
-    /// A log that replaces a corrupt one has caught up with its leader.
-    pub fn on_caught_up(&mut self, log: LogId) {
-        self.repaired.insert(log);
-        self.review(log);
     }
 
     /// Reviews all replicas if the free space requires it. True if a directory is full, or was until now.
@@ -156,7 +148,6 @@ impl DirectoryReports {
     ) -> Option<(Uuid, Uuid, i32)> {
         let Some(partition) = logs.partitions.of(log) else {
             self.unconfirmed.remove(&log);
-            self.repaired.remove(&log);
             return None;
         };
         let (topic, index) = (partition.topic_id, partition.index.0);
@@ -168,20 +159,18 @@ impl DirectoryReports {
         if unconfirmed.is_none() {
             self.unconfirmed.remove(&log);
         }
-        if must_accept_hole(logs, log, known, node) {
-            logs.store.accept_holes(cx, log, Offset(i64::MAX));
-        }
+        repair::accept_needed_holes(cx, logs, log, known);
         let actual = self.location(cx, logs, log, known, assigned)?;
         mutate!(cx.mutants, Mutant::RepairLastCopy
             if actual == Uuid::LOST
-                && is_corrupt(logs, log)
-                && !repair::may_start(logs.image, known, node) => {
+                && logs.view(log).is_ok_and(|view| view.health.is_damaged())
+                && logs.repair_of(log, known) != Some(Repair::SettingAside) => {
             logs.store.start_repair(cx, log, known.leader);
             return None;
         });
         // An outdated report is repeated until the metadata shows it. Otherwise it could take effect after the irreversible step.
         let Some(reported) = (actual != assigned).then_some(actual).or(unconfirmed) else {
-            self.on_confirmed(cx, logs, log, known, assigned);
+            on_confirmed(cx, logs, log, known, assigned);
             // A Kafka controller elects by the directory that the replica had before the report, so it needs a second one.
             let awaits_election = is_newly_confirmed
                 && known.leader == NodeId::NONE
@@ -210,100 +199,24 @@ impl DirectoryReports {
         known: &Partition,
         assigned: Uuid,
     ) -> Option<Uuid> {
-        let (store, node) = (&*logs.store, NodeId(logs.config.node_id()));
-        let view = store.view(log)?;
-        if !store.directory_online(view.dir) {
-            // The heartbeat reports a failed directory. That misses a replica that was already assigned to its destination.
-            return store
-                .directory_id(view.dir)
-                .filter(|_| is_online(logs, assigned));
+        let replica = Replica::of(
+            cx,
+            logs,
+            &self.disk_space,
+            &self.healing_targets,
+            log,
+            known,
+        )?;
+        let current = logs.store.directory_id(logs.store.view(log)?.dir);
+        match availability(&replica, known, logs.image, cx.mutants) {
+            Availability::Available => current,
+            Availability::Moving(dir) => logs.store.directory_id(dir),
+            Availability::Unavailable(Reason::Incomplete | Reason::Declined) => Some(Uuid::LOST),
+            Availability::Unavailable(_) => (known.replicas.len() > 1).then_some(Uuid::LOST),
+            // The heartbeat misses a replica that was already assigned to its destination.
+            Availability::DirectoryFailed => current.filter(|_| is_online(logs, assigned)),
+            Availability::Undecided => None,
         }
-        let lost = (known.replicas.len() > 1).then_some(Uuid::LOST);
-        if view.health.is_offline() || view.health.has_hole() {
-            return lost;
-        }
-        // Under an old metadata.version a broker registers no directories, and the controller would take any for lost.
-        if logs.image.brokers.get(&node.0)?.log_dirs.is_empty() {
-            return None;
-        }
-        // The controller gives a lost replica a directory when its broker gets a new disk.
-        let awaits_repair = (assigned == Uuid::LOST || !repair::is_counted_on(known, node))
-            && store.is_repairing(log)
-            && !self.repaired.contains(&log);
-        mutate!(cx.mutants, Mutant::ReportRepairEarly => let awaits_repair = false);
-        if awaits_repair || self.healing_targets.is_declined(log) {
-            return Some(Uuid::LOST);
-        }
-        let partition = logs.partitions.of(log)?;
-        // That is the only way to hand the leadership to an eligible leader replica.
-        if partition
-            .successor()
-            .is_some_and(|id| logs.image.is_unfenced(id.0))
-        {
-            return lost;
-        }
-        let topic = &partition.topic;
-        if view.health.is_corrupt() && repair::can_be_spared(known, node, min_isr(logs, topic)) {
-            return lost;
-        }
-        // A leader keeps sending the consumers of another rack to its in-sync follower there.
-        let rack_of = |id: NodeId| logs.image.brokers.get(&id.0)?.rack.as_ref();
-        let serves_consumers = known.leader == node
-            || (logs.config.selects_replicas_by_rack()
-                && rack_of(node).is_some_and(|rack| Some(rack) != rack_of(known.leader)));
-        mutate!(cx.mutants, Mutant::FollowWithUnreadableBatch if view.health.has_failed_read()
-            => let serves_consumers = known.leader == node);
-        let must_hand_over = view.health.has_failed_read()
-            && serves_consumers
-            && has_substitute(logs.image, known, node, &view);
-        mutate!(cx.mutants, Mutant::LeadWithUnreadableBatch => let must_hand_over = false);
-        if must_hand_over {
-            return lost;
-        }
-        let goes_offline = is_unwritable(cx, store, view.dir)
-            && (self
-                .disk_space
-                .should_go_offline(cx, logs, log, topic, known)
-                || is_blocked_and_replaceable(cx, logs, log, known, node));
-        if let Some(future) = store.move_of(log).filter(|future| future.is_caught_up) {
-            // A move can leave a full directory, but not a stalled one: the switch to the copy waits for the log's writes and syncs.
-            let is_stuck = goes_offline && store.is_stalled(view.dir);
-            mutate!(cx.mutants, Mutant::AwaitMoveFromStalledDirectory => let is_stuck = false);
-            if !is_stuck {
-                return store.directory_id(future.dir);
-            }
-        }
-        if goes_offline {
-            return lost;
-        }
-        store
-            .directory_id(view.dir)
-            .filter(|_| view.health.is_online())
-    }
-
-    /// The metadata has the right directory for a log, and no report can change that.
-    fn on_confirmed(
-        &mut self,
-        cx: &mut Cx,
-        logs: &mut LocalLogs,
-        log: LogId,
-        known: &Partition,
-        assigned: Uuid,
-    ) {
-        logs.store.remove_idle_futures(cx, log);
-        if assigned != Uuid::LOST {
-            self.repaired.remove(&log);
-            logs.store.finish_repair(cx, log);
-            logs.store.commit_move(cx, log);
-            return;
-        }
-        let should_repair = repair::may_start(logs.image, known, NodeId(logs.config.node_id()))
-            && is_corrupt(logs, log);
-        mutate!(cx.mutants, Mutant::NeverRepair => let should_repair = false);
-        if should_repair {
-            logs.store.start_repair(cx, log, known.leader);
-        }
-        logs.store.report_repair_on_full_disk(cx, log);
     }
 
     /// Takes the controller's response; `None` if the request failed. An error for a single partition is not retried.
@@ -353,70 +266,18 @@ pub(super) fn request(
     })
 }
 
+/// The metadata has the right directory for a log, and no report can change that.
+fn on_confirmed(cx: &mut Cx, logs: &mut LocalLogs, log: LogId, known: &Partition, assigned: Uuid) {
+    logs.store.remove_idle_futures(cx, log);
+    if assigned == Uuid::LOST {
+        repair::on_confirmed_lost(cx, logs, log, known);
+    } else {
+        repair::on_confirmed_available(cx, logs, log);
+        logs.store.commit_move(cx, log);
+    }
+}
+
 fn is_online(logs: &LocalLogs, directory: Uuid) -> bool {
     let dir = logs.store.directory_of(directory);
     dir.is_some_and(|dir| logs.store.directory_online(dir))
-}
-
-/// Whether another replica with all committed records is up, and could serve what that of `node`
-/// cannot read. Otherwise the replica stays, because it still serves its other records.
-///
-/// An eligible leader replica lacks the records that were written with `acks=1` since it left the
-/// ISR. So it must join the ISR first, unless the corrupt batch prevents that.
-fn has_substitute(image: &Image, known: &Partition, node: NodeId, log: &LogView<'_>) -> bool {
-    let blocks_followers = log.health.integrity
-        == Integrity::Unreadable {
-            blocks_followers: true,
-        };
-    let elr = known.elr.iter().filter(|_| blocks_followers);
-    let mut electable = known.isr.iter().chain(elr);
-    electable.any(|id| *id != node.0 && is_available(image, known, *id))
-}
-
-fn is_available(image: &Image, known: &Partition, id: i32) -> bool {
-    image.is_unfenced(id) && known.directory(NodeId(id)) != Some(Uuid::LOST)
-}
-
-/// A stalled leader normally stays until a follower has joined the ISR in its place. None can if the
-/// records are unreadable too. The replica then goes offline, although the ISR falls below its minimum,
-/// provided that the other replicas can restore that.
-fn is_blocked_and_replaceable(
-    cx: &mut Cx,
-    logs: &LocalLogs,
-    log: LogId,
-    known: &Partition,
-    node: NodeId,
-) -> bool {
-    let (Some(partition), true) = (logs.partitions.of(log), logs.store.has_blocked_reads(log))
-    else {
-        return false;
-    };
-    mutate!(cx.mutants, Mutant::LeadWithBlockedReads => return false);
-    let available_others = |ids: &[i32]| {
-        let others = ids.iter().filter(|id| **id != node.0);
-        others
-            .filter(|id| is_available(logs.image, known, **id))
-            .count()
-    };
-    (known.leader == node || known.directory(node) == Some(Uuid::LOST))
-        && available_others(&known.isr) > 0
-        && available_others(&known.replicas) >= min_isr(logs, &partition.topic)
-}
-
-/// A hole that only a read has found may be in all replicas, which must not all leave the ISR.
-fn must_accept_hole(logs: &LocalLogs, log: LogId, known: &Partition, node: NodeId) -> bool {
-    let view = logs.store.view(log).filter(|view| view.health.has_hole());
-    view.zip(logs.partitions.of(log))
-        .is_some_and(|(view, partition)| {
-            let is_needed = known.isr.contains(&node.0)
-                && !repair::can_be_spared(known, node, partition.effective_min_isr());
-            repair::is_last_resort(known, node)
-                || (is_needed && view.health.hole == Some(HoleCause::Unknown))
-        })
-}
-
-fn is_corrupt(logs: &LocalLogs, log: LogId) -> bool {
-    logs.store
-        .view(log)
-        .is_some_and(|view| view.health.is_damaged())
 }

@@ -9,17 +9,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use trialog_base::config::topic_key;
 use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_log::LogStore;
-use trialog_metadata::{Image, Partition, Resource};
+use trialog_metadata::Image;
 use trialog_partition::LocalLogs;
 use trialog_quorum::Quorum;
-use trialog_wire::Str;
-use trialog_wire::ids::{LogId, NodeId, Offset, Uuid};
+use trialog_wire::ids::{LogId, NodeId, Offset};
 
 use crate::instrumentation::Mutant;
 
@@ -36,8 +34,7 @@ pub(super) struct DiskSpace {
     /// The offset of the metadata image.
     reviewed: Option<Offset>,
     next_review_at: Instant,
-    /// Replicas that were reported online again while their disk was full. Followers whose disks fill together leave the ISR together,
-    /// and would do so over and over. These leave only by lagging, which keeps them eligible to lead.
+    /// Replicas that were reported online again while their disk was full.
     returned: BTreeSet<LogId>,
 }
 
@@ -85,39 +82,9 @@ impl DiskSpace {
         }
     }
 
-    /// Should this broker's replica in a full directory be reported as offline?
-    ///
-    /// An offline replica is not eligible to lead. So it leaves only an ISR that still meets `min.insync.replicas` without it, and it
-    /// returns if the partition has no leader or its ISR is too small after all. One outside the ISR goes offline too: the high
-    /// watermark waits for it once it has caught up.
-    pub fn should_go_offline(
-        &self,
-        cx: &mut Cx,
-        logs: &LocalLogs,
-        log: LogId,
-        topic: &Str,
-        partition: &Partition,
-    ) -> bool {
-        let node = NodeId(logs.config.node_id());
-        if partition.leader == NodeId::NONE {
-            return false;
-        }
-        let min_isr = min_isr(logs, topic);
-        if partition.directory(node) == Some(Uuid::LOST) {
-            return partition.isr.len() >= min_isr;
-        }
-        if self.returned.contains(&log) && partition.leader != node {
-            return false;
-        }
-        let others = partition.isr.iter().filter(|id| **id != node.0);
-        let can_leave = others.count() >= min_isr;
-        mutate!(cx.mutants, Mutant::JoinOnFullDisk if !partition.isr.contains(&node.0)
-            => let can_leave = false);
-        mutate!(cx.mutants, Mutant::LeadOnFullDisk if partition.leader == node
-            => let can_leave = false);
-        mutate!(cx.mutants, Mutant::FollowOnFullDisk if partition.leader != node
-            => let can_leave = false);
-        can_leave
+    /// Whether that has happened since a directory became full.
+    pub fn has_returned(&self, log: LogId) -> bool {
+        self.returned.contains(&log)
     }
 }
 
@@ -127,15 +94,6 @@ pub(super) fn is_unwritable(cx: &mut Cx, store: &LogStore, dir: usize) -> bool {
         store.is_full(dir) || (store.is_stalled(dir) && !store.is_metadata_dir_stalled());
     mutate!(cx.mutants, Mutant::LeadInStalledDirectory => let is_unwritable = store.is_full(dir));
     is_unwritable
-}
-
-/// The `min.insync.replicas` of a topic.
-pub(super) fn min_isr(logs: &LocalLogs, topic: &Str) -> usize {
-    let configs = logs.image.config(&Resource::topic(topic.clone()));
-    let of_topic = configs
-        .get(topic_key::MIN_INSYNC_REPLICAS.name)
-        .and_then(|value| value.trim().parse().ok());
-    usize::try_from(of_topic.unwrap_or_else(|| logs.config.min_insync_replicas())).unwrap_or(1)
 }
 
 /// Resigns the quorum leadership if the metadata log cannot be written. True if the broker must also suspend its heartbeats.

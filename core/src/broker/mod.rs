@@ -3,6 +3,7 @@
 //! A controller response matters only if it is an error or permits a shutdown. The committed metadata says whether the broker is
 //! registered and may lead.
 
+mod availability;
 mod conflict;
 mod cordons;
 mod directories;

@@ -204,7 +204,7 @@ api_table! {
                 .or_else(|| memory_report::handle(&request, node.config.node_id(), || (node.budget_reports(), node.limit_reports(cx.now.mono))))
                 .or_else(|| disk_report::handle(&request, node.config.node_id(), &node.store, cx.now.mono))
                 .or_else(|| replica_report::handle(&request, node.config.node_id(), &node.store, &node.partitions))
-                .or_else(|| stray_report::handle(&request, (&node.config, node.image.broker_epoch(node.id)), &node.store, &node.followers))
+                .or_else(|| stray_report::handle(&request, (&node.config, node.image.broker_epoch(node.id)), &node.store, &node.followers, &node.partitions.repairs))
                 .or_else(|| clock_report::handle(&request, node.config.node_id(), || node.clock.report(cx.now.mono)))
                 .or_else(|| import_support::handle(&request, node.config.node_id()))
                 .or_else(|| software_report::handle(&request, node.config.node_id()))

@@ -26,7 +26,7 @@ impl Node {
                 replica.on_truncation();
                 self.store.truncate(cx, log, to);
             });
-            self.followers.review(cx, &self.partitions, log);
+            self.followers.review(cx, &mut self.partitions, log);
         }
         let (store, partitions) = (&mut self.store, &mut self.partitions);
         let moved = self
@@ -39,8 +39,8 @@ impl Node {
             self.add_commit(cx, log);
         }
         self.complete_commits(cx);
-        for log in self.followers.catch_up.take_reached() {
-            self.broker.directories.on_caught_up(log);
+        for log in self.partitions.repairs.take_caught_up() {
+            self.broker.directories.review(log);
             cx.wake(Trigger::Broker);
         }
     }

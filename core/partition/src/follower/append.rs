@@ -1,6 +1,7 @@
 //! Appends fetched batches with the leader's offsets and epochs.
 
 use bytes::Bytes;
+use trialog_base::event::{Event, Flow, Level};
 use trialog_base::invariant;
 use trialog_base::io::{Component, Cx, Effect, Token};
 use trialog_base::log_counts::LogCounts;
@@ -8,11 +9,14 @@ use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
 use trialog_base::pending::Pending;
 use trialog_base::time::WallMs;
-use trialog_base::work::{Job, Scanned, ScannedBatch, ValidBatch};
+use trialog_base::trigger::Trigger;
+use trialog_base::work::{Job, JobResult, ScanRest, Scanned, ScannedBatch, ValidBatch};
 use trialog_log::{Ages, Append, LogStore, Origin};
 use trialog_wire::batch::PREFIX_LEN;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset};
 
+use super::{Followers, Phase, RETRY_BACKOFF};
+use crate::Partitions;
 use crate::instrumentation::{Mark, Mutant};
 
 /// A job takes no further partition at this size, because one step appends all its batches.
@@ -83,20 +87,104 @@ impl Checks {
     }
 }
 
+impl Followers {
+    /// Appends fetched batches once their checksums are verified.
+    pub fn on_worked(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut LogStore,
+        partitions: &mut Partitions,
+        token: Token,
+        result: JobResult,
+    ) {
+        cx.wake(Trigger::Follow);
+        let checks = self.checks.complete(token, cx.mutants);
+        if let JobResult::ScannedEach(scans) = result {
+            for (check, scanned) in checks.iter().zip(&scans) {
+                self.append_checked(cx, store, partitions, check, scanned);
+            }
+        }
+    }
+
+    fn append_checked(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut LogStore,
+        partitions: &mut Partitions,
+        check: &Check,
+        scanned: &Scanned,
+    ) {
+        let log = check.log;
+        let Some(replica) = self.replicas.get(&log).copied() else {
+            return;
+        };
+        if let Some(base) = begins_within(store, log, scanned)
+            && replica.epoch == check.epoch
+            && let Some(partition) = partitions.of_mut(log)
+        {
+            let start = store.view(log).map_or(base, |view| view.end);
+            self.mid_batch_starts.insert(log, start);
+            partition.on_truncation();
+            store.truncate_fully(cx, log, base);
+            return self.set_phase(cx, log, Phase::Truncating);
+        }
+        self.mid_batch_starts.remove(&log);
+        let mut rejection = None;
+        // Discard batches that were fetched in an earlier leader epoch.
+        let batches = scanned
+            .batches
+            .iter()
+            .filter(|_| replica.epoch == check.epoch);
+        for batch in batches {
+            if awaits_gap(cx, store, check, batch) {
+                return self.back_off(cx, log, RETRY_BACKOFF);
+            }
+            if let Err(why) = append(cx, store, check, batch) {
+                rejection = Some(why);
+                break;
+            }
+        }
+        if matches!(scanned.rest, ScanRest::Damage { .. }) && replica.epoch == check.epoch {
+            rejection.get_or_insert_with(|| "a batch has a malformed header".to_owned());
+        }
+        let topic = partitions
+            .of(log)
+            .map(|partition| partition.topic.clone())
+            .unwrap_or_default();
+        if let Some(why) = rejection {
+            // The store reports a full disk once, not for each partition and retry.
+            if store.view(log).is_some_and(|view| store.is_full(view.dir)) {
+                return self.back_off(cx, log, self.backoff);
+            }
+            cx.out.event(Event::Note {
+                level: Level::Warn,
+                message: format!(
+                    "rejected the fetch response from broker {}, the leader of {topic}-{}: {why}",
+                    replica.fetcher.leader, replica.index
+                ),
+            });
+            return self.back_off(cx, log, self.backoff);
+        }
+        cx.out.event(Event::Traffic {
+            topic,
+            flow: Flow::ReplicatedIn,
+            bytes: check.block.len() as u64,
+            records: 0,
+        });
+        mutate!(cx.mutants, Mutant::CopyBeforeSync => return self.set_phase(cx, log, Phase::Ready));
+        self.on_acknowledged(cx, store, log);
+    }
+}
+
 /// The base offset of the first batch, if the replica is empty and starts inside it, as after DeleteRecords.
-pub(super) fn begins_within(store: &LogStore, log: LogId, scanned: &Scanned) -> Option<Offset> {
+fn begins_within(store: &LogStore, log: LogId, scanned: &Scanned) -> Option<Offset> {
     let (view, first) = (store.view(log)?, scanned.batches.first()?.header);
     let is_within = first.base_offset < view.end && first.last_offset() >= view.end;
     (view.log_start == view.end && is_within).then_some(first.base_offset)
 }
 
 /// Whether the batch follows a gap that the log must first record. The replica fetches it again after that.
-pub(super) fn awaits_gap(
-    cx: &mut Cx,
-    store: &mut LogStore,
-    check: &Check,
-    batch: &ScannedBatch,
-) -> bool {
+fn awaits_gap(cx: &mut Cx, store: &mut LogStore, check: &Check, batch: &ScannedBatch) -> bool {
     let base = batch.header.base_offset;
     if !batch.crc_holds || store.view(check.log).is_none_or(|view| base <= view.end) {
         return false;
@@ -107,7 +195,7 @@ pub(super) fn awaits_gap(
 }
 
 /// Appends a batch from the leader unchanged. Skips a batch that the log already has.
-pub(super) fn append(
+fn append(
     cx: &mut Cx,
     store: &mut LogStore,
     check: &Check,

@@ -46,17 +46,18 @@ impl Followers {
         let data = topic.and_then(|topic| topic.partitions.into_iter().next());
         let data = data.filter(|data| data.error_code == ErrorCode::NONE && data.offset >= 0);
         let epoch = LeaderEpoch(data.as_ref().map_or(-1, |data| data.leader_epoch));
+        let offset = data.map(|data| Offset(data.offset));
+        if let Some(end) = offset.filter(|_| bound == Bound::End && partitions.of(log).is_some()) {
+            partitions.repairs.on_leader_end(store, log, end);
+        }
         let (Some(offset), Some(view), Some(partition), Some(replica)) = (
-            data.map(|data| Offset(data.offset)),
+            offset,
             store.view(log),
             partitions.of_mut(log),
             self.replicas.get(&log).copied(),
         ) else {
             return self.back_off(cx, log, self.backoff);
         };
-        if bound == Bound::End {
-            self.catch_up.on_leader_end(store, log, offset);
-        }
         let logs_agree = bound == Bound::LastDeleted
             && offset == view.end
             && LogEnd::of(store, log, offset).epoch == Some(epoch);

@@ -1,4 +1,4 @@
-//! Stops the fetches of the new replicas for which the broker has no space.
+//! Stops the fetches of the replicas for which the broker has no space: new ones, and repairs.
 //!
 //! One that has caught up continues until the metadata bars it from the ISR. The leader may have
 //! proposed it already, and would commit nothing without it for as long as no controller responds.
@@ -10,9 +10,9 @@ use trialog_metadata::Image;
 use trialog_wire::ids::LogId;
 
 use super::{FetcherId, Followers, Phase};
-use crate::Partitions;
 use crate::eligibility::Eligibility;
 use crate::instrumentation::Mutant;
+use crate::{LocalLogs, Partitions};
 
 impl Followers {
     /// Stops or resumes the fetches of `log`. A fetch, write or truncation in progress completes.
@@ -56,6 +56,43 @@ impl Followers {
             if !is_awaited {
                 mutate!(cx.mutants, Mutant::FetchDeclinedReplica => continue);
                 self.set_phase(cx, log, Phase::Declined);
+            }
+        }
+    }
+
+    /// Stops the repairs without space that fetcher `id` would add to its next request. One that the
+    /// leader may admit to the ISR continues, because commits would wait for it.
+    pub(super) fn stop_repairs(
+        &mut self,
+        cx: &mut Cx,
+        store: &LogStore,
+        partitions: &mut Partitions,
+        image: &Image,
+        id: FetcherId,
+    ) {
+        if !store.has_repairs() {
+            return;
+        }
+        let may_join = |partition| Eligibility::of(image, partition).is_live(self.node);
+        let is_stopped = |log: &LogId| {
+            let replica = self.replicas.get(log);
+            replica.is_some_and(|replica| replica.fetcher == id && replica.phase == Phase::Ready)
+                && partitions.repairs.space.allowance(store, *log) == Some(0)
+                && !partitions.of(*log).is_some_and(may_join)
+        };
+        for log in Vec::from_iter(self.fetchers[&id].changed.iter().filter(is_stopped)) {
+            mutate!(cx.mutants, Mutant::RepairWithoutSpace => continue);
+            partitions.repairs.space.on_stopped(log);
+            self.set_phase(cx, log, Phase::Declined);
+        }
+    }
+
+    /// Shares the free space again, and resumes the stopped repairs that have space, or have ended.
+    pub(super) fn review_repairs(&mut self, cx: &mut Cx, logs: &mut LocalLogs) {
+        logs.partitions.review_repair_space(cx.now.mono, logs.store);
+        for log in logs.partitions.repairs.space.take_resumable(logs.store) {
+            if self.replicas.get(&log).map(|replica| replica.phase) == Some(Phase::Declined) {
+                self.set_phase(cx, log, Phase::Ready);
             }
         }
     }

@@ -28,10 +28,10 @@ use trialog_base::time::Instant;
 use trialog_log::{LogStore, Stray, StrayId, StrayKind};
 use trialog_wire::ids::{NodeId, Offset};
 
-use super::repair_queue::known_usage;
 use super::{FetcherId, Followers, InFlight};
 use crate::LocalLogs;
 use crate::instrumentation::Mutant;
+use crate::repair::known_usage;
 use check::{Ending, Next, SegmentCheck};
 use witnesses::Witnesses;
 
@@ -240,8 +240,7 @@ impl Followers {
             self.delete_requested(cx, logs);
             abandon_repairs(cx, logs, self.node);
         }
-        self.repair_queue.review(now, logs.store, logs.partitions);
-        self.resume_queued(cx, logs.store);
+        self.review_repairs(cx, logs);
         let strays = &mut self.strays;
         strays
             .blocked
@@ -268,9 +267,13 @@ impl Followers {
         let (now, store) = (cx.now.mono, &*logs.store);
         let grace = Duration::from_millis(logs.config.trialog_stray_retention_ms().unsigned_abs());
         let mut short = short_directories(store);
-        short.extend(self.repair_queue.short_directories());
+        short.extend(logs.partitions.repairs.space.short_directories());
         let is_blocked = |id| self.strays.blocked.contains_key(&id);
-        let stuck = self.repair_queue.stuck(now, cx.mutants, is_blocked);
+        let stuck = logs
+            .partitions
+            .repairs
+            .space
+            .stuck(now, cx.mutants, is_blocked);
         let mut due = Vec::new();
         for stray in store.strays() {
             let has_segments = stray.size.is_some_and(|size| size.segment_bytes > 0);
@@ -347,9 +350,9 @@ impl Followers {
             Ending::Deleted => {
                 strays.blocked.remove(&stray.id);
                 if stray.kind != StrayKind::Repairing {
-                    return self.repair_queue.note_progress(now, stray.dir);
+                    return logs.partitions.repairs.space.note_progress(now, stray.dir);
                 }
-                self.repair_queue.note_freed(now, stray.dir);
+                logs.partitions.repairs.space.note_freed(now, stray.dir);
                 if stray.size.is_none_or(|size| size.segment_bytes == 0) {
                     strays.due.retain(|id| *id != stray.id);
                 }

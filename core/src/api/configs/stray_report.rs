@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use trialog_log::{LogStore, Stray, StrayKind};
 use trialog_partition::follower::{Followers, deletion_id};
+use trialog_partition::repair::Repairs;
 use trialog_wire::{DescribeConfigsRequest, DescribeConfigsResponse};
 
 use super::report;
@@ -157,6 +158,7 @@ pub(crate) fn handle(
     (config, broker_epoch): (&trialog_base::config::Config, i64),
     store: &LogStore,
     followers: &Followers,
+    repairs: &Repairs,
 ) -> Option<DescribeConfigsResponse> {
     report::handle(request, config.node_id(), KEY, || {
         let bytes_of = |stray: &Stray| stray.size.map_or(0, |size| size.bytes);
@@ -177,7 +179,7 @@ pub(crate) fn handle(
             let (class, path) = (class.name(), field(config.absolute_dir(dir)));
             value += &format!("total\t{class}\t{count}\t{bytes}\t{path}\n");
         }
-        for (log, repair) in followers.repair_queue.waiting().take(REPAIRS_MAX) {
+        for (log, repair) in repairs.space.waiting().take(REPAIRS_MAX) {
             let Some(view) = store.view(log) else {
                 continue;
             };

@@ -17,17 +17,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use trialog_base::io::Cx;
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_log::{DiskUsage, LogStore, StrayId, StrayKind};
-use trialog_metadata::Image;
-use trialog_wire::ids::{LogId, NodeId};
+use trialog_wire::ids::LogId;
 
-use super::{FetcherId, Followers, Phase};
 use crate::Partitions;
-use crate::eligibility::Eligibility;
 use crate::instrumentation::Mutant;
 
 /// Repairs leave this part of a disk to the other logs and to the growth of the journal.
@@ -46,17 +42,19 @@ const REPORT_DELAY: Duration = Duration::from_secs(3);
 /// Without any progress for this long, no other repair or stray is about to free space.
 const STANDSTILL: Duration = Duration::from_secs(3);
 
-/// The unfinished repairs of a broker.
-#[derive(Clone, Debug, Default)]
-pub struct RepairQueue {
-    repairs: BTreeMap<LogId, Repair>,
+/// The disk space of the unfinished repairs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RepairSpace {
+    repairs: BTreeMap<LogId, Allocation>,
     /// By index in `log.dirs`, for the directories with a repair.
     disks: BTreeMap<usize, Disk>,
+    /// The logs whose fetches are stopped at their size limit.
+    stopped: BTreeSet<LogId>,
 }
 
-/// One unfinished repair.
+/// The space of one unfinished repair, as of the last review.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Repair {
+pub struct Allocation {
     /// Its corrupt log.
     pub stray: StrayId,
     /// The free space that it still lacks; 0 while it copies, or waits for a leader.
@@ -70,14 +68,14 @@ pub struct Repair {
     old_bytes: u64,
 }
 
-impl Repair {
+impl Allocation {
     /// Whether deleting the segments of its own corrupt log would make it fit.
     fn fits_in_place(&self) -> bool {
         self.missing_bytes <= self.old_bytes
     }
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Disk {
     /// The bytes that repairs have copied since the driver reported the free space.
     unreported_bytes: u64,
@@ -96,16 +94,16 @@ struct Demand {
     bytes: u64,
 }
 
-impl RepairQueue {
+impl RepairSpace {
     /// The repairs that wait for space.
-    pub fn waiting(&self) -> impl Iterator<Item = (LogId, &Repair)> {
+    pub fn waiting(&self) -> impl Iterator<Item = (LogId, &Allocation)> {
         let all = self.repairs.iter().map(|(log, repair)| (*log, repair));
         all.filter(|(_, repair)| repair.missing_bytes > 0)
     }
 
     /// The corrupt logs whose segments must be deleted, because nothing else makes a waiting repair
     /// fit. `is_blocked`: the last attempt to delete a segment of that log has failed.
-    pub(super) fn stuck(
+    pub(crate) fn stuck(
         &self,
         now: Instant,
         mutants: &mut Mutants,
@@ -131,17 +129,17 @@ impl RepairQueue {
     }
 
     /// The log directories in which a repair waits, with repetitions.
-    pub(super) fn short_directories(&self) -> impl Iterator<Item = usize> {
+    pub(crate) fn short_directories(&self) -> impl Iterator<Item = usize> {
         self.waiting().map(|(_, repair)| repair.dir)
     }
 
-    pub(super) fn note_progress(&mut self, now: Instant, dir: usize) {
+    pub(crate) fn note_progress(&mut self, now: Instant, dir: usize) {
         if let Some(disk) = self.disks.get_mut(&dir) {
             disk.progress_at = now;
         }
     }
 
-    pub(super) fn note_freed(&mut self, now: Instant, dir: usize) {
+    pub(crate) fn note_freed(&mut self, now: Instant, dir: usize) {
         if let Some(disk) = self.disks.get_mut(&dir) {
             disk.freed_at = Some(now);
         }
@@ -156,7 +154,7 @@ impl RepairQueue {
     }
 
     /// The bytes that `log` may still fetch; `None` without a limit.
-    pub(super) fn allowance(&self, store: &LogStore, log: LogId) -> Option<u64> {
+    pub(crate) fn allowance(&self, store: &LogStore, log: LogId) -> Option<u64> {
         if !store.is_repairing(log) {
             return None;
         }
@@ -172,8 +170,25 @@ impl RepairQueue {
         Some(limit.saturating_sub(view.size_bytes()))
     }
 
-    /// Shares the free space among the repairs.
-    pub(super) fn review(&mut self, now: Instant, store: &LogStore, partitions: &Partitions) {
+    /// The fetcher has stopped a log whose allowance is 0.
+    pub(crate) fn on_stopped(&mut self, log: LogId) {
+        self.stopped.insert(log);
+    }
+
+    /// Removes and returns the stopped logs that have space, or whose repair has ended.
+    pub(crate) fn take_resumable(&mut self, store: &LogStore) -> BTreeSet<LogId> {
+        let stopped = std::mem::take(&mut self.stopped).into_iter();
+        let (resumable, waiting) = stopped.partition(|log| self.allowance(store, *log) != Some(0));
+        self.stopped = waiting;
+        resumable
+    }
+
+    pub(super) fn missing_bytes(&self, log: LogId) -> u64 {
+        let repair = self.repairs.get(&log);
+        repair.map_or(0, |repair| repair.missing_bytes)
+    }
+
+    fn review(&mut self, now: Instant, store: &LogStore, partitions: &Partitions) {
         self.charge_growth(now, store);
         self.repairs.clear();
         let mut demands: BTreeMap<usize, Vec<Demand>> = BTreeMap::new();
@@ -190,7 +205,7 @@ impl RepairQueue {
                 continue;
             };
             let size_bytes = view.size_bytes();
-            let repair = Repair {
+            let repair = Allocation {
                 stray: stray.id,
                 missing_bytes: 0,
                 dir: view.dir,
@@ -238,22 +253,31 @@ impl RepairQueue {
     }
 }
 
+impl Partitions {
+    /// Shares the free space among the repairs.
+    pub(crate) fn review_repair_space(&mut self, now: Instant, store: &LogStore) {
+        let mut space = std::mem::take(&mut self.repairs.space);
+        space.review(now, store, self);
+        self.repairs.space = space;
+    }
+}
+
 /// Some FUSE file systems report a size of 0.
-pub(super) fn known_usage(store: &LogStore, dir: usize) -> Option<DiskUsage> {
+pub(crate) fn known_usage(store: &LogStore, dir: usize) -> Option<DiskUsage> {
     store.usage(dir).filter(|usage| usage.total_bytes > 0)
 }
 
 /// The corrupt logs that together make one of a disk's waiting repairs fit, if none can free enough
 /// by itself. If the unblocked logs are too small, only the blocked ones are returned, for a retry:
 /// until that succeeds, deleting the other logs would help no repair.
-fn pooled(waiting: &[&Repair], is_blocked: impl Fn(StrayId) -> bool) -> Vec<StrayId> {
+fn pooled(waiting: &[&Allocation], is_blocked: impl Fn(StrayId) -> bool) -> Vec<StrayId> {
     let with_segments = waiting
         .iter()
         .copied()
         .filter(|repair| repair.old_bytes > 0);
-    let (blocked, unblocked): (Vec<&Repair>, Vec<&Repair>) =
+    let (blocked, unblocked): (Vec<&Allocation>, Vec<&Allocation>) =
         with_segments.partition(|repair| is_blocked(repair.stray));
-    let sum = |repairs: &[&Repair]| {
+    let sum = |repairs: &[&Allocation]| {
         let sizes = repairs.iter().map(|repair| repair.old_bytes);
         sizes.fold(0, u64::saturating_add)
     };
@@ -271,7 +295,7 @@ fn pooled(waiting: &[&Repair], is_blocked: impl Fn(StrayId) -> bool) -> Vec<Stra
 }
 
 /// Serves the repairs that have started first, and then the smallest.
-fn share(repairs: &mut BTreeMap<LogId, Repair>, usage: DiskUsage, mut demands: Vec<Demand>) {
+fn share(repairs: &mut BTreeMap<LogId, Allocation>, usage: DiskUsage, mut demands: Vec<Demand>) {
     let margin = (usage.total_bytes / MARGIN_DIVISOR).min(MARGIN_BYTES_MAX);
     let step = (usage.total_bytes / STEP_DIVISOR).clamp(1, STEP_BYTES_MAX);
     demands.sort_by_key(|demand| (!demand.has_started, demand.bytes, demand.log));
@@ -299,48 +323,6 @@ fn share(repairs: &mut BTreeMap<LogId, Repair>, usage: DiskUsage, mut demands: V
     }
 }
 
-impl Followers {
-    /// Stops the repairs without space that fetcher `id` would add to its next request. One that the
-    /// leader may admit to the ISR continues, because commits would wait for it.
-    pub(super) fn stop_queued(
-        &mut self,
-        cx: &mut Cx,
-        store: &LogStore,
-        (partitions, image): (&Partitions, &Image),
-        id: FetcherId,
-    ) {
-        if !store.has_repairs() {
-            return;
-        }
-        let is_stopped = |log: &LogId| {
-            let replica = self.replicas.get(log);
-            replica.is_some_and(|replica| replica.fetcher == id && replica.phase == Phase::Ready)
-                && self.repair_queue.allowance(store, *log) == Some(0)
-                && !may_join(partitions, image, self.node, *log)
-        };
-        for log in Vec::from_iter(self.fetchers[&id].changed.iter().filter(is_stopped)) {
-            mutate!(cx.mutants, Mutant::RepairWithoutSpace => continue);
-            self.queued.insert(log);
-            self.set_phase(cx, log, Phase::Declined);
-        }
-    }
-
-    /// Resumes the stopped repairs that have space, or have ended.
-    pub(super) fn resume_queued(&mut self, cx: &mut Cx, store: &LogStore) {
-        let may_fetch = |log: &LogId| self.repair_queue.allowance(store, *log) != Some(0);
-        for log in Vec::from_iter(self.queued.extract_if(.., may_fetch)) {
-            if self.replicas.get(&log).map(|replica| replica.phase) == Some(Phase::Declined) {
-                self.set_phase(cx, log, Phase::Ready);
-            }
-        }
-    }
-}
-
-fn may_join(partitions: &Partitions, image: &Image, node: NodeId, log: LogId) -> bool {
-    let partition = partitions.of(log);
-    partition.is_some_and(|partition| Eligibility::of(image, partition).is_live(node))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -349,7 +331,7 @@ mod tests {
     fn admitted(usable_bytes: u64, sizes: &[u64]) -> Vec<bool> {
         let (mut repairs, mut demands) = (BTreeMap::new(), Vec::new());
         for (log, &bytes) in (0..).map(LogId).zip(sizes) {
-            let repair = Repair {
+            let repair = Allocation {
                 stray: StrayId::default(),
                 missing_bytes: 0,
                 dir: 0,
@@ -382,7 +364,7 @@ mod tests {
 
     #[test]
     fn repairs_pool_their_corrupt_logs_only_if_that_is_necessary_and_enough() {
-        let repair = |missing_bytes, old_bytes| Repair {
+        let repair = |missing_bytes, old_bytes| Allocation {
             stray: StrayId::default(),
             missing_bytes,
             dir: 0,
@@ -390,7 +372,7 @@ mod tests {
             limit_bytes: 0,
             old_bytes,
         };
-        let count = |waiting: &[&Repair]| pooled(waiting, |_| false).len();
+        let count = |waiting: &[&Allocation]| pooled(waiting, |_| false).len();
         let (short, hopeless, fitting) = (repair(25, 15), repair(40, 15), repair(10, 15));
         assert_eq!(count(&[&hopeless, &short, &repair(25, 0)]), 2);
         assert_eq!(count(&[&hopeless, &hopeless]), 0);

@@ -1,0 +1,239 @@
+//! The repairs of a broker: a damaged replica gives up its log, and is replicated again.
+//!
+//! [`Repairs`] owns their progress, and [`Repair`] names the phases. None of it is stored. The log
+//! store's `repairing` directory shows that a log is incomplete, and after a restart that log
+//! catches up once more.
+//!
+//! The replica is *lost* in the metadata (KIP-858) from before it gives up its log until it has
+//! caught up. A Kafka controller may keep a lost replica in the ELR, but it elects none.
+
+mod space;
+
+use std::collections::BTreeMap;
+
+use trialog_log::LogStore;
+use trialog_metadata::{Image, Partition};
+use trialog_wire::ids::{LogId, NodeId, Offset, Uuid};
+
+use crate::LocalLogs;
+
+pub(crate) use space::known_usage;
+pub use space::{Allocation, RepairSpace};
+
+/// The phase of a repair, in order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Repair {
+    /// The log is damaged. It is kept until the replica is lost, and an in-sync replica leads.
+    LeavingIsr,
+    /// The store sets the files aside, and the broker creates an empty log.
+    SettingAside,
+    /// The rest of the new log does not fit on its disk.
+    AwaitingSpace {
+        /// The free space that it lacks.
+        missing_bytes: u64,
+    },
+    /// The new log fetches from the leader.
+    Copying {
+        /// The leader's log end, once the leader has reported it after the old log was gone.
+        ///
+        /// The high watermark would not do: the leader may still remember a higher fetch offset of
+        /// the old log, and a new leader's high watermark may lag behind the committed records.
+        target: Option<Offset>,
+    },
+    /// The new log has all committed records. The repair ends when the metadata has its directory.
+    CaughtUp,
+}
+
+/// The progress of the unfinished repairs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Repairs {
+    /// The new logs that have had a target.
+    progress: BTreeMap<LogId, Progress>,
+    /// The logs that have caught up since [`Repairs::take_caught_up`].
+    caught_up: Vec<LogId>,
+    /// The disk space that each new log may take.
+    pub space: RepairSpace,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Progress {
+    Copying(Offset),
+    CaughtUp,
+    /// It has caught up with an earlier leader, which suffices. When it reaches this target of the
+    /// present one, the broker reviews its report.
+    CaughtUpEarlier(Option<Offset>),
+}
+
+impl LocalLogs<'_> {
+    /// The phase of the repair of `log`, whose metadata is `state`; `None` if it needs none.
+    #[must_use]
+    pub fn repair_of(&self, log: LogId, state: &Partition) -> Option<Repair> {
+        let is_damaged = self.store.view(log)?.health.is_damaged();
+        // A new log can be damaged too.
+        if is_damaged && may_start(self.image, state, NodeId(self.config.node_id())) {
+            Some(Repair::SettingAside)
+        } else if self.store.is_repairing(log) {
+            Some(self.partitions.repairs.phase_of_new_log(log))
+        } else {
+            is_damaged.then_some(Repair::LeavingIsr)
+        }
+    }
+}
+
+impl Repairs {
+    /// The logs that have caught up since the last call.
+    pub fn take_caught_up(&mut self) -> Vec<LogId> {
+        std::mem::take(&mut self.caught_up)
+    }
+
+    /// The metadata has the directory of `log`, which ends its repair.
+    ///
+    /// That also happens during the copy, if the controller counts on the replica as it is. Such a
+    /// log is reviewed once more at its target.
+    pub fn on_finished(&mut self, log: LogId) {
+        if let Some(target) = self.progress.remove(&log).and_then(Progress::target) {
+            self.progress.insert(log, Progress::Copying(target));
+        }
+    }
+
+    /// Whether the fetcher must request the leader's log end.
+    pub(crate) fn needs_target(&self, store: &LogStore, log: LogId) -> bool {
+        store.is_repairing(log)
+            && matches!(
+                self.progress.get(&log),
+                None | Some(Progress::CaughtUpEarlier(None))
+            )
+    }
+
+    pub(crate) fn on_leader_end(&mut self, store: &LogStore, log: LogId, end: Offset) {
+        if self.needs_target(store, log) {
+            self.progress
+                .entry(log)
+                .and_modify(|progress| *progress = Progress::CaughtUpEarlier(Some(end)))
+                .or_insert(Progress::Copying(end));
+        }
+    }
+
+    /// The replica fetches from `offset`, so it has synced everything below.
+    pub(crate) fn on_fetch(&mut self, log: LogId, offset: Offset) {
+        if let Some(progress) = self.progress.get_mut(&log)
+            && progress.target().is_some_and(|target| target <= offset)
+        {
+            *progress = Progress::CaughtUp;
+            self.caught_up.push(log);
+        }
+    }
+
+    /// The replica has another leader, or none. A target holds only in its leader epoch.
+    pub(crate) fn on_leader_changed(&mut self, log: LogId) {
+        if let Some(Progress::CaughtUp | Progress::CaughtUpEarlier(_)) = self.progress.remove(&log)
+        {
+            self.progress.insert(log, Progress::CaughtUpEarlier(None));
+        }
+    }
+
+    pub(crate) fn on_removed(&mut self, log: LogId) {
+        self.progress.remove(&log);
+    }
+
+    fn phase_of_new_log(&self, log: LogId) -> Repair {
+        let target = match self.progress.get(&log) {
+            Some(Progress::CaughtUp | Progress::CaughtUpEarlier(_)) => return Repair::CaughtUp,
+            Some(Progress::Copying(target)) => Some(*target),
+            None => None,
+        };
+        match self.space.missing_bytes(log) {
+            0 => Repair::Copying { target },
+            missing_bytes => Repair::AwaitingSpace { missing_bytes },
+        }
+    }
+}
+
+impl Progress {
+    fn target(self) -> Option<Offset> {
+        match self {
+            Progress::Copying(target) => Some(target),
+            Progress::CaughtUpEarlier(target) => target,
+            Progress::CaughtUp => None,
+        }
+    }
+}
+
+/// Whether the replica of `node` may give up its log: the controller counts on it no more, and an in-sync replica leads.
+///
+/// An uncleanly elected leader counts too. It stays RECOVERING in the metadata until its next ISR change, which may need this replica.
+fn may_start(image: &Image, state: &Partition, node: NodeId) -> bool {
+    state.directory(node) == Some(Uuid::LOST)
+        && !state.isr.contains(&node.0)
+        && state.isr.contains(&state.leader.0)
+        && state.directory(state.leader) != Some(Uuid::LOST)
+        && image.is_unfenced(state.leader.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use trialog_wire::RegisterBrokerRecord;
+    use trialog_wire::ids::LeaderEpoch;
+
+    use super::*;
+
+    #[test]
+    fn a_new_leader_discards_a_target_but_not_a_reached_one() {
+        let (mut repairs, log) = (Repairs::default(), LogId(0));
+        let copying = |target| Repair::Copying { target };
+        repairs.progress.insert(log, Progress::Copying(Offset(9)));
+        repairs.on_fetch(log, Offset(8));
+        assert_eq!(repairs.phase_of_new_log(log), copying(Some(Offset(9))));
+        repairs.on_leader_changed(log);
+        repairs.on_fetch(log, Offset(9));
+        assert_eq!(repairs.phase_of_new_log(log), copying(None));
+        assert_eq!(repairs.take_caught_up(), []);
+
+        repairs.progress.insert(log, Progress::Copying(Offset(12)));
+        repairs.on_fetch(log, Offset(12));
+        repairs.on_leader_changed(log);
+        assert_eq!(repairs.phase_of_new_log(log), Repair::CaughtUp);
+        assert_eq!(repairs.take_caught_up(), [log]);
+        repairs.on_finished(log);
+        assert_eq!(repairs, Repairs::default());
+    }
+
+    #[test]
+    fn a_repair_needs_a_lost_replica_outside_the_isr_and_a_healthy_leader() {
+        let mut image = Image::default();
+        let leader = RegisterBrokerRecord {
+            fenced: false,
+            ..Default::default()
+        };
+        image.brokers.insert(1, leader);
+        let ready = Partition {
+            replicas: vec![1, 2],
+            directories: vec![Uuid([7; 16]), Uuid::LOST],
+            isr: vec![1],
+            leader: NodeId(1),
+            leader_recovery_state: 0,
+            leader_epoch: LeaderEpoch(1),
+            partition_epoch: 2,
+            removing_replicas: Vec::new(),
+            adding_replicas: Vec::new(),
+            elr: Vec::new(),
+            last_known_elr: Vec::new(),
+        };
+        assert!(may_start(&image, &ready, NodeId(2)));
+        let mut recovering = ready.clone();
+        recovering.leader_recovery_state = 1;
+        assert!(may_start(&image, &recovering, NodeId(2)));
+        let obstacles: [fn(&mut Partition); 4] = [
+            |state| state.directories[1] = Uuid([8; 16]),
+            |state| state.directories[0] = Uuid::LOST,
+            |state| state.isr.push(2),
+            |state| state.leader = NodeId::NONE,
+        ];
+        for obstacle in obstacles {
+            let mut state = ready.clone();
+            obstacle(&mut state);
+            assert!(!may_start(&image, &state, NodeId(2)), "{state:?}");
+        }
+        assert!(!may_start(&Image::default(), &ready, NodeId(2)));
+    }
+}

@@ -1,0 +1,58 @@
+//! Collects what the broker knows about a replica.
+
+use trialog_base::config::topic_key;
+use trialog_base::io::Cx;
+use trialog_metadata::{Partition, Resource};
+use trialog_partition::LocalLogs;
+use trialog_wire::Str;
+use trialog_wire::ids::{LogId, NodeId};
+
+use super::{Disk, Replica};
+use crate::broker::disk_space::{DiskSpace, is_unwritable};
+use crate::broker::healing_targets::HealingTargets;
+
+impl<'a> Replica<'a> {
+    /// The replica of `log`, whose partition has the metadata `state`; `None` if it is gone.
+    pub fn of(
+        cx: &mut Cx,
+        logs: &'a LocalLogs,
+        disk_space: &DiskSpace,
+        healing_targets: &HealingTargets,
+        log: LogId,
+        state: &Partition,
+    ) -> Option<Replica<'a>> {
+        let store = &*logs.store;
+        let (view, partition) = store.view(log).zip(logs.partitions.of(log))?;
+        let disk = if !store.directory_online(view.dir) {
+            Disk::Failed
+        } else if is_unwritable(cx, store, view.dir) {
+            Disk::Unwritable {
+                is_stalled: store.is_stalled(view.dir),
+                blocks_reads: store.has_blocked_reads(log),
+                has_returned: disk_space.has_returned(log),
+            }
+        } else {
+            Disk::Writable
+        };
+        let copy = store.move_of(log).filter(|copy| copy.is_caught_up);
+        Some(Replica {
+            node: NodeId(logs.config.node_id()),
+            health: view.health,
+            successor: partition.successor(),
+            repair: logs.repair_of(log, state),
+            disk,
+            destination: copy.map(|copy| copy.dir),
+            is_declined: healing_targets.is_declined(log),
+            min_isr: min_isr(logs, &partition.topic),
+            selects_by_rack: logs.config.selects_replicas_by_rack(),
+        })
+    }
+}
+
+fn min_isr(logs: &LocalLogs, topic: &Str) -> usize {
+    let configs = logs.image.config(&Resource::topic(topic.clone()));
+    let of_topic = configs
+        .get(topic_key::MIN_INSYNC_REPLICAS.name)
+        .and_then(|value| value.trim().parse().ok());
+    usize::try_from(of_topic.unwrap_or_else(|| logs.config.min_insync_replicas())).unwrap_or(1)
+}

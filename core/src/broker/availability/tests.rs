@@ -1,0 +1,168 @@
+//! The availability of a replica, as a table.
+
+use trialog_log::{HoleCause, LogStatus};
+use trialog_wire::RegisterBrokerRecord;
+use trialog_wire::ids::LeaderEpoch;
+
+use super::Availability::{Available, DirectoryFailed, Moving, Unavailable, Undecided};
+use super::*;
+
+const DIRECTORY: Uuid = Uuid([7; 16]);
+
+/// One difference from a healthy replica of broker 1, which leads a full ISR of three with a
+/// minimum of 2.
+#[derive(Clone, Copy, Debug)]
+enum Given {
+    Status(LogStatus<'static>),
+    Batches(Integrity),
+    Hole,
+    Phase(Repair),
+    On(Disk),
+    Successor(i32),
+    CopyIn(usize),
+    Declined,
+    SelectsByRack,
+    Leader(i32),
+    Isr(&'static [i32]),
+    Elr(&'static [i32]),
+    Lost,
+    Fenced(i32),
+    NoDirectories,
+}
+
+fn availability_with(differences: &[Given]) -> Availability {
+    let mut replica = Replica {
+        node: NodeId(1),
+        health: LogHealth {
+            status: LogStatus::Online,
+            integrity: Integrity::Intact,
+            hole: None,
+            lacks_head: false,
+            gap: None,
+        },
+        successor: None,
+        repair: None,
+        disk: Disk::Writable,
+        destination: None,
+        is_declined: false,
+        min_isr: 2,
+        selects_by_rack: false,
+    };
+    let mut state = Partition {
+        replicas: vec![1, 2, 3],
+        directories: vec![DIRECTORY; 3],
+        isr: vec![1, 2, 3],
+        leader: NodeId(1),
+        leader_recovery_state: 0,
+        leader_epoch: LeaderEpoch(1),
+        partition_epoch: 1,
+        removing_replicas: Vec::new(),
+        adding_replicas: Vec::new(),
+        elr: Vec::new(),
+        last_known_elr: Vec::new(),
+    };
+    let mut brokers = ["a", "b", "c"].map(|rack| RegisterBrokerRecord {
+        fenced: false,
+        rack: Some(rack.into()),
+        log_dirs: vec![DIRECTORY],
+        ..Default::default()
+    });
+    for difference in differences {
+        match *difference {
+            Given::Status(status) => replica.health.status = status,
+            Given::Batches(integrity) => replica.health.integrity = integrity,
+            Given::Hole => replica.health.hole = Some(HoleCause::RemovedSegment),
+            Given::Phase(repair) => replica.repair = Some(repair),
+            Given::On(disk) => replica.disk = disk,
+            Given::Successor(id) => replica.successor = Some(NodeId(id)),
+            Given::CopyIn(dir) => replica.destination = Some(dir),
+            Given::Declined => replica.is_declined = true,
+            Given::SelectsByRack => replica.selects_by_rack = true,
+            Given::Leader(id) => state.leader = NodeId(id),
+            Given::Isr(ids) => state.isr = ids.to_vec(),
+            Given::Elr(ids) => state.elr = ids.to_vec(),
+            Given::Lost => state.directories[0] = Uuid::LOST,
+            Given::Fenced(id) => brokers[id as usize - 1].fenced = true,
+            Given::NoDirectories => brokers[0].log_dirs.clear(),
+        }
+    }
+    let mut image = Image::default();
+    for (id, broker) in (1..).zip(brokers) {
+        image.brokers.insert(id, broker);
+    }
+    availability(&replica, &state, &image, &mut Mutants::default())
+}
+
+#[test]
+fn a_replica_is_unavailable_for_the_first_reason_that_applies() {
+    use Given::*;
+    let unwritable = |is_stalled, blocks_reads, has_returned| {
+        On(Disk::Unwritable {
+            is_stalled,
+            blocks_reads,
+            has_returned,
+        })
+    };
+    let full = unwritable(false, false, false);
+    let returned = unwritable(false, false, true);
+    let stalled = unwritable(true, false, false);
+    let blocked = unwritable(true, true, false);
+    let corrupt = Batches(Integrity::Corrupt);
+    let unreadable = Batches(Integrity::Unreadable {
+        blocks_followers: false,
+    });
+    let blocking = Batches(Integrity::Unreadable {
+        blocks_followers: true,
+    });
+    let offline = Status(LogStatus::Offline("it has failed"));
+    let copying = Phase(Repair::Copying { target: None });
+    let waiting = Phase(Repair::AwaitingSpace { missing_bytes: 1 });
+    let (alone, minimal, others) = (Isr(&[1]), Isr(&[1, 2]), Isr(&[2, 3]));
+    #[rustfmt::skip]
+    let table: &[(&[Given], Availability)] = &[
+        (&[], Available),
+        (&[Status(LogStatus::Opening)], Undecided),
+        (&[NoDirectories, corrupt], Undecided),
+        (&[On(Disk::Failed), offline], DirectoryFailed),
+        (&[offline, Hole, NoDirectories], Unavailable(Reason::LogOffline)),
+        (&[Hole, alone], Unavailable(Reason::Hole)),
+        (&[Declined], Unavailable(Reason::Declined)),
+        // A repair.
+        (&[Leader(2), others, Lost, waiting], Unavailable(Reason::Incomplete)),
+        (&[Leader(2), others, copying], Unavailable(Reason::Incomplete)),
+        (&[Leader(2), others, Lost, Phase(Repair::CaughtUp)], Available),
+        (&[Leader(2), copying], Available),
+        // A handover.
+        (&[alone, Elr(&[2]), Successor(2)], Unavailable(Reason::HandingOver)),
+        (&[alone, Elr(&[2]), Successor(2), Fenced(2)], Available),
+        // A corrupt batch.
+        (&[Batches(Integrity::Suspect)], Available),
+        (&[corrupt], Unavailable(Reason::Corrupt)),
+        (&[corrupt, minimal], Available),
+        (&[corrupt, Leader(-1)], Available),
+        (&[unreadable, minimal], Unavailable(Reason::Unreadable)),
+        (&[unreadable, minimal, Fenced(2)], Available),
+        (&[unreadable, minimal, Leader(2)], Available),
+        (&[unreadable, minimal, Leader(2), SelectsByRack], Unavailable(Reason::Unreadable)),
+        (&[unreadable, alone, Elr(&[2])], Available),
+        (&[blocking, alone, Elr(&[2])], Unavailable(Reason::Unreadable)),
+        // A full or stalled disk.
+        (&[full], Unavailable(Reason::Unwritable)),
+        (&[full, minimal], Available),
+        (&[full, Leader(2), others, Lost], Unavailable(Reason::Unwritable)),
+        (&[full, Leader(2), Isr(&[2]), Lost], Available),
+        (&[full, Leader(-1), others, Lost], Available),
+        (&[returned], Unavailable(Reason::Unwritable)),
+        (&[returned, Leader(2)], Available),
+        (&[stalled, minimal], Available),
+        (&[blocked, minimal], Unavailable(Reason::ReadsBlocked)),
+        (&[blocked, minimal, Fenced(3)], Available),
+        // A move to another log directory.
+        (&[CopyIn(1), full], Moving(1)),
+        (&[CopyIn(1), stalled], Unavailable(Reason::Unwritable)),
+        (&[CopyIn(1), corrupt], Unavailable(Reason::Corrupt)),
+    ];
+    for (differences, expected) in table {
+        assert_eq!(availability_with(differences), *expected, "{differences:?}");
+    }
+}
