@@ -6,7 +6,7 @@ use trialog_core::log::format::gaps;
 use trialog_core::log::format::length_marker::Mismatch;
 use trialog_core::log::format::names::{OFFSET_INDEX, parse_log_name, parse_topic_marker};
 use trialog_core::log::format::truncation::{self, TruncationFile};
-use trialog_core::log::verdict::{Evidence, GapEvidence, JournalEvidence, Shutdown, Verdict};
+use trialog_core::log::verdict::{Evidence, GapEvidence, JournalEvidence, LastRun, Verdict};
 
 use super::decode::Decoder;
 use super::files::{self, Listing};
@@ -33,12 +33,12 @@ impl LogEvidence {
                 .and_then(|(dir, key)| dir.checkpoint(kind, key));
             entry.unwrap_or_default()
         };
-        let shutdown = dir.map_or(Shutdown::Unknown, |dir| {
-            Shutdown::of_directory(dir.is_clean, dir.has_frontier)
+        let last_run = dir.map_or(LastRun::Unknown, |dir| {
+            LastRun::of_directory(dir.is_clean, dir.has_trialog_files)
         });
         let truncation = content(truncation::FILE).and_then(TruncationFile::decode);
         let truncations = truncation.map(|file| file.truncations);
-        let mut records = Evidence::new(checkpoint(CheckpointKind::RecoveryPoints), shutdown);
+        let mut records = Evidence::new(checkpoint(CheckpointKind::RecoveryPoints), last_run);
         records.add_truncation_file(truncation.unwrap_or_default());
         records.add_last_snapshot(log.last_producer_snapshot().unwrap_or_default());
         records.add_journal(journal, truncations.unwrap_or(0));

@@ -27,7 +27,7 @@ pub struct LogDir {
     /// The node shut down cleanly.
     pub is_clean: bool,
     /// Trialog, and not Apache Kafka, used the directory last and crashed.
-    pub has_frontier: bool,
+    pub has_trialog_files: bool,
     pub journal: Journal,
     /// The entries of the intact checkpoints, by file name.
     checkpoints: BTreeMap<&'static str, BTreeMap<Key, Offset>>,
@@ -78,7 +78,7 @@ impl LogDir {
             listing,
             meta,
             is_clean,
-            has_frontier: (!journal.files.is_empty() || !numbers.is_empty())
+            has_trialog_files: (!journal.files.is_empty() || !numbers.is_empty())
                 && !numbers.contains(&frontier::AFTER_KAFKA),
             journal,
             checkpoints,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use trialog_core::ids::Offset;
 use trialog_core::log::format::length_marker::LengthMarker;
 use trialog_core::log::format::names::SWAP;
-use trialog_core::log::verdict::{Proof, Shutdown, Verdict};
+use trialog_core::log::verdict::{LastRun, Proof, Verdict};
 
 use super::report::Kind;
 use crate::dump::evidence::LogEvidence;
@@ -64,7 +64,7 @@ impl Findings {
                 Kind::TornTail,
                 format!("The node crashed, and the last confirmed sync ended at offset {synced}"),
             ),
-            Verdict::Undecided if records.shutdown() == Shutdown::Unknown => (
+            Verdict::Undecided if records.last_run() == LastRun::Unknown => (
                 Kind::Damage,
                 "No log directory shows how far the log was synced".to_owned(),
             ),
@@ -96,11 +96,11 @@ impl Findings {
     /// Whether the next start trusts the indexes and producer snapshots up to `end`. `None` stands for the active segment.
     pub fn trusts_indexes(&self, end: Option<Offset>) -> bool {
         let records = &self.evidence.records;
-        match records.shutdown() {
+        match records.last_run() {
             _ if self.is_swapping => false,
-            Shutdown::Clean => true,
-            Shutdown::Unknown => end.is_some(),
-            Shutdown::Crash | Shutdown::KafkaCrash => {
+            LastRun::Clean => true,
+            LastRun::Unknown => end.is_some(),
+            LastRun::TrialogCrashed | LastRun::KafkaCrashed => {
                 end.is_some_and(|end| end <= records.recovery_point())
             }
         }

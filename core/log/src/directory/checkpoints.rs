@@ -10,6 +10,7 @@ use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_wire::ids::{LogId, Offset};
 
+use super::discard::{Discard, Permit};
 use crate::disk::{DirectoryPlan, Folder, Io, Task, Timer, files};
 use crate::format::checkpoint::{CheckpointKind, Key, OffsetsWriter};
 use crate::instrumentation::Mutant;
@@ -251,7 +252,8 @@ impl Checkpoints {
             .all(|file| !file.is_requested && file.next_waiters.is_empty())
     }
 
-    pub(super) fn retire(&mut self, files: impl IntoIterator<Item = Name>) {
+    pub(super) fn retire(&mut self, files: impl IntoIterator<Item = Name>, permit: &Permit) {
+        assert!(matches!(permit.covers(), Discard::InheritedFiles { .. }));
         self.retired.extend(files);
     }
 
@@ -270,19 +272,21 @@ impl Checkpoints {
         checkpoint.started_version + 1
     }
 
-    pub(super) fn is_durable(&self, kind: CheckpointKind, version: u64) -> bool {
-        self.files[kind as usize].durable_version >= version
+    pub(super) fn durable_version(&self, kind: CheckpointKind) -> u64 {
+        self.files[kind as usize].durable_version
     }
 
-    /// Builds the next chunk of a requested file, and writes the file when it is complete.
+    /// Builds the next chunk of a requested file, and writes the file when it is complete. Without a
+    /// permit, the file keeps its orphans.
     pub(super) fn build(
         &mut self,
         cx: &mut Cx<'_>,
         io: &mut Io,
         logs: &mut Logs,
         kind: CheckpointKind,
-        keep_orphans: bool,
+        permit: Option<Permit>,
     ) {
+        let keep_orphans = permit.is_none_or(|permit| permit.covers() != Discard::Orphans(kind));
         let (dir, checkpoint) = (self.root.dir, &mut self.files[kind as usize]);
         let has_recovery_points = kind == CheckpointKind::RecoveryPoints;
 

@@ -19,6 +19,7 @@ use trialog_base::rng::Purpose;
 use trialog_base::{invariant, mutate};
 use trialog_wire::ids::{FileId, Lsn};
 
+use super::discard::{Discard, Permit};
 use crate::disk::{DirectoryPlan, Folder, Io, Stage, Step};
 use crate::format::journal;
 use crate::format::journal_marker::JournalId;
@@ -305,7 +306,15 @@ impl JournalFiles {
     }
 
     /// Frees the oldest `count` full files. Recovery must need no record up to round `synced`.
-    pub(super) fn recycle(&mut self, cx: &mut Cx<'_>, io: &mut Io, count: usize, synced: Lsn) {
+    pub(super) fn recycle(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        count: usize,
+        synced: Lsn,
+        permit: &Permit,
+    ) {
+        assert!(matches!(permit.covers(), Discard::FullFiles { .. }));
         for old in Vec::from_iter(self.full.drain(..count)) {
             invariant!(
                 cx.mutants,
@@ -439,7 +448,8 @@ impl JournalFiles {
     }
 
     /// The stages that close and unlink all files.
-    pub(super) fn remove_all(&mut self) -> [Stage; 2] {
+    pub(super) fn remove_all(&mut self, permit: &Permit) -> [Stage; 2] {
+        assert_eq!(permit.covers(), Discard::Journal);
         let open = self
             .full
             .drain(..)

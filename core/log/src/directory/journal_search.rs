@@ -19,6 +19,7 @@ use trialog_base::mutate;
 use trialog_base::rng::Purpose;
 use trialog_wire::ids::Uuid;
 
+use super::discard::{Discard, Permit};
 use super::journal_files::file_name;
 use crate::disk::{DirectoryOp, DiskResult, Folder, Io, Stage, Step, Waiter, files};
 use crate::format::journal;
@@ -37,7 +38,7 @@ pub(super) enum Previous {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct JournalSearch {
+pub struct JournalSearch {
     folder: Folder,
     link: JournalLink,
     previous: Previous,
@@ -151,23 +152,24 @@ impl JournalSearch {
             .fold(self.link.first, u64::max)
     }
 
-    /// The stages that make the folder durable, and empty it for a new series.
+    /// The stages that make the folder durable.
     pub(super) fn prepare_folder(&self, cx: &mut Cx<'_>) -> Vec<Stage> {
         let make = Step::new(DiskOp::MakeDir {
             parent: self.folder.root,
             name: name(self.link.folder()),
             dir: self.folder.handle,
         });
-        // After a crash, the files that the link omits stay: it may be the link that is outdated.
-        let obsolete = self.numbers.iter().filter(|_| !self.is_continued());
         // An earlier process may have been killed before this sync.
         let sync = self.folder.parent().sync(cx.mutants);
         mutate!(cx.mutants, Mutant::ForgetJournalFolderSync => let sync = Vec::new());
-        vec![
-            Vec::from_iter((!self.exists).then_some(make)),
-            sync,
-            self.folder.unlink_all(obsolete.copied().map(file_name)),
-        ]
+        vec![Vec::from_iter((!self.exists).then_some(make)), sync]
+    }
+
+    /// The stage that empties the folder for a new series.
+    pub(super) fn empty_folder(&self, permit: &Permit) -> Stage {
+        assert!(matches!(permit.covers(), Discard::Folder { .. }));
+        self.folder
+            .unlink_all(self.numbers.iter().copied().map(file_name))
     }
 
     /// The stages that write the link. The new journal file must be durable first.
@@ -179,7 +181,8 @@ impl JournalSearch {
         files::replace(cx, io, root, journal_link::FILE, self.link.encode())
     }
 
-    fn is_continued(&self) -> bool {
+    /// Whether the last process may have left its journal in the folder.
+    pub(super) fn is_continued(&self) -> bool {
         matches!(self.previous, Previous::Separate(_))
     }
 

@@ -16,6 +16,7 @@ use trialog_base::io::Cx;
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
 
+use super::discard::Additions;
 use super::journal_files::JournalFiles;
 use crate::disk::{DirectoryPlan, Folder, Io, Stage, files};
 use crate::format::LogKey;
@@ -43,10 +44,6 @@ pub struct ManifestWriter {
     /// The directory has logs but no manifest, and startup does not know their topic ids yet.
     awaits_logs: bool,
 }
-
-/// Counts the logs that were added to the manifest.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Additions(u64);
 
 impl ManifestWriter {
     pub(super) fn new(root: Folder) -> ManifestWriter {
@@ -136,6 +133,10 @@ impl ManifestWriter {
 
     pub(super) fn additions(&self) -> Additions {
         self.added
+    }
+
+    pub(super) fn durable_additions(&self) -> Additions {
+        self.added_durably
     }
 
     /// Whether the durable file has these additions.

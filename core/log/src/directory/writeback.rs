@@ -6,17 +6,17 @@
 
 use trialog_base::indexed_map::IndexedMap;
 use trialog_base::io::Cx;
-use trialog_base::{decision, invariant, mutate};
+use trialog_base::{decision, invariant};
 use trialog_wire::ids::{LogId, Lsn, Offset};
 
 use super::checkpoints::Checkpoints;
+use super::discard::{Additions, Discard, Permit};
 use super::journal::{Journal, Ticket};
-use super::manifest::{Additions, ManifestWriter};
+use super::manifest::ManifestWriter;
 use super::sweep::{Position, Sweep};
 use crate::disk::{Io, Task, Timer};
 use crate::format::checkpoint::CheckpointKind;
 use crate::format::journal::{Entry, LogEnd};
-use crate::instrumentation::Mutant;
 use crate::partition::Logs;
 
 /// The logs that a cycle fills or syncs in one step.
@@ -87,10 +87,10 @@ enum Phase {
     Syncing {
         group: Vec<(LogId, LogEnd)>,
     },
-    /// Waits for the recovery points and the manifest, which replace the marks in the files.
+    /// Waits for a permit: the recovery points and the manifest replace the marks in the files.
     Checkpointing,
     /// Waits until the journal has repeated the marks that are above their recovery points.
-    Marking(Ticket),
+    Marking(Ticket, Permit),
 }
 
 impl Writeback {
@@ -133,7 +133,8 @@ impl Writeback {
         self.timer = TimerState::Expired;
     }
 
-    /// Takes every step of a cycle that is possible now.
+    /// Takes every step of a cycle that is possible now. Returns the files for which it needs a
+    /// permit, if that is next.
     pub(super) fn advance(
         &mut self,
         cx: &mut Cx<'_>,
@@ -142,13 +143,13 @@ impl Writeback {
         dir: usize,
         journal: &mut Journal,
         (checkpoints, manifest): (&mut Checkpoints, &ManifestWriter),
-    ) {
+    ) -> Option<Discard> {
         const KIND: CheckpointKind = CheckpointKind::RecoveryPoints;
         loop {
             self.phase = match &mut self.phase {
                 Phase::Idle => {
                     if !self.is_due(cx, io, dir, journal) {
-                        return;
+                        return None;
                     }
                     self.files = journal.files.full_files();
                     self.round = journal.last_round();
@@ -173,10 +174,11 @@ impl Writeback {
                             if !std::mem::replace(&mut self.is_tick_set, true) {
                                 io.schedule.after(cx, TICK_MS, Timer::Sweep(dir));
                             }
-                            return;
+                            return None;
                         }
                         if step_logs.next().is_none() {
-                            return io.schedule.resume(Task::Sweep);
+                            io.schedule.resume(Task::Sweep);
+                            return None;
                         }
                         *allowance = allowance.saturating_sub(1);
                         self.sweep.skip_to_next();
@@ -186,7 +188,7 @@ impl Writeback {
                 }
                 Phase::Syncing { group } => {
                     if !sync_logs(cx, io, logs, dir, group, &mut self.remaining) {
-                        return;
+                        return None;
                     }
                     self.unsynced.in_cycle = None;
                     io.volumes[dir].commit_path.on_written_back(cx.now.mono);
@@ -199,27 +201,30 @@ impl Writeback {
                     }
                 }
                 Phase::Checkpointing => {
-                    let is_durable = checkpoints.is_durable(KIND, self.checkpoint);
-                    mutate!(cx.mutants, Mutant::RetireFrontierTooSoon => let is_durable = true);
-                    if !is_durable || !manifest.has_listed(self.additions) {
-                        return;
-                    }
-                    Phase::Marking(journal.flush_marks(io))
+                    return Some(Discard::FullFiles {
+                        recovery_points: self.checkpoint,
+                        logs: self.additions,
+                    });
                 }
-                Phase::Marking(ticket) if journal.has_ended(*ticket) => {
+                Phase::Marking(ticket, permit) if journal.has_ended(*ticket) => {
                     invariant!(
                         cx.mutants,
-                        checkpoints.is_durable(KIND, self.checkpoint),
+                        checkpoints.durable_version(KIND) >= self.checkpoint,
                         "{}: freeing journal files before the recovery points are durable",
                         io.path(dir)
                     );
                     let synced = self.unsynced.last_synced(self.round);
-                    journal.files.recycle(cx, io, self.files, synced);
+                    journal.files.recycle(cx, io, self.files, synced, permit);
                     Phase::Idle
                 }
-                Phase::Marking(_) => return,
+                Phase::Marking(..) => return None,
             };
         }
+    }
+
+    pub(super) fn on_permitted(&mut self, io: &mut Io, journal: &mut Journal, permit: Permit) {
+        assert!(matches!(self.phase, Phase::Checkpointing));
+        self.phase = Phase::Marking(journal.flush_marks(io), permit);
     }
 
     /// A cycle begins when half of the journal is used, when it cannot grow or is damaged, or after a delay.

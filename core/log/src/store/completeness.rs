@@ -51,11 +51,15 @@ pub(super) fn reject_if_journal_is_lost(
 /// voids them. A log without a marker needs no entry, and then takes none.
 pub(super) fn has_outdated_entries(io: &Io, directory: &Directory, log: &Log) -> bool {
     let markers = directory.markers.inherited.get(&log.identity().id);
+    let check = directory
+        .startup
+        .as_ref()
+        .and_then(|startup| startup.check());
     io.volumes[log.dir()].has_separate_journal()
         && markers.is_none_or(Vec::is_empty)
-        && directory.startup.as_ref().is_some_and(|startup| {
-            let newest = startup.check.manifest.journals.last();
-            newest.is_some_and(|journal| startup.check.verdict(journal.id) != Verdict::Intact)
+        && check.is_some_and(|check| {
+            let newest = check.manifest.journals.last();
+            newest.is_some_and(|journal| check.verdict(journal.id) != Verdict::Intact)
         })
 }
 
@@ -63,7 +67,7 @@ pub(super) fn has_outdated_entries(io: &Io, directory: &Directory, log: &Log) ->
 fn cause_of_loss(io: &Io, dirs: &[Directory], journal: JournalId) -> Option<String> {
     for (dir, directory) in dirs.iter().enumerate() {
         let startup = directory.startup.as_ref().filter(|_| !io.has_failed(dir));
-        match startup.map(|startup| startup.check.verdict(journal)) {
+        match startup.and_then(|startup| Some(startup.check()?.verdict(journal))) {
             Some(Verdict::Intact) => return None,
             Some(Verdict::Damaged(damage)) => {
                 let path = io.volumes[dir].journal_path();

@@ -55,7 +55,7 @@ impl Opener {
             let is_here = directory
                 .startup
                 .as_mut()
-                .is_some_and(|startup| startup.unopened.remove(METADATA_LOG));
+                .is_some_and(|startup| startup.listing.unopened.remove(METADATA_LOG));
             if is_here && dir != expected {
                 let (found, expected) = (io.path(dir), io.path(expected));
                 return io.notify(LogEvent::Fatal(format!(
@@ -65,7 +65,7 @@ impl Opener {
             exists |= is_here;
         }
         let startup = dirs[expected].startup.as_ref();
-        let partition = startup.and_then(|startup| startup.unopened.first());
+        let partition = startup.and_then(|startup| startup.listing.unopened.first());
         if let Some(partition) = partition.filter(|_| io.config.is_metadata_dir_separate) {
             let path = io.path(expected);
             return io.notify(LogEvent::Fatal(format!(
@@ -158,9 +158,14 @@ fn take_next(io: &Io, dirs: &mut [Directory]) -> Option<(usize, String)> {
         .enumerate()
         .filter(|(dir, _)| !io.has_failed(*dir));
     let (_, dir) = online
-        .filter_map(|(dir, directory)| Some((directory.startup.as_ref()?.unopened.first()?, dir)))
+        .filter_map(|(dir, directory)| {
+            Some((directory.startup.as_ref()?.listing.unopened.first()?, dir))
+        })
         .min()?;
-    Some((dir, dirs[dir].startup.as_mut()?.unopened.pop_first()?))
+    Some((
+        dir,
+        dirs[dir].startup.as_mut()?.listing.unopened.pop_first()?,
+    ))
 }
 
 /// Takes a scanned log offline if its newest batches are in the journal of another directory. Returns that directory.
@@ -187,7 +192,7 @@ pub fn reject_if_moved_by_hand(
     let mut startups = dirs
         .iter()
         .filter_map(|directory| directory.startup.as_ref());
-    if startups.any(|startup| startup.unopened.contains(&name))
+    if startups.any(|startup| startup.listing.unopened.contains(&name))
         || logs
             .iter()
             .filter(|other| other.identity().name() == name)

@@ -1,8 +1,6 @@
 //! Routes the result of each plan. A full disk or a denied access affects one operation or one log. Any other failure, above all of a sync,
 //! puts the whole log directory in doubt.
 
-use std::mem::take;
-
 use trialog_base::event::Level;
 use trialog_base::io::{Cx, DiskError};
 use trialog_base::mutate;
@@ -312,19 +310,16 @@ impl LogStore {
             DirectoryPlan::ReserveWritten => directory.reserve.on_written(cx, io, logs),
             DirectoryPlan::ReserveTrimmed => {}
             DirectoryPlan::DirectoryReady => {
-                for deleted in directory.on_ready() {
+                let leftovers = directory.on_journal_created();
+                for deleted in leftovers.deleted {
                     self.removals.remove_now(cx, io, dir, deleted);
                 }
-                let found = directory.startup.as_mut();
-                let found =
-                    found.map(|found| (take(&mut found.futures), take(&mut found.set_aside)));
                 self.opener
                     .on_directory_settled(cx, io, logs, &mut self.dirs);
-                let (futures, set_aside) = found.unwrap_or_default();
-                for name in futures {
+                for name in leftovers.futures {
                     self.add_idle_future(dir, name);
                 }
-                for name in set_aside {
+                for name in leftovers.set_aside {
                     self.repairs.add(dir, name.clone());
                     self.add_stray(cx, dir, name);
                 }

@@ -141,7 +141,7 @@ impl LogStore {
             Signal::LogFailed(dir, id) => {
                 if let Some(startup) = &mut dirs[dir].startup {
                     startup.offline_logs.push(id);
-                    if !startup.was_clean {
+                    if !startup.listing.was_clean() {
                         dirs[dir].markers.offline.push(id);
                     }
                 }
@@ -210,7 +210,7 @@ impl LogStore {
         match task {
             Task::Fence(dir, from) => dirs[dir].take_logs_offline(cx, io, logs, from),
             Task::DecodeCheckpoints(dir) => dirs[dir].decode_checkpoints(cx, io),
-            Task::ReplayFrontier(dir) => dirs[dir].replay_frontier(cx, io),
+            Task::ConvertFrontier(dir) => dirs[dir].check_evidence(cx, io),
             Task::BuildCheckpoints(dir) => dirs[dir].build_checkpoints(cx, io, logs),
             Task::CheckpointStart(id) => _ = self.with_log(cx, id, Log::checkpoint_start),
             Task::WriteIndexIntervals(dir) => dirs[dir].index_intervals.write(cx, io, dir),

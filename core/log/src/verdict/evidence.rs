@@ -15,14 +15,14 @@ use crate::instrumentation::Mutant;
 
 /// How the last process that used a log has ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Shutdown {
+pub enum LastRun {
     Clean,
     /// Trialog crashed. Its journal shows how far the log was synced, and it has left no
     /// unrecorded gap above that.
-    Crash,
+    TrialogCrashed,
     /// Apache Kafka crashed. Its recovery point may be far below the synced data, and it may have
     /// compacted or truncated the log above that.
-    KafkaCrash,
+    KafkaCrashed,
     /// The partition is outside its log directory.
     #[default]
     Unknown,
@@ -32,7 +32,7 @@ pub enum Shutdown {
 /// [`Evidence::add_journal`] in that order, before any finding is classified.
 #[derive(Clone, Debug, Default)]
 pub struct Evidence {
-    shutdown: Shutdown,
+    last_run: LastRun,
     recovery_point: Offset,
     synced: Offset,
     durable: Offset,
@@ -69,23 +69,23 @@ impl From<&JournaledLog> for JournalEvidence {
     }
 }
 
-impl Shutdown {
+impl LastRun {
     /// From a log directory's clean shutdown marker, and its journal or frontier files.
-    pub fn of_directory(is_clean: bool, has_frontier: bool) -> Shutdown {
+    pub fn of_directory(is_clean: bool, has_trialog_files: bool) -> LastRun {
         if is_clean {
-            Shutdown::Clean
-        } else if has_frontier {
-            Shutdown::Crash
+            LastRun::Clean
+        } else if has_trialog_files {
+            LastRun::TrialogCrashed
         } else {
-            Shutdown::KafkaCrash
+            LastRun::KafkaCrashed
         }
     }
 }
 
 impl Evidence {
-    pub fn new(recovery_point: Offset, shutdown: Shutdown) -> Evidence {
+    pub fn new(recovery_point: Offset, last_run: LastRun) -> Evidence {
         Evidence {
-            shutdown,
+            last_run,
             recovery_point,
             synced: recovery_point,
             ..Evidence::default()
@@ -101,7 +101,7 @@ impl Evidence {
         let mut evidence = Evidence {
             synced,
             truncation,
-            ..Evidence::new(recovery_point, Shutdown::Crash)
+            ..Evidence::new(recovery_point, LastRun::TrialogCrashed)
         };
         evidence.limit_to_truncation();
         evidence
@@ -132,15 +132,15 @@ impl Evidence {
     /// Adds the journal's offsets, unless they predate the last of the log's `truncations`.
     pub fn add_journal(&mut self, journal: JournalEvidence, truncations: u32) {
         // The first sync round of a log covers everything that Apache Kafka left in it.
-        if self.shutdown == Shutdown::KafkaCrash && journal.synced.is_some() {
-            self.shutdown = Shutdown::Crash;
+        if self.last_run == LastRun::KafkaCrashed && journal.synced.is_some() {
+            self.last_run = LastRun::TrialogCrashed;
         }
         if journal.truncations >= truncations {
             self.synced = self.synced.max(journal.synced.unwrap_or_default());
             self.durable = journal.durable;
         }
         self.limit_to_truncation();
-        if self.shutdown == Shutdown::Crash {
+        if self.last_run == LastRun::TrialogCrashed {
             self.synced = self.synced.max(self.synced_at_truncation);
         }
     }
@@ -185,8 +185,8 @@ impl Evidence {
         };
     }
 
-    pub fn shutdown(&self) -> Shutdown {
-        self.shutdown
+    pub fn last_run(&self) -> LastRun {
+        self.last_run
     }
 
     /// Records below are intact on disk, with their indexes.
@@ -214,7 +214,7 @@ impl Evidence {
     }
 
     pub fn is_clean(&self) -> bool {
-        self.shutdown == Shutdown::Clean
+        self.last_run == LastRun::Clean
     }
 
     pub fn target(&self) -> Option<Target> {
@@ -247,8 +247,9 @@ impl Evidence {
     /// Retention needs no checkpoint to advance the start, but leaves the producer snapshot there.
     pub fn disproves_no_segments(&self, log_start: Offset, last_snapshot: Offset) -> Option<Proof> {
         let start = log_start.max(last_snapshot);
-        let had_segments =
-            self.shutdown == Shutdown::Crash && self.truncation.is_none() && start > Offset(0);
+        let had_segments = self.last_run == LastRun::TrialogCrashed
+            && self.truncation.is_none()
+            && start > Offset(0);
         self.disproves_end(log_start.max(Offset(0)))
             .or(had_segments.then_some(Proof::Synced(start)))
     }
@@ -257,11 +258,13 @@ impl Evidence {
     /// `is_closed` is evidence even if the journal and the recovery point have lost theirs.
     pub fn classify_invalid(&self, offset: Offset, is_closed: bool) -> Verdict {
         let closed = (is_closed && self.truncation.is_none()).then_some(Proof::Closed);
-        match (self.shutdown, self.disproves_end(offset).or(closed)) {
-            (Shutdown::Clean, _) => Verdict::Corrupt(Proof::CleanShutdown),
-            (Shutdown::Unknown, _) | (Shutdown::KafkaCrash, None) => Verdict::Undecided,
-            (Shutdown::Crash | Shutdown::KafkaCrash, Some(proof)) => Verdict::Corrupt(proof),
-            (Shutdown::Crash, None) => Verdict::Torn,
+        match (self.last_run, self.disproves_end(offset).or(closed)) {
+            (LastRun::Clean, _) => Verdict::Corrupt(Proof::CleanShutdown),
+            (LastRun::Unknown, _) | (LastRun::KafkaCrashed, None) => Verdict::Undecided,
+            (LastRun::TrialogCrashed | LastRun::KafkaCrashed, Some(proof)) => {
+                Verdict::Corrupt(proof)
+            }
+            (LastRun::TrialogCrashed, None) => Verdict::Torn,
         }
     }
 
@@ -276,7 +279,7 @@ impl Evidence {
         found: &BatchHeader,
         gaps: &GapEvidence,
     ) -> bool {
-        let spans_synced = matches!(self.shutdown, Shutdown::Clean | Shutdown::Crash)
+        let spans_synced = matches!(self.last_run, LastRun::Clean | LastRun::TrialogCrashed)
             && expected < self.synced
             && found.next_offset() > self.synced;
         found.base_offset > expected.max(gaps.recorded)
@@ -285,7 +288,7 @@ impl Evidence {
 
     /// Whether the data after `gap` is invalid, because the gap is above the synced offset.
     pub(super) fn is_unsynced_gap(&self, gap: &Range<Offset>) -> bool {
-        !gap.is_empty() && gap.start >= self.synced && self.shutdown == Shutdown::Crash
+        !gap.is_empty() && gap.start >= self.synced && self.last_run == LastRun::TrialogCrashed
     }
 
     /// Whether a crash may have left `gap` between two segments.
@@ -313,7 +316,7 @@ impl Evidence {
             let is_earlier =
                 (LeaderEpoch(0)..latest).contains(&epoch) && start <= header.base_offset;
             is_checkpointed
-                && (latest < epoch || (is_earlier && self.shutdown != Shutdown::KafkaCrash))
+                && (latest < epoch || (is_earlier && self.last_run != LastRun::KafkaCrashed))
         })
     }
 }

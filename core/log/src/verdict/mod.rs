@@ -17,7 +17,7 @@ mod gaps;
 mod kinds;
 mod walker;
 
-pub use evidence::{Evidence, JournalEvidence, Shutdown, Truncation};
+pub use evidence::{Evidence, JournalEvidence, LastRun, Truncation};
 pub use gaps::GapEvidence;
 pub use kinds::{Proof, Verdict};
 pub use walker::{EpochDefect, Jump, Placement, Walker};

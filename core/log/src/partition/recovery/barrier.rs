@@ -31,7 +31,7 @@ use crate::partition::rolling;
 use crate::partition::segment::Segment;
 use crate::partition::sync::SyncState;
 use crate::partition::tier::Tier;
-use crate::verdict::{Evidence, Shutdown};
+use crate::verdict::{Evidence, LastRun};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Barrier {
@@ -206,7 +206,7 @@ impl Barrier {
 /// point is one, because its file was synced before it got its name.
 fn is_complete(data: &Contents, evidence: &Evidence) -> bool {
     let mut older_segments = data.segments.iter().rev().skip(1);
-    evidence.shutdown() == Shutdown::Crash
+    evidence.last_run() == LastRun::TrialogCrashed
         && evidence.truncation().is_none()
         && evidence.recovery_point() == data.offsets.end
         && older_segments.all(|segment| segment.file.is_none())

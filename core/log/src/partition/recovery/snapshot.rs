@@ -11,7 +11,7 @@ use crate::format::recovery_snapshot::{BatchIdentity, RecoverySnapshot};
 use crate::instrumentation::Mutant;
 use crate::partition::contents::Contents;
 use crate::partition::producers::Producers;
-use crate::verdict::{Evidence, Shutdown};
+use crate::verdict::{Evidence, LastRun};
 
 /// Whether the snapshot covers only records that are known to be synced and that stay, and nothing before it needs a rebuild.
 pub(super) fn applies(
@@ -23,7 +23,7 @@ pub(super) fn applies(
     let last = snapshot.last_batch;
     // The frontier lags a round behind. A snapshot is written after its sync, which still holds unless Apache Kafka has used the log since.
     let is_synced = last.end <= evidence.synced()
-        || (evidence.shutdown() == Shutdown::Crash && evidence.truncation().is_none());
+        || (evidence.last_run() == LastRun::TrialogCrashed && evidence.truncation().is_none());
     let matches_log = data.segments.split_last().is_some_and(|(active, rolled)| {
         active.base == snapshot.segment
             // The replay may have written to an earlier segment, which only a scan syncs.
