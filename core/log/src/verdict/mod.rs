@@ -12,11 +12,13 @@
 //! | An invalid batch at offset 40, or a log that ends there | [`Verdict::Corrupt`] |
 //! | No offsets from 20 to 39, in a log that was never compacted | [`Verdict::Hole`] |
 
+mod base_offset;
 mod evidence;
 mod gaps;
 mod kinds;
 mod walker;
 
+pub use base_offset::{PossibleShift, Sequence, Successor};
 pub use evidence::{Evidence, JournalEvidence, LastRun, Truncation};
 pub use gaps::GapEvidence;
 pub use kinds::{Proof, Verdict};

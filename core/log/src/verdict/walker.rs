@@ -9,6 +9,7 @@ use std::ops::Range;
 use trialog_wire::batch::{BatchHeader, Compression};
 use trialog_wire::ids::{LeaderEpoch, Offset};
 
+use super::base_offset::{PossibleShift, Sequence, Successor, end_from};
 use super::evidence::Evidence;
 use super::gaps::GapEvidence;
 use crate::format::epochs::Epochs;
@@ -71,20 +72,18 @@ pub enum EpochDefect {
 pub struct Jump {
     pub segment: Offset,
     pub position: u64,
-    pub gap: Range<Offset>,
-    end_without_gap: Offset,
-    end: Offset,
+    pub shift: PossibleShift,
 }
 
 impl Jump {
     /// Whether the next intact batch, which begins at `base`, shows that this one is shifted.
     fn is_disproved_by(&self, base: Offset, synced: Offset) -> bool {
-        if self.gap.start < synced {
-            (self.end_without_gap..self.end).contains(&base)
+        let successor = if self.shift.gap.start < synced {
+            Successor::Synced
         } else {
-            // A torn write may have zeroed the first bytes of that batch, so only an exact fit counts.
-            base == self.end_without_gap
-        }
+            Successor::MayBeTorn
+        };
+        self.shift.is_shown_by(base, successor)
     }
 }
 
@@ -120,38 +119,39 @@ impl Walker {
     }
 
     pub fn check_segment(&self, base: Offset) -> Placement {
-        let gap = self.expected(base)..base;
-        if base < gap.start {
-            Placement::Misplaced
-        } else if gap.is_empty() || self.follows_damage {
-            Placement::Next
-        } else if self.evidence.is_unsynced_gap(&gap) {
-            Placement::AfterInvalidGap(gap)
-        } else {
-            Placement::AfterGap(gap)
+        match Sequence::of(self.expected(base), base) {
+            Sequence::Overlaps => Placement::Misplaced,
+            Sequence::Next => Placement::Next,
+            Sequence::AfterGap(_) if self.follows_damage => Placement::Next,
+            Sequence::AfterGap(gap) if self.evidence.is_unsynced_gap(&gap) => {
+                Placement::AfterInvalidGap(gap)
+            }
+            Sequence::AfterGap(gap) => Placement::AfterGap(gap),
         }
     }
 
     /// Checks the offsets of a batch whose CRC holds.
     pub fn check_offsets(&self, header: &BatchHeader) -> Placement {
         let base = header.base_offset;
-        let gap = self.expected(base)..base;
         if let Some(jump) = &self.jump
             && self.other_end != Some(base)
             && jump.is_disproved_by(base, self.evidence.synced())
         {
-            Placement::AfterShifted(jump.clone())
-        } else if base < gap.start
-            || header.last_offset_delta < 0
-            || relative(self.segment, header.last_offset()).is_none()
-        {
-            Placement::Misplaced
-        } else if gap.is_empty() || self.follows_damage || hides_base_offset(header) {
-            Placement::Next
-        } else if self.evidence.rejects_gap(gap.start, header, &self.gaps) {
-            Placement::AfterInvalidGap(gap)
-        } else {
-            Placement::AfterGap(gap)
+            return Placement::AfterShifted(jump.clone());
+        }
+        if header.last_offset_delta < 0 || relative(self.segment, header.last_offset()).is_none() {
+            return Placement::Misplaced;
+        }
+        match Sequence::of(self.expected(base), base) {
+            Sequence::Overlaps => Placement::Misplaced,
+            Sequence::Next => Placement::Next,
+            Sequence::AfterGap(_) if self.follows_damage || hides_base_offset(header) => {
+                Placement::Next
+            }
+            Sequence::AfterGap(gap) if self.evidence.rejects_gap(gap.start, header, &self.gaps) => {
+                Placement::AfterInvalidGap(gap)
+            }
+            Sequence::AfterGap(gap) => Placement::AfterGap(gap),
         }
     }
 
@@ -204,13 +204,11 @@ impl Walker {
 
     /// Takes the offsets of the batch at `position`.
     pub fn accept_offsets(&mut self, position: u64, header: &BatchHeader) {
-        let gap = self.expected(header.base_offset)..header.base_offset;
-        self.jump = (!gap.is_empty() && !self.follows_damage).then(|| Jump {
+        let shift = PossibleShift::of(self.expected(header.base_offset), header);
+        self.jump = shift.filter(|_| !self.follows_damage).map(|shift| Jump {
             segment: self.segment,
             position,
-            end_without_gap: end_from(gap.start, header),
-            end: header.next_offset(),
-            gap,
+            shift,
         });
         self.end = Some(header.next_offset());
         self.other_end = None;
@@ -241,7 +239,7 @@ impl Walker {
 
     /// The gap before the last batch counts as a defect, so that batch may be shifted.
     pub fn doubt_gap(&mut self) {
-        self.other_end = self.jump.as_ref().map(|jump| jump.end_without_gap);
+        self.other_end = self.jump.as_ref().map(|jump| jump.shift.end_without_gap);
     }
 
     /// Passes bytes that are no intact batch, or files that are lost.
@@ -292,12 +290,6 @@ impl Walker {
         let listed = self.epochs.at(header.base_offset).max(last);
         next.map_or(listed, |next| listed.min(next))
     }
-}
-
-/// Where the batch would end if it began at `base`.
-fn end_from(base: Offset, header: &BatchHeader) -> Offset {
-    let span = i64::from(header.last_offset_delta) + 1;
-    Offset(base.0.saturating_add(span.max(0)))
 }
 
 /// False for a v0 or v1 message.

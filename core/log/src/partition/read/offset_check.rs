@@ -1,14 +1,10 @@
 //! Verifies the fields of a batch that its CRC does not cover: the base offset and the leader epoch.
 //!
 //! The evidence is the index, the bounds of the segment, the epoch cache and the neighbouring batches.
-//! A base offset that is too low overlaps the predecessor. One that is too high only leaves a gap
-//! there, so the check needs the successor, which may be in the next block. For example:
-//!
-//! 1. A segment has the batches 50 to 57, 58 to 64, and 65 to 70.
-//! 2. A flipped bit turns the second one into 59 to 65, and a block ends after it.
-//! 3. That block alone shows a hole at 58. A sole replica would accept the hole, and would serve the
-//!    seven records at wrong offsets.
-//! 4. So the batch is *unconfirmed*. The cursor finds that the next batch begins at 65, and reports corruption.
+//! By the rule in `verdict/base_offset`, only the successor reveals a base offset that is too high,
+//! and it may be in the next block. A block that ends with such a batch shows just a hole. A sole
+//! replica would accept that, and serve the records at wrong offsets. So the batch is *unconfirmed*
+//! until the cursor has seen where the next one begins.
 //!
 //! A read from an index entry has no predecessor, so it also needs the successor of a lowered batch.
 //! A block nearly always has the successor's first bytes, so the gaps of a compacted log cost no further read.
@@ -23,6 +19,7 @@ use trialog_wire::ids::Offset;
 
 use crate::instrumentation::Mutant;
 use crate::partition::contents::Contents;
+use crate::verdict::Sequence;
 
 /// What a cursor knows about the offsets at its position.
 #[derive(Clone, Debug, Default)]
@@ -104,7 +101,7 @@ impl OffsetCheck {
             let (header, base) = (&batch.header, batch.header.base_offset);
             // One of the two headers is wrong. If it is this batch's offset, the gap after it is no hole.
             let passed_end = self.passed_end.take();
-            if passed_end.is_some_and(|end| base < end) {
+            if passed_end.is_some_and(|end| Sequence::of(end, base) == Sequence::Overlaps) {
                 self.entry_offset = self.indexed_offset;
             }
             if (self.indexed_offset.take()).is_some_and(|offset| base > offset) {
@@ -132,8 +129,11 @@ impl OffsetCheck {
         let base = bytes
             .first_chunk()
             .map(|base| Offset(i64::from_be_bytes(*base)));
-        (self.verified_end.zip(base))
-            .is_some_and(|(end, base)| base >= end && !self.has_entry_in(end..base))
+        (self.verified_end.zip(base)).is_some_and(|(end, base)| match Sequence::of(end, base) {
+            Sequence::Next => true,
+            Sequence::AfterGap(gap) => !self.has_entry_in(gap),
+            Sequence::Overlaps => false,
+        })
     }
 
     fn has_entry_in(&self, gap: Range<Offset>) -> bool {
@@ -148,7 +148,7 @@ impl OffsetCheck {
         start: Offset,
     ) -> LastBatch {
         let is_expected = match (previous_end, self.entry_offset) {
-            (Some(end), _) => header.base_offset == end,
+            (Some(end), _) => Sequence::of(end, header.base_offset) == Sequence::Next,
             // An entry has the last offset of its batch, or of a later one in the same append.
             (None, Some(entry)) => header.last_offset() == entry,
             (None, None) => header.base_offset == start,

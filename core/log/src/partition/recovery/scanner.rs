@@ -664,7 +664,7 @@ fn describe_jump(io: &Io, data: &Contents, jump: &Jump, next: &ScannedBatch) -> 
     let (path, file) = (data.identity.path(io), file_name(jump.segment, LOG));
     format!(
         "{path}/{file} is damaged at byte {}, offset {}: the batch has the base offset {}, but the next one begins at {}. {REMEDY}",
-        jump.position, jump.gap.start, jump.gap.end, next.header.base_offset
+        jump.position, jump.shift.gap.start, jump.shift.gap.end, next.header.base_offset
     )
 }
 

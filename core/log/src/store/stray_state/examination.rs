@@ -19,6 +19,7 @@ use super::types::{Excerpt, Stray, StrayEvent, StrayId};
 use crate::disk::{DiskResult, Io, Step, StrayOp, Waiter, files};
 use crate::format::names::{SEGMENT_FILES, TAIL_FILE_PREFIX, file_name, name};
 use crate::instrumentation::Mutant;
+use crate::verdict::{PossibleShift, Successor};
 
 const BLOCK_BYTES: usize = 1 << 20;
 /// A longer batch has a corrupt length.
@@ -364,13 +365,12 @@ impl Reader {
         let mut end = self.next;
         self.offered.clear();
         for (index, batch) in batches.iter().enumerate() {
-            // No checksum covers the base offset. One that leaves a gap is corrupt if the next
-            // batch lies in that gap. At the end of a block, it waits for the next block to show that.
-            let gap = end..batch.header.next_offset();
-            let is_suspect = batch.header.base_offset > end
-                && batches.get(index + 1).map_or(index > 0, |next| {
-                    next.crc_holds && gap.contains(&next.header.base_offset)
-                });
+            // At the end of a block, a batch after a gap waits for the next block to confirm it.
+            let is_suspect = PossibleShift::of(end, &batch.header).is_some_and(|shift| {
+                batches.get(index + 1).map_or(index > 0, |next| {
+                    next.crc_holds && shift.is_shown_by(next.header.base_offset, Successor::Unknown)
+                })
+            });
             let is_in_order = (end..self.limit).contains(&batch.header.base_offset) && !is_suspect;
             if !batch.crc_holds || !is_in_order || batch.header.leader_epoch != epoch {
                 break;
