@@ -90,6 +90,16 @@ impl Cluster {
         Cluster::linked(setups.into_iter().map(adjust).collect(), home)
     }
 
+    /// Three Trialog nodes on the existing log directories `1` to `3` in `disk`.
+    pub fn start_formatted(disk: &Path, properties: &[(&str, &str)]) -> Cluster {
+        let home = tempfile::tempdir().expect("a home");
+        let setups = setups(Kind::Trialog, home.path(), disk, properties);
+        let voters: Vec<String> = setups.iter().map(Setup::controllers).collect();
+        let mut cluster = Cluster::stopped(setups, &voters, home);
+        cluster.start_all();
+        cluster
+    }
+
     /// Formats and starts a broker with the next id. It inherits no properties. [`Cluster::restart`]
     /// and [`Cluster::start_all`] expect three brokers, so use [`Cluster::start_node`] from now on.
     pub fn add_broker(&mut self, properties: &[(&str, &str)]) {
@@ -158,8 +168,16 @@ impl Cluster {
         Cluster::of(linked, &voters, home)
     }
 
-    /// The last nodes are the controllers, which the others reach at `voters`.
+    /// Formats and starts the nodes.
     fn of(setups: Vec<Setup>, voters: &[String], home: tempfile::TempDir) -> Cluster {
+        let mut cluster = Cluster::stopped(setups, voters, home);
+        cluster.setups.iter().for_each(Setup::format);
+        cluster.start_all();
+        cluster
+    }
+
+    /// The last nodes are the controllers, which the others reach at `voters`.
+    fn stopped(setups: Vec<Setup>, voters: &[String], home: tempfile::TempDir) -> Cluster {
         let voters = voters.iter().zip(1 + setups.len() - voters.len()..);
         let voters: Vec<String> = voters
             .map(|(address, id)| format!("{id}@{address}"))
@@ -169,15 +187,12 @@ impl Cluster {
         let setups: Vec<Setup> = setups
             .map(|setup| setup.with("controller.quorum.voters", &voters))
             .collect();
-        setups.iter().for_each(Setup::format);
-        let mut cluster = Cluster {
+        Cluster {
             brokers: setups.iter().map(|_| None).collect(),
             setups,
             voters,
             home,
-        };
-        cluster.start_all();
-        cluster
+        }
     }
 
     /// Starts them together: one alone cannot elect a controller or serve clients.

@@ -19,7 +19,7 @@ use std::time::Duration;
 /// The fixtures: how the broker that wrote each one ended.
 pub const FIXTURES: &[&str] = &["clean", "killed"];
 
-/// The same for the releases of Trialog that `tests/run` does not build.
+/// The same for single nodes of the first releases of Trialog. The test module `released` has the later ones.
 pub const RELEASE_FIXTURES: &[&str] = &[
     "0.1.0-clean",
     "0.1.0-killed",

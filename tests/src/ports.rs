@@ -11,9 +11,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-/// The kernel gives clients the ports from 32768 on. The gap is for the clusters of the manual,
-/// whose ports differ only in their first digit.
-const RANGES: [Range<u16>; 2] = [20_000..22_000, 23_000..32_000];
+/// The kernel gives clients the ports from 32768 on. The first gap is for the clusters of the manual,
+/// whose ports differ only in their first digit. The metadata of the clusters in `tests/golden` names
+/// ports in the second, to which their nodes may connect until all have registered again.
+const RANGES: [Range<u16>; 3] = [20_000..22_000, 23_000..25_300, 25_320..32_000];
 
 /// A process with more locks runs many tests, and would soon exceed the usual 1,024 open files.
 const FEW_LOCKS: usize = 100;

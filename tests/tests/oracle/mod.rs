@@ -7,6 +7,7 @@ mod differential;
 mod features;
 mod golden;
 mod groups;
+mod released;
 mod share;
 mod status;
 mod streams;
