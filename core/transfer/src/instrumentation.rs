@@ -25,4 +25,6 @@ trialog_base::mutants! {
     ExpireByWallClock,
     CountClockJump,
     LapseHoldByWallClock,
+    StopAtCorruptPoint,
+    ExpireByAbandonedPoint,
 }

@@ -31,6 +31,7 @@ pub enum Action {
     Clock,
     Hang,
     LateMarker,
+    CorruptPoint,
 }
 
 /// The running `backup run`.
@@ -61,6 +62,7 @@ pub fn enabled(seed: u64) -> Vec<Action> {
             (Action::Clock, 1, 5),
             (Action::Hang, 1, 10),
             (Action::LateMarker, 1, 4),
+            (Action::CorruptPoint, 2, 4),
         ],
     )
 }
@@ -170,6 +172,7 @@ impl World {
                 }
                 self.source.late = None;
             }
+            Action::CorruptPoint => self.corrupt_newest_point()?,
         }
         Ok(())
     }
@@ -228,8 +231,7 @@ impl World {
     pub fn has_cut_of_input(&mut self) -> bool {
         let created_ms = self.source.log(&input()).created_ms;
         let mut times = self
-            .written
-            .values()
+            .continued_points()
             .filter_map(|summary| covers_ms(summary, NAMES[0]));
         times.any(|ms| self.true_ms(ms) >= created_ms)
     }
@@ -276,7 +278,7 @@ impl World {
     }
 
     /// Runs one round of the backup, and checks the point that it writes.
-    fn copy(&mut self, once_timeout_ms: Option<i64>) -> Checked<Option<Summary>> {
+    pub fn copy(&mut self, once_timeout_ms: Option<i64>) -> Checked<Option<Summary>> {
         self.time_ms += self.draws.pick(&[1, 50, 300]) + if self.is_slow { 1000 } else { 0 };
         self.skews.insert(self.now_ms(), self.skew_ms);
         let mut has_found_damage = false;
@@ -289,9 +291,8 @@ impl World {
         let Some(summary) = survived(result)? else {
             self.kill();
             // The process may have written its point.
-            let (_, mut newest) = backup::list(self, Choice::Newest, 1).map_err(failed)?;
-            if let Some(summary) = newest.pop() {
-                self.on_point(summary.map_err(failed)?);
+            if let Some(summary) = self.intact_points(1)?.pop() {
+                self.on_point(summary);
             }
             return Ok(None);
         };
@@ -316,7 +317,7 @@ impl World {
             return;
         };
         // A backup keeps input for a topic that lags by less than a day, on the backup's clock.
-        let previous = self.written.values().next_back().unwrap_or(&summary);
+        let previous = self.continued_points().next_back().unwrap_or(&summary);
         let is_overdue = |name: &String| {
             covers_ms(previous, name).is_some_and(|ms| (cut_ms - ms).abs() >= DAY_MS)
         };
@@ -413,11 +414,7 @@ impl World {
 
     /// The points that have a cut, oldest first.
     pub fn cut_points(&mut self) -> Checked<Vec<Summary>> {
-        let (_, summaries) = backup::list(self, Choice::Newest, usize::MAX).map_err(failed)?;
-        let mut summaries = summaries
-            .into_iter()
-            .collect::<Result<Vec<_>>>()
-            .map_err(failed)?;
+        let mut summaries = self.intact_points(usize::MAX)?;
         summaries.retain(|summary| summary.cut_ms.is_some());
         Ok(summaries)
     }

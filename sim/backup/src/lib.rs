@@ -6,7 +6,7 @@
 //! | Part | Faults |
 //! |---|---|
 //! | The source | Compaction, deleted records, truncation, recreated topics, late markers, hanging transactions, topics that are offline, forbidden or hidden. A fifth of the seeds have no topic ids. |
-//! | The store | Lost, corrupt and archived objects, and an outage during a scrub. |
+//! | The store | Lost, corrupt and archived objects, a corrupt newest point that may become intact again, and an outage during a scrub. |
 //! | The commands | Kills at any write, long pauses, slow fetches, a clock that is hours or a year ahead, an expiry on a machine that is days ahead, imports with an unknown outcome, and an expiry during a restore. |
 //!
 //! | When | Must hold |
@@ -17,15 +17,17 @@
 //! | The clock is right | The time of a point finds that point. It may find an earlier one only if a jump of the clock looks like a pause between points. |
 //! | Points expire | The point for that time stays, and so does an intact point of each topic. |
 //! | Points expire with a wrong clock | They are old in true time. Each jump may age them by one earlier pause and 5 minutes. |
+//! | The newest point is corrupt | A restarted backup continues, and all other points stay intact. |
 //! | A mirror copies group offsets | It has their outputs. |
 //! | The faults end | The next point is complete and intact. Soon no topic lags, and nightly runs let all earlier points expire. |
 //!
 //! Without topic ids, a topic is recreated only while no backup runs. All markers that do not hang
-//! are written before a pause of 15 minutes, and no point object is damaged.
+//! are written before a pause of 15 minutes, and a corrupt point has an intact predecessor.
 #![forbid(unsafe_code)]
 
 mod actions;
 mod check;
+mod corrupt_points;
 mod expiry;
 mod mirror;
 mod restore;

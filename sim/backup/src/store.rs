@@ -20,13 +20,16 @@ pub const KILLED: &str = "the process is killed";
 
 #[derive(Default)]
 pub struct Objects {
-    stored: BTreeMap<String, Bytes>,
+    pub stored: BTreeMap<String, Bytes>,
     pub archived: BTreeSet<String>,
     /// The writes that were started, and that a kill loses.
     pub uploads: Vec<(String, Parts)>,
     pub was_damaged: bool,
     /// The true time at which each point was stored.
     pub point_times: BTreeMap<u64, i64>,
+    pub corrupt_points: BTreeSet<u64>,
+    /// The points that no later one builds on. Some are intact again.
+    pub abandoned_points: BTreeSet<u64>,
     /// A restore holds its point, so an expiry may run between its reads.
     pub is_held: bool,
     /// The store fails the reads with these numbers. The next one has number `reads`.
@@ -53,13 +56,17 @@ impl World {
         match fault {
             "lost" => drop(self.objects.stored.remove(&key)),
             "archived" => drop(self.objects.archived.insert(key)),
-            _ => {
-                let mut bytes = self.objects.stored[&key].to_vec();
-                let at = self.draws.index(bytes.len());
-                bytes[at] ^= 0x40;
-                self.objects.stored.insert(key, bytes.into());
-            }
+            _ => drop(self.flip_bit(&key)),
         }
+    }
+
+    /// Returns the intact object.
+    pub fn flip_bit(&mut self, key: &str) -> Bytes {
+        let object = self.objects.stored.get_mut(key).expect("it is stored");
+        let mut bytes = object.to_vec();
+        let at = self.draws.index(bytes.len());
+        bytes[at] ^= 0x40;
+        std::mem::replace(object, bytes.into())
     }
 
     pub fn survive(&mut self) -> Result<()> {

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use serde::Serialize;
 
-use super::format::{Document, Index};
+use super::format::{self, Document, ENTIRE, Index};
 use super::point::{ClockStep, Ended, Point, Split};
 use super::timeline;
 use crate::io::{Error, Found, Result, Store, Unusable};
@@ -177,14 +177,58 @@ pub fn newest(store: &mut dyn Store, numbers: &[u64]) -> Result<Option<Point>> {
     let Some(&number) = numbers.last() else {
         return Ok(None);
     };
-    point(store, number).map(Some).map_err(|error| {
-        Error::fatal(format_args!(
-            "{}. To fall back to the point before, delete {} and {}, or restore with --point",
-            error.message,
-            Point::key(number),
-            Index::key(number)
-        ))
-    })
+    let error = match point(store, number) {
+        Ok(point) => return Ok(Some(point)),
+        Err(error) => error.message,
+    };
+    if is_corrupt(store, number)? {
+        return Err(Error::fatal(format_args!(
+            "{error}. `trialog backup run` continues from the last intact point. Until then, restore with --point"
+        )));
+    }
+    Err(Error::fatal(format_args!(
+        "{error}. To fall back to the point before, delete {} and {}, or restore with --point",
+        Point::key(number),
+        Index::key(number)
+    )))
+}
+
+/// The point that a backup continues: the last of these that is not corrupt. It warns of the others.
+pub fn last_intact(store: &mut dyn Store, numbers: &[u64]) -> Result<Option<Point>> {
+    let mut errors = Vec::new();
+    for (index, &number) in numbers.iter().enumerate().rev() {
+        match point(store, number) {
+            Ok(point) => {
+                for error in errors {
+                    store.warn(&format!(
+                        "{error}, so the backup continues from point {number}, and copies the later records again"
+                    ));
+                }
+                return Ok(Some(point));
+            }
+            Err(error) if is_corrupt(store, number)? => errors.push(error.message),
+            Err(_) => return newest(store, &numbers[..=index]),
+        }
+    }
+    match errors.first() {
+        None => Ok(None),
+        Some(error) => Err(Error::fatal(format_args!(
+            "{error}, and no earlier point is intact. Start a new backup in another location"
+        ))),
+    }
+}
+
+/// Whether the store returns wrong bytes for a point. One that it cannot return may be intact, and
+/// so may one of a later release.
+fn is_corrupt(store: &mut dyn Store, number: u64) -> Result<bool> {
+    let Ok(object) = store.read(&Point::key(number), ENTIRE)? else {
+        return Ok(false);
+    };
+    if format::later_version(&object).is_some() {
+        // No checksum covers the version, but the index of a point has the same one.
+        return Ok(Index::read(store, number)?.is_ok());
+    }
+    Ok(!Point::decode(&object).is_ok_and(|point| point.number == number))
 }
 
 pub fn choose(store: &mut dyn Store, choice: Choice) -> Result<Point> {

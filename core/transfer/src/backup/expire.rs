@@ -4,6 +4,8 @@
 //! this point has too, and never below its start. Nothing newer than this point is deleted. A pack
 //! that has mostly expired is replaced by its rest, so at most half of any object is waste.
 //!
+//! A point that the backup has abandoned never decides, because the later ones do not build on it.
+//!
 //! A point must be old both on this machine's clock and on the backup's `timeline`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,14 +63,18 @@ struct Waste {
 pub fn expire(store: &mut dyn Store, keep_ms: i64, removal: Removal) -> Result<Expiry> {
     let mut points = catalog::numbers(store)?;
     let newest = catalog::newest(store, &points)?.ok_or_else(|| Error::fatal(NO_BACKUP))?;
+    let mut abandoned =
+        Vec::from_iter(points.extract_if(.., |number| newest.abandoned.contains(number)));
+    mutate!(store.mutants(), Mutant::ExpireByAbandonedPoint => points = readable_points(store)?);
     let oldest = choose_oldest(store, &points, &newest, keep_ms)?;
     points.retain(|number| *number < oldest.number);
+    abandoned.retain(|number| *number < oldest.number);
     let needs = oldest.needs();
     mutate!(store.mutants(), Mutant::ExpireNeededObject => let needs = needs_of_newest(store)?);
     let waste = find_waste(store, &oldest, &needs)?;
     let mut expiry = Expiry {
         oldest_point: oldest.number,
-        points: points.len(),
+        points: abandoned.len() + points.len(),
         ..Expiry::default()
     };
     // In this order, every point that survives a kill is intact, and the next run finds the rest.
@@ -78,6 +84,12 @@ pub fn expire(store: &mut dyn Store, keep_ms: i64, removal: Removal) -> Result<E
                 repair_index(store, number)?;
             }
         }
+        // Otherwise a kill could leave one as the oldest point.
+        delete(
+            store,
+            "abandoned points",
+            abandoned.into_iter().map(Point::key).collect(),
+        )?;
         delete(
             store,
             "points",
@@ -340,6 +352,12 @@ fn held_point(store: &mut dyn Store, newest: &Point, removal: Removal) -> Result
 
 fn needs_of_newest(store: &mut dyn Store) -> Result<Needs> {
     Ok(catalog::choose(store, catalog::Choice::Newest)?.needs())
+}
+
+fn readable_points(store: &mut dyn Store) -> Result<Vec<u64>> {
+    let mut numbers = catalog::numbers(store)?;
+    numbers.retain(|number| catalog::point(store, *number).is_ok());
+    Ok(numbers)
 }
 
 /// The packs of an index that cannot be read stay.

@@ -93,7 +93,7 @@ pub trait Document: Serialize + DeserializeOwned {
         match Vec::from_iter(line.split_ascii_whitespace())[..] {
             [MAGIC, "1" | "2", kind, crc]
                 if kind == Self::FOLDER && crc == format!("{:08x}", crc32c(body)) => {}
-            [MAGIC, version, ..] if version.parse::<u32>().is_ok_and(|version| version > 2) => {
+            _ if let Some(version) = later_version(object) => {
                 return Err(Unusable::Damaged(format!(
                     "has format version {version}, but this release reads versions 1 and 2"
                 )));
@@ -127,6 +127,14 @@ pub trait Document: Serialize + DeserializeOwned {
         let names = store.list(Self::FOLDER)?;
         let names = names.iter().filter(|name| name.len() == 12);
         Ok(names.filter_map(|name| name.parse().ok()).collect())
+    }
+}
+
+/// The version in the header of an object, if this release cannot read it.
+pub fn later_version(object: &[u8]) -> Option<u32> {
+    match Vec::from_iter(split_line(object).0.split_ascii_whitespace())[..] {
+        [MAGIC, version, ..] => version.parse().ok().filter(|version| *version > 2),
+        _ => None,
     }
 }
 

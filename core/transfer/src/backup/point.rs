@@ -65,6 +65,10 @@ pub struct Point {
     pub scrubbed: Scrubbed,
     /// The time by which it expires.
     pub timeline: Option<Timeline>,
+    /// The earlier points that it does not build on, because they were corrupt. One may become
+    /// readable again, for example from a versioned bucket.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub abandoned: Vec<u64>,
 }
 
 /// The cut of the topics that do not lag.

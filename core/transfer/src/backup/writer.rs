@@ -69,6 +69,8 @@ pub struct Writer {
     ready_since: Option<i64>,
     /// When the next scrub is due. `None` while one runs.
     scrub_at: Option<i64>,
+    /// The point that the next one builds on.
+    last_point: Option<u64>,
     written_at: i64,
     stopwatch: Stopwatch,
     /// What the last points have.
@@ -94,9 +96,10 @@ struct Surveys {
 }
 
 impl Writer {
-    /// Continues the newest point in the store, if there is one. `random` is unique to the process.
+    /// Continues the last intact point in the store, if there is one. `random` is unique to the
+    /// process.
     pub fn start(store: &mut dyn Store, settings: Settings, random: u64) -> Result<Writer> {
-        let point = continued_point(store, random).map_err(|error| {
+        let (point, last_point) = continued_point(store, random).map_err(|error| {
             Error::fatal(format_args!(
                 "cannot continue the backup: {}",
                 error.message
@@ -113,6 +116,7 @@ impl Writer {
             pending_since: None,
             ready_since: None,
             scrub_at: Some(uptime_ms),
+            last_point,
             written_at: uptime_ms,
             stopwatch: Stopwatch::start(store, (point.number > 1).then_some(&point)),
             progress: Progress {
@@ -224,11 +228,10 @@ impl Writer {
     pub fn next_scrub(&mut self, host: &dyn Host) -> Option<Scrub> {
         let point = &self.histories.point;
         // Only a known source may repair the backup.
-        let is_ready = point.number > 1 && self.histories.survey > 0;
-        self.scrub_at
-            .take_if(|at| is_ready && host.uptime_ms() >= *at)?;
+        let last_point = self.last_point.filter(|_| self.histories.survey > 0)?;
+        self.scrub_at.take_if(|at| host.uptime_ms() >= *at)?;
         Some(Scrub {
-            point: point.number - 1,
+            point: last_point,
             previous: point.scrubbed.clone(),
             interval_ms: self.settings.scrub_interval_ms,
             bytes_min: self.settings.sizes.scrub_bytes,
@@ -615,6 +618,7 @@ impl Writer {
         commit(store, point)?;
         let summary = Summary::of(point);
         point.index.packs = Vec::new();
+        self.last_point = Some(point.number);
         point.number += 1;
         self.packer.on_point();
         self.written_at = store.uptime_ms();
@@ -632,7 +636,8 @@ fn set_time(point: &mut Point, store: &mut dyn Store) -> Result<()> {
     let is_step = previous_ms.saturating_sub(now_ms) >= catalog::CLOCK_STEP_MIN_MS;
     mutate!(store.mutants(), Mutant::KeepFutureTime => let is_step = false);
     if is_step {
-        let numbers = Point::numbers(store)?;
+        let mut numbers = Point::numbers(store)?;
+        numbers.retain(|number| !point.abandoned.contains(number));
         let step = catalog::clock_step(store, &numbers, point, now_ms)?;
         let steps = &mut point.clock_steps;
         steps.drain(..steps.len().saturating_sub(CLOCK_STEPS_MAX - 1));
@@ -662,12 +667,16 @@ fn commit(store: &mut dyn Store, point: &Point) -> Result<()> {
     store.put(&Index::key(point.number), point.index.encode()?.into())
 }
 
-/// The state of the newest point, with the next number.
-fn continued_point(store: &mut dyn Store, random: u64) -> Result<Point> {
+/// The state of the last intact point with the next free number, and that point's own number.
+///
+/// The corrupt points after it keep their numbers and their objects until they expire.
+fn continued_point(store: &mut dyn Store, random: u64) -> Result<(Point, Option<u64>)> {
     let numbers = catalog::numbers(store)?;
-    let Some(mut point) = catalog::newest(store, &numbers)? else {
+    mutate!(store.mutants(), Mutant::StopAtCorruptPoint => catalog::newest(store, &numbers)?);
+    let (Some(mut point), Some(newest)) = (catalog::last_intact(store, &numbers)?, numbers.last())
+    else {
         let backup_id = format!("{random:016x}");
-        return Ok(Point {
+        let first = Point {
             number: 1,
             index: Index {
                 backup_id: backup_id.clone(),
@@ -676,7 +685,8 @@ fn continued_point(store: &mut dyn Store, random: u64) -> Result<Point> {
             backup_id,
             chain: Some(Vec::new()),
             ..Point::default()
-        });
+        };
+        return Ok((first, None));
     };
     if Index::read(store, point.number)?.is_err() {
         store.put(&Index::key(point.number), point.index.encode()?.into())?;
@@ -693,7 +703,11 @@ fn continued_point(store: &mut dyn Store, random: u64) -> Result<Point> {
             }
         }
     }
-    point.number += 1;
+    let continued = point.number;
+    point.abandoned.retain(|number| numbers.contains(number));
+    let corrupt = numbers.iter().filter(|number| **number > continued);
+    point.abandoned.extend(corrupt);
+    point.number = newest + 1;
     point.index.packs = Vec::new();
-    Ok(point)
+    Ok((point, Some(continued)))
 }

@@ -76,7 +76,6 @@ fn no_command_silently_falls_back_from_a_lost_newest_point() {
         let objects = backup.objects();
         let message = format!("{key} {cause}");
         backup.spawn_restore(&target, "").fails(1, &message);
-        backup.spawn_once(&source).fails(1, &message);
         backup.spawn("backup verify").fails(1, &message);
         backup.spawn("backup expire --keep 1ms").fails(1, &message);
         let listing = result(backup.spawn("backup list"), 1);
@@ -88,6 +87,8 @@ fn no_command_silently_falls_back_from_a_lost_newest_point() {
     }
     assert!(target.topics().is_empty());
 
+    backup.spawn_once(&source).fails(1, "is missing");
+
     // The error offers these two ways out.
     backup.restore(&target, "--point 2");
     target.assert_numbered("t", 0..5);
@@ -95,6 +96,69 @@ fn no_command_silently_falls_back_from_a_lost_newest_point() {
     backup.run_once(&source);
     backup.restore(&target, "--topic t --as continued");
     target.assert_numbered("continued", 0..7);
+}
+
+#[test]
+fn a_backup_continues_from_the_point_before_a_corrupt_one() {
+    let (source, target) = (start_node(), start_node());
+    let backup = three_points(&source);
+    Fault::FlipBit.inject(&backup.path("points/000000000003"));
+    source.append("t", 7..9);
+    check_continues(&backup, &source, 3, 2);
+
+    // The version has no checksum, and now reads as 3.
+    let path = backup.path("points/000000000004");
+    let mut object = fs::read(&path).expect("a point");
+    object["trialog-backup ".len()] ^= 1;
+    fs::write(path, object).expect("a writable directory");
+    check_continues(&backup, &source, 4, 2);
+
+    backup.restore(&target, "--point 2 --topic t --as earlier");
+    target.assert_numbered("earlier", 0..5);
+    let expiry = backup.expire();
+    assert_eq!(
+        (&expiry["points"], &expiry["oldest_point"]),
+        (&json!(4), &json!(5))
+    );
+    backup.json("backup list");
+    backup.restore(&target, "--topic t --topic intact");
+    target.assert_numbered("t", 0..9);
+    target.assert_numbered("intact", 0..3);
+
+    Fault::FlipBit.inject(&backup.path("points/000000000005"));
+    let mut run = backup.spawn_once(&source);
+    run.fails(1, "no earlier point is intact");
+}
+
+#[test]
+fn a_backup_does_not_pass_over_the_point_of_a_later_release() {
+    let source = start_node();
+    let backup = three_points(&source);
+    for folder in ["points", "indexes"] {
+        let path = backup.path(&format!("{folder}/000000000003"));
+        fs::write(path, "trialog-backup 3\n").expect("a writable directory");
+    }
+    let objects = backup.objects();
+    backup.spawn_once(&source).fails(1, "has format version 3");
+    assert_eq!(backup.objects(), objects);
+}
+
+/// The next run names both points, takes a new number, and changes no existing object.
+fn check_continues(backup: &Backup, source: &Broker, corrupt: u64, intact: u64) {
+    let before = backup.objects();
+    let mut run = backup.spawn_once(source);
+    assert_eq!(run.wait(), 0, "{}", run.stderr());
+    let warnings = run.stderr();
+    assert!(
+        warnings.contains(&format!("points/{corrupt:012} "))
+            && warnings.contains(&format!("continues from point {intact},")),
+        "{warnings}"
+    );
+    assert_eq!(backup.json("backup verify")["point"], corrupt + 1);
+    let after = backup.objects();
+    for (key, object) in &before {
+        assert!(after.get(key) == Some(object), "{key} has changed");
+    }
 }
 
 /// The second point adds only the offsets `2..5` of `t`. The others have data of both topics.

@@ -1,4 +1,4 @@
-//! `trialog sim backup` passes, and finds an early expiry and a split transaction.
+//! `trialog sim backup` passes, and finds an early expiry, a split transaction and a stopped backup.
 
 use trialog_tests::cli::trialog;
 
@@ -6,7 +6,7 @@ use trialog_tests::cli::trialog;
 fn seeds_pass_and_planted_bugs_are_found() {
     let outcome = trialog(&["sim", "backup", "--seeds", "1..10"]);
     assert_eq!(outcome.code, 0, "{}", outcome.stdout);
-    let mutants = "ExpireNeededObject,EndPointAtCopiedOffset,KeepSplitCommit,ExpireByWallClock";
+    let mutants = "ExpireNeededObject,EndPointAtCopiedOffset,KeepSplitCommit,ExpireByWallClock,StopAtCorruptPoint";
     let outcome = trialog(&["sim", "mutants", "--starts", "1", "--only", mutants]);
     assert_eq!(outcome.code, 0, "{}", outcome.stdout);
 }
