@@ -23,7 +23,7 @@ const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 const ENABLED: &str = broker_key::TRIALOG_BALANCE.name;
 const STATE: &str = broker_key::TRIALOG_BALANCE_STATE.name;
 
-/// Apache Kafka and releases before 0.6.0 hide these values, so they seem unset there.
+/// Apache Kafka hides these values, so they seem unset there.
 #[derive(Default)]
 #[allow(missing_docs)]
 pub struct Settings {
@@ -57,7 +57,7 @@ pub fn target_of(
     partition: &MetadataResponsePartition,
 ) -> Option<i32> {
     let mut steps = state.running.iter().map(|running| &running.step);
-    // An older controller leaves completed moves in the state.
+    // Kafka's controller leaves completed moves in the state.
     let step = steps.find(|step| {
         (step.topic_id, step.index) == (topic_id, partition.partition_index)
             && is_in_move(&partition.replica_nodes, step)

@@ -12,7 +12,6 @@ pub struct Outcome {
     pub lacking: Vec<String>,
     /// The verdict and the counts, in one line.
     pub summary: String,
-    #[serde(rename = "story")]
     trace: Vec<String>,
     coverage: Coverage,
     report: Option<String>,

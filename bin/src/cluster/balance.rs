@@ -116,7 +116,7 @@ pub fn end_exclusion(client: &mut Client, id: i32) {
     }
 }
 
-/// Sets the entire list, because an older controller cannot append to a property that it lacks.
+/// Sets the entire list, because Kafka's controller cannot append to a property that it lacks.
 fn store_excluded(client: &mut Client, ids: &BTreeSet<i32>) -> Result<(), Error> {
     let operation = if ids.is_empty() {
         Operation::Delete

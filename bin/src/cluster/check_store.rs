@@ -26,8 +26,6 @@ pub struct Args {
 /// The result of a check.
 pub struct Findings {
     pub report: CheckReport,
-    /// The broker runs release 0.5.0. The report has only the counts of its sample.
-    is_sample: bool,
 }
 
 impl Findings {
@@ -39,9 +37,6 @@ impl Findings {
         } else {
             format!("{missing} of {checked} remote segments are missing from the store.")
         };
-        if self.is_sample {
-            return text + " Only a sample was checked: upgrade the broker to check every segment.";
-        }
         for segment in &self.report.examples {
             text += &format!("\n  {}", plain(&segment.to_string()));
         }
@@ -65,7 +60,8 @@ impl Findings {
             "checked_segments": self.report.checked,
             "missing_segments": self.report.missing,
             "first_missing": Vec::from_iter(examples),
-            "sample_only": self.is_sample,
+            // Scripts may read this documented field.
+            "sample_only": false,
         })
     }
 }
@@ -103,14 +99,8 @@ pub fn run(args: &Args, options: &Options) -> Result<(), Failure> {
 /// Starts a check, and shows its progress until it ends. `--timeout` limits only the time without
 /// progress. If a later check replaces this one, its result serves both commands.
 pub fn check(client: &mut Client, target: &Target) -> Result<Findings, Error> {
-    let (sample, started) = target.sample(client, RebindMode::Check)?;
-    let is_sample = started.is_none();
-    let mut report = started.unwrap_or_else(|| CheckReport {
-        checked: sample.sampled,
-        missing: sample.sampled.saturating_sub(sample.found),
-        is_complete: true,
-        ..CheckReport::default()
-    });
+    let (_, started) = target.sample(client, RebindMode::Check)?;
+    let mut report = started.ok_or_else(|| Error::fatal("the broker has not started the check"))?;
     let mut printed_at: Option<Instant> = None;
     while !report.is_complete {
         if printed_at.is_none_or(|at| at.elapsed() >= LINE_INTERVAL) {
@@ -123,7 +113,7 @@ pub fn check(client: &mut Client, target: &Target) -> Result<Findings, Error> {
         std::thread::sleep(POLL_INTERVAL);
         report = client.retry(|client| progress_since(client, target, &report))?;
     }
-    Ok(Findings { report, is_sample })
+    Ok(Findings { report })
 }
 
 fn progress_since(
@@ -154,5 +144,5 @@ fn default_broker(client: &mut Client) -> Result<i32, Error> {
         }
     }
     let best = ranked.into_iter().min().map(|(.., broker)| broker);
-    best.ok_or_else(|| Error::fatal("no broker reports an object store. That needs Trialog 0.5.0 or later with tiered storage, and DescribeConfigs on the cluster"))
+    best.ok_or_else(|| Error::fatal("no broker reports an object store. That needs Trialog with tiered storage, and DescribeConfigs on the cluster"))
 }

@@ -50,7 +50,7 @@ pub fn run(args: &Args, options: &Options) -> Result<(), Failure> {
     let mut current = configs::of_broker(client, args.broker)?.ok_or_else(not_live)?;
     let mut changes = Changes::new();
     for config in &args.config {
-        // A broker of an earlier release accepts only the number.
+        // The cluster stores only the number, and the command waits until it reads that back.
         let operation = Operation::Set(units::without_unit(config.name(), config.value()));
         changes.insert(config.name().to_owned(), operation);
     }

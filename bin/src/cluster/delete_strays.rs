@@ -74,7 +74,7 @@ pub fn run(args: &Args, options: &Options) -> Result<(), Failure> {
 fn selected(client: &mut Client, address: &str, args: &Args) -> Result<Vec<ListedStray>, Error> {
     let response = client.call(address, &stray_report::request(args.broker))?;
     let mut strays = stray_report::read(&response)
-        .ok_or_else(|| Error::fatal("that broker reports no strays. It needs a release of Trialog after 0.6.0, and you need DescribeConfigs on the cluster"))?
+        .ok_or_else(|| Error::fatal("that broker reports no strays. It must run Trialog, and you need DescribeConfigs on the cluster"))?
         .strays;
     strays
         .retain(|stray| stray.class == Class::Earlier || (args.all && stray.class == Class::Kept));

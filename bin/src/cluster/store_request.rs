@@ -29,7 +29,7 @@ impl Target {
             .ok_or_else(|| Failure::failed("that broker is not running. See `trialog status`."))?;
         let target = Target { broker, address };
         let report = client.retry(|client| target.report(client))?.ok_or_else(|| {
-            Failure::failed("that broker reports no object store. It needs Trialog 0.5.0 or later with tiered storage, and you need DescribeConfigs on the cluster.")
+            Failure::failed("that broker reports no object store. It needs Trialog with tiered storage, and you need DescribeConfigs on the cluster.")
         })?;
         let url = plain(&report.binding.url);
         exit::say(format_args!(

@@ -13,7 +13,7 @@ use trialog_sim::names::topic_name;
 
 use super::pool::Timed;
 
-/// Scripts rely on the field names. Older releases wrote fewer fields.
+/// Scripts rely on the field names.
 #[derive(Serialize, Deserialize)]
 pub struct Record {
     pub seed: u64,
@@ -22,28 +22,22 @@ pub struct Record {
     pub events: u64,
     pub operations: u64,
     pub simulated_ms: u64,
-    /// Chaos runs and older releases do not measure it.
+    /// Chaos runs do not measure it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commit_percent: Option<u64>,
     pub wall_ms: u64,
     pub faults: BTreeMap<String, u64>,
     pub marks: BTreeMap<String, u64>,
-    #[serde(default)]
     pub unexercised_apis: Vec<String>,
-    #[serde(default)]
     pub unexercised_errors: Vec<String>,
-    #[serde(default)]
     pub property_changes: BTreeMap<String, u64>,
     pub lacking: Vec<String>,
     pub violation: Option<ViolationRecord>,
-    /// The failure trace.
-    #[serde(rename = "story", default)]
+    /// The failure trace. The results of release 0.7.0 have the other name.
+    #[serde(alias = "story")]
     pub trace: Vec<String>,
-    #[serde(default)]
     pub risk: RiskRecord,
-    #[serde(default)]
     pub exemptions: BTreeMap<String, ExemptionRecord>,
-    #[serde(default)]
     pub batch: Batch,
 }
 
@@ -61,7 +55,6 @@ pub struct RiskRecord {
     /// By the setting that permits the loss.
     pub lost_records: BTreeMap<String, u64>,
     /// The causes of loss that the configuration permits, but that never occurred.
-    #[serde(default)]
     pub untested_causes: Vec<String>,
     pub duplicate_records: u64,
     pub redelivered_records: u64,

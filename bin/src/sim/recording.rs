@@ -44,10 +44,10 @@ pub fn run(path: &Path, selection: &Selection) -> Result<(), Failure> {
             printer.flush();
         });
         // After an upgrade, newer recordings follow these in the same directory.
-        if let Err(error @ ReplayError::Format1 { .. }) = &replayed {
+        if let Err(error @ ReplayError::OtherRelease { .. }) = &replayed {
             exit::say(format_args!("{name}: {error}"));
             outcome = Err(Failure::failed(
-                "the recordings of older releases were not replayed",
+                "the recordings of other releases were not replayed",
             ));
             continue;
         }

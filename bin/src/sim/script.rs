@@ -172,6 +172,6 @@ fn json(file: &Path, output: &Outcome) -> serde_json::Value {
         "file": name(file),
         "as_written": output.differences.is_empty(),
         "differences": differences.collect::<Vec<_>>(),
-        "story": output.text,
+        "trace": output.text,
     })
 }

@@ -207,7 +207,7 @@ fn print_seed(
             "wall_ms": wall_ms as u64,
             "marks": BTreeMap::from_iter(marks),
             "violation": violation,
-            "story": trace,
+            "trace": trace,
         });
         for (name, count) in &report.counts {
             object[*name] = (*count).into();

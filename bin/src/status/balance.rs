@@ -158,7 +158,7 @@ impl Observed<'_> {
         })
     }
 
-    /// `None` if the move has ended. An older controller completes it, but leaves it in the state.
+    /// `None` if the move has ended. Kafka's controller completes it, but leaves it in the state.
     fn confirm(&self, running: &Running, topic: &MetadataResponseTopic) -> Option<RunningMove> {
         let step = &running.step;
         let mut partitions = topic.partitions.iter();
@@ -183,12 +183,12 @@ impl Observed<'_> {
     fn note_inactive(&self, settings: &Settings) -> Option<Problem> {
         let enabling = self.brokers_with(|_, settings| !settings.enabled.is_empty())?;
         let controller = self.active_controller?;
-        let is_older = self
+        let is_kafka = self
             .probe(controller)
             .is_some_and(|probe| !probe.log_dirs.is_empty() && probe.budgets.is_empty());
-        (settings.state.enabled.is_empty() || is_older).then(|| Problem {
+        (settings.state.enabled.is_empty() || is_kafka).then(|| Problem {
             what: format!("Warning: trialog.balance is set on {enabling}, but the active controller, node {controller}, does not run self-healing."),
-            to_do: "All controllers need release 0.6.0 or later, and the property in their own files or from `trialog cluster config`.".to_owned(),
+            to_do: "All controllers must run Trialog, and have the property in their own files or from `trialog cluster config`.".to_owned(),
         })
     }
 

@@ -108,7 +108,7 @@ pub fn read_balance(servers: &[String], connector: &Arc<Connector>) -> Result<Ba
     let responses = query_any(servers, connector)?;
     let probes = probe_brokers(&responses);
     Balance::of(&responses, &probes, epoch_ms(SystemTime::now())).ok_or_else(|| {
-        Failure::failed("no reachable broker has self-healing, which needs Trialog 0.6.0 or later. See `trialog status`.")
+        Failure::failed("no reachable broker has self-healing, which needs Trialog, and DescribeConfigs on the cluster. See `trialog status`.")
     })
 }
 
@@ -228,7 +228,7 @@ fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<P
     let strays = id.and_then(|id| broker.call(&stray_report::request(id)).ok());
     let min_isr = id.and_then(|id| broker.call(&OverriddenMinIsr::request(id)).ok());
     let budgets = Vec::from_iter(memory.iter().flat_map(memory_report::read));
-    // The budgets show that the release has self-healing and imports, and that the user may
+    // The budgets show that the broker runs Trialog, and that the user may
     // describe properties.
     let id = id.filter(|_| !budgets.is_empty());
     let balance = id

@@ -16,7 +16,7 @@ use crate::output::plain;
 /// A ListOffsets timestamp. KIP-1023.
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-/// By broker id. Brokers before release 0.5.0 have none.
+/// By broker id. A user without DescribeConfigs gets none.
 type Reports = BTreeMap<i32, StoreReport>;
 
 /// Adds the problems and notes of tiered storage to `cluster`.

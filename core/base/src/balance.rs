@@ -208,7 +208,7 @@ pub struct State {
     pub short_of_space: BTreeSet<i32>,
     /// Moves for a new broker have begun, and continue until the counts are even.
     pub is_rebalancing: bool,
-    /// A move stays listed for a moment after its end, and for as long as an older controller leads.
+    /// A move stays listed for a moment after its end, and for as long as Kafka's controller leads.
     pub running: Vec<Running>,
     /// Sorted by reason and obstacle.
     pub waiting: Vec<Waiting>,

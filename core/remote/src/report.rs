@@ -24,7 +24,7 @@ pub struct StoreProblem {
 }
 
 impl StoreProblem {
-    /// The requests of `node` fail. Release 0.4.0 reports no `url`.
+    /// The requests of `node` fail. A user without DescribeConfigs does not get the `url`.
     #[must_use]
     pub fn failing(node: i32, url: Option<&str>) -> StoreProblem {
         let url = url.map(|url| format!(" {url}")).unwrap_or_default();

@@ -1,6 +1,6 @@
 //! The value of `trialog.import.TOPIC`: the name of the source, a space, and a JSON object.
 //!
-//! Release 0.6.0 ignores unknown fields, but takes an unknown [`Stop`] for a value set by hand.
+//! A reader ignores unknown fields, but takes an unknown [`Stop`] for a value set by hand.
 
 use std::collections::BTreeMap;
 

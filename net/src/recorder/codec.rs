@@ -393,7 +393,7 @@ macro_rules! newtypes {
 }
 newtypes!(ConnId DirId Instant LeaderEpoch ListenerId Offset ProducerId Secret Uuid WallMs);
 
-/// It ends the first chunk, so `journal_dir` can be absent, as it is before release 0.6.0.
+/// It ends the first chunk, so `journal_dir` can be absent.
 impl Item for Boot {
     fn put(&self, to: &mut Writer) {
         let Boot {
@@ -419,7 +419,7 @@ impl Item for Boot {
     }
 }
 
-/// The flags share a number, which was `dir` alone before release 0.7.0.
+/// The flags share a number.
 impl Item for Entry {
     fn put(&self, to: &mut Writer) {
         let Entry {

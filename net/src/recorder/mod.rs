@@ -15,7 +15,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::fs::{DirBuilder, File};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -36,10 +36,6 @@ use steps::Moment;
 
 /// The first bytes of a recording, with the version of its format.
 pub const MAGIC: &[u8; 8] = b"TRIALOG2";
-/// The format of releases before 0.3.0.
-const MAGIC_V1: &[u8; 8] = b"TRIALOG1";
-/// The warning for the owner of a recording in format 1.
-const V1_WARNING: &str = "Recordings made before release 0.3.0 hold passwords in clear text, and those of a cluster node also hold the keys, values and headers of replicated records. Do not share them; delete them, or restrict them with `chmod 600`";
 /// A chunk waits for the rest of a fragmented file until it has this size or this age.
 const HELD_CHUNK_LIMITS: (usize, Duration) = (256 << 20, Duration::from_secs(60));
 /// A chunk is written when it is so large,
@@ -97,9 +93,6 @@ impl Recorder {
     pub fn create(dir: &Path, origin: &Origin) -> io::Result<Recorder> {
         DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
         let existing = recordings(dir)?;
-        if let Some(old) = existing.iter().find(|path| is_format_1(path)) {
-            tracing::warn!("{} is from an older release. {V1_WARNING}.", old.display());
-        }
         let (mut file, path) = fresh_file(dir, existing.len() + 1)?;
         file.write_all(MAGIC)?;
         let mut pages = Pages {
@@ -261,12 +254,6 @@ pub fn recordings(dir: &Path) -> io::Result<Vec<PathBuf>> {
     }
     found.sort();
     Ok(found)
-}
-
-fn is_format_1(path: &Path) -> bool {
-    let mut magic = [0; MAGIC_V1.len()];
-    let read = File::open(path).and_then(|mut file| file.read_exact(&mut magic));
-    read.is_ok() && magic == *MAGIC_V1
 }
 
 fn fresh_file(dir: &Path, mut nth: usize) -> io::Result<(File, PathBuf)> {

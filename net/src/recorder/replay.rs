@@ -14,7 +14,7 @@ use super::digest::Digest;
 use super::outline::Outline;
 use super::redact::Redactor;
 use super::steps::Moment;
-use super::{MAGIC, MAGIC_V1, Origin, V1_WARNING};
+use super::{MAGIC, Origin};
 
 /// The summary of a successful replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,8 +40,8 @@ pub enum ReplayError {
     Io(io::Error),
     /// The file is no recording, or of another format.
     Foreign,
-    /// The recording has format 1, whose effect digests only the release that wrote it computes.
-    Format1 {
+    /// Only the release that wrote the recording can decode it.
+    OtherRelease {
         /// That release.
         version: String,
     },
@@ -87,9 +87,9 @@ impl fmt::Display for ReplayError {
             ReplayError::Foreign => f.write_str(
                 "this file is not a recording, or a newer release wrote it. Create one with `trialog start CONFIG --record DIR`",
             ),
-            ReplayError::Format1 { version } => write!(
+            ReplayError::OtherRelease { version } => write!(
                 f,
-                "recorded by release {version} in format 1, and this is release {RELEASE}: replay it with that release, {version}. {V1_WARNING}"
+                "recorded by release {version}, and this is release {RELEASE}: replay it with that release, {version}"
             ),
             ReplayError::Config(errors) => write!(
                 f,
@@ -165,7 +165,8 @@ pub fn replay<M: Machine>(
     recording
         .read_exact(&mut magic)
         .map_err(|_| ReplayError::Foreign)?;
-    if magic != *MAGIC && magic != *MAGIC_V1 {
+    // The last byte is the version of the format.
+    if !magic.starts_with(&MAGIC[..MAGIC.len() - 1]) {
         return Err(ReplayError::Foreign);
     }
     let mut replayed = Replayed {
@@ -177,12 +178,12 @@ pub fn replay<M: Machine>(
         hash: 0,
     };
     let first = next_chunk(&mut recording, &mut replayed)?.ok_or(ReplayError::Foreign)?;
-    if magic == *MAGIC_V1 {
-        let version = String::take(&mut Reader::new(&first)).map_err(|_| ReplayError::Foreign)?;
-        return Err(ReplayError::Format1 { version });
-    }
-    let origin = Origin::take(&mut Reader::new(&first)).map_err(|_| ReplayError::Foreign)?;
-    replayed.version.clone_from(&origin.version);
+    // Every format begins with the release.
+    replayed.version = String::take(&mut Reader::new(&first)).map_err(|_| ReplayError::Foreign)?;
+    let origin = Origin::take(&mut Reader::new(&first)).ok();
+    let origin = origin
+        .filter(|_| magic == *MAGIC)
+        .ok_or_else(|| undecodable(&replayed))?;
     let redactor = Redactor::new(origin.payloads);
     let mut run = Run {
         machine: make(origin).map_err(ReplayError::Config)?,
@@ -201,6 +202,16 @@ pub fn replay<M: Machine>(
     Ok(replayed)
 }
 
+/// The error for a chunk that is intact, but has another format.
+fn undecodable(replayed: &Replayed) -> ReplayError {
+    if replayed.version == RELEASE {
+        return ReplayError::Foreign;
+    }
+    ReplayError::OtherRelease {
+        version: replayed.version.clone(),
+    }
+}
+
 /// The machine and the state of the replay.
 struct Run<M> {
     machine: M,
@@ -212,10 +223,8 @@ struct Run<M> {
 
 impl<M: Machine> Run<M> {
     fn step(&mut self, from: &mut Reader<'_>, replayed: &mut Replayed) -> Result<(), ReplayError> {
-        // A chunk whose digest holds is what the recorder wrote: what does not read is another format.
-        let foreign = |_| ReplayError::Foreign;
-        let now = self.moment.take(from).map_err(foreign)?;
-        let input = Input::take(from).map_err(foreign)?;
+        let now = self.moment.take(from).map_err(|_| undecodable(replayed))?;
+        let input = Input::take(from).map_err(|_| undecodable(replayed))?;
         self.redactor.input(&input);
         self.machine.step(now, input.clone(), &mut self.out);
         if from.is_empty() {
@@ -223,7 +232,7 @@ impl<M: Machine> Run<M> {
             replayed.torn = true;
             return Ok(());
         }
-        let recorded = Vec::<Outline>::take(from).map_err(foreign)?;
+        let recorded = Vec::<Outline>::take(from).map_err(|_| undecodable(replayed))?;
         self.out.events.clear();
         let effects = std::mem::take(&mut self.out.effects);
         let mut outlines = Vec::with_capacity(effects.len());

@@ -617,16 +617,12 @@ fn runs_of_zeros_take_no_space_and_come_back() {
 }
 
 #[test]
-fn a_recording_in_format_1_names_its_release_and_warns() {
-    let (_dir, path, mut bytes) = recorded(false, 1);
-    assert!(!super::is_format_1(&path));
+fn a_recording_in_another_format_names_its_release() {
+    let (_dir, _, mut bytes) = recorded(false, 1);
     bytes[7] = b'1';
     let error = again(&bytes, None).expect_err("format 1").to_string();
     assert!(
         error.contains("replay it with that release, 0.0.1"),
         "{error}"
     );
-    assert!(error.contains("clear text"), "{error}");
-    std::fs::write(&path, bytes).expect("written");
-    assert!(super::is_format_1(&path));
 }

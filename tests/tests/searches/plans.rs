@@ -630,7 +630,7 @@ fn the_shards_of_the_ci_examples_add_up_to_one_run() {
     let timed = home.json(0, &format!("run {small} --for 0s --shard 2/4"));
     assert_eq!(Vec::from_iter(timed.iter().map(|run| &run["seed"])), [2]);
     // Scripts rely on these names.
-    for field in "events faults hash lacking marks operations simulated_ms story unexercised_apis unexercised_errors verdict violation wall_ms".split(' ') {
+    for field in "events faults hash lacking marks operations simulated_ms trace unexercised_apis unexercised_errors verdict violation wall_ms".split(' ') {
         assert!(timed[0].get(field).is_some(), "{field}");
     }
 }

@@ -83,7 +83,7 @@ fn the_command_runs_compares_and_writes() {
     let json: serde_json::Value = serde_json::from_str(&out).expect("an object");
     assert_eq!((code, err.as_str()), (1, ""));
     assert_eq!(
-        (&json["as_written"], &json["story"]),
+        (&json["as_written"], &json["trace"]),
         (&false.into(), &right.into())
     );
     assert_eq!(json["differences"][0]["line"], 3);

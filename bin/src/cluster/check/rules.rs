@@ -77,7 +77,7 @@ fn check_imports(cluster: &Inventory, report: &mut Report) {
     };
     for note in imports::notes(&imports::list(&cluster.imports, exists)) {
         let what = format!(
-            "{} Only Trialog 0.6.0 and later enforce that, so end the import before you replace a node.",
+            "{} Only Trialog enforces that, so end the import before you replace a node.",
             note.what
         );
         let command = note

@@ -73,5 +73,5 @@ pub fn require_support(client: &mut Client) -> Result<()> {
 }
 
 pub fn unsupported() -> Error {
-    Error::fatal("every broker of the target must run Trialog 0.6.0 or later")
+    Error::fatal("every broker of the target must run Trialog")
 }

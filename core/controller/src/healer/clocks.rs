@@ -16,8 +16,8 @@ use trialog_wire::ids::Uuid;
 use crate::Controller;
 use crate::instrumentation::Mutant;
 
-/// A full broker is tried again after this many delays even without its report. Release 0.6.0 sends
-/// none, and a broker does not notice that a partition which was too large has shrunk.
+/// A full broker is tried again after this many delays even without its report, because a
+/// broker does not notice that a partition which was too large has shrunk.
 const FULL_DELAYS_MAX: u32 = 100;
 
 /// What a scan of all partitions has found.

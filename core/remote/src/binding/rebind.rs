@@ -26,7 +26,7 @@ pub enum RebindMode {
     RequireCopies = 1,
     /// Binds the store whatever it holds.
     AllowEmpty = 2,
-    /// Starts a check of every segment. Release 0.5.0 takes this for a dry run.
+    /// Starts a check of every segment.
     Check = 3,
 }
 
@@ -165,7 +165,7 @@ impl Rebind {
             Stage::Idle => Survey::start(ctx, consumer, names).map(Stage::Surveying),
             Stage::Surveying(survey) => {
                 let findings = survey.poll(ctx)?;
-                // In the same run as the sample: a sample without a check identifies release 0.5.0.
+                // The command expects the check in the same report as the sample.
                 if findings.is_conclusive && request.mode() == RebindMode::Check {
                     check.start(ctx, &consumer.catalog);
                 }

@@ -2,7 +2,7 @@
 //!
 //! The value has one line for each budget: its name, and then the numbers of [`BudgetReport`],
 //! separated by spaces. A later release may add budgets and numbers. Each [`LimitReport`] adds a
-//! line that begins with `limit`, which release 0.6.0 skips.
+//! line that begins with `limit`.
 
 use trialog_base::config::memory::BudgetUsage;
 use trialog_base::time::Instant;
@@ -70,8 +70,7 @@ pub fn request(broker: i32) -> DescribeConfigsRequest {
     report::request(broker, KEY)
 }
 
-/// Empty from Apache Kafka or a release before 0.6.0, and without the right to describe the
-/// cluster's properties.
+/// Empty from Apache Kafka, and without the right to describe the cluster's properties.
 #[must_use]
 pub fn read(response: &DescribeConfigsResponse) -> Vec<BudgetReport> {
     report::lines(response)

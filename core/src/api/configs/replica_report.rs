@@ -66,8 +66,7 @@ pub fn request(broker: i32) -> DescribeConfigsRequest {
     report::request(broker, KEY)
 }
 
-/// Empty from Apache Kafka or a release before 0.6.0, and without the right to describe the
-/// cluster's properties.
+/// Empty from Apache Kafka, and without the right to describe the cluster's properties.
 #[must_use]
 pub fn read(response: &DescribeConfigsResponse) -> Vec<ConcernReport> {
     let awaited = report::lines(response).find_map(|line| line.strip_prefix(AWAITED));
