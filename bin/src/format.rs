@@ -27,6 +27,7 @@ use trialog_net::recorder::is_secret;
 
 use crate::endpoint::Endpoint;
 use crate::exit::{self, Failure};
+use crate::output::quoted;
 use crate::properties::Properties;
 
 /// Makes a directory formatted.
@@ -411,16 +412,6 @@ pub fn meta_property(dir: &Path, name: &str) -> Option<String> {
     value.filter(|value| !value.is_empty())
 }
 
-/// Quotes `word` so that a shell reads it as one argument.
-pub fn quoted(word: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "_-./=:,@%+".contains(c);
-    if !word.is_empty() && word.chars().all(plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
-}
-
 /// Is a directory there and formatted?
 pub fn is_formatted(dir: &Path) -> bool {
     dir.join(META_PROPERTIES).exists()
@@ -581,7 +572,7 @@ mod tests {
         let flag: Override = "log.dirs=it's".parse().expect("valid");
         assert_eq!(
             command(&config, file, &[flag]),
-            r"trialog format -c 'a b.properties' -X 'log.dirs=it'\''s'"
+            r#"trialog format -c 'a b.properties' -X "log.dirs=it's""#
         );
         format(&config, Some("own"), InitialVoters::Static, false, &[], &[]).expect("formatted");
         fs::remove_dir_all(&two).expect("removed");

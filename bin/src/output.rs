@@ -29,11 +29,8 @@ pub fn joined(values: &[impl ToString]) -> String {
 
 /// `word` as one argument of a shell command. Names from the cluster may contain anything.
 pub fn quoted(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:".contains(c);
-    match !word.is_empty() && word.chars().all(is_plain) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r#"'"'"'"#)),
-    }
+    let quoted = shlex::Quoter::new().allow_nul(true).quote(word);
+    quoted.expect("only a NUL is an error").into_owned()
 }
 
 /// The first few of `names`, and the number of the others.

@@ -4,7 +4,6 @@ use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use trialog_core::config::unknown::edit_distance;
 use trialog_core::ids::Uuid;
 use trialog_core::wire::metadata_request::MetadataRequestTopic;
 use trialog_core::wire::metadata_response::MetadataResponseTopic;
@@ -384,7 +383,7 @@ impl Client {
             .filter(|other| other != name && other.len().abs_diff(name.len()) <= distance_max)
             .map(|other| {
                 let folded = other.to_ascii_lowercase();
-                (edit_distance(typed.as_bytes(), folded.as_bytes()), other)
+                (strsim::osa_distance(&typed, &folded), other)
             });
         match similar.min() {
             Some((distance, other)) if distance <= distance_max => {

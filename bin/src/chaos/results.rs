@@ -14,10 +14,10 @@ use super::args::Args;
 use super::junit;
 use super::outcome::Outcome;
 use crate::exit::{self, Failure};
-use crate::output::counted;
+use crate::output::{counted, quoted};
 use crate::sim::record::{Batch, Record, RiskRecord, ViolationRecord};
 use crate::sim::saved_run::RunRecorder;
-use crate::sim::source::{quote, unwritable};
+use crate::sim::source::unwritable;
 
 /// The result is printed even if it cannot be saved.
 pub fn publish(
@@ -29,7 +29,7 @@ pub fn publish(
     let directory = recorder.directory().to_owned();
     let replay = format!(
         "trialog sim replay {}",
-        quote(&directory.display().to_string())
+        quoted(&directory.display().to_string())
     );
     let page = directory.join("report.html");
     let mut result = to_json(report, &replay, elapsed);

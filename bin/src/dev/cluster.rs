@@ -14,7 +14,8 @@ use super::control::{self, Order, Outcome, Responder};
 use super::node::Node;
 use super::plan::{NODES_MAX, Plan};
 use crate::exit::{self, Failure};
-use crate::{format, signals};
+use crate::output::quoted;
+use crate::signals;
 
 enum Event {
     /// A process has exited.
@@ -434,5 +435,5 @@ fn watch_stdin(events: Sender<Event>) {
 /// The name by which the user ran this program, so that suggested commands work.
 pub fn me() -> String {
     let name = std::env::args_os().next().unwrap_or_default();
-    format::quoted(&name.to_string_lossy())
+    quoted(&name.to_string_lossy())
 }

@@ -13,6 +13,7 @@ use trialog_sim::{Nanos, Plan, Report, Template};
 
 use super::{Span, warn};
 use crate::exit::Failure;
+use crate::output::quoted;
 
 /// The parameters of a run that the user sets. The others are drawn from the seed.
 #[derive(clap::Args, Clone, Default)]
@@ -204,7 +205,7 @@ impl Source {
         flags
             .into_iter()
             .chain(overrides)
-            .filter_map(|(flag, value)| Some(format!(" {flag} {}", quote(&value?))))
+            .filter_map(|(flag, value)| Some(format!(" {flag} {}", quoted(&value?))))
             .collect()
     }
 
@@ -216,7 +217,7 @@ impl Source {
     }
 
     fn replay_command(&self, what: &str) -> String {
-        format!("trialog sim replay {}{}", quote(what), self.flags())
+        format!("trialog sim replay {}{}", quoted(what), self.flags())
     }
 
     fn invalid(&self, error: &PlanError) -> Failure {
@@ -446,15 +447,4 @@ fn failure_of(report: &Report) -> Option<SavedFailure> {
         message: violation.message.clone(),
         hash: format!("{:016x}", report.hash),
     })
-}
-
-/// One word for a POSIX shell.
-pub fn quote(word: &str) -> String {
-    match word
-        .chars()
-        .all(|c| c.is_alphanumeric() || "-_./=,:+@".contains(c))
-    {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
 }

@@ -13,6 +13,7 @@ use trialog_core::wire::{DescribeTransactionsRequest, ErrorCode, ListTransaction
 
 use super::cluster::{Problem, address};
 use super::{Probes, Responses, TIMEOUT};
+use crate::output::quoted;
 
 /// The default `transaction.timeout.ms`. Some applications keep transactions open for longer, so that is not a problem in itself.
 const LONG_MS: i64 = 60_000;
@@ -173,13 +174,9 @@ fn describe_coordinators(
     Some(known)
 }
 
-/// Quotes a name for a POSIX shell, unless that is needless.
-fn quoted(name: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
-    let word = match name.chars().all(is_plain) {
-        true => name.to_owned(),
-        false => format!("'{}'", name.replace('\'', r"'\''")),
-    };
+/// A name as the last argument of a shell command.
+fn last_argument(name: &str) -> String {
+    let word = quoted(name);
     match name.starts_with('-') {
         true => format!("-- {word}"),
         false => word,
@@ -196,10 +193,10 @@ impl Blocking {
             producer_id: open.producer_id,
             transactional_id: transactional_id.map(ToString::to_string),
             command: match transactional_id {
-                Some(id) => format!("trialog transaction fence {}", quoted(id)),
+                Some(id) => format!("trialog transaction fence {}", last_argument(id)),
                 None => format!(
                     "trialog transaction abort --partition {index} --start-offset {start_offset} {}",
-                    quoted(topic)
+                    last_argument(topic)
                 ),
             },
         }
@@ -242,8 +239,8 @@ mod tests {
 
     #[test]
     fn a_name_stays_one_argument_of_the_printed_command() {
-        assert_eq!(quoted("app-1.x_y"), "app-1.x_y");
-        assert_eq!(quoted("a'; $(b)"), r"'a'\''; $(b)'");
-        assert_eq!(quoted("--help"), "-- --help");
+        assert_eq!(last_argument("app-1.x_y"), "app-1.x_y");
+        assert_eq!(last_argument("a'; $(b)"), r#""a'; "'$(b)'"#);
+        assert_eq!(last_argument("--help"), "-- --help");
     }
 }

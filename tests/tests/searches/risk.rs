@@ -278,7 +278,7 @@ fn kafkas_flushing_loses_records_in_a_power_failure_unless_the_file_syncs() {
     assert_eq!(cells[0]["figures"]["losses"][0]["cause"], "loose-flush");
     let replay = cells[0]["replay"].as_str().expect("a command");
     assert!(
-        replay.contains("-X log.flush.interval.messages="),
+        replay.contains("-X 'log.flush.interval.messages="),
         "{replay}"
     );
     assert_eq!(cells[1]["figures"]["lost_records"], 0);

@@ -2,34 +2,24 @@
 
 use std::collections::BTreeMap;
 
+use encoding_rs::UTF_8;
+
 /// Editors write it first to say which encoding follows; where files were joined, it stands further down, too.
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
-/// The text of a file in UTF-8 or UTF-16, or else in Latin-1, which is what Java takes every properties file for.
+/// The text of a file in the encoding that its byte order mark names, or in UTF-8. Any other is in
+/// Latin-1, which is what Java takes every properties file for.
 ///
 /// # Errors
 /// The reason why the bytes are not text.
 pub fn decode(bytes: &[u8]) -> Result<String, &'static str> {
-    let sixteen = |unit: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes.as_chunks::<2>();
-        let units = pairs.iter().map(|pair| unit(*pair));
-        let text: Result<String, _> = char::decode_utf16(units).collect();
-        match text {
-            Ok(text) if rest.is_empty() => Ok(text),
-            _ => Err("it has a UTF-16 byte order mark but is not valid UTF-16"),
-        }
-    };
-    let text = match bytes {
-        // With the mark, or by the first character, which is no other than ASCII.
-        [0xff, 0xfe, ..] | [1..=255, 0, ..] => sixteen(u16::from_le_bytes)?,
-        [0xfe, 0xff, ..] | [0, 1..=255, ..] => sixteen(u16::from_be_bytes)?,
-        _ => match std::str::from_utf8(bytes) {
-            Ok(text) => text.to_owned(),
-            Err(_) => as_java_reads(bytes),
-        },
+    let text = match UTF_8.decode(bytes) {
+        (text, _, false) => text,
+        (_, encoding, true) if encoding == UTF_8 => as_java_reads(bytes).into(),
+        (_, _, true) => return Err("it has a UTF-16 byte order mark but is not valid UTF-16"),
     };
     if text.contains('\0') {
-        return Err("it holds binary data");
+        return Err("it holds binary data, or UTF-16 without a byte order mark");
     }
     Ok(text.replace(BYTE_ORDER_MARK, ""))
 }
@@ -87,13 +77,18 @@ mod tests {
             b"log.dirs=Gr\xf6\xdfe\r\n".to_vec(),
             sixteen(&marked, u16::to_le_bytes),
             sixteen(&marked, u16::to_be_bytes),
-            sixteen(TEXT, u16::to_le_bytes),
-            sixteen(TEXT, u16::to_be_bytes),
         ] {
             assert_eq!(decode(&saved).as_deref(), Ok(TEXT), "{saved:x?}");
         }
         assert_eq!(decode(b""), Ok(String::new()));
-        for binary in [&b"\xff\xfea"[..], b"\x1f\x8b\x08\x00\x00", b"\0\0\0\0"] {
+        // Windows-1252 has other characters for these bytes.
+        assert_eq!(decode(b"\x80\x9f").as_deref(), Ok("\u{80}\u{9f}"));
+        for binary in [
+            &b"\xff\xfea"[..],
+            b"a\0=\0",
+            b"\x1f\x8b\x08\x00\x00",
+            b"\0\0\0\0",
+        ] {
             assert!(decode(binary).is_err(), "{binary:x?}");
         }
     }

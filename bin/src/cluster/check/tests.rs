@@ -113,7 +113,7 @@ fn only_unknown_features_need_a_downgrade() {
     assert_eq!(
         rules::check(&cluster, true).blockers[0].commands,
         [
-            r#"trialog cluster features --bootstrap-server kafka:9092 downgrade --feature 'it'"'"'s; $x'=0 --feature streams.version=1"#
+            r#"trialog cluster features --bootstrap-server kafka:9092 downgrade --feature "it's; "'$x'=0 --feature streams.version=1"#
         ]
     );
 }

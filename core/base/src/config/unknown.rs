@@ -2,6 +2,8 @@
 //!
 //! As in Kafka, an unknown property is ignored. The command rejects those whose loss is dangerous.
 
+use strsim::osa_distance;
+
 use super::table;
 
 /// Properties of earlier Kafka releases, and their replacements.
@@ -74,7 +76,7 @@ pub fn intended(name: &str) -> Option<String> {
 /// Whether `name` is `property`, apart from a typo, its case or its separators.
 #[must_use]
 pub fn resembles(name: &str, property: &str) -> bool {
-    edit_distance(&letters(name), &letters(property)) <= TYPOS_MAX
+    osa_distance(&letters(name), &letters(property)) <= TYPOS_MAX
 }
 
 /// The property that is spelt most like `name`, if `name` may be a typo of it.
@@ -84,35 +86,16 @@ fn nearest(name: &str) -> Option<&'static str> {
     let all = table::BROKER.iter().filter_map(|row| {
         let letters = letters(row.name);
         let may_be = letters.len().abs_diff(written.len()) <= most;
-        may_be.then(|| (edit_distance(&written, &letters), row.name))
+        may_be.then(|| (osa_distance(&written, &letters), row.name))
     });
     let (distance, near) = all.min()?;
     (distance <= most).then_some(near)
 }
 
 /// `processRoles` and `PROCESS_ROLES` are `process.roles`.
-fn letters(name: &str) -> Vec<u8> {
-    let letters = name.bytes().filter(u8::is_ascii_alphanumeric);
+fn letters(name: &str) -> String {
+    let letters = name.chars().filter(char::is_ascii_alphanumeric);
     letters.map(|letter| letter.to_ascii_lowercase()).collect()
-}
-
-/// How many letters were left out, added, changed or swapped with the next to get from one to the other.
-#[must_use]
-pub fn edit_distance(one: &[u8], other: &[u8]) -> usize {
-    let (mut before_last, mut last) = (Vec::new(), (0..=other.len()).collect::<Vec<_>>());
-    for (at, letter) in one.iter().enumerate() {
-        let mut row = vec![at + 1];
-        for (to, other_letter) in other.iter().enumerate() {
-            let changed = last[to] + usize::from(letter != other_letter);
-            let mut distance = changed.min(last[to + 1] + 1).min(row[to] + 1);
-            if at > 0 && to > 0 && one[at - 1] == *other_letter && *letter == other[to - 1] {
-                distance = distance.min(before_last[to - 1] + 1);
-            }
-            row.push(distance);
-        }
-        before_last = std::mem::replace(&mut last, row);
-    }
-    last[other.len()]
 }
 
 #[cfg(test)]

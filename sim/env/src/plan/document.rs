@@ -1,8 +1,11 @@
 //! The text of a plan: JSON with optional comments and trailing commas. Written fields replace drawn ones, and errors name their field.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::RangeInclusive;
 
+use jsonc_parser::common::Ranged;
+use jsonc_parser::{CollectOptions, ParseOptions, ast, parse_to_ast};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -11,6 +14,20 @@ use trialog_sim_base::text::printable;
 
 /// The longest list of topics or clients.
 const COUNT_MAX: u64 = 99;
+
+/// Anything looser could misread a typo, such as a missing comma.
+const SYNTAX: ParseOptions = ParseOptions {
+    allow_comments: true,
+    allow_trailing_commas: true,
+    allow_loose_object_property_names: false,
+    allow_missing_commas: false,
+    allow_single_quoted_strings: false,
+    allow_hexadecimal_numbers: false,
+    allow_unary_plus_numbers: false,
+    allow_bare_decimal_point_numbers: false,
+    allow_non_finite_numbers: false,
+    allow_extended_string_escapes: false,
+};
 
 /// An error in a plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,14 +77,21 @@ impl std::str::FromStr for Document {
 /// # Errors
 /// The text is not such an object.
 pub fn parse_object(text: &str) -> Result<Value, PlanError> {
-    match serde_json::from_slice(&strict_json(text)?) {
-        Ok(object @ Value::Object(_)) => Ok(object),
-        Ok(_) => Err(PlanError::new(
+    let parsed = parse_to_ast(text, &CollectOptions::default(), &SYNTAX)
+        .map_err(|error| PlanError::new("", format!("invalid JSON: {error}")))?;
+    let Some(object @ ast::Value::Object(_)) = parsed.value else {
+        return Err(PlanError::new(
             "",
             "expected a JSON object, such as {\"nodes\": 3}",
-        )),
-        Err(error) => Err(PlanError::new("", format!("invalid JSON: {error}"))),
+        ));
+    };
+    if let Some(field) = repeated_field(&object) {
+        let name = field.name.as_str();
+        let line = text[..=field.name.start()].lines().count();
+        let problem = format!("the field {name:?} is repeated at line {line}");
+        return Err(PlanError::new("", problem));
     }
+    Ok(object.into())
 }
 
 impl Document {
@@ -253,68 +277,19 @@ fn merge(base: &mut Value, written: Value) {
     }
 }
 
-/// Blanks out comments and trailing commas, which keeps the positions in errors right. Rejects repeated fields, which the parser would drop.
-fn strict_json(text: &str) -> Result<Vec<u8>, PlanError> {
-    let mut json = text.as_bytes().to_vec();
-    let mut objects: Vec<std::collections::BTreeSet<&str>> = Vec::new();
-    let (mut at, mut previous) = (0, 0..0);
-    while let Some(first) = text[at..].chars().next() {
-        let rest = &text[at..];
-        let comment = match rest.get(..2) {
-            Some("//") => Some(rest.find(['\n', '\r']).unwrap_or(rest.len())),
-            Some("/*") => rest[2..].find("*/").map(|end| end + 4),
-            _ => None,
-        };
-        let len = comment.unwrap_or_else(|| {
-            if first == '"' {
-                string_len(rest)
-            } else {
-                first.len_utf8()
-            }
-        });
-        let token = at..at + len;
-        at += len;
-        if comment.is_some() || first.is_whitespace() {
-            json[token]
-                .iter_mut()
-                .filter(|byte| **byte != b'\n')
-                .for_each(|byte| *byte = b' ');
-            continue;
-        }
-        let before = &text[previous.clone()];
-        if matches!(first, '}' | ']') && before == "," {
-            json[previous.start] = b' ';
-        }
-        match first {
-            '{' => objects.push(Default::default()),
-            '}' => drop(objects.pop()),
-            ':' if before.starts_with('"')
-                && objects
-                    .last_mut()
-                    .is_some_and(|names| !names.insert(before)) =>
-            {
-                let line = text[..at].lines().count();
-                return Err(PlanError::new(
-                    "",
-                    format!("the field {before} is repeated at line {line}"),
-                ));
-            }
-            _ => {}
-        }
-        previous = token;
+/// A field that would silently replace an earlier one of its object.
+fn repeated_field<'a>(value: &'a ast::Value<'a>) -> Option<&'a ast::ObjectProp<'a>> {
+    if let ast::Value::Array(array) = value {
+        return array.elements.iter().find_map(repeated_field);
     }
-    Ok(json)
-}
-
-/// The length of the string literal at the start of `text`, with its quotes.
-fn string_len(text: &str) -> usize {
-    let mut is_escaped = true;
-    let end = text.bytes().position(|byte| {
-        let is_end = byte == b'"' && !is_escaped;
-        is_escaped = byte == b'\\' && !is_escaped;
-        is_end
-    });
-    end.map_or(text.len(), |end| end + 1)
+    let mut names = BTreeSet::new();
+    value.as_object()?.properties.iter().find_map(|field| {
+        if names.insert(field.name.as_str()) {
+            repeated_field(&field.value)
+        } else {
+            Some(field)
+        }
+    })
 }
 
 /// Indented JSON with each object of a list on one line.
