@@ -90,7 +90,7 @@ pub fn creating_and_deleting_topics(pair: &mut Pair) {
             vec![configured(
                 "new",
                 "min.cleanable.dirty.ratio",
-                Some(" 0x1p-1f"),
+                Some(" 5e-1f"),
             )],
         ),
         (

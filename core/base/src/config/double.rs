@@ -3,13 +3,8 @@
 //!
 //! Holds no number in any state: a property keeps the bits.
 
-/// Bits of a double's mantissa, the leading one included.
-const PRECISION: i64 = 53;
-/// The exponents of the leading bit at which a double has its full precision.
-const EXPONENTS: std::ops::RangeInclusive<i64> = -1022..=1023;
-
-/// Reads a number: decimal, or hexadecimal with a binary exponent; with or without `d` or `f` behind it. `NaN` and `Infinity` are
-/// numbers, too.
+/// Reads a decimal number, with or without `d` or `f` behind it. `NaN` and `Infinity` are numbers, too.
+/// Java's hexadecimal form is not supported.
 #[must_use]
 pub fn parse(text: &str) -> Option<f64> {
     let (negative, text) = match text.strip_prefix('-') {
@@ -19,13 +14,7 @@ pub fn parse(text: &str) -> Option<f64> {
     let magnitude = match text {
         "NaN" => f64::NAN,
         "Infinity" => f64::INFINITY,
-        _ => {
-            let text = text.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(text);
-            match text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
-                Some(digits) => hexadecimal(digits)?,
-                None => decimal(text)?,
-            }
-        }
+        _ => decimal(text.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(text))?,
     };
     Some(if negative { -magnitude } else { magnitude })
 }
@@ -34,71 +23,6 @@ pub fn parse(text: &str) -> Option<f64> {
 fn decimal(text: &str) -> Option<f64> {
     let starts = text.starts_with(|first: char| first.is_ascii_digit() || first == '.');
     starts.then(|| text.parse().ok())?
-}
-
-/// `1.8p-3`, behind its `0x`.
-fn hexadecimal(text: &str) -> Option<f64> {
-    let (digits, power) = text.split_once(['p', 'P'])?;
-    let (integer, fraction) = match digits.split_once('.') {
-        Some(both) => both,
-        None => (digits, ""),
-    };
-    if integer.is_empty() && fraction.is_empty() {
-        return None;
-    }
-    let mut exponent = binary_exponent(power)?;
-    let (mut mantissa, mut more) = (0_u64, false);
-    let numbered = integer.chars().map(|digit| (digit, 0));
-    for (digit, shift) in numbered.chain(fraction.chars().map(|digit| (digit, -4))) {
-        let digit = u64::from(digit.to_digit(16)?);
-        if mantissa >> 60 == 0 {
-            mantissa = (mantissa << 4) | digit;
-            exponent += shift;
-        } else {
-            more |= digit != 0;
-            exponent += 4 + shift;
-        }
-    }
-    Some(nearest(mantissa, more, exponent))
-}
-
-fn binary_exponent(text: &str) -> Option<i64> {
-    let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
-    if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
-        return None;
-    }
-    // Beyond this every number is zero or infinite.
-    let power = digits.parse().unwrap_or(i64::MAX).min(1 << 40);
-    Some(if text.starts_with('-') { -power } else { power })
-}
-
-/// The double that is nearest to `mantissa` (and a little, if there is `more`) times two to `exponent`; of two, the even one.
-fn nearest(mantissa: u64, more: bool, exponent: i64) -> f64 {
-    let width = i64::from(64 - mantissa.leading_zeros());
-    let leading = exponent.saturating_add(width - 1);
-    let missing = (EXPONENTS.start() - leading).max(0);
-    if mantissa == 0 || missing > PRECISION {
-        return 0.0;
-    }
-    if leading > *EXPONENTS.end() {
-        return f64::INFINITY;
-    }
-    let dropped = width - (PRECISION - missing);
-    if dropped <= 0 {
-        return scaled(mantissa, exponent);
-    }
-    let (wide, half) = (u128::from(mantissa), 1_u128 << (dropped - 1));
-    let (kept, remainder) = (wide >> dropped, wide & (2 * half - 1));
-    let up = remainder > half || (remainder == half && (more || kept & 1 == 1));
-    let kept = u64::try_from(kept).unwrap_or(u64::MAX) + u64::from(up);
-    scaled(kept, exponent + dropped)
-}
-
-/// `mantissa`, of [`PRECISION`] bits at most, times two to `exponent`: exact.
-fn scaled(mantissa: u64, exponent: i64) -> f64 {
-    let power = |exponent: i64| f64::from_bits(((exponent + 1023) as u64) << 52);
-    let first = exponent.max(*EXPONENTS.start());
-    mantissa as f64 * power(first) * power(exponent - first)
 }
 
 /// A number as Java prints it.
@@ -150,26 +74,6 @@ mod tests {
             ("1e400", "Infinity"),
             ("-Infinity", "-Infinity"),
             ("NaN", "NaN"),
-            ("0x1p-1", "0.5"),
-            ("0X1.8P1f", "3.0"),
-            ("-0x.8p+3d", "-4.0"),
-            ("0x10.p0", "16.0"),
-            ("0x0p99", "0.0"),
-            ("0x1p1024", "Infinity"),
-            ("0x1p99999999999999999999", "Infinity"),
-            ("0x1p-99999999999999999999", "0.0"),
-            ("0x1.fffffffffffffp1023", "1.7976931348623157E308"),
-            ("0x1.fffffffffffff8p1023", "Infinity"),
-            // Between 1 and the next: half goes to the even one, and any more up.
-            ("0x1.00000000000008p0", "1.0"),
-            ("0x1.000000000000080000001p0", "1.0000000000000002"),
-            ("0x1.00000000000018p0", "1.0000000000000004"),
-            ("0x123456789abcdef01p0", "2.0988295479420645E19"),
-            // Below where all bits fit.
-            ("0x1p-1074", "5E-324"),
-            ("0x1p-1075", "0.0"),
-            ("0x1.8p-1075", "5E-324"),
-            ("0x1.8p-1074", "1E-323"),
         ];
         for (text, expected) in cases {
             let value = parse(text).unwrap_or_else(|| panic!("{text} is a number"));
@@ -180,29 +84,8 @@ mod tests {
             );
         }
         let none = [
-            "",
-            "-",
-            "d",
-            "0.5dd",
-            "inf",
-            "nan",
-            "infinity",
-            "1e",
-            ".",
-            "--1",
-            "+-1",
-            "1 2",
-            "0x1",
-            "0x1f",
-            "0xp1",
-            "0x.p1",
-            "0x1p",
-            "0x1.2.3p1",
-            "0x1gp1",
-            "0x1p1.5",
-            "e5",
-            "1_0",
-            "é",
+            "", "-", "d", "0.5dd", "inf", "nan", "infinity", "1e", ".", "--1", "+-1", "1 2",
+            "0x1p-1", "e5", "1_0", "é",
         ];
         for text in none {
             assert_eq!(parse(text), None, "{text}");

@@ -612,7 +612,7 @@ mod tests {
                     "Invalid value 1.5 for configuration min.cleanable.dirty.ratio: Value must be no more than 1",
                 ),
             ),
-            ("min.cleanable.dirty.ratio", " 0x1p-1f ", Ok("0.5")),
+            ("min.cleanable.dirty.ratio", " 5e-1f ", Ok("0.5")),
             ("min.cleanable.dirty.ratio", "NaN", Ok("NaN")),
             ("preallocate", "TRUE", Ok("true")),
             (
