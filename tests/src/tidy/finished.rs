@@ -1,4 +1,4 @@
-//! Signs of unfinished work: unused public items, stubs and missing headers.
+//! Signs of unfinished work: unused public items, ignored tests and missing headers.
 
 use std::collections::BTreeMap;
 
@@ -60,7 +60,7 @@ fn defines(item: &str) -> Option<&str> {
     None
 }
 
-/// Every file has a header comment, no stub, and no test that is ignored without a reason.
+/// Every file has a header comment, and no test that is ignored without a reason. Clippy denies stubs.
 pub fn finished(path: &str, source: &str) -> Vec<Complaint> {
     let mut complaints = Vec::new();
     let header = source
@@ -73,15 +73,9 @@ pub fn finished(path: &str, source: &str) -> Vec<Complaint> {
         ));
     }
     let code = code_only(source);
-    for stub in ["todo!", "unimplemented!", "dbg!", "#[ignore]"] {
-        for (at, _) in code.match_indices(stub) {
-            if !code[..at].ends_with(is_word) {
-                complaints.push(complaint(
-                    format!("{path}:{}", line_of(&code, at)),
-                    format!("{stub} marks unfinished work"),
-                ));
-            }
-        }
+    for (at, _) in code.match_indices("#[ignore]") {
+        let location = format!("{path}:{}", line_of(&code, at));
+        complaints.push(complaint(location, "#[ignore] needs a reason"));
     }
     complaints
 }
@@ -92,22 +86,17 @@ mod tests {
     use crate::tidy::locations;
 
     #[test]
-    fn files_have_a_header_and_no_stub() {
+    fn files_have_a_header_and_ignored_tests_a_reason() {
         assert_eq!(finished("core/src/a.rs", "//! Owns a.\nfn f() {}"), vec![]);
         assert_eq!(
             finished("core/src/a.rs", "#![cfg(unix)]\n//! Owns a.\n"),
             vec![]
         );
         assert_eq!(finished("core/src/a.rs", "fn f() {}").len(), 1);
-        let stub = [
-            "//! Owns a.\nfn f() { to",
-            "do!() }\n#[ig",
-            "nore]\nfn g() {}",
-        ]
-        .concat();
+        let ignored = "//! Owns a.\n#[ignore]\nfn f() {}";
         assert_eq!(
-            locations(&finished("core/src/a.rs", &stub)),
-            ["core/src/a.rs:2", "core/src/a.rs:3"]
+            locations(&finished("core/src/a.rs", ignored)),
+            ["core/src/a.rs:2"]
         );
     }
 

@@ -1,6 +1,8 @@
-//! The features of Rust that a source may use: no I/O, floats or sharing in deterministic code.
+//! The features of Rust that a source may use: no floats or sharing in deterministic code.
+//!
+//! clippy.toml bans I/O, clocks and threads. These are the rules that it cannot express.
 
-use super::code::{code_only, group_heads, is_word, line_of, without_tests, word_at, words};
+use super::code::{code_only, line_of, without_tests, words};
 use super::{Complaint, complaint, is_deterministic, is_product_source};
 
 /// The lints that ban nondeterminism, and the lint groups that include them.
@@ -14,32 +16,7 @@ pub(super) const BANS: &[&str] = &[
     "expect(warnings",
 ];
 
-/// The modules of `std` that the deterministic crates may use. clippy.toml bans parts of some, such as the clocks of `time`.
-const STD: &[&str] = &[
-    "any",
-    "borrow",
-    "cmp",
-    "collections",
-    "convert",
-    "error",
-    "fmt",
-    "hash",
-    "hint",
-    "io",
-    "iter",
-    "marker",
-    "mem",
-    "ops",
-    "panic",
-    "result",
-    "slice",
-    "str",
-    "sync",
-    "task",
-    "time",
-];
-
-/// The deterministic crates forbid unsafe code, use only the allowed modules of `std`, and do not disable the clippy bans.
+/// The deterministic crates forbid unsafe code, and do not disable the clippy bans.
 pub fn deterministic_crate(path: &str, source: &str) -> Vec<Complaint> {
     let code = code_only(source);
     let mut complaints = Vec::new();
@@ -52,25 +29,10 @@ pub fn deterministic_crate(path: &str, source: &str) -> Vec<Complaint> {
     if !is_deterministic(path) {
         return complaints;
     }
-    let mut report = |at: usize, message: String| {
-        complaints.push(complaint(format!("{path}:{}", line_of(&code, at)), message));
-    };
     for ban in BANS {
         for at in words(&code, ban) {
-            report(at, format!("must not override {ban}"));
-        }
-    }
-    for (at, _) in code.match_indices("std::") {
-        if code[..at].ends_with(is_word) {
-            continue;
-        }
-        let rest = &code[at + "std::".len()..];
-        let named = match rest.strip_prefix('{') {
-            Some(group) => group_heads(group),
-            None => vec![word_at(rest).to_owned()],
-        };
-        for module in named.iter().filter(|name| !STD.contains(&name.as_str())) {
-            report(at, format!("must not use std::{module}"));
+            let location = format!("{path}:{}", line_of(&code, at));
+            complaints.push(complaint(location, format!("must not override {ban}")));
         }
     }
     complaints
@@ -212,22 +174,17 @@ mod tests {
         for (bad, path) in [
             ("#[allow(clippy::all)]\nfn f() {}", "sim/src/a.rs"),
             ("#![expect(warnings)]", "core/src/a.rs"),
-            ("use std::{fmt, os::unix::net};", "core/src/a.rs"),
-            ("fn f() { std::env::args() }", "sim/src/a.rs"),
             ("mod dev;", "bin/src/main.rs"),
             ("mod reader;", "bin/transfer/src/lib.rs"),
             ("mod run;", "core/transfer/src/lib.rs"),
             ("mod admin;", "core/group/src/lib.rs"),
-            ("use std::fs;", "core/log/src/a.rs"),
         ] {
             assert_eq!(deterministic_crate(path, bad).len(), 1, "{bad}");
         }
-        let good = "#[allow(clippy::all_fine)]\nuse std::{fmt, io::Read};\n// std::env";
+        let good = "#[allow(clippy::all_fine)]\nfn f() {} // clippy::all";
         assert_eq!(deterministic_crate("core/src/a.rs", good), vec![]);
-        assert_eq!(
-            deterministic_crate("net/src/lib.rs", "use std::net::TcpStream;"),
-            vec![]
-        );
+        let allowed = "#[allow(clippy::all)]\nfn f() {}";
+        assert_eq!(deterministic_crate("net/src/lib.rs", allowed), vec![]);
     }
 
     #[test]

@@ -73,7 +73,7 @@ fn the_top_level_is_fixed() {
 }
 
 #[test]
-fn deterministic_crates_are_safe_and_do_no_io() {
+fn deterministic_crates_are_safe_and_keep_their_bans() {
     each_source("deterministic crates", tidy::deterministic_crate);
     each_source("restricted words", tidy::restricted_words);
     let of_core = read("core/clippy.toml");
@@ -105,7 +105,7 @@ fn matches_over_the_boundary_are_closed() {
 }
 
 #[test]
-fn files_have_a_header_and_no_stub() {
+fn files_have_a_header_and_ignored_tests_a_reason() {
     each_source("finished", tidy::finished);
 }
 
