@@ -145,7 +145,7 @@ impl Work {
                 | Job::ListBatches(_)
                 | Job::DeadLetters(_) => 0,
                 Job::Validate { .. } => 1,
-                Job::MapKeys(_) | Job::Clean(_) | Job::PlanMoves(_) => 2,
+                Job::MapKeys(_) | Job::Clean(_) | Job::MatchKeys(_) | Job::PlanMoves(_) => 2,
             };
             let (chunk, chunk_cost) = &mut chunks[kind];
             chunk.push((token, job));
@@ -233,7 +233,9 @@ fn cost(job: &Job) -> usize {
         // Only headers, and a bounded number of them.
         Job::ListBatches(parts) => parts.len() / 64,
         Job::DeadLetters(job) => job.originals.len() * 8 + job.letters.len() * 1024,
-        Job::MapKeys(_) | Job::Clean(_) | Job::PlanMoves(_) => INLINE_COST_MAX + 1,
+        Job::MapKeys(_) | Job::Clean(_) | Job::MatchKeys(_) | Job::PlanMoves(_) => {
+            INLINE_COST_MAX + 1
+        }
     }
 }
 

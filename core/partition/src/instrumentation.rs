@@ -50,7 +50,7 @@ trialog_base::mutants! {
     DeleteStrayWithShortIsr,
     DeleteUnrequestedStray,
     ExcuseAnyLogStart,
-    TrustCompactionOfOneWitness,
+    TrustCompactionOfWitnesses,
     ReplicateGapUnrecorded,
     ServeOnlyEmptyBatches,
     TruncateCommitted,

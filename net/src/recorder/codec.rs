@@ -17,7 +17,7 @@ use trialog_core::object::{ObjectDone, ObjectError};
 use trialog_core::sasl::{Outcome, Secret};
 use trialog_core::time::{Instant, WallMs};
 use trialog_core::wire::batch::BatchHeader;
-use trialog_core::work::clean::{Cleaned, InvalidBatch, KeyMap, Mapped};
+use trialog_core::work::clean::{Cleaned, InvalidBatch, KeyMap, Mapped, Matched, MissingRecords};
 use trialog_core::work::placement::healing::Plan;
 use trialog_core::work::{
     BatchSpan, EndMarker, JobResult, PreparedProduce, RecordsFault, RecordsFaultKind,
@@ -367,6 +367,23 @@ impl Item for KeyMap {
     }
 }
 
+/// They are left out for the same reason.
+impl Item for MissingRecords {
+    fn put(&self, _: &mut Writer) {}
+    fn take(_: &mut Reader<'_>) -> Result<MissingRecords, Torn> {
+        Ok(MissingRecords::default())
+    }
+}
+
+impl Item for Box<Result<Matched, InvalidBatch>> {
+    fn put(&self, to: &mut Writer) {
+        (**self).put(to);
+    }
+    fn take(from: &mut Reader<'_>) -> Result<Self, Torn> {
+        Item::take(from).map(Box::new)
+    }
+}
+
 /// A replay decodes the frame again. It cannot compute the summary, because the records are redacted.
 impl Item for Box<PreparedProduce> {
     fn put(&self, to: &mut Writer) {
@@ -509,6 +526,7 @@ structures! {
     Move { reason, topic_id, index, from, to }
     Waiting { reason, obstacle, partitions, example }
     Mapped { keys, full_at }
+    Matched { missing, first, search_from, resume_from, is_half_full, full_at, explained_until }
     Cleaned { data, headers, is_changed }
     InvalidBatch { offset, reason }
     BatchHeader {
@@ -633,6 +651,7 @@ enums! {
         7 => DeadLetters { 0: result }
         8 => ScannedEach { 0: scans }
         9 => Planned { 0: plan }
+        10 => Matched { 0: result }
     }
     RecordsFaultKind {
         0 => Corrupt {}

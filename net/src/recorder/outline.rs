@@ -92,6 +92,7 @@ outlines! {
     34 => PlanMoves { token, partitions, conditions_digest }
     35 => Spill { conn }
     36 => SyncFileSystem { token, root, logs }
+    37 => MatchKeys { token, len, batches_digest }
     40 => Sasl { conn, role_digest, len }
     41 => Object { token, key_digest, operation_digest, len }
 }
@@ -192,6 +193,11 @@ fn of_job(token: u64, job: &Job) -> Kind {
             token,
             len: job.block.len() as u64,
             batches_digest: debug_digest(&job.batches),
+        },
+        Job::MatchKeys(job) => Kind::MatchKeys {
+            token,
+            len: job.block.len() as u64,
+            batches_digest: debug_digest(&(&job.batches, &job.source, job.follows_hole)),
         },
         Job::Clean(job) => Kind::Clean {
             token,

@@ -218,9 +218,10 @@ impl RollingHash {
                 self.word(5);
                 self.shown(fault);
             }
-            JobResult::Listed(_) | JobResult::Planned(_) | JobResult::DeadLetters(_) => {
-                self.shown(result)
-            }
+            JobResult::Listed(_)
+            | JobResult::Matched(_)
+            | JobResult::Planned(_)
+            | JobResult::DeadLetters(_) => self.shown(result),
             JobResult::Mapped(mapped) => {
                 self.word(6);
                 self.shown(mapped);

@@ -24,9 +24,8 @@ bank! {
     /// The leader's log start excuses any batch of a stray, although a last replica may have lost its oldest segments.
     ExcuseAnyLogStart: on replication [Lost],
 
-    /// A single witness may lack any batch of a compacted partition, although it may have lost a segment.
-    TrustCompactionOfOneWitness: on 3 []
-        missed "needs damage to both replicas of a compacted partition: see cluster_strays.txt",
+    /// The witnesses may lack any batch of a compacted partition, although all may have copied a replica that had lost a segment.
+    TrustCompactionOfWitnesses: on 5 [Lost],
 
     /// The check of a corrupt segment ends at the first corrupt batch. The intact ones behind it may be the only copies.
     SkipBatchesAfterCorruption: on 3 [Lost]

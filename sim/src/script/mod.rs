@@ -54,6 +54,7 @@ begin with # before a block are comments. Without `nodes`, it runs on one node.
                                       replicas=N
   delete TOPIC | grow TOPIC PARTITIONS | list | init
   produce TOPIC-N [acks=all|1|0] [timeout=MS] [at=MS] [step=MS] [by=PRODUCER/EPOCH/SEQUENCE] VALUE...
+                                      a value such as k:1 has the key k, and k: is a tombstone
   read TOPIC-N [from=OFFSET | rack=RACK] | trim TOPIC-N OFFSET | epoch TOPIC-N EPOCH
   offset TOPIC-N earliest|latest|greatest|@MS
   relocate TOPIC-N DIR                move the replica to another log directory, such as /data/1

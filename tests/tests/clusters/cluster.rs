@@ -5,6 +5,7 @@ mod handovers;
 mod log_dirs;
 pub mod repair;
 mod replicas;
+mod strays;
 mod tools;
 
 use std::collections::{BTreeMap, BTreeSet};

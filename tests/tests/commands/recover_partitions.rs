@@ -663,3 +663,45 @@ fn a_replicated_partition_is_left_to_its_other_replicas_unless_they_are_lost() {
             == 2
     });
 }
+
+#[test]
+fn a_compacted_stray_keeps_the_records_that_the_last_replica_has_lost() {
+    let mut cluster = Cluster::start_separate(1, &[]);
+    let cli = cluster.cli();
+    cli.text("topic create t -p 1 -r 3 -X min.insync.replicas=1 -X cleanup.policy=compact -X internal.segment.bytes=300");
+    for offset in 0..4 {
+        let record = format!("key{offset}:{}", value(0, offset));
+        cli.pipe("produce t --key-separator :", record);
+    }
+    let (data, second) = (cluster.data(2).to_owned(), format!("{:020}.log", 1));
+    cluster.stop(2);
+    fs::write(data.join("t-0").join(FIRST_SEGMENT), "").unwrap();
+    cluster.start_node(2);
+    cluster.running(2).await_log("is repaired");
+    cli.await_health();
+
+    let log_path = cluster.running(2).log_path().to_owned();
+    (0..3).for_each(|node| cluster.stop(node));
+    for node in 0..2 {
+        fs::remove_dir_all(cluster.data(node).join("t-0")).unwrap();
+    }
+    let lost = fs::read(data.join("t-0").join(&second)).unwrap();
+    fs::remove_file(data.join("t-0").join(&second)).unwrap();
+    let config = log_path.with_file_name("server.properties");
+    let (code, text) = recover(&config, "--yes --last-replica t-0");
+    assert_eq!((code, lost_offsets(&text, 0)), (0, [1].into()), "{text}");
+
+    cluster.change(2, |setup| setup.with("trialog.stray.retention.ms", "0"));
+    cluster.start_node(2);
+    let cli = Cli(cluster.running(2).bootstrap());
+    cli.text("cluster elect --unclean --topic t --partition 0 --yes");
+    (0..2).for_each(|node| cluster.start_node(node));
+    let stray = files(&data, ".corrupt-").pop().expect("a stray");
+    until("only the lost segment is left", || {
+        files(&stray, ".log") == [stray.join(&second)]
+    });
+    cli.await_status(&[], "status says what is known", |status| {
+        status.stdout.contains("may hold the only copy")
+    });
+    assert_eq!(fs::read(stray.join(&second)).unwrap(), lost);
+}

@@ -72,6 +72,8 @@ pub enum Job {
     MapKeys(Box<clean::MapKeys>),
     /// Rewrite batches without their obsolete records.
     Clean(Box<clean::Clean>),
+    /// Explain by their keys the records that other replicas lack of a stray.
+    MatchKeys(Box<clean::MatchKeys>),
     /// Find the batch boundaries in the result of a read.
     ListBatches(Parts),
     /// Build a batch for the dead-letter topic of a share group.
@@ -97,6 +99,8 @@ pub enum JobResult {
     Mapped(Result<clean::Mapped, clean::InvalidBatch>),
     /// Of [`Job::Clean`].
     Cleaned(Result<clean::Cleaned, clean::InvalidBatch>),
+    /// Of [`Job::MatchKeys`].
+    Matched(Box<Result<clean::Matched, clean::InvalidBatch>>),
     /// Of [`Job::ListBatches`].
     Listed(Vec<BatchSpan>),
     /// Of [`Job::DeadLetters`]: the batch, and the offset after the last record that it covers.
@@ -357,5 +361,6 @@ fn execute(job: &mut Job, budget: &mut u64) -> JobResult {
         // These have a limit of their own, and always run to their end.
         Job::MapKeys(job) => JobResult::Mapped(clean::map_keys(job)),
         Job::Clean(job) => JobResult::Cleaned(clean::clean(job)),
+        Job::MatchKeys(job) => JobResult::Matched(Box::new(clean::match_keys(job))),
     }
 }

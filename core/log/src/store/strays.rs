@@ -1,7 +1,8 @@
 //! The `-stray` directories of a node: their sizes, and the deletion of their segments.
 //!
 //! The store never decides that a record is dispensable. An *examination* hands the batches of a
-//! stray to the caller, oldest first, and deletes a segment once the caller has released all of them.
+//! stray to the caller, oldest first, and deletes a segment once the caller has released all of them
+//! and then requests that.
 
 use bytes::Bytes;
 use trialog_base::event::Level;
@@ -9,6 +10,7 @@ use trialog_base::io::{Cx, Name};
 use trialog_base::mutate;
 use trialog_base::trigger::Trigger;
 use trialog_base::work::JobResult;
+use trialog_base::work::clean::MatchKeys;
 use trialog_wire::ids::{LeaderEpoch, Offset, PartitionIndex, Uuid};
 
 use super::state::LogStore;
@@ -96,11 +98,17 @@ impl LogStore {
         }
     }
 
-    /// Takes the examination's event. An examination ends with any but `Excerpt` and `Scanned`.
+    /// Takes the examination's event. An examination ends with any that names no way to continue it.
     pub fn take_stray_event(&mut self, cx: &mut Cx<'_>) -> Option<StrayEvent> {
         let examination = self.strays.examination.as_mut()?;
         let event = examination.event.take()?;
-        if matches!(event, StrayEvent::Excerpt(_) | StrayEvent::Scanned(_)) {
+        if matches!(
+            event,
+            StrayEvent::Excerpt(_)
+                | StrayEvent::Scanned(_)
+                | StrayEvent::Matched(_)
+                | StrayEvent::SegmentEnd { .. }
+        ) {
             return Some(event);
         }
         let (id, listed) = (examination.stray, examination.listed.take());
@@ -122,7 +130,28 @@ impl LogStore {
         }
     }
 
-    /// The records of the current excerpt may be deleted.
+    /// Runs a job on the keys of the stray's records, or on those of another replica.
+    pub fn match_for_examination(&mut self, cx: &mut Cx<'_>, job: Box<MatchKeys>) {
+        if let Some(examination) = &mut self.strays.examination {
+            examination.match_keys(cx, &mut self.io, job);
+        }
+    }
+
+    /// Continues with the excerpts of the next later segment. That one is only read.
+    pub fn read_later_segment(&mut self, cx: &mut Cx<'_>) {
+        if let Some(examination) = &mut self.strays.examination {
+            examination.read_later_segment(cx, &mut self.io);
+        }
+    }
+
+    /// Deletes the segment with which the examination has started, and all of which is released.
+    pub fn delete_examined_segment(&mut self, cx: &mut Cx<'_>) {
+        if let Some(examination) = &mut self.strays.examination {
+            examination.delete(cx, &mut self.io);
+        }
+    }
+
+    /// Continues with the next excerpt.
     pub fn release_excerpt(&mut self, cx: &mut Cx<'_>) {
         if let Some(examination) = &mut self.strays.examination {
             examination.release(cx, &mut self.io);
@@ -204,10 +233,12 @@ impl LogStore {
     }
 
     pub(super) fn on_stray_job(&mut self, cx: &mut Cx<'_>, result: JobResult) {
-        if let (Some(examination), JobResult::Scanned(scanned)) =
-            (&mut self.strays.examination, result)
-        {
-            examination.on_scanned(cx, &mut self.io, scanned);
+        match (&mut self.strays.examination, result) {
+            (Some(examination), JobResult::Scanned(scanned)) => {
+                examination.on_scanned(cx, &mut self.io, scanned);
+            }
+            (Some(examination), JobResult::Matched(result)) => examination.on_matched(*result),
+            _ => {}
         }
         self.after_examination_step(cx);
     }

@@ -1,6 +1,7 @@
 //! Frees the space of strays, one segment at a time, and never that of a record's only copy.
 //!
-//! A segment is deleted only right after its [`witnesses`] have returned its records ([`proof`]).
+//! A segment is deleted only right after its [`witnesses`] have returned its records ([`proof`]),
+//! or have shown that compaction would not keep them ([`key_search`]).
 //! The grace period and a lack of space decide only when that is tried:
 //!
 //! | Stray | When |
@@ -13,6 +14,7 @@
 //! Two deletions need no proof: that of a deleted topic's strays, and that which an operator requests.
 
 mod check;
+mod key_search;
 mod proof;
 mod witnesses;
 
@@ -46,6 +48,9 @@ const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// The same for records that the witnesses lack, which retention may pass later.
 const LACKING_BACKOFF_MAX: Duration = Duration::from_secs(3600);
+/// A search for keys can read the witnesses' logs once for each segment. After one that fails, the
+/// pause is at least so many times as long.
+const KEY_SEARCH_PAUSE: u32 = 20;
 /// A disk is short of space unless this part of it stays free after it has taken as many bytes as
 /// its strays have. A broker that returns gets about that many.
 const FREE_DIVISOR: u64 = 4;
@@ -66,8 +71,30 @@ pub enum Obstacle {
     },
     /// The in-sync replicas lack its record at this offset, or those of its tail files.
     Lacking(Option<Offset>),
+    /// Its topic is compacted, and they lack this record and any later one with its key.
+    LackingKey(Offset),
+    /// The same, and too many other records for one check.
+    TooManyKeys(Offset),
+    /// Its topic is compacted, and the only witness lacks this record.
+    OneWitnessOfCompaction(Offset),
     /// The last check has failed, and is repeated.
     Failed(String),
+}
+
+impl Obstacle {
+    fn follows_key_search(&self) -> bool {
+        matches!(self, Obstacle::LackingKey(_) | Obstacle::TooManyKeys(_))
+    }
+
+    fn is_lacking(&self) -> bool {
+        matches!(
+            self,
+            Obstacle::Lacking(_)
+                | Obstacle::LackingKey(_)
+                | Obstacle::TooManyKeys(_)
+                | Obstacle::OneWitnessOfCompaction(_)
+        )
+    }
 }
 
 impl fmt::Display for Obstacle {
@@ -83,6 +110,18 @@ impl fmt::Display for Obstacle {
                 write!(f, "the in-sync replicas lack its record at offset {offset}")
             }
             Obstacle::Lacking(None) => f.write_str("it has records that the in-sync replicas lack"),
+            Obstacle::LackingKey(offset) => write!(
+                f,
+                "an in-sync replica has neither its record at offset {offset} nor a later one with that key, so that record is lost, or the replicas no longer show that it was deleted or aborted"
+            ),
+            Obstacle::TooManyKeys(offset) => write!(
+                f,
+                "the in-sync replicas lack more of its keys from offset {offset} on than a check can keep in memory"
+            ),
+            Obstacle::OneWitnessOfCompaction(offset) => write!(
+                f,
+                "the only other in-sync replica lacks its record at offset {offset}, and compaction would explain that only with two replicas"
+            ),
             Obstacle::Failed(cause) => write!(f, "the check of its records has failed: {cause}"),
         }
     }
@@ -110,6 +149,8 @@ struct Kept {
     segments: usize,
     /// That of the first.
     obstacle: Obstacle,
+    /// When its check began.
+    since: Instant,
 }
 
 #[derive(Clone, Debug)]
@@ -135,7 +176,12 @@ impl StrayDeletion {
             StrayKind::Unused | StrayKind::Corrupt => {
                 let blocked = self.blocked.get(&stray.id);
                 blocked.is_some_and(|blocked| match blocked.obstacle {
-                    Obstacle::UnknownTopic | Obstacle::OnlyReplica | Obstacle::Lacking(_) => true,
+                    Obstacle::UnknownTopic
+                    | Obstacle::OnlyReplica
+                    | Obstacle::Lacking(_)
+                    | Obstacle::LackingKey(_)
+                    | Obstacle::TooManyKeys(_)
+                    | Obstacle::OneWitnessOfCompaction(_) => true,
                     Obstacle::Failed(_) => blocked.backoff >= BACKOFF_MAX,
                     Obstacle::ShortIsr { .. } => false,
                 })
@@ -170,9 +216,8 @@ impl StrayDeletion {
         self.blocked.insert(id, blocked);
     }
 
-    fn back_off(&mut self, now: Instant, id: StrayId, obstacle: Obstacle) {
-        let is_lacking = matches!(obstacle, Obstacle::Lacking(_));
-        let max = if is_lacking {
+    fn back_off(&mut self, now: Instant, id: StrayId, obstacle: Obstacle) -> &mut Blocked {
+        let max = if obstacle.is_lacking() {
             LACKING_BACKOFF_MAX
         } else {
             BACKOFF_MAX
@@ -184,8 +229,8 @@ impl StrayDeletion {
             backoff,
             until: now + backoff,
         };
-        self.blocked.insert(id, blocked);
         self.due.retain(|other| *other != id);
+        self.blocked.entry(id).insert_entry(blocked).into_mut()
     }
 }
 
@@ -263,6 +308,7 @@ impl Followers {
     }
 
     /// The strays on disks that are short of space come first, and unfinished repairs after those.
+    /// One in which a search for keys has failed comes last, because the next ones may be as long.
     fn select_due(&mut self, cx: &mut Cx, logs: &LocalLogs) {
         let (now, store) = (cx.now.mono, &*logs.store);
         let grace = Duration::from_millis(logs.config.trialog_stray_retention_ms().unsigned_abs());
@@ -297,12 +343,14 @@ impl Followers {
                     if blocked.is_some_and(|blocked| blocked.backoff.is_zero()) {
                         self.strays.blocked.remove(&stray.id);
                     }
-                    due.extend(rank.map(|rank| (rank, stray.id)));
+                    let kept = self.strays.kept.get(&stray.id);
+                    let is_futile = kept.is_some_and(|kept| kept.obstacle.follows_key_search());
+                    due.extend(rank.map(|rank| (is_futile, rank, stray.id)));
                 }
             }
         }
         due.sort_unstable();
-        self.strays.due = due.into_iter().map(|(_, id)| id).collect();
+        self.strays.due = due.into_iter().map(|(.., id)| id).collect();
     }
 
     /// False if no stray is due, or a cancelled examination has yet to end.
@@ -317,7 +365,7 @@ impl Followers {
                 let kept = self.strays.kept.get(&id).map_or(0, |kept| kept.segments);
                 logs.store.examine_stray(cx, id, kept);
                 if logs.store.is_examining_stray() {
-                    self.strays.check = Some(SegmentCheck::new(id, witnesses, rules));
+                    self.strays.check = Some(SegmentCheck::new(cx, logs, id, witnesses, rules));
                     return true;
                 }
             }
@@ -341,8 +389,8 @@ impl Followers {
     }
 
     fn on_check_ended(&mut self, cx: &mut Cx, logs: &mut LocalLogs, ending: Ending) {
-        let check = self.strays.end_check(cx, logs.store);
-        let Some(stray) = check.and_then(|check| logs.store.stray(check.stray)) else {
+        let check = self.strays.end_check(cx, logs.store).expect("it has ended");
+        let Some(stray) = logs.store.stray(check.stray) else {
             return;
         };
         let (now, strays) = (cx.now.mono, &mut self.strays);
@@ -361,12 +409,20 @@ impl Followers {
                 let first = Kept {
                     segments: 0,
                     obstacle,
+                    since: check.started_at,
                 };
                 strays.kept.entry(stray.id).or_insert(first).segments += 1;
             }
             Ending::Exhausted => {
-                let obstacle = strays.kept.remove(&stray.id).map(|kept| kept.obstacle);
-                strays.back_off(now, stray.id, obstacle.unwrap_or(Obstacle::Lacking(None)));
+                let (obstacle, since) = match strays.kept.remove(&stray.id) {
+                    Some(kept) => (kept.obstacle, kept.since),
+                    None => (Obstacle::Lacking(None), now),
+                };
+                let is_costly = obstacle.follows_key_search();
+                let blocked = strays.back_off(now, stray.id, obstacle);
+                if is_costly {
+                    blocked.until = blocked.until.max(now + now.since(since) * KEY_SEARCH_PAUSE);
+                }
             }
             Ending::Failed(cause) => {
                 // Retention may pass the kept segments, while this one fails for ever.

@@ -24,7 +24,7 @@ use trialog_core::log::frontier_without_batch_checksums;
 use trialog_core::object::ObjectDone;
 use trialog_core::sasl::Outcome;
 use trialog_core::wire::batch::BatchHeader;
-use trialog_core::work::clean::KeyMap;
+use trialog_core::work::clean::{KeyMap, MissingRecords};
 use trialog_core::work::{JobResult, PreparedProduce};
 
 use files::Files;
@@ -219,6 +219,11 @@ impl Redactor {
                 }
             }
             JobResult::Mapped(Ok(mapped)) => mapped.keys = KeyMap::default(),
+            JobResult::Matched(result) => {
+                if let Ok(matched) = &mut **result {
+                    matched.missing = MissingRecords::default();
+                }
+            }
             JobResult::Cleaned(Ok(cleaned)) => {
                 for header in &mut cleaned.headers {
                     header.crc = 0;

@@ -2,15 +2,18 @@
 //!
 //! It reads the disks, and trusts no proof of the node. A fault may destroy the other copies while
 //! the node has the segment open, so a copy counts if it exists at the opening or at the deletion.
+//! In a compacted partition, it checks only the batches with a record that compaction would keep.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::ids::{DirId, PartitionIndex, Uuid};
+use bytes::Bytes;
+use trialog_core::ids::{DirId, Offset, PartitionIndex, Uuid};
 use trialog_core::io::{DiskOp, Name};
 use trialog_core::log::format::names::{
     DELETE_SUFFIX, LOG, STRAY_SUFFIX, TAIL_FILE_PREFIX, parse_stray_name,
 };
 use trialog_core::wire::batch::{BatchHeader, checksum};
+use trialog_core::work::{self, Job, JobResult, UnpackedBatch};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::disk::Disk;
 use trialog_sim_base::machine::{Machine, node_id};
@@ -30,8 +33,8 @@ pub struct StrayDeletions {
 #[derive(Clone, Debug)]
 struct OpenStray {
     name: Name,
-    /// The only copies in the segment that the node has opened last, at that time.
-    only_copies: Option<BTreeSet<Batch>>,
+    /// The only copies in each segment, when the node last opened it.
+    only_copies: BTreeMap<Name, BTreeSet<Batch>>,
 }
 
 impl<H: Host> Actor<H> for StrayDeletions {
@@ -67,20 +70,20 @@ impl StrayDeletions {
         {
             let stray = OpenStray {
                 name: name.clone(),
-                only_copies: None,
+                only_copies: BTreeMap::new(),
             };
             self.open.insert((machine, *dir), stray);
         } else if let DiskOp::CloseDir { dir } = op {
             self.open.remove(&(machine, *dir));
         } else if let DiskOp::Open { dir, name, .. } = op {
             let stray = self.open.get_mut(&(machine, *dir))?;
-            stray.only_copies =
-                only_copies(machines, machine, &stray.name, |file| file == name.as_str());
+            let found = only_copies(machines, machine, &stray.name, |file| file == name.as_str());
+            (stray.only_copies).insert(name.clone(), found.unwrap_or_default());
         } else if let DiskOp::Unlink { dir, name } = op {
             let stray = self.open.get(&(machine, *dir))?;
             let is_deleted = |file: &str| file == name.as_str() && has_records(file);
             let mut lost = only_copies(machines, machine, &stray.name, is_deleted)?.into_iter();
-            let before = stray.only_copies.as_ref()?;
+            let before = stray.only_copies.get(name)?;
             let batch = lost.find(|batch| before.contains(batch))?;
             return Some((stray.name.clone(), batch));
         } else if let DiskOp::Rename { from, to, .. } = op
@@ -98,7 +101,7 @@ fn has_records(file: &str) -> bool {
 }
 
 /// The batches in some files of a stray that no replica and no other file of it has. `None` if the
-/// topic is deleted, or if its replicas need not have all batches.
+/// topic is deleted, or if no replica runs.
 fn only_copies(
     machines: &[Machine],
     machine: MachineId,
@@ -107,7 +110,7 @@ fn only_copies(
 ) -> Option<BTreeSet<Batch>> {
     let (topic_id, index) = parse_stray_name(stray.as_str())?.1?;
     let log = format!("{}-{index}", newest(machines)?.topics.by_id(topic_id)?.name);
-    let start = first_required_offset(machines, topic_id, index)?;
+    let (start, is_compacted) = start_and_policy(machines, topic_id, index)?;
     let disk = &machines[machine].disk;
     let mut batches = batches_in(disk, stray.as_str(), &is_selected);
     let kept = batches_in(disk, stray.as_str(), |file| {
@@ -115,40 +118,136 @@ fn only_copies(
     });
     // A batch with an uncertain offset still counts as the copy of one with the same offset.
     batches
-        .retain(|batch, is_certain| *is_certain && batch.0 >= start && !kept.contains_key(batch));
+        .retain(|batch, found| found.is_certain && batch.0 >= start && !kept.contains_key(batch));
     for other in machines {
         if !batches.is_empty() {
             let copies = batches_in(&other.disk, &log, |file| file.ends_with(LOG));
             batches.retain(|batch, _| !copies.contains_key(batch));
         }
     }
+    if is_compacted && !batches.is_empty() {
+        let state = newest(machines)?.topics.partition(topic_id, index.0)?;
+        let mut compaction = Compaction::default();
+        compaction.add_stray(batches_in(disk, stray.as_str(), has_records));
+        for (other, machine) in machines.iter().enumerate() {
+            let batches = batches_in(&machine.disk, &log, |file| file.ends_with(LOG));
+            compaction.add_replica(batches, state.isr.contains(&node_id(other)), start);
+        }
+        batches.retain(|_, found| found.unpack().is_some_and(|batch| compaction.keeps(&batch)));
+    }
     Some(batches.into_keys().collect())
 }
 
-/// Retention or tiered storage has taken the records below. `None` for a compacted partition,
-/// and for one that no running node has.
-fn first_required_offset(
+/// The offset below which retention or tiered storage has taken the records, and whether the
+/// partition is compacted. `None` if no running node has it.
+fn start_and_policy(
     machines: &[Machine],
     topic_id: Uuid,
     index: PartitionIndex,
-) -> Option<i64> {
+) -> Option<(i64, bool)> {
     let stores = machines
         .iter()
         .filter_map(|machine| Some(machine.node()?.store()));
-    let mut logs = stores.filter_map(|store| store.view(store.find(topic_id, index)?));
-    let first = logs.next().filter(|log| !log.config.compact)?;
-    logs.try_fold(first.start.0, |start, log| {
-        (!log.config.compact).then_some(log.start.0.max(start))
+    let logs = stores.filter_map(|store| store.view(store.find(topic_id, index)?));
+    logs.map(|log| (log.start.0, log.config.compact))
+        .reduce(|one, other| (one.0.max(other.0), one.1 || other.1))
+}
+
+/// What decides whether compaction keeps a record of a stray. Each offset is the last of a batch.
+#[derive(Default)]
+struct Compaction {
+    /// The latest record of each key on any replica, and the oldest on an in-sync one.
+    latest: BTreeMap<Bytes, Offset>,
+    oldest: BTreeMap<Bytes, Offset>,
+    /// The latest tombstone of each key in the stray.
+    tombstones: BTreeMap<Bytes, Offset>,
+    /// The stray's batches whose transaction is aborted.
+    aborted: BTreeSet<Offset>,
+}
+
+impl Compaction {
+    fn add_stray(&mut self, batches: BTreeMap<Batch, Found<'_>>) {
+        for (batch, is_aborted) in newest_first(batches) {
+            if is_aborted {
+                self.aborted.insert(batch.last);
+                continue;
+            }
+            let tombstones = batch
+                .records
+                .into_iter()
+                .filter(|record| record.value.is_none());
+            for key in tombstones.flat_map(|record| record.key) {
+                self.tombstones.entry(key).or_insert(batch.last);
+            }
+        }
+    }
+
+    fn add_replica(&mut self, batches: BTreeMap<Batch, Found<'_>>, is_in_sync: bool, start: i64) {
+        for (batch, _) in newest_first(batches).filter(|(_, is_aborted)| !is_aborted) {
+            for key in batch.records.into_iter().flat_map(|record| record.key) {
+                let latest = self.latest.entry(key.clone()).or_insert(batch.last);
+                *latest = batch.last.max(*latest);
+                if is_in_sync && batch.last.0 >= start {
+                    let oldest = self.oldest.entry(key).or_insert(batch.last);
+                    *oldest = batch.last.min(*oldest);
+                }
+            }
+        }
+    }
+
+    /// Whether a batch of the stray has the latest value of a key, or a tombstone for a value that
+    /// consumers would still get.
+    fn keeps(&self, batch: &UnpackedBatch) -> bool {
+        let last = Some(&batch.last);
+        let is_kept = |key: &Bytes| match self.tombstones.get(key) {
+            _ if self.latest.get(key) >= last => false,
+            tombstone if tombstone == last => self.oldest.contains_key(key),
+            tombstone => tombstone < last,
+        };
+        let mut keys = batch.records.iter().flat_map(|record| &record.key);
+        !self.aborted.contains(&batch.last) && keys.any(is_kept)
+    }
+}
+
+/// The batches of a log, each with whether the next marker of its producer aborts it.
+fn newest_first(
+    batches: BTreeMap<Batch, Found<'_>>,
+) -> impl Iterator<Item = (UnpackedBatch, bool)> {
+    let mut commits = BTreeMap::new();
+    let batches = batches.into_values().rev().flat_map(|found| found.unpack());
+    batches.map(move |batch| {
+        if let Some((producer, marker)) = batch.producer.zip(batch.marker) {
+            commits.insert(producer, marker.commit);
+        }
+        let next = batch.producer.and_then(|producer| commits.get(&producer));
+        let is_aborted = next == Some(&false);
+        (batch, is_aborted)
     })
 }
 
-/// The intact batches with records in some files of a folder, also those behind corrupt bytes. Each
-/// has the flag of [`scan`].
-fn batches_in(
-    disk: &Disk,
+/// An intact batch in a file.
+struct Found<'a> {
+    bytes: &'a [u8],
+    /// See [`scan`].
+    is_certain: bool,
+}
+
+impl Found<'_> {
+    fn unpack(&self) -> Option<UnpackedBatch> {
+        let block = Bytes::copy_from_slice(self.bytes);
+        match work::run(Job::Unpack { block }) {
+            JobResult::Unpacked(batches) => batches.ok()?.pop(),
+            _ => None,
+        }
+    }
+}
+
+/// The intact batches with records in some files of a folder, also those behind corrupt bytes.
+fn batches_in<'a>(
+    disk: &'a Disk,
     folder: &str,
     is_selected: impl Fn(&str) -> bool,
-) -> BTreeMap<Batch, bool> {
+) -> BTreeMap<Batch, Found<'a>> {
     let mut batches = BTreeMap::new();
     for root in 0..disk.roots() {
         let files = disk.list(root, &[folder]).unwrap_or_default();
@@ -171,7 +270,7 @@ fn batches_in(
 ///
 /// No checksum covers a batch's offset. On a disk that has had a fault, the gap before a batch may
 /// be that of compaction or a flipped bit.
-fn scan(disk: &Disk, file: &str, mut rest: &[u8]) -> Vec<(Batch, bool)> {
+fn scan<'a>(disk: &Disk, file: &str, mut rest: &'a [u8]) -> Vec<(Batch, Found<'a>)> {
     let mut batches = Vec::new();
     let mut next: Option<i64> = file.strip_suffix(LOG).and_then(|base| base.parse().ok());
     let mut is_adjacent = true;
@@ -191,7 +290,11 @@ fn scan(disk: &Disk, file: &str, mut rest: &[u8]) -> Vec<(Batch, bool)> {
         });
         let is_certain = continues || !disk.was_faulty();
         if header.count > 0 {
-            batches.push(((header.last_offset().0, header.crc), is_certain));
+            let bytes = &rest[..header.size()];
+            batches.push((
+                (header.last_offset().0, header.crc),
+                Found { bytes, is_certain },
+            ));
         }
         if is_certain {
             next = Some(header.next_offset().0);
@@ -216,7 +319,7 @@ mod tests {
         let mut disk = Disk::new(1);
         let found = |disk: &Disk, file, bytes| {
             let batches = scan(disk, file, bytes).into_iter();
-            Vec::from_iter(batches.map(|((offset, _), is_certain)| (offset, is_certain)))
+            Vec::from_iter(batches.map(|((offset, _), found)| (offset, found.is_certain)))
         };
         let (name, tail) = ("00000000000000000000.log", &segment[batch.len()..]);
         assert_eq!(

@@ -1,6 +1,5 @@
 //! Builds the requests for a scenario's calls.
 
-use bytes::Bytes;
 use trialog_core::ids::{ProducerId, Uuid};
 use trialog_core::metadata::Resource;
 use trialog_core::wire::alter_partition_reassignments_request::{
@@ -137,7 +136,8 @@ impl Caller {
                     .zip(values)
                     .map(|(nth, value)| RecordToWrite {
                         timestamp: timestamp + nth * step,
-                        value: Some(Bytes::from(value)),
+                        key: value.split_once(':').map(|(key, _)| key.to_owned().into()),
+                        value: (!value.ends_with(':')).then(|| value.into()),
                         ..RecordToWrite::default()
                     })
                     .collect();

@@ -1,8 +1,10 @@
 //! The jobs of log compaction: [`MapKeys`] finds the latest offset of each key, and [`Clean`] rewrites batches without their obsolete
 //! records. The log makes every decision that needs only batch headers, so these jobs know nothing of producers or transactions.
+//! [`MatchKeys`] checks afterwards whether compaction explains the records that a replica lacks.
 
 mod decode;
 mod key_map;
+mod missing;
 mod rewrite;
 #[cfg(test)]
 mod tests;
@@ -12,6 +14,7 @@ use trialog_wire::batch::BatchHeader;
 use trialog_wire::ids::Offset;
 
 pub use key_map::KeyMap;
+pub use missing::{KeySource, MatchKeys, Matched, MissingRecords, WitnessBlock};
 
 /// Adds the keys of some batches to a map.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,4 +108,5 @@ pub struct InvalidBatch {
 
 pub(super) use decode::DECOMPRESSED_BYTES_MAX;
 pub(super) use key_map::map_keys;
+pub(super) use missing::match_keys;
 pub(super) use rewrite::clean;

@@ -348,6 +348,7 @@ impl Pass {
             | JobResult::Listed(_)
             | JobResult::ScannedEach(_)
             | JobResult::Planned(_)
+            | JobResult::Matched(_)
             | JobResult::DeadLetters(_) => {}
         }
         Ok(())

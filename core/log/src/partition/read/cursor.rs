@@ -514,6 +514,7 @@ impl Cursor {
                 | JobResult::Planned(_)
                 | JobResult::DeadLetters(_)
                 | JobResult::Mapped(_)
+                | JobResult::Matched(_)
                 | JobResult::Cleaned(_),
                 _,
             ) => Status::Waiting,

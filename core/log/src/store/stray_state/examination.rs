@@ -1,4 +1,5 @@
-//! Reads one segment of a stray in excerpts, and deletes it once all are released.
+//! Reads one segment of a stray in excerpts, and deletes it on request once all are released.
+//! Before that, it can read the later segments, whose tombstones and markers may decide about this one.
 //!
 //! The segment may be corrupt. The intact batches behind a corrupt one may still be the last copies
 //! of their records, so the reader searches for the next batch instead of giving up on the rest.
@@ -10,6 +11,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use trialog_base::io::{Cx, DiskDone, DiskError, DiskOp, Name};
 use trialog_base::mutate;
+use trialog_base::work::clean::{InvalidBatch, MatchKeys, Matched};
 use trialog_base::work::{Job, ScanRest, Scanned, ScannedBatch};
 use trialog_wire::batch::HEADER_LEN;
 use trialog_wire::ids::{FileId, LeaderEpoch, Offset};
@@ -39,6 +41,8 @@ pub(in crate::store) struct Examination {
     listing: Listing,
     /// The position of the segment among those of the stray, oldest first.
     index: usize,
+    /// That of the segment that `reader` reads, which is this one or a later one.
+    reader_index: usize,
     /// What is in flight.
     phase: Phase,
     open_files: Vec<FileId>,
@@ -55,6 +59,7 @@ enum Phase {
     /// A job searches for the next batch, because a recording has no payloads to search in.
     Skipping,
     ScanningForeign,
+    Matching,
     /// The bytes of the tail file with this name.
     ReadingTail(Name),
     /// One operation, which the others follow. The last ones delete the segment.
@@ -76,6 +81,8 @@ struct Reader {
     has_successor: bool,
     /// Corrupt bytes follow the released batches.
     has_skipped: bool,
+    /// The segment that was read before this one ends below its base offset.
+    follows_deleted: bool,
     /// The batches of the current excerpt, which begins at `position`.
     offered: Vec<ScannedBatch>,
 }
@@ -89,6 +96,7 @@ impl Examination {
             is_cancelled: false,
             listing: Listing::start(cx, io, stray, StrayOp::Examine),
             index,
+            reader_index: index,
             phase: Phase::Listing,
             open_files: Vec::new(),
             reader: Reader::default(),
@@ -113,7 +121,10 @@ impl Examination {
         match (std::mem::replace(&mut self.phase, Phase::Idle), result) {
             (Phase::Listing, result) => match self.listing.on_disk(cx, io, result) {
                 None => self.phase = Phase::Listing,
-                Some(Ok(listed)) => self.open_segment(cx, io, listed),
+                Some(Ok(listed)) => {
+                    self.listed = Some(listed);
+                    self.open_segment(cx, io);
+                }
                 Some(Err(error)) => self.fail(error),
             },
             (Phase::Changing(op, rest), result) => self.on_changed(cx, io, &op, rest, &result),
@@ -144,6 +155,15 @@ impl Examination {
         self.start_job(cx, io, Job::Scan { block }, Phase::ScanningForeign);
     }
 
+    pub fn match_keys(&mut self, cx: &mut Cx<'_>, io: &mut Io, job: Box<MatchKeys>) {
+        self.start_job(cx, io, Job::MatchKeys(job), Phase::Matching);
+    }
+
+    pub fn on_matched(&mut self, result: Result<Matched, InvalidBatch>) {
+        self.phase = Phase::Idle;
+        self.event = Some(StrayEvent::Matched(result));
+    }
+
     pub fn on_scanned(&mut self, cx: &mut Cx<'_>, io: &mut Io, scanned: Scanned) {
         match (
             std::mem::replace(&mut self.phase, Phase::Idle),
@@ -157,7 +177,7 @@ impl Examination {
 
     fn on_block_scanned(&mut self, cx: &mut Cx<'_>, io: &mut Io, block: Bytes, scanned: &Scanned) {
         let reader = &mut self.reader;
-        if let Some(excerpt) = reader.offer(&scanned.batches) {
+        if let Some(excerpt) = reader.offer(&block, &scanned.batches) {
             self.event = Some(StrayEvent::Excerpt(excerpt));
             return;
         }
@@ -189,7 +209,30 @@ impl Examination {
             reader.next = last.header.next_offset();
         }
         reader.has_skipped = false;
+        reader.follows_deleted = false;
         self.read_block(cx, io);
+    }
+
+    pub fn read_later_segment(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        self.reader_index = self.later_segment().expect("the last event has named one");
+        for file in self.open_files.drain(..) {
+            io.ops.close(cx, file);
+        }
+        let end = self.reader.next;
+        self.open_segment(cx, io);
+        self.reader.follows_deleted = self.reader.next != end;
+    }
+
+    pub fn delete(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        self.change(cx, io, self.deletion().collect());
+    }
+
+    /// The index of the segment after the one that is read. An unfinished swap has none, and is none.
+    fn later_segment(&self) -> Option<usize> {
+        let segments = &self.listed.as_ref()?.segments;
+        let mut later = self.reader_index + 1..segments.len();
+        let index = later.find(|index| !segments[*index].is_swap)?;
+        (!segments[self.reader_index].is_swap).then_some(index)
     }
 
     pub fn keep_from(&mut self, cx: &mut Cx<'_>, io: &mut Io, offset: Offset, epoch: LeaderEpoch) {
@@ -212,11 +255,11 @@ impl Examination {
         }
     }
 
-    fn open_segment(&mut self, cx: &mut Cx<'_>, io: &mut Io, listed: Listed) {
-        let mut segments = listed.segments.iter().skip(self.index);
+    fn open_segment(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        let listed = self.listed.as_ref().expect("the stray is listed first");
+        let mut segments = listed.segments.iter().skip(self.reader_index);
         let segment = segments.next().cloned();
         let successor = segments.find(|next| !next.is_swap).map(|next| next.base);
-        self.listed = Some(listed);
         let Some(segment) = segment else {
             self.event = Some(StrayEvent::Exhausted);
             return;
@@ -244,10 +287,13 @@ impl Examination {
             self.event = Some(StrayEvent::Excerpt(Excerpt {
                 offsets: reader.next..reader.limit,
                 batches: Vec::new(),
+                block: Bytes::new(),
+                follows_hole: true,
                 modified: reader.modified,
             }));
         } else {
-            self.change(cx, io, self.deletion().collect());
+            let has_later = self.later_segment().is_some();
+            self.event = Some(StrayEvent::SegmentEnd { has_later });
         }
     }
 
@@ -360,7 +406,7 @@ impl Examination {
 
 impl Reader {
     /// The excerpt at the start of a block; `None` if that is not an intact batch.
-    fn offer(&mut self, batches: &[ScannedBatch]) -> Option<Excerpt> {
+    fn offer(&mut self, block: &Bytes, batches: &[ScannedBatch]) -> Option<Excerpt> {
         let epoch = batches.first()?.header.leader_epoch;
         let mut end = self.next;
         self.offered.clear();
@@ -381,6 +427,8 @@ impl Reader {
         (!self.offered.is_empty()).then(|| Excerpt {
             offsets: self.next..end,
             batches: self.offered.iter().map(|batch| batch.header).collect(),
+            block: block.clone(),
+            follows_hole: self.has_skipped || self.follows_deleted,
             modified: self.modified,
         })
     }
@@ -417,7 +465,9 @@ mod tests {
             limit: Offset(200),
             ..Reader::default()
         };
-        let offsets = reader.offer(&Vec::from_iter(batches))?.offsets;
+        let offsets = reader
+            .offer(&Bytes::new(), &Vec::from_iter(batches))?
+            .offsets;
         Some(offsets.start.0..offsets.end.0)
     }
 

@@ -1,8 +1,10 @@
 //! The values by which the store describes its strays.
 
+use bytes::Bytes;
 use trialog_base::io::Name;
 use trialog_base::time::Instant;
 use trialog_base::work::Scanned;
+use trialog_base::work::clean::{InvalidBatch, Matched};
 use trialog_wire::batch::BatchHeader;
 use trialog_wire::ids::{Offset, PartitionIndex, Uuid};
 
@@ -49,6 +51,10 @@ pub struct Excerpt {
     pub offsets: std::ops::Range<Offset>,
     /// Empty for the corrupt end of a segment.
     pub batches: Vec<BatchHeader>,
+    /// Begins with those batches. Only jobs read it.
+    pub block: Bytes,
+    /// Corrupt bytes, or a segment that is already deleted, precede the batches.
+    pub follows_hole: bool,
     /// The modification time of the segment, by which they had arrived.
     pub modified: Option<trialog_base::time::WallMs>,
 }
@@ -60,6 +66,14 @@ pub enum StrayEvent {
     Excerpt(Excerpt),
     /// The result of [`LogStore::scan_for_examination`](crate::LogStore::scan_for_examination).
     Scanned(Scanned),
+    /// The result of [`LogStore::match_for_examination`](crate::LogStore::match_for_examination).
+    Matched(Result<Matched, InvalidBatch>),
+    /// The last excerpt of a segment is released. [`LogStore::delete_examined_segment`](crate::LogStore::delete_examined_segment)
+    /// or [`LogStore::read_later_segment`](crate::LogStore::read_later_segment) continues the examination.
+    SegmentEnd {
+        /// The stray has a later segment to read.
+        has_later: bool,
+    },
     /// A segment is deleted. [`LogStore::examine_stray`](crate::LogStore::examine_stray) continues with the next.
     SegmentDeleted,
     /// The segment is kept, because of [`LogStore::keep_excerpt_from`](crate::LogStore::keep_excerpt_from).

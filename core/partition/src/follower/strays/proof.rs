@@ -2,14 +2,16 @@
 //!
 //! Each witness serves the excerpt's offsets to this broker as it would to a consumer. So it returns
 //! only committed records, and any release of Trialog or Apache Kafka can be a witness. This broker
-//! checks their checksums. From release 0.7.0, a witness recognizes the client id of a fetcher, and
+//! checks their checksums. A Trialog witness recognizes the client id of a fetcher, and
 //! bypasses its caches: see `LogStore::uncache_from`. A batch of the stray is *held* by a witness if:
 //!
 //! - the witness returns the same batch at the same offset, or
 //! - it has no records, and the witness omits it as it does for any consumer, or
 //! - the leader's log starts after it, and retention explains that, or
-//! - the topic is compacted, and the witness has the same leader epoch at its offsets.
+//! - the topic is compacted, and the witness has the same leader epoch at its offsets. Such a batch
+//!   is *lacking*, and `key_search` must still explain each of its records.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use trialog_base::mutant::Mutants;
@@ -24,14 +26,38 @@ use crate::instrumentation::Mutant;
 /// What counts as held, besides the same batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rules {
-    /// Compaction explains the batches that a witness has rewritten or lacks.
-    pub is_compacted: bool,
+    pub compaction: Compaction,
     /// The log start explains the batches that are older than this timestamp.
     pub expired_before_ms: i64,
     /// They must also have arrived before then.
     pub counts_from_arrival: bool,
     /// It explains all batches if the log has at least this size without them.
     pub retention_bytes: Option<u64>,
+}
+
+/// Whether compaction can explain a batch that a witness has rewritten or lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Compaction {
+    /// The topic is not compacted.
+    Off,
+    /// It is, but a stray whose records are not all on a witness needs two of them.
+    OneWitness,
+    On {
+        /// `min.compaction.lag.ms` protects the batches that are newer than this timestamp.
+        protected_after_ms: i64,
+        /// The tombstones and markers that have arrived before this time may be gone.
+        tombstones_before_ms: i64,
+    },
+}
+
+impl Rules {
+    /// Whether `delete.retention.ms` has passed for the tombstones and markers of an excerpt.
+    pub fn has_expired_tombstones(&self, excerpt: &Excerpt) -> bool {
+        let timestamps = excerpt.batches.iter().map(|batch| batch.max_timestamp);
+        let arrival_ms = excerpt.modified.map(|time| time.0).or(timestamps.max());
+        matches!(self.compaction, Compaction::On { tombstones_before_ms, .. }
+            if arrival_ms.is_some_and(|ms| ms < tombstones_before_ms))
+    }
 }
 
 /// The next step of a [`Proof`]. An index is that of a witness.
@@ -53,6 +79,9 @@ pub struct Proof {
     offsets: Range<Offset>,
     batches: Vec<BatchHeader>,
     is_shortened: bool,
+    /// The base offsets of the batches that only compaction can explain.
+    lacking: BTreeSet<Offset>,
+    has_expired_markers: bool,
     /// When the batches have arrived, if retention counts from that.
     arrival_ms: Option<i64>,
     witnesses: usize,
@@ -64,14 +93,16 @@ pub struct Proof {
 }
 
 impl Proof {
-    pub fn new(excerpt: Excerpt, witnesses: usize, rules: Rules) -> Proof {
+    pub fn new(excerpt: &Excerpt, witnesses: usize, rules: Rules) -> Proof {
         assert!(witnesses > 0, "a proof needs a witness");
         Proof {
             rules,
             cursor: excerpt.offsets.start,
-            offsets: excerpt.offsets,
-            batches: excerpt.batches,
+            offsets: excerpt.offsets.clone(),
+            batches: excerpt.batches.clone(),
             is_shortened: false,
+            lacking: BTreeSet::new(),
+            has_expired_markers: rules.has_expired_tombstones(excerpt),
             arrival_ms: (excerpt.modified.map(|time| time.0)).filter(|_| rules.counts_from_arrival),
             witnesses,
             witness: 0,
@@ -95,6 +126,13 @@ impl Proof {
         } else {
             Step::Held
         }
+    }
+
+    /// The base offsets of the held batches whose records the keys must still explain.
+    pub fn into_lacking(mut self) -> BTreeSet<Offset> {
+        let held = BTreeSet::from_iter(self.batches.iter().map(|batch| batch.base_offset));
+        self.lacking.retain(|base| held.contains(base));
+        self.lacking
     }
 
     /// Compares the batches of a [`Step::Fetch`]. False if they are corrupt, or show nothing new.
@@ -180,17 +218,29 @@ impl Proof {
             } == *theirs;
             mutate!(mutants, Mutant::CompareStrayByOffsets => let is_same = true);
             let is_absent = ours.last_offset() < theirs.base_offset;
-            if is_same || (self.rules.is_compacted && is_rewritten(&ours, theirs)) {
+            let is_removed = is_absent || theirs.count == 0;
+            let is_cleanable = !is_same && self.is_cleanable(&ours, is_removed);
+            if is_cleanable && ours.count > 0 && (is_removed || !ours.is_control()) {
+                self.lacking.insert(ours.base_offset);
+            }
+            if is_same || (is_cleanable && is_rewritten(&ours, theirs)) {
                 self.gap
                     .take_if(|_| ours.leader_epoch == theirs.leader_epoch);
             } else if is_absent && ours.count == 0 {
                 continue;
-            } else if self.rules.is_compacted && is_absent {
+            } else if is_cleanable && is_absent {
                 self.gap.get_or_insert(ours.base_offset);
             } else {
                 return self.shorten(self.gap.unwrap_or(ours.base_offset));
             }
         }
+    }
+
+    /// Whether a cleaner may have rewritten or removed `batch` by now.
+    fn is_cleanable(&self, batch: &BatchHeader, is_removed: bool) -> bool {
+        let is_needed_marker = batch.is_control() && is_removed && !self.has_expired_markers;
+        matches!(self.rules.compaction, Compaction::On { protected_after_ms, .. }
+            if batch.max_timestamp <= protected_after_ms && !is_needed_marker)
     }
 
     fn shorten(&mut self, end: Offset) {
@@ -223,13 +273,16 @@ mod tests {
     use super::*;
 
     const PLAIN: Rules = Rules {
-        is_compacted: false,
+        compaction: Compaction::Off,
         expired_before_ms: i64::MAX,
         counts_from_arrival: false,
         retention_bytes: None,
     };
     const COMPACTED: Rules = Rules {
-        is_compacted: true,
+        compaction: Compaction::On {
+            protected_after_ms: 2,
+            tombstones_before_ms: 0,
+        },
         ..PLAIN
     };
 
@@ -261,9 +314,11 @@ mod tests {
                 .iter()
                 .map(header)
                 .collect(),
+            block: bytes::Bytes::new(),
+            follows_hole: false,
             modified: Some(trialog_base::time::WallMs(100)),
         };
-        Proof::new(excerpt, witnesses, rules)
+        Proof::new(&excerpt, witnesses, rules)
     }
 
     /// A checksum of 0 does not hold.
@@ -316,10 +371,10 @@ mod tests {
 
     #[test]
     fn compaction_explains_a_difference_only_within_the_same_epoch() {
-        assert_eq!(
-            fetch(&mut proof(1, COMPACTED), &[(2, 1, 22)]),
-            Some(Step::Held)
-        );
+        let mut cleaned = proof(1, COMPACTED);
+        let step = fetch(&mut cleaned, &[(1, 1, 11), (2, 1, 22)]);
+        assert_eq!(step, Some(Step::Held));
+        assert_eq!(cleaned.into_lacking(), [Offset(0), Offset(2)].into());
         let other_epoch = fetch(&mut proof(1, COMPACTED), &[(2, 2, 22)]);
         assert_eq!(other_epoch, Some(Step::HeldBelow(Offset(0))));
         for (agrees, result) in [(true, Step::Held), (false, Step::HeldBelow(Offset(1)))] {
@@ -328,6 +383,18 @@ mod tests {
             assert_eq!(fetch(&mut proof, &[(0, 1, 10), (7, 2, 27)]), Some(check));
             proof.on_epoch_checked(agrees);
             assert_eq!(proof.next_step(), result);
+        }
+    }
+
+    #[test]
+    fn compaction_explains_neither_a_batch_within_its_lag_nor_a_recent_marker() {
+        let mut recent = proof(1, COMPACTED);
+        recent.batches[1].max_timestamp = 3;
+        let mut marker = proof(1, COMPACTED);
+        marker.batches[1].attributes = trialog_wire::batch::ATTRIBUTE_CONTROL;
+        for mut proof in [recent, marker] {
+            let step = fetch(&mut proof, &[(0, 1, 10), (2, 1, 12)]);
+            assert_eq!(step, Some(Step::HeldBelow(Offset(1))));
         }
     }
 

@@ -6,13 +6,13 @@ use trialog_base::mutate;
 use trialog_log::{Stray, StrayKind};
 use trialog_metadata::Resource;
 use trialog_wire::describe_log_dirs_request::DescribableLogDirTopic;
-use trialog_wire::fetch_request::{FetchPartition, FetchTopic};
+use trialog_wire::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, Uuid};
 use trialog_wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use trialog_wire::{DescribeLogDirsRequest, FetchRequest, ListOffsetsRequest, Str};
 
 use super::Obstacle;
-use super::proof::Rules;
+use super::proof::{Compaction, Rules};
 use crate::LocalLogs;
 use crate::follower::requests::EARLIEST;
 use crate::instrumentation::Mutant;
@@ -30,6 +30,8 @@ pub struct Witnesses {
     topic: Str,
     topic_id: Uuid,
     index: PartitionIndex,
+    /// That of this broker.
+    broker_epoch: i64,
 }
 
 impl Witnesses {
@@ -65,19 +67,25 @@ impl Witnesses {
             topic: topic.name.clone(),
             topic_id,
             index,
+            broker_epoch: logs.image.broker_epoch(NodeId(logs.config.node_id())),
         })
     }
 
     /// The witnesses may also lack records because a last replica has lost segments. So their log
     /// start excuses only what the topic's retention explains.
-    ///
-    /// No batch shows whether compaction has removed it, or a last replica has lost it before all
-    /// witnesses copied that replica. So compaction excuses nothing.
-    pub fn rules(&self, cx: &mut Cx, logs: &LocalLogs) -> Rules {
+    pub fn rules(&self, cx: &Cx, logs: &LocalLogs) -> Rules {
         let properties = properties(logs, &self.topic);
-        let is_compacted = false;
-        mutate!(cx.mutants, Mutant::TrustCompactionOfOneWitness
-            => let is_compacted = properties.compact);
+        let compaction = match self.brokers.len() {
+            _ if !properties.compact => Compaction::Off,
+            1 => Compaction::OneWitness,
+            _ => Compaction::On {
+                protected_after_ms: match properties.min_compaction_lag_ms {
+                    0 => i64::MAX,
+                    lag_ms => cx.expiry.cutoff_ms(lag_ms),
+                },
+                tombstones_before_ms: cx.expiry.cutoff_ms(properties.delete_retention_ms),
+            },
+        };
         let expired_before_ms = if properties.delete && properties.retention_ms >= 0 {
             cx.expiry.cutoff_ms(properties.retention_ms)
         } else {
@@ -85,7 +93,7 @@ impl Witnesses {
         };
         let retention_bytes = u64::try_from(properties.retention_bytes).ok();
         Rules {
-            is_compacted,
+            compaction,
             expired_before_ms,
             counts_from_arrival: properties.retention_from_arrival,
             retention_bytes: retention_bytes.filter(|_| properties.delete),
@@ -93,6 +101,8 @@ impl Witnesses {
     }
 
     /// A consumer's fetch. With `last_epoch`, only the check for divergence matters (KIP-595).
+    ///
+    /// The broker epoch, which no client's configuration can set, claims the exemption from quotas.
     pub fn fetch(&self, offset: Offset, last_epoch: Option<LeaderEpoch>) -> FetchRequest {
         let max_bytes = if last_epoch.is_some() { 1 } else { FETCH_BYTES };
         let partition = FetchPartition {
@@ -108,6 +118,10 @@ impl Witnesses {
                 0
             } else {
                 FETCH_WAIT_MS
+            },
+            replica_state: ReplicaState {
+                replica_epoch: self.broker_epoch,
+                ..Default::default()
             },
             min_bytes: 1,
             max_bytes,
