@@ -36,6 +36,7 @@ trialog_base::mutants! {
     CommitBeforeLeaderFlush,
     SleepThroughQuietPartition,
     ForgetThrottledPartitions,
+    ThrottleCheckOfStray,
     NoFollowerPrecedence,
     WakeOneDeletion,
     KeepWaiterOfLostAppend,

@@ -32,6 +32,7 @@ pub const FETCH: i16 = 12;
 pub struct Client {
     stream: Socket,
     correlation: i32,
+    id: &'static str,
 }
 
 /// The text of the public codec's own type.
@@ -59,7 +60,14 @@ impl Client {
         Client {
             stream,
             correlation: 0,
+            id: "trialog-tests",
         }
+    }
+
+    /// Sends this `client.id`.
+    #[must_use]
+    pub fn with_id(self, id: &'static str) -> Client {
+        Client { id, ..self }
     }
 
     /// Connects as soon as the broker listens, for up to `timeout`.
@@ -93,7 +101,7 @@ impl Client {
             .with_request_api_key(R::KEY)
             .with_request_api_version(version)
             .with_correlation_id(self.correlation)
-            .with_client_id(Some(text("trialog-tests")));
+            .with_client_id(Some(text(self.id)));
         let mut frame = BytesMut::new();
         frame.extend_from_slice(&[0; 4]);
         header

@@ -594,6 +594,7 @@ impl Connections {
             received_at,
             size_bytes: u32::try_from(frame.len()).unwrap_or(u32::MAX),
             from_replica: false,
+            checks_stray: false,
             envelope: None,
             denied: None,
             records,

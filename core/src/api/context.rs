@@ -65,6 +65,8 @@ pub struct RequestContext {
     pub size_bytes: u32,
     /// Set by the Fetch handlers if a replica sent the request.
     pub from_replica: bool,
+    /// Set by the Fetch handler if a broker reads as a consumer to check a stray. No quota applies.
+    pub checks_stray: bool,
     /// The header of the Envelope, if a broker forwarded the request.
     pub envelope: Option<EnvelopeHeader>,
     /// The errors for the parts of the request that the authorizer removed.
@@ -117,6 +119,7 @@ impl RequestContext {
             received_at: Instant(0),
             size_bytes: 0,
             from_replica: false,
+            checks_stray: false,
             envelope: None,
             denied: None,
             records: None,

@@ -106,6 +106,8 @@ pub enum Call {
     Configure(String, Vec<(String, Option<String>)>),
     /// The same for a broker by its id, or for all brokers by an empty name.
     ConfigureBroker(String, Vec<(String, Option<String>)>),
+    /// Set the `consumer_byte_rate` of the default user.
+    LimitConsumers(u32),
     /// Run a preferred or an unclean leader election.
     Elect {
         /// The partition.
@@ -182,6 +184,7 @@ impl Call {
             | Call::Describe(_)
             | Call::Configure(..)
             | Call::ConfigureBroker(..)
+            | Call::LimitConsumers(_)
             | Call::Elect { .. }
             | Call::Move { .. }
             | Call::Relocate(..)

@@ -27,6 +27,10 @@ bank! {
     /// The witnesses may lack any batch of a compacted partition, although all may have copied a replica that had lost a segment.
     TrustCompactionOfWitnesses: on 5 [Lost],
 
+    /// The check of a stray counts towards a default `consumer_byte_rate`, so a repair that needs the space waits.
+    ThrottleCheckOfStray: on 3 []
+        missed "the simulated quotas name their clients, so none applies to a broker: see cluster_strays.txt",
+
     /// The check of a corrupt segment ends at the first corrupt batch. The intact ones behind it may be the only copies.
     SkipBatchesAfterCorruption: on 3 [Lost]
         missed "needs the loss of a later batch of that segment on the other replicas: see cluster_strays.txt",

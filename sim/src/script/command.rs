@@ -358,6 +358,7 @@ fn parse(words: &[&str], nodes: usize) -> Option<Command> {
         ["configure", "broker", "default", configs @ ..] => {
             call(Call::ConfigureBroker(String::new(), changes(configs)?))
         }
+        ["limit", "consumers", rate] => call(Call::LimitConsumers(rate.parse().ok()?)),
         ["relocate", tp, path] => call(Call::Relocate(partition(tp)?, (*path).to_owned())),
         ["directories", tp] => partition(tp).map(|_| Command::Directories((*tp).to_owned())),
         ["init"] => call(Call::Init(None)),

@@ -59,6 +59,7 @@ begin with # before a block are comments. Without `nodes`, it runs on one node.
   offset TOPIC-N earliest|latest|greatest|@MS
   relocate TOPIC-N DIR                move the replica to another log directory, such as /data/1
   configure broker default PROPERTY=[VALUE]...
+  limit consumers BYTES               set the default user's consumer_byte_rate
   directories TOPIC-N                 the partition's directories on disk, without their random parts
   stray segments TOPIC-N              count the segments in its stray and corrupt logs
   send CALL | answer | hang up        a second client sends without waiting, reads the response, resets its connection

@@ -1,9 +1,10 @@
-//! The limits of the fetch session cache, on a real process.
+//! The limits of the fetch session cache, and the privileges of brokers' fetches, on a real process.
 
 use kafka_protocol::messages::FetchRequest;
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use trialog_tests::broker::{Kind, Setup};
 use trialog_tests::client::{Client, FETCH, text};
+use trialog_tests::wait::until;
 
 const AUTHORIZER: (&str, &str) = (
     "authorizer.class.name",
@@ -44,6 +45,27 @@ fn only_an_authorized_follower_takes_the_slot_of_a_consumer() {
             [true, true, false, is_authorized, is_authorized, false]
         );
     }
+}
+
+#[test]
+fn only_an_authorized_check_of_a_stray_is_exempt_from_quotas() {
+    let properties = [AUTHORIZER, ("allow.everyone.if.no.acl.found", "true")];
+    let (_home, broker) = Setup::serve_with(Kind::Trialog, &properties);
+    let cli = broker.cli();
+    cli.text("quota set --default-user consumer_byte_rate=1");
+    let is_throttled = |broker_epoch| {
+        let mut client = broker.client().with_id("broker-2-fetcher");
+        let state = ReplicaState::default().with_replica_epoch(broker_epoch);
+        let request = FetchRequest::default().with_replica_state(state);
+        (0..5).any(|_| {
+            let response = client.call(15, &request);
+            response.expect("a response").throttle_time_ms > 0
+        })
+    };
+    until("a client id alone proves nothing", || is_throttled(-1));
+    assert!(!is_throttled(7));
+    cli.text("acl add --principal admin --operation all --cluster");
+    until("the ACL applies", || is_throttled(7));
 }
 
 #[test]

@@ -178,6 +178,8 @@ fn a_large_replica_with_one_bad_byte_waits_for_its_proof_and_is_then_repaired() 
         ("trialog.stray.retention.ms", "0"),
     ];
     let mut filled = Filled::start(1, 62, &properties);
+    // At this rate, the proof would take hours.
+    (filled.cli).text("quota set --default-user consumer_byte_rate=1kB");
     filled.corrupt_first_segment();
     filled
         .cluster

@@ -193,7 +193,7 @@ impl Connections {
     /// Decides a consumer's Fetch before anything is read. One response takes at most the burst, which bounds the delay after it.
     pub fn fetch_allowance(&self, now: Instant, ctx: &RequestContext) -> FetchAllowance {
         let quota = self.throttles.find(QuotaKind::Fetch, ctx);
-        let Some(quota) = quota.filter(|_| !ctx.from_replica) else {
+        let Some(quota) = quota.filter(|_| !ctx.from_replica && !ctx.checks_stray) else {
             return FetchAllowance::Bytes(i64::MAX);
         };
         match self.throttles.quotas.bucket(&quota).delay(now, quota.limit) {
@@ -332,7 +332,7 @@ impl Connections {
 pub(super) fn is_from_node(ctx: &RequestContext, errors: &ErrorCounts) -> bool {
     use ApiKey::*;
     let is_internal = match ctx.api {
-        Fetch => ctx.from_replica || ctx.on_controller_listener,
+        Fetch => ctx.from_replica || ctx.checks_stray || ctx.on_controller_listener,
         AddPartitionsToTxn => ctx.version >= VERIFICATION_SINCE,
         WriteTxnMarkers
         | InitializeShareGroupState

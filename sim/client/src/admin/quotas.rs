@@ -29,6 +29,23 @@ pub const FETCH: Kind = ("consumer_byte_rate", &[100.0, 1000.0, 10_000.0]);
 /// About 1 and 5 requests per second.
 pub const REQUEST: Kind = ("request_percentage", &[0.002, 0.01]);
 
+/// The request that sets the `consumer_byte_rate` of the default user.
+pub(crate) fn limit_consumers(rate: u32) -> AlterClientQuotasRequest {
+    let entity = vec![message!(alter_client_quotas_request::EntityData {
+        entity_type: "user".into(),
+        entity_name: None
+    })];
+    let ops = vec![message!(alter_client_quotas_request::OpData {
+        key: FETCH.0.into(),
+        value: F64Bits(f64::from(rate).to_bits())
+    })];
+    let entries = vec![message!(alter_client_quotas_request::EntryData {
+        entity,
+        ops
+    })];
+    message!(AlterClientQuotasRequest { entries })
+}
+
 /// The client's part of a plan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -294,6 +294,10 @@ impl Caller {
                 };
                 self.session.request(cx, &body, call);
             }
+            Call::LimitConsumers(rate) => {
+                let body = crate::admin::quotas::limit_consumers(rate);
+                self.session.request(cx, &body, call);
+            }
             Call::Relocate((name, index), path) => {
                 let topics = vec![message!(
                     alter_replica_log_dirs_request::AlterReplicaLogDirTopic {

@@ -5,8 +5,8 @@ use trialog_core::share::ShareKey;
 use trialog_core::wire::batch;
 use trialog_core::wire::describe_topic_partitions_response::DescribeTopicPartitionsResponsePartition;
 use trialog_core::wire::{
-    AlterPartitionReassignmentsRequest, CreatePartitionsRequest, CreateTopicsRequest,
-    DeleteRecordsRequest, DeleteTopicsRequest, DescribeQuorumRequest,
+    AlterClientQuotasRequest, AlterPartitionReassignmentsRequest, CreatePartitionsRequest,
+    CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest, DescribeQuorumRequest,
     DescribeTopicPartitionsRequest, ElectLeadersRequest, ErrorCode, FetchRequest,
     FindCoordinatorRequest, IncrementalAlterConfigsRequest, InitProducerIdRequest,
     ListOffsetsRequest, MetadataRequest, OffsetCommitRequest, OffsetFetchRequest,
@@ -163,6 +163,10 @@ impl Caller {
                 let response = S::decode::<IncrementalAlterConfigsRequest>(cx, version, frame)?;
                 let result = response.responses.first()?;
                 or(result.error_code, "configured".to_owned())
+            }
+            Call::LimitConsumers(_) => {
+                let response = S::decode::<AlterClientQuotasRequest>(cx, version, frame)?;
+                or(response.entries.first()?.error_code, "limited".to_owned())
             }
             Call::Elect { .. } => {
                 let response = S::decode::<ElectLeadersRequest>(cx, version, frame)?;

@@ -104,6 +104,10 @@ impl Fetches {
         };
         let reader = Reader::of(&ctx, request, is_node);
         ctx.from_replica = reader.is_follower() && is_node();
+        // Without an authorizer everyone has ClusterAction, so a check also needs a broker epoch.
+        ctx.checks_stray = reader.checks_stray() && request.replica_state.replica_epoch >= 0;
+        mutate!(cx.mutants, Mutant::ThrottleCheckOfStray if ctx.checks_stray
+            => ctx.checks_stray = false);
         let has_precedence = ctx.from_replica;
         mutate!(cx.mutants, Mutant::NoFollowerPrecedence => let has_precedence = false);
         let may_redirect =
