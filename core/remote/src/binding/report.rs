@@ -71,7 +71,7 @@ impl BindingReport {
             ),
             Obstacle::Unconfirmed => (
                 format!("No other broker has seen the object store {url} of node {node}."),
-                "Start a second broker of release 0.5.0 or later with the same store.",
+                "Start a second broker with the same store.",
             ),
             Obstacle::LostMarker => (
                 format!(
