@@ -290,6 +290,8 @@ catalogue! {
     CleanRestarts "clean-restarts": Process, on Any, nodes 2, seeds 10 every 25, involves [CleanRestart];
     /// The wall clock of one node is days ahead, until it is set again.
     WrongClock "wrong-clock": Process, on Node, nodes 3, seeds 20 every 10;
+    /// All nodes are killed within 600 ms of a preferred election, while producers change to the new leaders.
+    CrashAfterElection "crash-after-election": Targeted, on Any, nodes 2, seeds 15 every 20, involves [CleanRestart, ProcessCrash];
 }
 
 impl Fault {

@@ -36,6 +36,8 @@ enum Task {
     Move(&'static str, TopicNo, i32, Vec<i32>),
     /// Gives an offline partition a leader by an unclean election.
     Elect(Str, i32),
+    /// Elects the preferred leaders of all partitions. It is done after any response.
+    ElectPreferred,
     /// A topic creation that must be rejected and have no effect.
     Wrong(NewTopic),
     List,
@@ -53,7 +55,7 @@ pub const EXTRA_TOPICS: TopicNo = 100;
 impl Task {
     fn kind(&self) -> Option<TaskKind> {
         Some(match self {
-            Task::Create(_) | Task::Elect(..) | Task::List => return None,
+            Task::Create(_) | Task::Elect(..) | Task::ElectPreferred | Task::List => return None,
             Task::Grow(..) => TaskKind::AddPartitions,
             Task::Delete(_) => TaskKind::DeleteTopics,
             Task::DeleteRecords(..) => TaskKind::DeleteRecords,
@@ -181,6 +183,12 @@ impl Admin<Topics> {
     /// Recovers a partition whose last electable replica is lost, as an operator would.
     pub fn elect_uncleanly(&mut self, now: u64, topic: Str, index: i32) {
         self.workload.tasks.push_back(Task::Elect(topic, index));
+        self.sender.next_at = self.sender.next_at.min(now);
+    }
+
+    /// Returns all leaderships to their preferred replicas, as an operator does after a restart.
+    pub fn elect_preferred(&mut self, now: u64) {
+        self.workload.tasks.push_back(Task::ElectPreferred);
         self.sender.next_at = self.sender.next_at.min(now);
     }
 

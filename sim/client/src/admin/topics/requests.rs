@@ -25,7 +25,8 @@ use crate::{Cx, lookup};
 
 /// The resource type of a topic in the config APIs.
 const TOPIC_RESOURCE: i8 = 2;
-/// An election type of ElectLeaders.
+/// The election types of ElectLeaders.
+const PREFERRED_ELECTION: i8 = 0;
 const UNCLEAN_ELECTION: i8 = 1;
 
 impl Topics {
@@ -82,6 +83,16 @@ impl Topics {
                     ..Default::default()
                 };
                 // Version 0 has no election type.
+                let version = ApiKey::ElectLeaders.latest_stable_version();
+                sender.session.request_in(cx, version, &body, sent)
+            }
+            Task::ElectPreferred => {
+                let body = ElectLeadersRequest {
+                    election_type: PREFERRED_ELECTION,
+                    topic_partitions: None,
+                    timeout_ms: 10_000,
+                    ..Default::default()
+                };
                 let version = ApiKey::ElectLeaders.latest_stable_version();
                 sender.session.request_in(cx, version, &body, sent)
             }

@@ -40,6 +40,10 @@ impl Topics {
                     None => self.on_missing_result(cx, &sent.task),
                 }
             }
+            Task::ElectPreferred => {
+                Session::<SentTask>::decode::<ElectLeadersRequest>(cx, version, frame);
+                self.done(cx);
+            }
             Task::Elect(..) => {
                 let response =
                     Session::<SentTask>::decode::<ElectLeadersRequest>(cx, version, frame);

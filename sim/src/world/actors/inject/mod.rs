@@ -117,6 +117,7 @@ fn apply(env: &mut Env, fault: Active) {
         InterruptedOperation => targeted::interruption::arm,
         FileWriteFails => targeted::file_write::arm,
         TwoElections => targeted::two_elections::arm,
+        CrashAfterElection => targeted::crash_after_election::arm,
         LaterBatch => targeted::later_batch::arm,
         DeathInTruncation => targeted::trigger::arm_for_truncation,
         AddVoter => voters::add,

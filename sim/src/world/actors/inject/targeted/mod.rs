@@ -1,6 +1,7 @@
 //! Targeted faults wait for a particular event on a node. Each is a small state machine that owns its state and observes [`Signal`]s.
 
 pub mod blank_voter;
+pub mod crash_after_election;
 pub mod diverged_uploads;
 pub mod duplicate_log;
 pub mod file_write;
