@@ -41,10 +41,12 @@
 //! A replica that has stopped waiting leads *provisionally*, until its ISR can commit. If a witness
 //! with a longer log arrives meanwhile, the leader rejects that fetch, admits no follower, and hands
 //! over to the witness. So its own uncommitted records are dropped only under a new epoch.
-//! `follower/truncation_guard` protects the records of a witness that comes even later.
+//! `handover` limits the wait for that. `follower/truncation_guard` protects the records of a witness
+//! that comes even later.
 
 mod comparison;
 mod examinations;
+mod handover;
 mod read_only;
 
 use trialog_log::LogStore;
@@ -54,6 +56,7 @@ use crate::partition::Assignment;
 
 pub(super) use comparison::Comparison;
 pub(super) use examinations::Examinations;
+pub(super) use handover::Handover;
 pub use read_only::UNKNOWN_EPOCH_END;
 
 /// The end of a log.
@@ -92,15 +95,25 @@ pub(super) enum Standing {
     Provisional {
         /// The end of its log when it began to lead.
         end: LogEnd,
+        /// The successor of a handover that was given up, and its broker epoch. That broker gets
+        /// another handover only after a restart.
+        passed_over: Option<(NodeId, i64)>,
     },
     /// It is provisional, and a witness has come since with a log that exceeds `end`.
-    HandingOver { end: LogEnd, to: NodeId },
+    HandingOver { end: LogEnd, handover: Handover },
 }
 
 impl Standing {
+    pub fn provisional(end: LogEnd) -> Standing {
+        Standing::Provisional {
+            end,
+            passed_over: None,
+        }
+    }
+
     pub fn successor(self) -> Option<NodeId> {
         match self {
-            Standing::HandingOver { to, .. } => Some(to),
+            Standing::HandingOver { handover, .. } => Some(handover.to),
             Standing::Verified | Standing::Provisional { .. } => None,
         }
     }
@@ -110,8 +123,8 @@ impl Standing {
         match self {
             // The ELR is cleared as soon as the ISR can commit.
             _ if new.elr.is_empty() => Standing::Verified,
-            Standing::HandingOver { end, to } if !new.elr.contains(&to) => {
-                Standing::Provisional { end }
+            Standing::HandingOver { end, handover } if !new.elr.contains(&handover.to) => {
+                Standing::provisional(end)
             }
             _ => self,
         }
@@ -120,10 +133,10 @@ impl Standing {
     /// The log of `follower` matches the leader's, so it has no records to take over with. As a
     /// successor it would keep the ISR from growing.
     pub fn on_matching_fetch(&mut self, follower: NodeId) {
-        if let Standing::HandingOver { end, to } = *self
-            && to == follower
+        if let Standing::HandingOver { end, handover } = *self
+            && handover.to == follower
         {
-            *self = Standing::Provisional { end };
+            *self = Standing::provisional(end);
         }
     }
 }

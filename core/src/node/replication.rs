@@ -61,7 +61,8 @@ impl Node {
     /// Lets the elected replicas lead whose logs are verified.
     pub(super) fn verify_leaders(&mut self, cx: &mut Cx) {
         let (quorum, now) = (&self.quorum, cx.now.mono);
-        if logs!(self).verify_leaders(cx, &|node| quorum.absent_since(now, node)) {
+        let has_controller = quorum.is_current(now);
+        if logs!(self).verify_leaders(cx, has_controller, &|node| quorum.absent_since(now, node)) {
             self.on_replicas_changed(cx);
         }
     }

@@ -137,6 +137,18 @@ bank! {
     TruncateSuccessorAfterWrite: on 3 [Lost]
         missed "a damaged leader's first write must come while its returning witness is fenced; a scenario covers it",
 
+    /// A leader admits no follower for as long as it hands over to a late witness, although the controller never elects that witness.
+    HandOverWithoutDeadline: on 3 [Progress]
+        missed "the log directory of a late witness must fail during the handover: see cluster_handover_deadline.txt",
+
+    /// A leader that has given up a handover yields to no witness any more, although it is still alone in the ISR.
+    TrustLogAfterHandover: on 3 [Lost]
+        missed "the log directory of a late witness must fail during the handover: see cluster_handover_deadline.txt",
+
+    /// The deadline of a handover passes while no controller is reachable, so the late witness gives up committed records.
+    GiveUpHandoverWithoutController: on 3 [Lost]
+        missed "needs a long outage of the controller during a handover: see cluster_handover_deadline.txt",
+
     /// The last known leader leads without a comparison.
     TrustLastKnownLeader: on 3 [Lost]
         missed "every broker must register as unclean, which excuses a loss; a scenario does it",

@@ -24,7 +24,7 @@ use crate::{LocalLogs, Partition};
 /// The most partitions that one call of [`LocalLogs::verify_leaders`] examines.
 const CHUNK: usize = 500;
 
-/// When each comparison must be examined.
+/// When each comparison or handover must be examined.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Examinations {
     due: BTreeSet<LogId>,
@@ -35,6 +35,10 @@ pub struct Examinations {
 impl Examinations {
     pub fn request(&mut self, log: LogId) {
         self.due.insert(log);
+    }
+
+    pub fn schedule(&mut self, at: Instant, log: LogId) {
+        self.deadlines.insert((at, log));
     }
 
     pub fn next_wakeup(&self) -> Option<(Instant, Wake)> {
@@ -122,15 +126,20 @@ impl LocalLogs<'_> {
         cx: &mut Cx,
         log: LogId,
         follower: NodeId,
+        broker_epoch: i64,
         position: FetchPosition,
     ) -> bool {
         let Some(partition) = self.partitions.of_mut(log) else {
             return false;
         };
-        let Some(Standing::Provisional { end } | Standing::HandingOver { end, .. }) =
-            partition.standing()
-        else {
-            return false;
+        let end = match partition.standing() {
+            Some(Standing::Provisional { passed_over, .. })
+                if passed_over == Some((follower, broker_epoch)) =>
+            {
+                return false;
+            }
+            Some(Standing::Provisional { end, .. } | Standing::HandingOver { end, .. }) => end,
+            Some(Standing::Verified) | None => return false,
         };
         let other = LogEnd {
             epoch: position.last_fetched_epoch,
@@ -147,26 +156,20 @@ impl LocalLogs<'_> {
                 || partition.written() == end.offset);
         mutate!(cx.mutants, Mutant::IgnoreLateWitness => let yields = false);
         if yields {
-            if partition.successor().is_none() {
-                let message = format!(
-                    "{}-{}: broker {follower} has returned with a longer log before this leader committed anything, so it takes over",
-                    partition.topic, partition.index
-                );
-                note(cx, Level::Info, message);
-            }
-            partition.set_standing(Standing::HandingOver { end, to: follower });
+            self.hand_over(cx, log, end, follower);
             self.partitions.review(log);
             cx.wake(Trigger::Follow);
         }
         yields
     }
 
-    /// Examines a chunk of the comparisons that are due. `absent_since` returns the time since which
-    /// the quorum has waited for a node. True if a replica has begun to lead or to serve reads, or has
-    /// another source.
+    /// Examines a chunk of the comparisons and handovers that are due. `absent_since` returns the
+    /// time since which the quorum has waited for a node. True if a replica has begun to lead or to
+    /// serve reads, has another source, or has given up a handover.
     pub fn verify_leaders(
         &mut self,
         cx: &mut Cx,
+        has_controller: bool,
         absent_since: &dyn Fn(NodeId) -> Option<Instant>,
     ) -> bool {
         let role = |partition: &Partition| {
@@ -174,6 +177,7 @@ impl LocalLogs<'_> {
                 partition.leads(),
                 partition.is_read_only(),
                 partition.follows(),
+                partition.successor(),
             )
         };
         let mut has_changed = false;
@@ -183,6 +187,7 @@ impl LocalLogs<'_> {
             };
             let before = self.partitions.of(log).map(role);
             self.examine(cx, log, absent_since);
+            self.check_handover(cx, log, has_controller);
             if self.partitions.of(log).map(role) != before {
                 self.partitions.review(log);
                 has_changed = true;
@@ -284,7 +289,7 @@ impl LocalLogs<'_> {
                 return None;
             }
         };
-        self.partitions.examinations.deadlines.insert((next, log));
+        self.partitions.examinations.schedule(next, log);
         Some(())
     }
 
@@ -336,7 +341,7 @@ impl LocalLogs<'_> {
             && !input.timeout.is_zero()
             && !partition.assignment().elr.is_empty();
         let standing = match input.local.filter(|_| expects_witness) {
-            Some(end) => Standing::Provisional { end },
+            Some(end) => Standing::provisional(end),
             None => Standing::Verified,
         };
         // A witness may have reported commits that this replica has not fetched.

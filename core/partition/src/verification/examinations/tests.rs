@@ -10,6 +10,7 @@ use super::*;
 use crate::Partitions;
 use crate::in_sync::FollowerState;
 use crate::testing::{in_step, replica};
+use crate::verification::Handover;
 
 const WITNESS: NodeId = NodeId(2);
 const END: LogEnd = LogEnd {
@@ -20,7 +21,7 @@ const END: LogEnd = LogEnd {
 /// It leads epoch 5, and began with a log that ended at offset 10 in epoch 3.
 fn provisional_leader(replicas: i32) -> Partition {
     let mut leader = replica(replicas, NodeId(1), WITNESS);
-    leader.set_standing(Standing::Provisional { end: END });
+    leader.set_standing(Standing::provisional(END));
     leader
 }
 
@@ -46,7 +47,7 @@ fn yields(leader: &Partition, follower: NodeId, epoch: LeaderEpoch, offset: Offs
         last_fetched_epoch: Some(epoch),
         log_start: Offset(0),
     };
-    let (has_yielded, _) = in_step(|cx| logs.yields_to(cx, leader.log, follower, position));
+    let (has_yielded, _) = in_step(|cx| logs.yields_to(cx, leader.log, follower, -1, position));
     let successor = logs
         .partitions
         .of(leader.log)
@@ -76,10 +77,8 @@ fn only_the_leader_of_a_pair_keeps_its_uncommitted_writes() {
 }
 
 fn hand_over(leader: &mut Partition) {
-    leader.set_standing(Standing::HandingOver {
-        end: END,
-        to: WITNESS,
-    });
+    let handover = Handover::new(WITNESS, Instant(0));
+    leader.set_standing(Standing::HandingOver { end: END, handover });
 }
 
 #[test]

@@ -97,7 +97,7 @@ impl PendingFetch {
             let result = &mut slot.result;
             if let Some(log) = slot.log
                 && (result.diverging.is_some() || result.error == ErrorCode::OFFSET_OUT_OF_RANGE)
-                && logs.yields_to(cx, log, follower, result.position)
+                && logs.yields_to(cx, log, follower, broker_epoch, result.position)
             {
                 result.error = ErrorCode::NOT_LEADER_OR_FOLLOWER;
                 result.diverging = None;
