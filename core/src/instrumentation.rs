@@ -17,6 +17,8 @@ trialog_base::mutants! {
     WithdrawReplicaWithoutLog,
     LeadWithUnreadableBatch,
     FollowWithUnreadableBatch,
+    StartRepairWithoutWitnesses,
+    LeaveForRepairTogether,
     StopFailsWithoutRoom,
     WaitForSpaceToProduce,
     WaitForSpaceToListOffsets,

@@ -18,7 +18,7 @@ use trialog_wire::ids::{LogId, NodeId, Offset, Uuid};
 use crate::LocalLogs;
 
 pub(crate) use space::known_usage;
-pub use space::{Allocation, RepairSpace};
+pub use space::{Allocation, RepairSpace, fits_beside};
 
 /// The phase of a repair, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -24,6 +24,8 @@ pub(super) struct Replica<'a> {
     /// The replica to which this leader hands over.
     pub successor: Option<NodeId>,
     pub repair: Option<Repair>,
+    /// The log is corrupt, and its repair would fit only after the deletion of its segments.
+    pub lacks_repair_space: bool,
     pub disk: Disk,
     /// The index of the log directory in which a move has a copy that has caught up.
     pub destination: Option<usize>,
@@ -150,11 +152,28 @@ fn reason_in_log(
         Some(Reason::Declined)
     } else if replica.successor.is_some_and(|id| image.is_unfenced(id.0)) {
         Some(Reason::HandingOver)
+    } else if state.leader != node && must_keep_log(replica, state, mutants) {
+        None
     } else if replica.health.is_corrupt() && can_be_spared(state, node, replica.min_isr) {
         Some(Reason::Corrupt)
     } else {
         fails_consumers(replica, state, image, mutants).then_some(Reason::Unreadable)
     }
+}
+
+/// Whether the repair of a corrupt follower could not finish: it lacks space, and too few replicas
+/// are in sync to confirm the segments that would free it. Such a replica stays in the ISR, or
+/// returns to it. For example, with a minimum ISR of 2 and well filled disks:
+///
+/// 1. A is being repaired, and needs B and C to confirm its segments.
+/// 2. The leader B fails to read one of its own batches, and hands over to C.
+/// 3. If B gave up its log too, both repairs would wait for ever. So it follows with that log.
+/// 4. B and C confirm the other segments. A catches up, and then B is repaired.
+fn must_keep_log(replica: &Replica, state: &Partition, mutants: &mut Mutants) -> bool {
+    let others = state.isr.iter().filter(|id| **id != replica.node.0);
+    let must_keep = replica.lacks_repair_space && others.count() < replica.min_isr;
+    mutate!(mutants, Mutant::StartRepairWithoutWitnesses => let must_keep = false);
+    must_keep
 }
 
 /// Whether consumers meet a corrupt batch here that another replica with all committed records

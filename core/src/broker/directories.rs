@@ -35,12 +35,13 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 pub struct DirectoryReports {
     /// The logs to compare with the metadata.
     due: BTreeSet<LogId>,
-    /// Lost replicas that the controller gives up only while an eligible leader replica can take over.
+    /// Lost replicas that the controller gives up only while an eligible leader replica can take over, and those that wait to leave.
     to_repeat: BTreeSet<LogId>,
     /// The logs of the request in flight.
     in_flight: BTreeSet<LogId>,
     /// The directories that were reported and are not in the metadata yet. The controller may still apply such a report.
     unconfirmed: BTreeMap<LogId, Uuid>,
+    returned: repair::Returned,
     /// The request in flight reports free space.
     is_reporting_space: bool,
     next_at: Instant,
@@ -55,6 +56,7 @@ impl DirectoryReports {
             to_repeat: BTreeSet::new(),
             in_flight: BTreeSet::new(),
             unconfirmed: BTreeMap::new(),
+            returned: repair::Returned::default(),
             is_reporting_space: false,
             next_at: Instant(0),
             disk_space: DiskSpace::new(log_dirs),
@@ -148,6 +150,7 @@ impl DirectoryReports {
     ) -> Option<(Uuid, Uuid, i32)> {
         let Some(partition) = logs.partitions.of(log) else {
             self.unconfirmed.remove(&log);
+            self.returned.forget(log);
             return None;
         };
         let (topic, index) = (partition.topic_id, partition.index.0);
@@ -192,7 +195,7 @@ impl DirectoryReports {
 
     /// The directory that the metadata should have for a log; `None` if there is nothing to report.
     fn location(
-        &self,
+        &mut self,
         cx: &mut Cx,
         logs: &LocalLogs,
         log: LogId,
@@ -209,7 +212,18 @@ impl DirectoryReports {
         )?;
         let current = logs.store.directory_id(logs.store.view(log)?.dir);
         match availability(&replica, known, logs.image, cx.mutants) {
-            Availability::Available => current,
+            Availability::Available => {
+                if replica.lacks_repair_space {
+                    self.returned.on_kept(log, known, replica.node);
+                }
+                current
+            }
+            Availability::Unavailable(Reason::Corrupt)
+                if self.returned.must_wait(cx, log, known, replica.node) =>
+            {
+                self.to_repeat.insert(log);
+                current
+            }
             Availability::Moving(dir) => logs.store.directory_id(dir),
             Availability::Unavailable(Reason::Incomplete | Reason::Declined) => Some(Uuid::LOST),
             Availability::Unavailable(_) => (known.replicas.len() > 1).then_some(Uuid::LOST),

@@ -3,15 +3,58 @@
 //! `trialog_partition::repair` has the phases. A damaged replica is first reported as lost (KIP-858).
 //! It gives up its log only when the metadata shows that, and another replica leads.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use trialog_base::io::Cx;
 use trialog_base::mutate;
+use trialog_base::time::Instant;
 use trialog_log::HoleCause;
 use trialog_metadata::Partition;
 use trialog_partition::LocalLogs;
 use trialog_partition::repair::Repair;
-use trialog_wire::ids::{LogId, NodeId, Offset};
+use trialog_wire::ids::{LogId, NodeId, Offset, Uuid};
 
 use crate::instrumentation::Mutant;
+
+/// Longer than a report needs to reach the metadata, and than the pause before its repetition.
+const STAGGER: Duration = Duration::from_secs(2);
+
+/// The corrupt replicas that have returned to the ISR, because their repair could not have finished.
+///
+/// Two that have left together return together, and would do so over and over. So each waits before
+/// it leaves again, the longer the later it is in the assignment.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Returned {
+    /// When each may leave; `None` while the ISR cannot spare it.
+    leave_at: BTreeMap<LogId, Option<Instant>>,
+}
+
+impl Returned {
+    /// A corrupt replica of `node` that lacks the space for its repair is available.
+    pub fn on_kept(&mut self, log: LogId, state: &Partition, node: NodeId) {
+        if state.directory(node) == Some(Uuid::LOST) || self.leave_at.contains_key(&log) {
+            self.leave_at.insert(log, None);
+        }
+    }
+
+    /// Whether a corrupt replica of `node` must stay for now, although the ISR could spare it.
+    pub fn must_wait(&mut self, cx: &mut Cx, log: LogId, state: &Partition, node: NodeId) -> bool {
+        let Some(leave_at) = self.leave_at.get_mut(&log) else {
+            return false;
+        };
+        let earlier = state.replicas.iter().take_while(|id| **id != node.0);
+        let delay = STAGGER * earlier.count() as u32;
+        let must_wait = state.isr.contains(&node.0)
+            && cx.now.mono < *leave_at.get_or_insert(cx.now.mono + delay);
+        mutate!(cx.mutants, Mutant::LeaveForRepairTogether => let must_wait = false);
+        must_wait
+    }
+
+    pub fn forget(&mut self, log: LogId) {
+        self.leave_at.remove(&log);
+    }
+}
 
 /// Accepts the holes of a log that its partition needs. A hole that only a read has found may be in
 /// all replicas, which must not all leave the ISR.

@@ -9,6 +9,14 @@ bank! {
     FreeOnlyOwnCorruptLog: on 3 []
         missed "needs several half-done repairs on one filled disk: see cluster_strays.txt",
 
+    /// A corrupt replica gives up its log although its repair does not fit, and too few replicas remain to confirm its segments.
+    StartRepairWithoutWitnesses: on 3 []
+        missed "needs two corrupt replicas on filled disks: see cluster_repair_second_corruption.txt",
+
+    /// Two corrupt replicas that have returned to the ISR leave it together again, so neither repair starts.
+    LeaveForRepairTogether: on 3 []
+        missed "needs two corrupt replicas on filled disks: see cluster_repair_second_corruption.txt",
+
     /// No stray is ever deleted, as in release 0.6.0. A repair that does not fit beside its corrupt log never ends.
     KeepStrays: on replication [DiskSpace],
 

@@ -267,6 +267,35 @@ pub(crate) fn known_usage(store: &LogStore, dir: usize) -> Option<DiskUsage> {
     store.usage(dir).filter(|usage| usage.total_bytes > 0)
 }
 
+/// Whether a repair of `log` would fit beside its present files, so that it needs no proof.
+#[must_use]
+pub fn fits_beside(store: &LogStore, log: LogId) -> bool {
+    store.view(log).is_none_or(|view| {
+        known_usage(store, view.dir).is_none_or(|usage| {
+            let bytes = view.size_bytes().max(step_bytes(usage));
+            bytes.saturating_add(margin_of_first(usage, bytes)) <= usage.usable_bytes
+        })
+    })
+}
+
+fn margin_bytes(usage: DiskUsage) -> u64 {
+    (usage.total_bytes / MARGIN_DIVISOR).min(MARGIN_BYTES_MAX)
+}
+
+/// The free space that the first repair of a disk must leave, if its log grows to `bytes`.
+fn margin_of_first(usage: DiskUsage, bytes: u64) -> u64 {
+    let margin = margin_bytes(usage);
+    if bytes <= margin / SMALL_DIVISOR {
+        margin / SMALL_MARGIN_DIVISOR
+    } else {
+        margin
+    }
+}
+
+fn step_bytes(usage: DiskUsage) -> u64 {
+    (usage.total_bytes / STEP_DIVISOR).clamp(1, STEP_BYTES_MAX)
+}
+
 /// The corrupt logs that together make one of a disk's waiting repairs fit, if none can free enough
 /// by itself. If the unblocked logs are too small, only the blocked ones are returned, for a retry:
 /// until that succeeds, deleting the other logs would help no repair.
@@ -296,16 +325,15 @@ fn pooled(waiting: &[&Allocation], is_blocked: impl Fn(StrayId) -> bool) -> Vec<
 
 /// Serves the repairs that have started first, and then the smallest.
 fn share(repairs: &mut BTreeMap<LogId, Allocation>, usage: DiskUsage, mut demands: Vec<Demand>) {
-    let margin = (usage.total_bytes / MARGIN_DIVISOR).min(MARGIN_BYTES_MAX);
-    let step = (usage.total_bytes / STEP_DIVISOR).clamp(1, STEP_BYTES_MAX);
+    let margin = margin_bytes(usage);
+    let step = step_bytes(usage);
     demands.sort_by_key(|demand| (!demand.has_started, demand.bytes, demand.log));
     let (mut usable, mut admitted) = (usage.usable_bytes, Vec::new());
     for demand in demands {
         let repair = repairs.get_mut(&demand.log).expect("a demand has a repair");
         let bytes = demand.bytes.max(step);
-        let is_small = bytes.saturating_add(repair.size_bytes) <= margin / SMALL_DIVISOR;
-        let kept = if is_small && admitted.is_empty() {
-            margin / SMALL_MARGIN_DIVISOR
+        let kept = if admitted.is_empty() {
+            margin_of_first(usage, bytes.saturating_add(repair.size_bytes))
         } else {
             margin
         };

@@ -4,6 +4,7 @@ use trialog_base::config::topic_key;
 use trialog_base::io::Cx;
 use trialog_metadata::{Partition, Resource};
 use trialog_partition::LocalLogs;
+use trialog_partition::repair::fits_beside;
 use trialog_wire::Str;
 use trialog_wire::ids::{LogId, NodeId};
 
@@ -40,6 +41,7 @@ impl<'a> Replica<'a> {
             health: view.health,
             successor: partition.successor(),
             repair: logs.repair_of(log, state),
+            lacks_repair_space: view.health.is_corrupt() && !fits_beside(store, log),
             disk,
             destination: copy.map(|copy| copy.dir),
             is_declined: healing_targets.is_declined(log),
