@@ -43,6 +43,7 @@ trialog_base::mutants! {
     ReuseLogOfRemovedReplica,
     RepairWithoutSpace,
     FreeOnlyOwnCorruptLog,
+    StopCheckAtCorruptWitness,
     KeepStrays,
     DeleteStrayUnread,
     DeleteTailOfStray,

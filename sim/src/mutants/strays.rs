@@ -9,6 +9,10 @@ bank! {
     FreeOnlyOwnCorruptLog: on 3 []
         missed "needs several half-done repairs on one filled disk: see cluster_strays.txt",
 
+    /// The check of a stray stops at a segment that a witness cannot read, so no later segment frees space.
+    StopCheckAtCorruptWitness: on 3 []
+        missed "needs two corrupt replicas on filled disks: see cluster_repair_second_corruption.txt",
+
     /// A corrupt replica gives up its log although its repair does not fit, and too few replicas remain to confirm its segments.
     StartRepairWithoutWitnesses: on 3 []
         missed "needs two corrupt replicas on filled disks: see cluster_repair_second_corruption.txt",

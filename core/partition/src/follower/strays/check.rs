@@ -187,7 +187,7 @@ impl SegmentCheck {
         } else if let Some(action) = self.search.on_scanned(fetched) {
             return self.act(cx, logs, action);
         }
-        self.fail("returns a corrupt batch")
+        self.skip(cx, "returns a corrupt batch")
     }
 
     fn on_partition_data(
@@ -199,6 +199,9 @@ impl SegmentCheck {
         let (query, records) = (self.query, data.records.unwrap_or_default());
         if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE && self.comparison.is_some() {
             return self.inquire(Inquiry::LogStart);
+        }
+        if data.error_code == ErrorCode::KAFKA_STORAGE_ERROR {
+            return self.skip(cx, "returns KAFKA_STORAGE_ERROR");
         }
         if data.error_code != ErrorCode::NONE {
             return self.fail(&format!("returns {}", data.error_code));
@@ -361,9 +364,21 @@ impl SegmentCheck {
         self.comparison.as_mut().expect("an excerpt is compared")
     }
 
+    /// Keeps the segment, because a witness cannot read its records. It may still read later ones.
+    fn skip(&self, cx: &mut Cx, what: &str) -> Next {
+        mutate!(cx.mutants, Mutant::StopCheckAtCorruptWitness => return self.fail(what));
+        Next::End(Ending::Kept(Obstacle::Failed(self.blame(what))))
+    }
+
     fn fail(&self, what: &str) -> Next {
-        let broker = self.witnesses.brokers[self.query.witness];
-        Next::End(Ending::Failed(format!("broker {broker} {what}")))
+        Next::End(Ending::Failed(self.blame(what)))
+    }
+
+    fn blame(&self, what: &str) -> String {
+        format!(
+            "broker {} {what}",
+            self.witnesses.brokers[self.query.witness]
+        )
     }
 }
 
