@@ -53,7 +53,8 @@ pub struct Partition {
     /// `min.insync.replicas` of the topic.
     min_insync_replicas: u32,
     log_state: LogState,
-    /// The log is being truncated to match the leader's, and cannot be used meanwhile.
+    /// The log is being truncated to match the leader's, and cannot be used meanwhile. Its
+    /// `LogStatus` stays online, and the offsets below are outdated until the result arrives.
     truncating: bool,
     high_watermark: Offset,
     /// The highest high watermark that a leader has reported for the records of this log.
@@ -72,6 +73,9 @@ pub struct Partition {
 }
 
 /// The state of the log, as the store's events have reported it.
+///
+/// The store's `LogStatus` changes earlier, when it queues the event. A partition must not serve
+/// before it has the offsets in that event, so it cannot use that status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LogState {
     Opening,

@@ -86,7 +86,7 @@ impl Lifecycle {
             registration: None,
             is_suspended: false,
             node: NodeId(config.node_id()),
-            state: BrokerState::Registering,
+            state: BrokerState::Fenced,
             controller: None,
             in_flight: false,
             next_at: Instant(0),

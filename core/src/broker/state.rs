@@ -1,7 +1,7 @@
 //! The states of a broker's incarnation, which decide what its heartbeats request (KIP-631).
 //!
 //! ```text
-//! Registering -> Fenced -> Unfencing <-> Running -> ShuttingDown -> MayStop
+//! Fenced -> Unfencing <-> Running -> ShuttingDown -> MayStop
 //! ```
 //!
 //! The state advances with each heartbeat, so it may skip a step or lag behind the metadata. Only
@@ -9,11 +9,9 @@
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BrokerState {
-    /// It has sent no heartbeat of its own yet. If a broker loses its registration later, it
-    /// registers again without returning here.
-    Registering,
-    /// It is opening its logs, and requests to stay fenced. It never returns here, because the
-    /// controller would take that request for a restart (Kafka's `readyToUnfence`).
+    /// It is registering or opening its logs, and requests to stay fenced. It never returns here,
+    /// even if it must register again, because the controller would take that request for a restart
+    /// (Kafka's `readyToUnfence`).
     Fenced,
     /// It requests to be unfenced, and the metadata does not show that yet.
     Unfencing,
@@ -32,11 +30,10 @@ impl BrokerState {
         *self = match *self {
             BrokerState::ShuttingDown | BrokerState::MayStop => return,
             _ if !is_fenced => BrokerState::Running,
-            BrokerState::Registering | BrokerState::Fenced if !is_settled => BrokerState::Fenced,
-            BrokerState::Registering
-            | BrokerState::Fenced
-            | BrokerState::Unfencing
-            | BrokerState::Running => BrokerState::Unfencing,
+            BrokerState::Fenced if !is_settled => BrokerState::Fenced,
+            BrokerState::Fenced | BrokerState::Unfencing | BrokerState::Running => {
+                BrokerState::Unfencing
+            }
         };
     }
 

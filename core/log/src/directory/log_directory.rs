@@ -103,6 +103,9 @@ impl Directory {
     }
 
     /// Whether the directory has a journal file, so that its logs may be opened and synced.
+    ///
+    /// No phase of the start can say this: it still holds when the start has ended, and ceases when
+    /// a clean shutdown removes the journal.
     pub fn is_ready(&self) -> bool {
         self.journal.files.current.is_some()
     }

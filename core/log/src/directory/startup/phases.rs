@@ -1,8 +1,12 @@
 //! The phases of a log directory's start, and all transitions between them.
 //!
 //! A phase ends only when none of its operations is in flight, so a completion in another phase is
-//! a bug. The directory may fail, and the node may stop, in any phase. The start then stays where it
-//! is, or continues without changing the disk, and may be ended from there.
+//! a bug. The directory may fail in any phase. The start then stays where it is, and may be ended
+//! from there.
+//!
+//! The node may also stop in any phase. The start may then still advance and change the disk, for
+//! example create the journal and remove the clean shutdown marker. That is safe: each of its plans
+//! may be interrupted at any step, and a directory whose start has not ended gets no new marker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::{replace, take};
