@@ -11,6 +11,7 @@ use trialog_base::mutate;
 use trialog_log::{Integrity, LogHealth};
 use trialog_metadata::{Image, Partition};
 use trialog_partition::repair::Repair;
+use trialog_wire::Str;
 use trialog_wire::ids::{NodeId, Uuid};
 
 use super::repair::{can_be_spared, is_counted_on};
@@ -31,8 +32,9 @@ pub(super) struct Replica<'a> {
     pub destination: Option<usize>,
     /// Self-healing is adding the replica, and the broker has no space for it.
     pub is_declined: bool,
-    /// The topic's `min.insync.replicas`.
-    pub min_isr: usize,
+    pub topic: &'a Str,
+    /// The broker's `min.insync.replicas`, which the topic may override.
+    pub default_min_isr: i64,
     /// Leaders send consumers to a follower in their rack (KIP-392).
     pub selects_by_rack: bool,
 }
@@ -152,9 +154,9 @@ fn reason_in_log(
         Some(Reason::Declined)
     } else if replica.successor.is_some_and(|id| image.is_unfenced(id.0)) {
         Some(Reason::HandingOver)
-    } else if state.leader != node && must_keep_log(replica, state, mutants) {
+    } else if state.leader != node && must_keep_log(replica, state, image, mutants) {
         None
-    } else if replica.health.is_corrupt() && can_be_spared(state, node, replica.min_isr) {
+    } else if replica.health.is_corrupt() && can_be_spared(state, node, replica.min_isr(image)) {
         Some(Reason::Corrupt)
     } else {
         fails_consumers(replica, state, image, mutants).then_some(Reason::Unreadable)
@@ -169,9 +171,14 @@ fn reason_in_log(
 /// 2. The leader B fails to read one of its own batches, and hands over to C.
 /// 3. If B gave up its log too, both repairs would wait for ever. So it follows with that log.
 /// 4. B and C confirm the other segments. A catches up, and then B is repaired.
-fn must_keep_log(replica: &Replica, state: &Partition, mutants: &mut Mutants) -> bool {
+fn must_keep_log(
+    replica: &Replica,
+    state: &Partition,
+    image: &Image,
+    mutants: &mut Mutants,
+) -> bool {
     let others = state.isr.iter().filter(|id| **id != replica.node.0);
-    let must_keep = replica.lacks_repair_space && others.count() < replica.min_isr;
+    let must_keep = replica.lacks_repair_space && others.count() < replica.min_isr(image);
     mutate!(mutants, Mutant::StartRepairWithoutWitnesses => let must_keep = false);
     must_keep
 }
@@ -217,7 +224,7 @@ fn reason_on_disk(
     else {
         return None;
     };
-    if can_leave_unwritable(replica, has_returned, state, mutants) {
+    if can_leave_unwritable(replica, has_returned, state, image, mutants) {
         return Some(Reason::Unwritable);
     }
     // A stalled leader normally stays until a follower has joined the ISR in its place. None can if
@@ -228,7 +235,7 @@ fn reason_on_disk(
     let must_leave = blocks_reads
         && (state.leader == node || is_lost(state, node))
         && others(&state.isr) > 0
-        && others(&state.replicas) >= replica.min_isr;
+        && others(&state.replicas) >= replica.min_isr(image);
     mutate!(mutants, Mutant::LeadWithBlockedReads => let must_leave = false);
     must_leave.then_some(Reason::ReadsBlocked)
 }
@@ -244,9 +251,10 @@ fn can_leave_unwritable(
     replica: &Replica,
     has_returned: bool,
     state: &Partition,
+    image: &Image,
     mutants: &mut Mutants,
 ) -> bool {
-    let Replica { node, min_isr, .. } = *replica;
+    let (node, min_isr) = (replica.node, replica.min_isr(image));
     if state.leader == NodeId::NONE {
         return false;
     }

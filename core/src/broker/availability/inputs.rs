@@ -2,10 +2,9 @@
 
 use trialog_base::config::topic_key;
 use trialog_base::io::Cx;
-use trialog_metadata::{Partition, Resource};
+use trialog_metadata::{Image, Partition, Resource};
 use trialog_partition::LocalLogs;
 use trialog_partition::repair::fits_beside;
-use trialog_wire::Str;
 use trialog_wire::ids::{LogId, NodeId};
 
 use super::{Disk, Replica};
@@ -45,16 +44,18 @@ impl<'a> Replica<'a> {
             disk,
             destination: copy.map(|copy| copy.dir),
             is_declined: healing_targets.is_declined(log),
-            min_isr: min_isr(logs, &partition.topic),
+            topic: &partition.topic,
+            default_min_isr: logs.config.min_insync_replicas(),
             selects_by_rack: logs.config.selects_replicas_by_rack(),
         })
     }
-}
 
-fn min_isr(logs: &LocalLogs, topic: &Str) -> usize {
-    let configs = logs.image.config(&Resource::topic(topic.clone()));
-    let of_topic = configs
-        .get(topic_key::MIN_INSYNC_REPLICAS.name)
-        .and_then(|value| value.trim().parse().ok());
-    usize::try_from(of_topic.unwrap_or_else(|| logs.config.min_insync_replicas())).unwrap_or(1)
+    /// The topic's `min.insync.replicas`. Only a replica with a fault needs this lookup.
+    pub(super) fn min_isr(&self, image: &Image) -> usize {
+        let configs = image.config(&Resource::topic(self.topic.clone()));
+        let of_topic = configs
+            .get(topic_key::MIN_INSYNC_REPLICAS.name)
+            .and_then(|value| value.trim().parse().ok());
+        usize::try_from(of_topic.unwrap_or(self.default_min_isr)).unwrap_or(1)
+    }
 }

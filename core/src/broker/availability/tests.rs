@@ -32,6 +32,7 @@ enum Given {
 }
 
 fn availability_with(differences: &[Given]) -> Availability {
+    let topic = Str::from("t");
     let mut replica = Replica {
         node: NodeId(1),
         health: LogHealth {
@@ -47,7 +48,8 @@ fn availability_with(differences: &[Given]) -> Availability {
         disk: Disk::Writable,
         destination: None,
         is_declined: false,
-        min_isr: 2,
+        topic: &topic,
+        default_min_isr: 2,
         selects_by_rack: false,
     };
     let mut state = Partition {
