@@ -252,8 +252,8 @@ impl Checkpoints {
             .all(|file| !file.is_requested && file.next_waiters.is_empty())
     }
 
-    pub(super) fn retire(&mut self, files: impl IntoIterator<Item = Name>, permit: &Permit) {
-        assert!(matches!(permit.covers(), Discard::InheritedFiles { .. }));
+    pub(super) fn retire(&mut self, files: impl IntoIterator<Item = Name>, permit: Permit) {
+        assert!(matches!(permit.redeem(), Discard::InheritedFiles { .. }));
         self.retired.extend(files);
     }
 
@@ -286,7 +286,7 @@ impl Checkpoints {
         kind: CheckpointKind,
         permit: Option<Permit>,
     ) {
-        let keep_orphans = permit.is_none_or(|permit| permit.covers() != Discard::Orphans(kind));
+        let keep_orphans = permit.is_none_or(|permit| permit.redeem() != Discard::Orphans(kind));
         let (dir, checkpoint) = (self.root.dir, &mut self.files[kind as usize]);
         let has_recovery_points = kind == CheckpointKind::RecoveryPoints;
 

@@ -5,14 +5,37 @@
 //! after its replacement is durable.
 //!
 //! Only [`Progress::may_discard`] can make a [`Permit`], and every function that unlinks or reuses a
-//! journal file with records takes one. A spare file needs none: it is new, or a permit has freed it.
+//! journal file with records consumes one. A spare file needs none: it is new, or a permit has
+//! freed it.
+//!
+//! These removals need no permit, because the directory's progress does not decide them:
+//!
+//! - The manifest entry of a log that is deleted or set aside, or of a vanished one that is no
+//!   longer assigned (`store/commands`, `store/vanished`). The caller has given up that log, so
+//!   nothing replaces the entry. If it stayed, the next start would report a loss.
+//! - The manifest entry of a log that has moved. It waits for the manifest of the other directory.
+//! - A log's [journal markers](super::markers). Its own segments replace them, so each waits until
+//!   that log is synced. The start ends only after the removal of the inherited ones, so the permit
+//!   for [`Discard::InheritedFiles`] depends on it, and not the reverse.
+//! - The manifest entry of a journal of which a start finds no file (`startup/phases`). A log with
+//!   its marker stays offline without the entry too. If no log has a marker yet, the entry stays.
 
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
 
 use crate::format::checkpoint::CheckpointKind;
+use crate::format::journal_link::JournalLink;
 use crate::instrumentation::Mutant;
 use crate::verdict::LastRun;
+
+/// The journal that the last process has left.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Previous {
+    Nothing,
+    WithLogs,
+    /// Holds the link, unless that is damaged.
+    Separate(Option<JournalLink>),
+}
 
 /// What is to be discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,10 +43,7 @@ pub enum Discard {
     /// The journal files and the link that a start finds in the log directory, without a replay.
     UnreadFiles,
     /// The files that a start finds in its folder in `trialog.journal.dir`, without a replay.
-    Folder {
-        /// The last run may have left its journal there.
-        is_continued: bool,
-    },
+    Folder,
     /// The journal and frontier files that the start has replayed. The next checkpoint of recovery
     /// points that covers all logs removes them.
     InheritedFiles { found_logs: Additions },
@@ -31,6 +51,8 @@ pub enum Discard {
     Orphans(CheckpointKind),
     /// The full journal files whose batches a cycle of the writeback has synced.
     FullFiles {
+        /// How many, from the oldest.
+        count: usize,
         /// The version of the recovery points that the cycle has requested after its syncs.
         recovery_points: u64,
         /// The logs that existed when the cycle began.
@@ -40,7 +62,8 @@ pub enum Discard {
     Journal,
 }
 
-/// Shows that [`Progress::may_discard`] has agreed.
+/// Shows that [`Progress::may_discard`] has agreed to one removal. It is `Clone` only because the
+/// whole node is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Permit(Discard);
 
@@ -65,9 +88,11 @@ pub struct Additions(pub(super) u64);
 
 /// The state of a log directory, as far as the rules need it.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Progress {
+pub(super) struct Progress<'a> {
     /// `None` once the start has ended.
     pub(super) starting_after: Option<LastRun>,
+    /// Where the last run has left its journal; `None` until the start knows, and after its end.
+    pub(super) previous_journal: Option<&'a Previous>,
     pub(super) has_failed: bool,
     /// A log could not be closed, or an offline one has batches in the journal.
     pub(super) needs_recovery: bool,
@@ -82,7 +107,7 @@ pub(super) struct Progress {
     pub(super) listed: Additions,
 }
 
-impl Progress {
+impl Progress<'_> {
     pub(super) fn may_discard(
         &self,
         mutants: &mut Mutants,
@@ -94,7 +119,13 @@ impl Progress {
                 require(self.starting_after == Some(LastRun::Clean), Awaiting::Logs)?;
             }
             // After a crash, even the files that the link omits stay: the link may be outdated.
-            Discard::Folder { is_continued } => require(!is_continued, Awaiting::Restart)?,
+            Discard::Folder => {
+                let is_elsewhere = matches!(
+                    self.previous_journal,
+                    Some(Previous::Nothing | Previous::WithLogs)
+                );
+                require(is_elsewhere, Awaiting::Restart)?;
+            }
             Discard::InheritedFiles { found_logs } => {
                 require(has_started, Awaiting::Logs)?;
                 require(!self.is_doubted, Awaiting::Incarnations)?;
@@ -109,6 +140,7 @@ impl Progress {
             Discard::FullFiles {
                 recovery_points,
                 logs,
+                ..
             } => {
                 require(has_started, Awaiting::Logs)?;
                 let is_durable = self.recovery_points >= recovery_points;
@@ -129,7 +161,7 @@ impl Progress {
 }
 
 impl Permit {
-    pub(super) fn covers(&self) -> Discard {
+    pub(super) fn redeem(self) -> Discard {
         self.0
     }
 }
@@ -150,6 +182,7 @@ mod tests {
             Discard::Orphans(CheckpointKind::RecoveryPoints),
             Discard::Orphans(CheckpointKind::HighWatermarks),
             Discard::FullFiles {
+                count: 1,
                 recovery_points: 2,
                 logs,
             },
@@ -203,8 +236,21 @@ mod tests {
         assert!(permits(LastRun::Clean, Discard::UnreadFiles));
         assert!(!permits(LastRun::TrialogCrashed, Discard::UnreadFiles));
         assert!(!permits(LastRun::KafkaCrashed, Discard::UnreadFiles));
-        let folder = |is_continued| Discard::Folder { is_continued };
-        assert!(permits(LastRun::Clean, folder(false)));
-        assert!(!permits(LastRun::TrialogCrashed, folder(true)));
+    }
+
+    #[test]
+    fn a_start_empties_only_a_folder_that_the_last_run_has_not_used() {
+        let permits = |previous_journal: Option<&Previous>| {
+            let progress = Progress {
+                previous_journal,
+                ..Progress::default()
+            };
+            progress
+                .may_discard(&mut Mutants::default(), Discard::Folder)
+                .is_ok()
+        };
+        assert!(permits(Some(&Previous::Nothing)));
+        assert!(!permits(Some(&Previous::Separate(None))));
+        assert!(!permits(None));
     }
 }

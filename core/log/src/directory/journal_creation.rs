@@ -33,7 +33,7 @@ impl Directory {
         let listing = &mut self.starting().listing;
         let mut stages = Vec::new();
         if let Ok(permit) = permit {
-            stages.extend(remove_unread_files(cx, root, listing, &permit));
+            stages.extend(remove_unread_files(cx, root, listing, permit));
         }
         if let Some(journal) = checked.unmarked {
             stages.extend(mark_logs(cx, io, root.dir, listing, journal));
@@ -72,9 +72,8 @@ impl Directory {
         let mut stages = Vec::new();
         if let Some(search) = search {
             stages = search.prepare_folder(cx);
-            let is_continued = search.is_continued();
-            if let Ok(permit) = self.may_discard(cx.mutants, io, Discard::Folder { is_continued }) {
-                stages.push(search.empty_folder(&permit));
+            if let Ok(permit) = self.may_discard(cx.mutants, io, Discard::Folder) {
+                stages.push(search.empty_folder(permit));
             }
         }
         stages.extend(self.journal.files.create_first(cx, io, last_number));
@@ -91,9 +90,9 @@ fn remove_unread_files(
     cx: &mut Cx<'_>,
     root: Folder,
     listing: &Listing,
-    permit: &Permit,
+    permit: Permit,
 ) -> Vec<Stage> {
-    assert_eq!(permit.covers(), Discard::UnreadFiles);
+    assert_eq!(permit.redeem(), Discard::UnreadFiles);
     let mut numbers = listing.journal_numbers.clone();
     numbers.extend(listing.has_link.then_some(journal_link::NUMBER));
     if numbers.is_empty() {

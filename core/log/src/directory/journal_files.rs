@@ -305,16 +305,11 @@ impl JournalFiles {
         }
     }
 
-    /// Frees the oldest `count` full files. Recovery must need no record up to round `synced`.
-    pub(super) fn recycle(
-        &mut self,
-        cx: &mut Cx<'_>,
-        io: &mut Io,
-        count: usize,
-        synced: Lsn,
-        permit: &Permit,
-    ) {
-        assert!(matches!(permit.covers(), Discard::FullFiles { .. }));
+    /// Frees the full files of the permit. Recovery must need no record up to round `synced`.
+    pub(super) fn recycle(&mut self, cx: &mut Cx<'_>, io: &mut Io, synced: Lsn, permit: Permit) {
+        let Discard::FullFiles { count, .. } = permit.redeem() else {
+            panic!("the permit is not for full journal files");
+        };
         for old in Vec::from_iter(self.full.drain(..count)) {
             invariant!(
                 cx.mutants,
@@ -448,8 +443,8 @@ impl JournalFiles {
     }
 
     /// The stages that close and unlink all files.
-    pub(super) fn remove_all(&mut self, permit: &Permit) -> [Stage; 2] {
-        assert_eq!(permit.covers(), Discard::Journal);
+    pub(super) fn remove_all(&mut self, permit: Permit) -> [Stage; 2] {
+        assert_eq!(permit.redeem(), Discard::Journal);
         let open = self
             .full
             .drain(..)

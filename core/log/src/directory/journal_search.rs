@@ -19,7 +19,7 @@ use trialog_base::mutate;
 use trialog_base::rng::Purpose;
 use trialog_wire::ids::Uuid;
 
-use super::discard::{Discard, Permit};
+use super::discard::{Discard, Permit, Previous};
 use super::journal_files::file_name;
 use crate::disk::{DirectoryOp, DiskResult, Folder, Io, Stage, Step, Waiter, files};
 use crate::format::journal;
@@ -27,15 +27,6 @@ use crate::format::journal_link::{self, JournalLink};
 use crate::format::names::name;
 use crate::instrumentation::Mutant;
 use crate::types::LogEvent;
-
-/// The journal that the last process has left.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Previous {
-    Nothing,
-    WithLogs,
-    /// Holds the link, unless that is damaged.
-    Separate(Option<JournalLink>),
-}
 
 #[derive(Clone, Debug)]
 pub struct JournalSearch {
@@ -166,8 +157,8 @@ impl JournalSearch {
     }
 
     /// The stage that empties the folder for a new series.
-    pub(super) fn empty_folder(&self, permit: &Permit) -> Stage {
-        assert!(matches!(permit.covers(), Discard::Folder { .. }));
+    pub(super) fn empty_folder(&self, permit: Permit) -> Stage {
+        assert_eq!(permit.redeem(), Discard::Folder);
         self.folder
             .unlink_all(self.numbers.iter().copied().map(file_name))
     }
@@ -182,7 +173,7 @@ impl JournalSearch {
     }
 
     /// Whether the last process may have left its journal in the folder.
-    pub(super) fn is_continued(&self) -> bool {
+    fn is_continued(&self) -> bool {
         matches!(self.previous, Previous::Separate(_))
     }
 

@@ -122,8 +122,10 @@ impl Directory {
         io: &Io,
         what: Discard,
     ) -> Result<Permit, Awaiting> {
+        let startup = self.startup.as_deref();
         let progress = Progress {
-            starting_after: self.startup.as_ref().map(|it| it.listing.last_run()),
+            starting_after: startup.map(|it| it.listing.last_run()),
+            previous_journal: startup.and_then(|it| it.previous_journal.as_ref()),
             has_failed: self.has_failed(io),
             needs_recovery: self.needs_recovery,
             is_doubted: self.incarnations.is_doubted(),

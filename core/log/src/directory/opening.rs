@@ -148,7 +148,7 @@ impl Directory {
             return;
         };
         self.checkpoints
-            .retire(self.inherited.others.drain(..), &permit);
+            .retire(self.inherited.others.drain(..), permit);
         if !io.stopping {
             self.checkpoints
                 .request(CheckpointKind::RecoveryPoints, None);

@@ -102,7 +102,7 @@ impl Directory {
     /// Removes the journal and the reserve, once the marker's directory entry is durable.
     pub fn on_marked_clean(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         let permit = self.stop_permit.take().expect("the marker had a permit");
-        let [close, mut unlink] = self.journal.files.remove_all(&permit);
+        let [close, mut unlink] = self.journal.files.remove_all(permit);
         let volume = &io.volumes[self.root.dir];
         let inherited = self
             .inherited

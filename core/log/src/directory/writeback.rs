@@ -202,11 +202,15 @@ impl Writeback {
                 }
                 Phase::Checkpointing => {
                     return Some(Discard::FullFiles {
+                        count: self.files,
                         recovery_points: self.checkpoint,
                         logs: self.additions,
                     });
                 }
-                Phase::Marking(ticket, permit) if journal.has_ended(*ticket) => {
+                Phase::Marking(ticket, _) if journal.has_ended(*ticket) => {
+                    let Phase::Marking(_, permit) = std::mem::take(&mut self.phase) else {
+                        unreachable!("the phase has just matched");
+                    };
                     invariant!(
                         cx.mutants,
                         checkpoints.durable_version(KIND) >= self.checkpoint,
@@ -214,7 +218,7 @@ impl Writeback {
                         io.path(dir)
                     );
                     let synced = self.unsynced.last_synced(self.round);
-                    journal.files.recycle(cx, io, self.files, synced, permit);
+                    journal.files.recycle(cx, io, synced, permit);
                     Phase::Idle
                 }
                 Phase::Marking(..) => return None,

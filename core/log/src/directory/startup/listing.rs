@@ -6,7 +6,7 @@ use std::mem::take;
 use trialog_base::event::Level;
 use trialog_base::io::{Cx, Entry, Name};
 
-use crate::directory::journal_search::Previous;
+use crate::directory::discard::Previous;
 use crate::disk::{Io, StartFile};
 use crate::format::checkpoint::{self, CheckpointKind};
 use crate::format::journal_link::{self, JournalLink};

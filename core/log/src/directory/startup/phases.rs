@@ -20,6 +20,7 @@ use trialog_wire::ids::{LogId, Uuid};
 use super::listing::{Leftovers, Listing};
 use super::loading::{Loaded, Loading};
 use crate::directory::checkpoints::Checkpoints;
+use crate::directory::discard::Previous;
 use crate::directory::journal_files::file_name;
 use crate::directory::journal_search::JournalSearch;
 use crate::disk::{DiskResult, FileUse, Folder, Io, StartFile, Task};
@@ -44,6 +45,8 @@ pub struct Startup {
     root: Folder,
     phase: Phase,
     pub listing: Listing,
+    /// Where the last run has left its journal, once the small files are loaded.
+    pub(in crate::directory) previous_journal: Option<Previous>,
     /// The marks and entries of the logs that recovery has not identified yet.
     pub journal: JournalSummary,
     /// The logs that went offline, of this directory or with batches in its journal.
@@ -111,6 +114,7 @@ impl Startup {
             root,
             phase: Phase::Listing,
             listing: Listing::default(),
+            previous_journal: None,
             journal: JournalSummary::default(),
             offline_logs: Vec::new(),
         }
@@ -196,7 +200,7 @@ impl Startup {
 
     /// The error is a message for the operator.
     fn find_journal(
-        &self,
+        &mut self,
         cx: &mut Cx<'_>,
         io: &mut Io,
         loading: Loading,
@@ -210,6 +214,7 @@ impl Startup {
             ));
         }
         let previous = self.listing.previous_journal(io, loading.link, is_locked);
+        self.previous_journal = Some(previous.clone());
         Ok(
             match JournalSearch::start(cx, io, self.root.dir, id, previous)? {
                 Some(search) => Phase::FindingJournal(loading.loaded, search),
