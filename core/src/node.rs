@@ -476,8 +476,8 @@ impl Node {
                     usable_bytes,
                 };
                 self.store.note_usage(dir as usize, usage);
-                let space = &mut self.partitions.repairs.space;
-                space.on_usage(cx.now.mono, &self.store, dir as usize);
+                let repairs = &mut self.partitions.repairs;
+                repairs.on_usage(cx.now.mono, &self.store, dir as usize);
                 self.review_healing_targets(cx);
             }
             Input::DriverMemory { budgets } => self.driver_memory = budgets,

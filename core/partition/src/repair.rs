@@ -11,14 +11,16 @@ mod space;
 
 use std::collections::BTreeMap;
 
-use trialog_log::LogStore;
+use trialog_base::time::Instant;
+use trialog_log::{LogStore, StrayId};
 use trialog_metadata::{Image, Partition};
 use trialog_wire::ids::{LogId, NodeId, Offset, Uuid};
 
 use crate::LocalLogs;
 
+use space::RepairSpace;
+pub use space::fits_beside;
 pub(crate) use space::known_usage;
-pub use space::{Allocation, RepairSpace, fits_beside};
 
 /// The phase of a repair, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,15 +33,11 @@ pub enum Repair {
     AwaitingSpace {
         /// The free space that it lacks.
         missing_bytes: u64,
+        /// The corrupt log, whose segments could free that space.
+        stray: StrayId,
     },
     /// The new log fetches from the leader.
-    Copying {
-        /// The leader's log end, once the leader has reported it after the old log was gone.
-        ///
-        /// The high watermark would not do: the leader may still remember a higher fetch offset of
-        /// the old log, and a new leader's high watermark may lag behind the committed records.
-        target: Option<Offset>,
-    },
+    Copying,
     /// The new log has all committed records. The repair ends when the metadata has its directory.
     CaughtUp,
 }
@@ -52,11 +50,15 @@ pub struct Repairs {
     /// The logs that have caught up since [`Repairs::take_caught_up`].
     caught_up: Vec<LogId>,
     /// The disk space that each new log may take.
-    pub space: RepairSpace,
+    pub(crate) space: RepairSpace,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
+    /// The target is the leader's log end, as reported after the old log was gone.
+    ///
+    /// The high watermark would not do: the leader may still remember a higher fetch offset of the
+    /// old log, and a new leader's high watermark may lag behind the committed records.
     Copying(Offset),
     CaughtUp,
     /// It has caught up with an earlier leader, which suffices. When it reaches this target of the
@@ -84,6 +86,24 @@ impl Repairs {
     /// The logs that have caught up since the last call.
     pub fn take_caught_up(&mut self) -> Vec<LogId> {
         std::mem::take(&mut self.caught_up)
+    }
+
+    /// The repairs that lack space, each with its corrupt log and the missing bytes.
+    pub fn waiting(&self) -> impl Iterator<Item = (LogId, StrayId, u64)> {
+        let waiting = self.space.waiting();
+        waiting.map(|(log, repair)| (log, repair.stray, repair.missing_bytes))
+    }
+
+    /// The least free space that a repair lacks; `None` if all fit.
+    #[must_use]
+    pub fn shortfall_bytes(&self) -> Option<u64> {
+        let waiting = self.space.waiting();
+        waiting.map(|(_, repair)| repair.missing_bytes).min()
+    }
+
+    /// The driver has reported the free space of `dir`.
+    pub fn on_usage(&mut self, now: Instant, store: &LogStore, dir: usize) {
+        self.space.on_usage(now, store, dir);
     }
 
     /// The metadata has the directory of `log`, which ends its repair.
@@ -137,14 +157,15 @@ impl Repairs {
     }
 
     fn phase_of_new_log(&self, log: LogId) -> Repair {
-        let target = match self.progress.get(&log) {
-            Some(Progress::CaughtUp | Progress::CaughtUpEarlier(_)) => return Repair::CaughtUp,
-            Some(Progress::Copying(target)) => Some(*target),
-            None => None,
-        };
-        match self.space.missing_bytes(log) {
-            0 => Repair::Copying { target },
-            missing_bytes => Repair::AwaitingSpace { missing_bytes },
+        if let Some(Progress::CaughtUp | Progress::CaughtUpEarlier(_)) = self.progress.get(&log) {
+            return Repair::CaughtUp;
+        }
+        match self.space.allocation(log) {
+            Some(repair) if repair.missing_bytes > 0 => Repair::AwaitingSpace {
+                missing_bytes: repair.missing_bytes,
+                stray: repair.stray,
+            },
+            Some(_) | None => Repair::Copying,
         }
     }
 }
@@ -180,13 +201,12 @@ mod tests {
     #[test]
     fn a_new_leader_discards_a_target_but_not_a_reached_one() {
         let (mut repairs, log) = (Repairs::default(), LogId(0));
-        let copying = |target| Repair::Copying { target };
         repairs.progress.insert(log, Progress::Copying(Offset(9)));
         repairs.on_fetch(log, Offset(8));
-        assert_eq!(repairs.phase_of_new_log(log), copying(Some(Offset(9))));
+        assert_eq!(repairs.phase_of_new_log(log), Repair::Copying);
         repairs.on_leader_changed(log);
         repairs.on_fetch(log, Offset(9));
-        assert_eq!(repairs.phase_of_new_log(log), copying(None));
+        assert_eq!(repairs.phase_of_new_log(log), Repair::Copying);
         assert_eq!(repairs.take_caught_up(), []);
 
         repairs.progress.insert(log, Progress::Copying(Offset(12)));

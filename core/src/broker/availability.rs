@@ -143,7 +143,7 @@ fn reason_in_log(
     let node = replica.node;
     let is_copying = matches!(
         replica.repair,
-        Some(Repair::AwaitingSpace { .. } | Repair::Copying { .. })
+        Some(Repair::AwaitingSpace { .. } | Repair::Copying)
     );
     // The controller gives a lost replica a directory when its broker gets a new disk.
     let is_incomplete = is_copying && (is_lost(state, node) || !is_counted_on(state, node));

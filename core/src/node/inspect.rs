@@ -64,8 +64,7 @@ impl Node {
     /// The least free space that a waiting repair lacks; `None` if none waits.
     #[must_use]
     pub fn repair_shortfall_bytes(&self) -> Option<u64> {
-        let waiting = self.partitions.repairs.space.waiting();
-        waiting.map(|(_, repair)| repair.missing_bytes).min()
+        self.partitions.repairs.shortfall_bytes()
     }
 
     /// Whether an AlterPartition is in flight or waits for its connection.

@@ -9,13 +9,13 @@ use crate::format::names::{StrayKind, parse_stray_name, repaired_name};
 
 /// The directories that were set aside, each with its index in `log.dirs`.
 #[derive(Clone, Debug, Default)]
-pub struct Repairs {
+pub struct RepairMarkers {
     pub(super) unfinished: BTreeMap<LogKey, Vec<(usize, Name)>>,
     /// The unfinished repairs whose full disk has been reported to the operator.
     pub(super) reported_full: BTreeSet<LogKey>,
 }
 
-impl Repairs {
+impl RepairMarkers {
     /// Remembers a directory, if its name is that of an unfinished repair.
     pub(super) fn add(&mut self, dir: usize, name: Name) {
         if let Some((StrayKind::Repairing, Some(key))) = parse_stray_name(name.as_str()) {

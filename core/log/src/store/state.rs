@@ -8,7 +8,7 @@ use super::opener::Opener;
 use super::remote_cache::RemoteCache;
 use super::retention_check::RetentionCheck;
 use super::scrubber::Scrubber;
-use super::set_aside::Repairs;
+use super::set_aside::RepairMarkers;
 use super::shutdown::Shutdown;
 use super::stall_state::{Stalls, Waits};
 use super::stray_state::Strays;
@@ -31,7 +31,7 @@ pub struct LogStore {
     pub(super) cleaner: Cleaner,
     pub(super) scrubber: Scrubber,
     pub(super) moves: Moves,
-    pub(super) repairs: Repairs,
+    pub(super) repairs: RepairMarkers,
     pub(super) strays: Strays,
     pub(super) shutdown: Shutdown,
     pub(super) stalls: Stalls,
@@ -63,7 +63,7 @@ impl LogStore {
             scrubber: Scrubber::default(),
             moves: Moves::default(),
             remote: RemoteCache::default(),
-            repairs: Repairs::default(),
+            repairs: RepairMarkers::default(),
             strays: Strays::default(),
             shutdown: Shutdown::default(),
         }

@@ -44,7 +44,7 @@ const STANDSTILL: Duration = Duration::from_secs(3);
 
 /// The disk space of the unfinished repairs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RepairSpace {
+pub(crate) struct RepairSpace {
     repairs: BTreeMap<LogId, Allocation>,
     /// By index in `log.dirs`, for the directories with a repair.
     disks: BTreeMap<usize, Disk>,
@@ -54,7 +54,7 @@ pub struct RepairSpace {
 
 /// The space of one unfinished repair, as of the last review.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Allocation {
+pub(super) struct Allocation {
     /// Its corrupt log.
     pub stray: StrayId,
     /// The free space that it still lacks; 0 while it copies, or waits for a leader.
@@ -96,7 +96,7 @@ struct Demand {
 
 impl RepairSpace {
     /// The repairs that wait for space.
-    pub fn waiting(&self) -> impl Iterator<Item = (LogId, &Allocation)> {
+    pub(super) fn waiting(&self) -> impl Iterator<Item = (LogId, &Allocation)> {
         let all = self.repairs.iter().map(|(log, repair)| (*log, repair));
         all.filter(|(_, repair)| repair.missing_bytes > 0)
     }
@@ -146,7 +146,7 @@ impl RepairSpace {
     }
 
     /// The driver has reported the free space of `dir`.
-    pub fn on_usage(&mut self, now: Instant, store: &LogStore, dir: usize) {
+    pub(super) fn on_usage(&mut self, now: Instant, store: &LogStore, dir: usize) {
         self.charge_growth(now, store);
         if let Some(disk) = self.disks.get_mut(&dir) {
             disk.unreported_bytes = 0;
@@ -183,9 +183,8 @@ impl RepairSpace {
         resumable
     }
 
-    pub(super) fn missing_bytes(&self, log: LogId) -> u64 {
-        let repair = self.repairs.get(&log);
-        repair.map_or(0, |repair| repair.missing_bytes)
+    pub(super) fn allocation(&self, log: LogId) -> Option<&Allocation> {
+        self.repairs.get(&log)
     }
 
     fn review(&mut self, now: Instant, store: &LogStore, partitions: &Partitions) {

@@ -179,12 +179,12 @@ pub(crate) fn handle(
             let (class, path) = (class.name(), field(config.absolute_dir(dir)));
             value += &format!("total\t{class}\t{count}\t{bytes}\t{path}\n");
         }
-        for (log, repair) in repairs.space.waiting().take(REPAIRS_MAX) {
+        for (log, stray, bytes) in repairs.waiting().take(REPAIRS_MAX) {
             let Some(view) = store.view(log) else {
                 continue;
             };
-            let (topic, index, bytes) = (field(view.topic), view.partition, repair.missing_bytes);
-            let obstacle = obstacle_of(repair.stray).unwrap_or_default();
+            let (topic, index) = (field(view.topic), view.partition);
+            let obstacle = obstacle_of(stray).unwrap_or_default();
             value += &format!("repair\t{topic}-{index}\t{bytes}\t{obstacle}\n");
         }
         for (class, stray) in strays {

@@ -1,6 +1,6 @@
 //! The availability of a replica, as a table.
 
-use trialog_log::{HoleCause, LogStatus};
+use trialog_log::{HoleCause, LogStatus, StrayId};
 use trialog_wire::RegisterBrokerRecord;
 use trialog_wire::ids::LeaderEpoch;
 
@@ -120,8 +120,11 @@ fn a_replica_is_unavailable_for_the_first_reason_that_applies() {
         blocks_followers: true,
     });
     let offline = Status(LogStatus::Offline("it has failed"));
-    let copying = Phase(Repair::Copying { target: None });
-    let waiting = Phase(Repair::AwaitingSpace { missing_bytes: 1 });
+    let copying = Phase(Repair::Copying);
+    let waiting = Phase(Repair::AwaitingSpace {
+        missing_bytes: 1,
+        stray: StrayId::default(),
+    });
     let (alone, minimal, others) = (Isr(&[1]), Isr(&[1, 2]), Isr(&[2, 3]));
     #[rustfmt::skip]
     let table: &[(&[Given], Availability)] = &[
