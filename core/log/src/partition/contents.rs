@@ -36,7 +36,7 @@ use crate::format::transaction_index::AbortedTransactions;
 use crate::format::truncation::{self, Target, TruncationFile};
 use crate::instrumentation::{Mark, Mutant};
 use crate::types::{Read, ReadError, Role};
-use crate::verdict::{GapEvidence, Verdict};
+use crate::verdict::{GapEvidence, Verdict, lies_within};
 
 /// Which partition a log holds, and where.
 #[derive(Clone, Debug)]
@@ -465,7 +465,7 @@ impl Contents {
     pub fn is_plausible(&self, header: &BatchHeader, allowed: &Range<Offset>) -> bool {
         let epoch = self.epochs.at(header.base_offset);
         let has_epoch = epoch == header.leader_epoch || epoch.0 < 0 || header.leader_epoch.0 < 0;
-        has_epoch && header.base_offset >= allowed.start && header.next_offset() <= allowed.end
+        has_epoch && lies_within(header, allowed)
     }
 
     pub fn out_of_range(&self) -> ReadError {

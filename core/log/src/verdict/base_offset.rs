@@ -8,8 +8,10 @@
 //! 3. The third batch overlaps it, so one of the two is corrupt.
 //! 4. It begins where the second would end without the gap, so the second is *shifted*.
 //!
-//! A read rejects any overlap, and stops at step 3. Whatever must say which of the two batches is
-//! corrupt continues with [`PossibleShift`].
+//! [`PossibleShift::culprit`] is the rule for step 4. It may be unable to decide, as for a third
+//! batch at 59. Nothing then counts as proven: a start does not declare the second batch corrupt,
+//! and the examination of a stray does not use it. A read rejects any overlap, so it stops at step
+//! 3. It also has the index, which can [reveal](Sequence::skips) a shift without a third batch.
 
 use std::ops::Range;
 
@@ -36,6 +38,18 @@ impl Sequence {
             Sequence::Overlaps
         }
     }
+
+    /// Whether the gap contains the offset of an index entry. An entry always lies in a batch, so
+    /// the batch after the gap is shifted.
+    pub fn skips(&self, entry: Option<Offset>) -> bool {
+        matches!((self, entry), (Sequence::AfterGap(gap), Some(entry)) if gap.contains(&entry))
+    }
+}
+
+/// Whether a batch overlaps neither what ends at `bounds.start`, nor what begins at `bounds.end`.
+pub fn lies_within(header: &BatchHeader, bounds: &Range<Offset>) -> bool {
+    Sequence::of(bounds.start, header.base_offset) != Sequence::Overlaps
+        && Sequence::of(header.next_offset(), bounds.end) != Sequence::Overlaps
 }
 
 /// A batch after a gap.
@@ -46,17 +60,15 @@ pub struct PossibleShift {
     end: Offset,
 }
 
-/// What is known about the intact batch after a [`PossibleShift`]. That decides how exactly it must
-/// fit to outweigh the batch before it.
+/// Which of two overlapping batches has the corrupt base offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Successor {
-    /// A torn write may have zeroed its first bytes, so only an exact fit counts.
-    MayBeTorn,
-    /// The gap is in synced data. A part of it may be real, so the successor may begin wherever the
-    /// batch could end.
-    Synced,
-    /// Nothing else is known about the log, as in a stray. It may begin anywhere from the gap on.
-    Unknown,
+pub enum Culprit {
+    /// The one after the gap: it is shifted.
+    First,
+    /// Its successor, which overlaps the batches before the gap too.
+    Second,
+    /// The evidence neither proves nor confirms the offset of the first.
+    Undecided,
 }
 
 impl PossibleShift {
@@ -72,13 +84,21 @@ impl PossibleShift {
         })
     }
 
-    /// Whether the next intact batch, which begins at `base`, shows that this one is shifted.
-    pub fn is_shown_by(&self, base: Offset, successor: Successor) -> bool {
-        match successor {
-            Successor::MayBeTorn => base == self.end_without_gap,
-            Successor::Synced => (self.end_without_gap..self.end).contains(&base),
-            Successor::Unknown => (self.gap.start..self.end).contains(&base),
+    /// Compares this batch with the next intact one, which begins at `base`; `None` if they do not
+    /// overlap. The log is known to be synced below `synced`.
+    pub fn culprit(&self, base: Offset, synced: Option<Offset>) -> Option<Culprit> {
+        if Sequence::of(self.end, base) != Sequence::Overlaps {
+            return None;
         }
+        let is_gap_synced = synced.is_some_and(|synced| self.gap.start < synced);
+        Some(match Sequence::of(self.end_without_gap, base) {
+            Sequence::Next => Culprit::First,
+            // A part of the gap may be real. But in unsynced data, a torn write may have zeroed the
+            // successor's first bytes.
+            Sequence::AfterGap(_) if is_gap_synced => Culprit::First,
+            Sequence::Overlaps if base < self.gap.start => Culprit::Second,
+            Sequence::AfterGap(_) | Sequence::Overlaps => Culprit::Undecided,
+        })
     }
 }
 
@@ -105,13 +125,29 @@ mod tests {
         assert_eq!(PossibleShift::of(Offset(60), &header), None);
         assert_eq!(PossibleShift::of(Offset(61), &header), None);
         let shift = PossibleShift::of(Offset(58), &header).unwrap();
-        for (successor, bases) in [
-            (Successor::MayBeTorn, 65..66),
-            (Successor::Synced, 65..67),
-            (Successor::Unknown, 58..67),
+        let (first, undecided) = (Some(Culprit::First), Some(Culprit::Undecided));
+        // The successor's base, and the culprit if the gap is synced and if it may not be.
+        for (bases, if_synced, otherwise) in [
+            (0..58, Some(Culprit::Second), Some(Culprit::Second)),
+            (58..65, undecided, undecided),
+            (65..66, first, first),
+            (66..67, first, undecided),
+            (67..100, None, None),
         ] {
-            let shown = (0..100).filter(|base| shift.is_shown_by(Offset(*base), successor));
-            assert!(shown.eq(bases), "{successor:?}");
+            for base in bases {
+                let culprit = |synced| shift.culprit(Offset(base), synced);
+                assert_eq!(culprit(Some(Offset(59))), if_synced, "{base}");
+                assert_eq!(culprit(Some(Offset(58))), otherwise, "{base}");
+                assert_eq!(culprit(None), otherwise, "{base}");
+            }
         }
+    }
+
+    #[test]
+    fn an_index_entry_shows_a_shift_only_inside_the_gap() {
+        let sequence = Sequence::of(Offset(58), Offset(60));
+        let skipped = (0..100).filter(|entry| sequence.skips(Some(Offset(*entry))));
+        assert!(skipped.eq(58..60));
+        assert!(!sequence.skips(None));
     }
 }

@@ -18,7 +18,7 @@ mod gaps;
 mod kinds;
 mod walker;
 
-pub use base_offset::{PossibleShift, Sequence, Successor};
+pub use base_offset::{Culprit, PossibleShift, Sequence, lies_within};
 pub use evidence::{Evidence, JournalEvidence, LastRun, Truncation};
 pub use gaps::GapEvidence;
 pub use kinds::{Proof, Verdict};

@@ -9,7 +9,7 @@ use std::ops::Range;
 use trialog_wire::batch::{BatchHeader, Compression};
 use trialog_wire::ids::{LeaderEpoch, Offset};
 
-use super::base_offset::{PossibleShift, Sequence, Successor, end_from};
+use super::base_offset::{Culprit, PossibleShift, Sequence, end_from};
 use super::evidence::Evidence;
 use super::gaps::GapEvidence;
 use crate::format::epochs::Epochs;
@@ -75,18 +75,6 @@ pub struct Jump {
     pub shift: PossibleShift,
 }
 
-impl Jump {
-    /// Whether the next intact batch, which begins at `base`, shows that this one is shifted.
-    fn is_disproved_by(&self, base: Offset, synced: Offset) -> bool {
-        let successor = if self.shift.gap.start < synced {
-            Successor::Synced
-        } else {
-            Successor::MayBeTorn
-        };
-        self.shift.is_shown_by(base, successor)
-    }
-}
-
 impl Walker {
     /// `listed` has the entries of `leader-epoch-checkpoint`.
     pub fn new(evidence: &Evidence, gaps: GapEvidence, listed: Epochs) -> Walker {
@@ -135,7 +123,7 @@ impl Walker {
         let base = header.base_offset;
         if let Some(jump) = &self.jump
             && self.other_end != Some(base)
-            && jump.is_disproved_by(base, self.evidence.synced())
+            && jump.shift.culprit(base, Some(self.evidence.synced())) == Some(Culprit::First)
         {
             return Placement::AfterShifted(jump.clone());
         }

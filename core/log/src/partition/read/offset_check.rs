@@ -112,8 +112,8 @@ impl OffsetCheck {
             }
             // No predecessor shows that the offset of the first batch is too low.
             let previous_end = self.verified_end.replace(header.next_offset());
-            let gap = previous_end.unwrap_or(base)..base;
-            let is_shifted = self.has_entry_in(gap);
+            let is_shifted =
+                Sequence::of(previous_end.unwrap_or(base), base).skips(self.entry_offset);
             mutate!(mutants, Mutant::SkipShiftedBatch => let is_shifted = false);
             if is_shifted {
                 return Err((0, "the batch does not have the offset in the index"));
@@ -129,15 +129,10 @@ impl OffsetCheck {
         let base = bytes
             .first_chunk()
             .map(|base| Offset(i64::from_be_bytes(*base)));
-        (self.verified_end.zip(base)).is_some_and(|(end, base)| match Sequence::of(end, base) {
-            Sequence::Next => true,
-            Sequence::AfterGap(gap) => !self.has_entry_in(gap),
-            Sequence::Overlaps => false,
+        self.verified_end.zip(base).is_some_and(|(end, base)| {
+            let sequence = Sequence::of(end, base);
+            sequence != Sequence::Overlaps && !sequence.skips(self.entry_offset)
         })
-    }
-
-    fn has_entry_in(&self, gap: Range<Offset>) -> bool {
-        self.entry_offset.is_some_and(|entry| gap.contains(&entry))
     }
 
     /// Compares a batch with its predecessor, or else its index entry or the `start` of its segment.

@@ -21,7 +21,7 @@ use super::types::{Excerpt, Stray, StrayEvent, StrayId};
 use crate::disk::{DiskResult, Io, Step, StrayOp, Waiter, files};
 use crate::format::names::{SEGMENT_FILES, TAIL_FILE_PREFIX, file_name, name};
 use crate::instrumentation::Mutant;
-use crate::verdict::{PossibleShift, Successor};
+use crate::verdict::{Culprit, PossibleShift};
 
 const BLOCK_BYTES: usize = 1 << 20;
 /// A longer batch has a corrupt length.
@@ -414,7 +414,8 @@ impl Reader {
             // At the end of a block, a batch after a gap waits for the next block to confirm it.
             let is_suspect = PossibleShift::of(end, &batch.header).is_some_and(|shift| {
                 batches.get(index + 1).map_or(index > 0, |next| {
-                    next.crc_holds && shift.is_shown_by(next.header.base_offset, Successor::Unknown)
+                    let culprit = shift.culprit(next.header.base_offset, None);
+                    next.crc_holds && matches!(culprit, Some(Culprit::First | Culprit::Undecided))
                 })
             });
             let is_in_order = (end..self.limit).contains(&batch.header.base_offset) && !is_suspect;
