@@ -38,8 +38,46 @@ pub enum Repair {
     },
     /// The new log fetches from the leader.
     Copying,
+    /// The new log is damaged before it has caught up. The store deletes it, and the broker creates
+    /// another.
+    Restarting,
     /// The new log has all committed records. The repair ends when the metadata has its directory.
     CaughtUp,
+}
+
+impl Repair {
+    /// Whether the replica may lack committed records, because it has given up its log.
+    #[must_use]
+    pub fn is_incomplete(self) -> bool {
+        match self {
+            Repair::AwaitingSpace { .. } | Repair::Copying | Repair::Restarting => true,
+            Repair::LeavingIsr | Repair::SettingAside | Repair::CaughtUp => false,
+        }
+    }
+
+    /// Whether the replica may give up its present log now.
+    #[must_use]
+    pub fn replaces_log(self) -> bool {
+        matches!(self, Repair::SettingAside | Repair::Restarting)
+    }
+
+    /// `of_new_log` is the phase of a log that replaces a damaged one, apart from its own damage.
+    fn of(of_new_log: Option<Repair>, damage: Damage) -> Option<Repair> {
+        match (of_new_log, damage) {
+            (Some(phase), Damage::Replaceable) if phase.is_incomplete() => Some(Repair::Restarting),
+            (_, Damage::Replaceable) => Some(Repair::SettingAside),
+            (None, Damage::Kept) => Some(Repair::LeavingIsr),
+            (Some(_), Damage::Kept) | (_, Damage::None) => of_new_log,
+        }
+    }
+}
+
+/// Whether a log is damaged, and whether the metadata lets the replica give it up.
+#[derive(Clone, Copy, Debug)]
+enum Damage {
+    None,
+    Kept,
+    Replaceable,
 }
 
 /// The progress of the unfinished repairs.
@@ -70,15 +108,16 @@ impl LocalLogs<'_> {
     /// The phase of the repair of `log`, whose metadata is `state`; `None` if it needs none.
     #[must_use]
     pub fn repair_of(&self, log: LogId, state: &Partition) -> Option<Repair> {
-        let is_damaged = self.store.view(log)?.health.is_damaged();
-        // A new log can be damaged too.
-        if is_damaged && may_start(self.image, state, NodeId(self.config.node_id())) {
-            Some(Repair::SettingAside)
-        } else if self.store.is_repairing(log) {
-            Some(self.partitions.repairs.phase_of_new_log(log))
+        let damage = if !self.store.view(log)?.health.is_damaged() {
+            Damage::None
+        } else if may_start(self.image, state, NodeId(self.config.node_id())) {
+            Damage::Replaceable
         } else {
-            is_damaged.then_some(Repair::LeavingIsr)
-        }
+            Damage::Kept
+        };
+        let is_new = self.store.is_repairing(log);
+        let of_new_log = is_new.then(|| self.partitions.repairs.phase_of_new_log(log));
+        Repair::of(of_new_log, damage)
     }
 }
 
@@ -216,6 +255,27 @@ mod tests {
         assert_eq!(repairs.take_caught_up(), [log]);
         repairs.on_finished(log);
         assert_eq!(repairs, Repairs::default());
+    }
+
+    #[test]
+    fn damage_does_not_hide_that_a_new_log_is_incomplete() {
+        use Repair::*;
+        let waiting = AwaitingSpace {
+            missing_bytes: 1,
+            stray: StrayId::default(),
+        };
+        for (of_new_log, expected) in [
+            (None, [None, Some(LeavingIsr), Some(SettingAside)]),
+            (Some(waiting), [waiting, waiting, Restarting].map(Some)),
+            (Some(Copying), [Copying, Copying, Restarting].map(Some)),
+            (Some(CaughtUp), [CaughtUp, CaughtUp, SettingAside].map(Some)),
+        ] {
+            let damages = [Damage::None, Damage::Kept, Damage::Replaceable];
+            assert_eq!(
+                damages.map(|damage| Repair::of(of_new_log, damage)),
+                expected
+            );
+        }
     }
 
     #[test]

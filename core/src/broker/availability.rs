@@ -141,10 +141,7 @@ fn reason_in_log(
     mutants: &mut Mutants,
 ) -> Option<Reason> {
     let node = replica.node;
-    let is_copying = matches!(
-        replica.repair,
-        Some(Repair::AwaitingSpace { .. } | Repair::Copying)
-    );
+    let is_copying = replica.repair.is_some_and(Repair::is_incomplete);
     // The controller gives a lost replica a directory when its broker gets a new disk.
     let is_incomplete = is_copying && (is_lost(state, node) || !is_counted_on(state, node));
     mutate!(mutants, Mutant::ReportRepairEarly => let is_incomplete = false);

@@ -167,7 +167,7 @@ impl DirectoryReports {
         mutate!(cx.mutants, Mutant::RepairLastCopy
             if actual == Uuid::LOST
                 && logs.view(log).is_ok_and(|view| view.health.is_damaged())
-                && logs.repair_of(log, known) != Some(Repair::SettingAside) => {
+                && !logs.repair_of(log, known).is_some_and(Repair::replaces_log) => {
             logs.store.start_repair(cx, log, known.leader);
             return None;
         });

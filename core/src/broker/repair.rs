@@ -78,7 +78,7 @@ pub(super) fn accept_needed_holes(
 
 /// The metadata shows the replica as lost, and no report can change that.
 pub(super) fn on_confirmed_lost(cx: &mut Cx, logs: &mut LocalLogs, log: LogId, state: &Partition) {
-    let should_start = logs.repair_of(log, state) == Some(Repair::SettingAside);
+    let should_start = logs.repair_of(log, state).is_some_and(Repair::replaces_log);
     mutate!(cx.mutants, Mutant::NeverRepair => let should_start = false);
     if should_start {
         logs.store.start_repair(cx, log, state.leader);

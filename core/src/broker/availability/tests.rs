@@ -125,6 +125,7 @@ fn a_replica_is_unavailable_for_the_first_reason_that_applies() {
         missing_bytes: 1,
         stray: StrayId::default(),
     });
+    let (restarting, lone_leader) = (Phase(Repair::Restarting), Isr(&[2]));
     let (alone, minimal, others) = (Isr(&[1]), Isr(&[1, 2]), Isr(&[2, 3]));
     #[rustfmt::skip]
     let table: &[(&[Given], Availability)] = &[
@@ -140,6 +141,12 @@ fn a_replica_is_unavailable_for_the_first_reason_that_applies() {
         (&[Leader(2), others, copying], Unavailable(Reason::Incomplete)),
         (&[Leader(2), others, Lost, Phase(Repair::CaughtUp)], Available),
         (&[Leader(2), copying], Available),
+        // A new log that is corrupt too.
+        (&[corrupt, Leader(2), others, Lost, restarting], Unavailable(Reason::Incomplete)),
+        (&[corrupt, Leader(2), lone_leader, Lost, NoRepairSpace, restarting], Unavailable(Reason::Incomplete)),
+        (&[corrupt, Leader(2), lone_leader, NoRepairSpace, copying], Unavailable(Reason::Incomplete)),
+        (&[corrupt, Leader(-1), Isr(&[]), Elr(&[1]), Lost, copying], Unavailable(Reason::Incomplete)),
+        (&[corrupt, Leader(2), lone_leader, Lost, NoRepairSpace, Phase(Repair::SettingAside)], Available),
         // A handover.
         (&[alone, Elr(&[2]), Successor(2)], Unavailable(Reason::HandingOver)),
         (&[alone, Elr(&[2]), Successor(2), Fenced(2)], Available),
