@@ -125,8 +125,10 @@ enum Phase {
     Backoff(Instant),
     /// The replica waits for a grant of the throttle.
     Held,
-    /// The replica waits for disk space, or for the cancellation of its move.
+    /// Self-healing is adding the replica. It waits for disk space, or for the move's cancellation.
     Declined,
+    /// The new log of a repair has reached its size limit.
+    AwaitingRepairSpace,
 }
 
 /// Logs whose high watermark has moved.

@@ -127,10 +127,11 @@ impl Repairs {
         std::mem::take(&mut self.caught_up)
     }
 
-    /// The repairs that lack space, each with its corrupt log and the missing bytes.
-    pub fn waiting(&self) -> impl Iterator<Item = (LogId, StrayId, u64)> {
-        let waiting = self.space.waiting();
-        waiting.map(|(log, repair)| (log, repair.stray, repair.missing_bytes))
+    /// The phases of the new logs that the last review of the disk space has found.
+    pub fn new_logs(&self) -> impl Iterator<Item = (LogId, Repair)> {
+        self.space
+            .logs()
+            .map(|log| (log, self.phase_of_new_log(log)))
     }
 
     /// The least free space that a repair lacks; `None` if all fit.

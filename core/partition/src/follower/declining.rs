@@ -83,7 +83,7 @@ impl Followers {
         for log in Vec::from_iter(self.fetchers[&id].changed.iter().filter(is_stopped)) {
             mutate!(cx.mutants, Mutant::RepairWithoutSpace => continue);
             partitions.repairs.space.on_stopped(log);
-            self.set_phase(cx, log, Phase::Declined);
+            self.set_phase(cx, log, Phase::AwaitingRepairSpace);
         }
     }
 
@@ -91,7 +91,8 @@ impl Followers {
     pub(super) fn review_repairs(&mut self, cx: &mut Cx, logs: &mut LocalLogs) {
         logs.partitions.review_repair_space(cx.now.mono, logs.store);
         for log in logs.partitions.repairs.space.take_resumable(logs.store) {
-            if self.replicas.get(&log).map(|replica| replica.phase) == Some(Phase::Declined) {
+            let phase = self.replicas.get(&log).map(|replica| replica.phase);
+            if phase == Some(Phase::AwaitingRepairSpace) {
                 self.set_phase(cx, log, Phase::Ready);
             }
         }

@@ -183,6 +183,10 @@ impl RepairSpace {
         resumable
     }
 
+    pub(super) fn logs(&self) -> impl Iterator<Item = LogId> {
+        self.repairs.keys().copied()
+    }
+
     pub(super) fn allocation(&self, log: LogId) -> Option<&Allocation> {
         self.repairs.get(&log)
     }

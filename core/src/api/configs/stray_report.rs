@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use trialog_log::{LogStore, Stray, StrayKind};
 use trialog_partition::follower::{Followers, deletion_id};
-use trialog_partition::repair::Repairs;
+use trialog_partition::repair::{Repair, Repairs};
 use trialog_wire::{DescribeConfigsRequest, DescribeConfigsResponse};
 
 use super::report;
@@ -179,7 +179,14 @@ pub(crate) fn handle(
             let (class, path) = (class.name(), field(config.absolute_dir(dir)));
             value += &format!("total\t{class}\t{count}\t{bytes}\t{path}\n");
         }
-        for (log, stray, bytes) in repairs.waiting().take(REPAIRS_MAX) {
+        let waiting = repairs.new_logs().filter_map(|(log, repair)| match repair {
+            Repair::AwaitingSpace {
+                missing_bytes,
+                stray,
+            } => Some((log, stray, missing_bytes)),
+            _ => None,
+        });
+        for (log, stray, bytes) in waiting.take(REPAIRS_MAX) {
             let Some(view) = store.view(log) else {
                 continue;
             };
