@@ -89,6 +89,23 @@ pub(super) enum Reason {
     ReadsBlocked,
 }
 
+impl Reason {
+    /// Completes "the broker reports its replica as lost, because".
+    pub(super) fn describe(self) -> &'static str {
+        match self {
+            Reason::LogOffline => "its log is offline",
+            Reason::Hole => "its log has a hole",
+            Reason::Incomplete => "its repair has not caught up",
+            Reason::Declined => "it has no space for a replica that self-healing adds",
+            Reason::HandingOver => "it hands the leadership to an eligible leader replica",
+            Reason::Corrupt => "its log is corrupt, and the ISR can spare it",
+            Reason::Unreadable => "consumers need a corrupt batch that another replica can serve",
+            Reason::Unwritable => "its disk is full or has stalled, and the ISR can spare it",
+            Reason::ReadsBlocked => "its stalled disk blocks the reads of the followers",
+        }
+    }
+}
+
 /// The availability of `replica`, whose partition has the metadata `state`.
 pub(super) fn availability(
     replica: &Replica,

@@ -7,10 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use trialog_base::decision::Subject;
 use trialog_base::io::Cx;
-use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
+use trialog_base::{decision, mutate};
 use trialog_metadata::{Image, Partition};
 use trialog_partition::LocalLogs;
 use trialog_partition::repair::Repair;
@@ -41,6 +42,8 @@ pub struct DirectoryReports {
     in_flight: BTreeSet<LogId>,
     /// The directories that were reported and are not in the metadata yet. The controller may still apply such a report.
     unconfirmed: BTreeMap<LogId, Uuid>,
+    /// Why each lost replica is lost, as of its last review.
+    reasons: BTreeMap<LogId, Reason>,
     returned: repair::Returned,
     /// The request in flight reports free space.
     is_reporting_space: bool,
@@ -56,6 +59,7 @@ impl DirectoryReports {
             to_repeat: BTreeSet::new(),
             in_flight: BTreeSet::new(),
             unconfirmed: BTreeMap::new(),
+            reasons: BTreeMap::new(),
             returned: repair::Returned::default(),
             is_reporting_space: false,
             next_at: Instant(0),
@@ -150,6 +154,7 @@ impl DirectoryReports {
     ) -> Option<(Uuid, Uuid, i32)> {
         let Some(partition) = logs.partitions.of(log) else {
             self.unconfirmed.remove(&log);
+            self.reasons.remove(&log);
             self.returned.forget(log);
             return None;
         };
@@ -210,8 +215,10 @@ impl DirectoryReports {
             log,
             known,
         )?;
-        let current = logs.store.directory_id(logs.store.view(log)?.dir);
-        match availability(&replica, known, logs.image, cx.mutants) {
+        let view = logs.store.view(log)?;
+        let current = logs.store.directory_id(view.dir);
+        let availability = availability(&replica, known, logs.image, cx.mutants);
+        let location = match availability {
             Availability::Available => {
                 if replica.lacks_repair_space {
                     self.returned.on_kept(log, known, replica.node);
@@ -230,7 +237,38 @@ impl DirectoryReports {
             // The heartbeat misses a replica that was already assigned to its destination.
             Availability::DirectoryFailed => current.filter(|_| is_online(logs, assigned)),
             Availability::Undecided => None,
+        }?;
+        let subject = || Subject::partition(view.topic, view.partition);
+        match availability {
+            Availability::Unavailable(reason) if location == Uuid::LOST => {
+                if self.reasons.insert(log, reason) != Some(reason) {
+                    decision!(
+                        cx.out,
+                        subject(),
+                        "reports its replica as lost",
+                        reason.describe(),
+                        leader = known.leader,
+                        isr = known.isr,
+                        elr = known.elr
+                    );
+                }
+            }
+            Availability::DirectoryFailed | Availability::Undecided => {}
+            Availability::Available | Availability::Moving(_) | Availability::Unavailable(_) => {
+                if let Some(reason) = self.reasons.remove(&log) {
+                    decision!(
+                        cx.out,
+                        subject(),
+                        "reports its replica as available",
+                        "its fault has ended, or the partition cannot spare it",
+                        was_lost_because = reason.describe(),
+                        leader = known.leader,
+                        isr = known.isr
+                    );
+                }
+            }
         }
+        Some(location)
     }
 
     /// Takes the controller's response; `None` if the request failed. An error for a single partition is not retried.
