@@ -5,7 +5,7 @@ use trialog_base::io::Cx;
 use trialog_base::{invariant, mutate};
 use trialog_wire::ids::LogId;
 
-use super::discard::Discard;
+use super::discard::{Awaiting, Discard};
 use super::log_directory::Directory;
 use crate::disk::{DirectoryPlan, Io, files};
 use crate::format::checkpoint::{self, CLEAN_SHUTDOWN};
@@ -56,8 +56,20 @@ impl Directory {
     /// Call at a shutdown that leaves no clean shutdown marker.
     pub fn warn_of_journal(&self, cx: &mut Cx<'_>, io: &Io) {
         if self.format_lock.may_be_set() {
+            let cause = match self.may_discard(cx.mutants, io, Discard::Journal) {
+                // With a permit, it is the shutdown that has failed to close a log.
+                Ok(_) | Err(Awaiting::Restart) => {
+                    "one of its partitions is offline or could not be closed"
+                }
+                Err(Awaiting::Logs) => "the node stops before it has opened all partitions",
+                Err(Awaiting::Incarnations) => {
+                    "it may have lost records, and the node stops before it has recorded that"
+                }
+                Err(Awaiting::Checkpoint) => "one of its checkpoint files could not be written",
+                Err(Awaiting::Manifest) => "a new partition could not be added to its manifest",
+            };
             let message = format!(
-                "{} keeps its journal, because one of its partitions is offline or could not be closed. Apache Kafka and releases before 0.4.0 cannot open it until a later stop is clean",
+                "{} keeps its journal, because {cause}. Apache Kafka cannot open it until a later stop is clean",
                 io.path(self.root.dir)
             );
             io.report(cx, Level::Warn, message);
