@@ -26,5 +26,4 @@ trialog_base::mutants! {
     CountClockJump,
     LapseHoldByWallClock,
     StopAtCorruptPoint,
-    ExpireByAbandonedPoint,
 }

@@ -61,9 +61,6 @@ bank! {
     /// A backup whose newest point is corrupt does not start.
     StopAtCorruptPoint: on backup [Progress],
 
-    /// An expiry keeps only what an abandoned point needs, although the later points do not build on it.
-    ExpireByAbandonedPoint: on backup [Lost],
-
     /// After a clock was ahead, all later points keep its time.
     KeepFutureTime: on backup [TimestampLookup, InconsistentOffset],
 

@@ -65,7 +65,6 @@ pub fn expire(store: &mut dyn Store, keep_ms: i64, removal: Removal) -> Result<E
     let newest = catalog::newest(store, &points)?.ok_or_else(|| Error::fatal(NO_BACKUP))?;
     let mut abandoned =
         Vec::from_iter(points.extract_if(.., |number| newest.abandoned.contains(number)));
-    mutate!(store.mutants(), Mutant::ExpireByAbandonedPoint => points = readable_points(store)?);
     let oldest = choose_oldest(store, &points, &newest, keep_ms)?;
     points.retain(|number| *number < oldest.number);
     abandoned.retain(|number| *number < oldest.number);
@@ -352,12 +351,6 @@ fn held_point(store: &mut dyn Store, newest: &Point, removal: Removal) -> Result
 
 fn needs_of_newest(store: &mut dyn Store) -> Result<Needs> {
     Ok(catalog::choose(store, catalog::Choice::Newest)?.needs())
-}
-
-fn readable_points(store: &mut dyn Store) -> Result<Vec<u64>> {
-    let mut numbers = catalog::numbers(store)?;
-    numbers.retain(|number| catalog::point(store, *number).is_ok());
-    Ok(numbers)
 }
 
 /// The packs of an index that cannot be read stay.

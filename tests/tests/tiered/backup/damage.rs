@@ -6,7 +6,7 @@ use trialog_tests::broker::Broker;
 
 use serde_json::json;
 
-use super::harness::{Backup, Topics, result, start_node};
+use super::harness::{Backup, Topics, now_ms, result, start_node};
 
 #[derive(Clone, Copy)]
 enum Fault {
@@ -128,6 +128,27 @@ fn a_backup_continues_from_the_point_before_a_corrupt_one() {
     Fault::FlipBit.inject(&backup.path("points/000000000005"));
     let mut run = backup.spawn_once(&source);
     run.fails(1, "no earlier point is intact");
+}
+
+/// Point 4 lacks `t`, but point 5 continues that topic from point 3.
+#[test]
+fn an_abandoned_point_that_is_intact_again_lets_no_needed_object_expire() {
+    let source = start_node();
+    let backup = three_points(&source);
+    let address = source.bootstrap();
+    backup.json(&format!("backup run --once --topics intact -b {address}"));
+    let path = backup.path("points/000000000004");
+    let intact = Fault::FlipBit.inject(&path);
+    check_continues(&backup, &source, 4, 3);
+    fs::write(path, intact).expect("a writable directory");
+
+    // A restore of point 4 would make that one the oldest.
+    let hold = format!("holds/000000000004-{}-1", now_ms() + 3_600_000);
+    fs::create_dir_all(backup.path("holds")).expect("a writable directory");
+    fs::write(backup.path(&hold), "trialog-backup 2 hold\n").expect("a writable directory");
+    assert_eq!(backup.expire()["oldest_point"], 3);
+    backup.json("backup verify --point 4");
+    backup.json("backup verify --point 5");
 }
 
 #[test]
