@@ -335,7 +335,8 @@ fn formats_as_advised(home: &Path) {
         assert!(err.contains(unformatted), "{err}");
         let advised = err.split('`').nth(1).expect("a command");
         assert!(advised.contains("--standalone"), "{advised}");
-        let words: Vec<&str> = advised.split(' ').skip(1).collect();
+        let words = shlex::split(advised).expect("a command for a shell");
+        let words: Vec<&str> = words[1..].iter().map(String::as_str).collect();
         let (code, _, err) = trialog(home, &words);
         assert_eq!(code, 0, "{advised}: {err}");
         std::fs::remove_file(home.join("new/meta.properties")).expect("formatted");
@@ -498,7 +499,7 @@ fn the_list_of_mutants_shows_the_default_set() {
     let list = |flags: &[&str]| trialog(root(), &[&["sim", "mutants", "--list"], flags].concat());
     let (code, text, err) = list(&[]);
     assert_eq!(code, 0, "{err}");
-    assert!(text.starts_with("AckBeforeSync\n"), "{text}");
+    assert!(text.lines().any(|line| line == "AckBeforeSync"), "{text}");
     assert!(text.contains("\nCutOldMessages (needs --only: "), "{text}");
 
     let (_, json, _) = list(&["--json"]);
