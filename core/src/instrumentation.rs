@@ -19,6 +19,7 @@ trialog_base::mutants! {
     FollowWithUnreadableBatch,
     StartRepairWithoutWitnesses,
     LeaveForRepairTogether,
+    HandOverKeptLogAtOnce,
     StopFailsWithoutRoom,
     WaitForSpaceToProduce,
     WaitForSpaceToListOffsets,

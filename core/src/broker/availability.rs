@@ -185,7 +185,7 @@ fn reason_in_log(
 /// 2. The leader B fails to read one of its own batches, and hands over to C.
 /// 3. If B gave up its log too, both repairs would wait for ever. So it follows with that log.
 /// 4. B and C confirm the other segments. A catches up, and then B is repaired.
-fn must_keep_log(
+pub(super) fn must_keep_log(
     replica: &Replica,
     state: &Partition,
     image: &Image,

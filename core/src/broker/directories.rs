@@ -19,7 +19,7 @@ use trialog_wire::assign_replicas_to_dirs_request::{DirectoryData, PartitionData
 use trialog_wire::ids::{LogId, NodeId, Uuid};
 use trialog_wire::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, ErrorCode};
 
-use super::availability::{Availability, Reason, Replica, availability};
+use super::availability::{Availability, Reason, Replica, availability, must_keep_log};
 use super::disk_space::DiskSpace;
 use super::healing_targets::HealingTargets;
 use super::repair;
@@ -36,7 +36,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 pub struct DirectoryReports {
     /// The logs to compare with the metadata.
     due: BTreeSet<LogId>,
-    /// Lost replicas that the controller gives up only while an eligible leader replica can take over, and those that wait to leave.
+    /// Lost replicas that the controller gives up only while an eligible leader replica can take over.
     to_repeat: BTreeSet<LogId>,
     /// The logs of the request in flight.
     in_flight: BTreeSet<LogId>,
@@ -97,7 +97,9 @@ impl DirectoryReports {
             true => {
                 let repeats =
                     !self.to_repeat.is_empty() || self.healing_targets.with_space().is_some();
-                (can_send && repeats).then(|| self.next_at + REPEAT_INTERVAL)
+                let repeat = repeats.then(|| self.next_at + REPEAT_INTERVAL);
+                let review = self.returned.next_review().map(|at| at.max(self.next_at));
+                repeat.into_iter().chain(review).min().filter(|_| can_send)
             }
         }
     }
@@ -115,6 +117,7 @@ impl DirectoryReports {
         if self.due.is_empty() {
             self.due.append(&mut self.to_repeat);
         }
+        self.due.extend(self.returned.take_due(cx.now.mono));
         let mut assignments = Vec::new();
         for _ in 0..CHUNK {
             let Some(log) = self.due.pop_first() else {
@@ -228,7 +231,13 @@ impl DirectoryReports {
             Availability::Unavailable(Reason::Corrupt)
                 if self.returned.must_wait(cx, log, known, replica.node) =>
             {
-                self.to_repeat.insert(log);
+                current
+            }
+            Availability::Unavailable(Reason::Unreadable)
+                if known.leader == replica.node
+                    && must_keep_log(&replica, known, logs.image, cx.mutants)
+                    && self.returned.must_lead(cx, log) =>
+            {
                 current
             }
             Availability::Moving(dir) => logs.store.directory_id(dir),

@@ -21,6 +21,10 @@ bank! {
     LeaveForRepairTogether: on 3 []
         missed "needs two corrupt replicas on filled disks: see cluster_repair_second_corruption.txt",
 
+    /// Two corrupt replicas that the ISR needs hand the leadership back and forth without a pause.
+    HandOverKeptLogAtOnce: on 3 []
+        missed "needs two corrupt replicas on filled disks: see cluster_repair_second_corruption.txt",
+
     /// No stray is ever deleted, as in release 0.6.0. A repair that does not fit beside its corrupt log never ends.
     KeepStrays: on replication [DiskSpace],
 
