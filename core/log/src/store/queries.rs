@@ -97,6 +97,14 @@ impl LogStore {
             .map(Log::view)
     }
 
+    /// [`LogView::log_start`], without the cost of a view.
+    #[must_use]
+    #[inline]
+    pub fn log_start(&self, id: LogId) -> Option<Offset> {
+        let log = self.logs.get(id).filter(|log| !log.is_deleted());
+        log.map(Log::log_start)
+    }
+
     /// Whether [`LogStore::read`] can serve the batch with `offset` without the disk.
     #[must_use]
     pub fn is_in_memory(&self, id: LogId, offset: Offset) -> bool {

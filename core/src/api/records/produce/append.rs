@@ -142,7 +142,7 @@ fn try_append(
             why,
         )));
     }
-    let log_start = logs.view(log).map_or(Offset(-1), |view| view.log_start);
+    let log_start = logs.store.log_start(log).unwrap_or(Offset(-1));
     let checked = checked.map_err(|fault| Outcome::invalid(fault, log_start));
     let (bytes, records) = checked.as_ref().map_or((0, 0), |batch| {
         (
