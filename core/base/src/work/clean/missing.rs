@@ -1,4 +1,4 @@
-//! Finds out whether compaction explains the records that other replicas lack of a stray.
+//! Decides whether compaction explains why other replicas lack some of a stray's records.
 //!
 //! Compaction keeps the latest committed record of each key, and tombstones and markers only for a
 //! while. Each replica that is compared, a *witness*, can explain what is missing:

@@ -36,7 +36,7 @@ pub enum Action {
     KeepFrom(Offset),
     /// Nothing explains the record at this offset.
     Keep(Offset),
-    /// The same, and the memory has no room for the rest of the segment.
+    /// The same, and the segment's remaining keys do not fit into the memory.
     GiveUp(Offset),
 }
 
@@ -304,7 +304,7 @@ impl KeySearch {
             });
         }
         match (self.matched.first, cause) {
-            // Each further search would have room for too few keys.
+            // Too few new keys would fit before each further search.
             (Some(first), Cause::MemoryFull(_)) if self.matched.is_half_full => {
                 Action::GiveUp(first)
             }
