@@ -5,8 +5,8 @@
 //!
 //! # What default seeds draw
 //!
-//! `draw/themes.rs` selects the features of a seed, and `draw/faults/episodes.rs` the times of its
-//! disruptive faults.
+//! `draw/themes.rs` selects the features of a seed, `draw/scale.rs` its size, and
+//! `draw/faults/episodes.rs` the times of its disruptive faults.
 //!
 //! A seed with **small memory budgets** for responses has 4 to 64 kB in each, and a
 //! `trialog.slow.client.timeout.ms` of at most 2.5 s. Up to 14 further consumers compete for them.

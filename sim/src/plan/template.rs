@@ -9,7 +9,7 @@ use trialog_sim_base::text::{self, Nanos};
 use trialog_sim_env::plan::TIERED_STORAGE;
 use trialog_sim_env::plan::document::Field;
 
-use super::draw::{self, Context};
+use super::draw::{self, Context, Scale};
 use super::{
     Document, Expect, FORMAT, Minimum, NODES_MAX, Plan, PlanError, Properties, RELEASE, validate,
 };
@@ -83,6 +83,11 @@ impl Template {
         draw::with_allowed_workloads(self.context(seed)?, |cx| self.complete(cx))
     }
 
+    fn duration(&self) -> Result<Nanos, PlanError> {
+        let written = self.document.root().get("duration").read()?;
+        Ok(self.duration.or(written).unwrap_or(Nanos(60 * SECOND)))
+    }
+
     fn complete(&self, cx: &Context<'_>) -> Result<Plan, PlanError> {
         let root = &cx.root;
         let cluster = draw::cluster(cx)?;
@@ -109,10 +114,7 @@ impl Template {
                 .map_err(|why| root.get("mutant").error(why))?),
             expect: self.expect.or(root.get("expect").read()?),
             nodes: cx.nodes,
-            duration: self
-                .duration
-                .or(root.get("duration").read()?)
-                .unwrap_or(Nanos(60 * SECOND)),
+            duration: self.duration()?,
             faults: Vec::new(),
             clients: draw::clients(cx, &cluster, &topics, &config)?,
             topics,
@@ -143,7 +145,7 @@ impl Template {
             operations: if root.get("clients").is_written() {
                 1
             } else {
-                200
+                cx.scale.choose(40, 200)
             },
             fault_kinds: if has_default_faults {
                 3
@@ -282,12 +284,15 @@ impl Template {
             && self.only.is_none()
             && acks.is_none()
             && fixed.keys().all(|name| name == TIERED_STORAGE);
+        let (themes, scale) = if has_themes {
+            let scale = Scale::of(self.duration()?.0);
+            (draw::Themes::draw(seed, nodes, scale), scale)
+        } else {
+            Default::default()
+        };
         Ok(Context {
-            themes: if has_themes {
-                draw::Themes::draw(seed, nodes)
-            } else {
-                draw::Themes::default()
-            },
+            themes,
+            scale,
             needs_clock_jumps: root.is_written() || self.only == Some([Fault::ClockJump].into()),
             needs_tiering: self
                 .only

@@ -274,11 +274,11 @@ mod tests {
 
     #[test]
     fn worlds_share_the_time_by_weight_however_long_their_seeds_take() {
-        let mut tally = Tally::new(&[World::Cluster, World::Quorum], u64::MAX);
+        let mut tally = Tally::new(&[World::Single, World::Quorum], u64::MAX);
         assert_eq!(tally.verdict(), Verdict::Inconclusive);
-        for _ in 0..1_050 {
+        for _ in 0..1_040 {
             let (world, seed) = tally.start_seed();
-            let ms = if world == World::Cluster { 1_000 } else { 10 };
+            let ms = if world == World::Single { 1_000 } else { 10 };
             tally.add(
                 world,
                 seed,
@@ -288,7 +288,7 @@ mod tests {
         }
         assert_eq!(
             tally.progress(),
-            "0 failures with 0 causes; seeds: 50 cluster, 1000 quorum"
+            "0 failures with 0 causes; seeds: 40 single, 1000 quorum"
         );
     }
 

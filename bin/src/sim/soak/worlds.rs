@@ -5,6 +5,7 @@ use std::path::Path;
 
 use clap::ValueEnum;
 use trialog_core::mutant::Mutant;
+use trialog_sim::choice::Draws;
 use trialog_sim::shrink::{Attempt, Failing, Runner, shrink};
 use trialog_sim::trace::Rank;
 use trialog_sim::{Verdict, Violation, html, trace_plan};
@@ -21,6 +22,8 @@ const SIMULATOR_PANIC: &str = "simulator-panic";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum World {
+    /// `sim run` with one, three or five nodes, one feature and 6 or 10 s of faults
+    Tiny,
     /// `sim run` with one node
     Single,
     /// `sim run` with three nodes
@@ -67,12 +70,12 @@ impl World {
     /// Its share of the time.
     pub fn weight(self) -> u128 {
         match self {
-            World::Cluster => 5,
-            World::Single => 4,
-            World::Replication => 3,
-            World::Roles | World::Storage => 2,
-            World::Tiered
-            | World::Scheduler
+            World::Tiny => 16,
+            World::Cluster | World::Replication => 6,
+            World::Single | World::Storage => 4,
+            World::Roles => 3,
+            World::Tiered => 2,
+            World::Scheduler
             | World::Quorum
             | World::Groups
             | World::Transactions
@@ -81,10 +84,13 @@ impl World {
     }
 
     pub fn run(self, seed: u64, mutant: Option<Mutant>) -> Result<Outcome, Failure> {
+        // The themes follow from the seed's remainders, so nothing else may.
+        let mut draws = Draws::new(seed, "soak", 0);
         let (nodes, setting) = match self {
+            World::Tiny => (draws.pick(&[1, 1, 1, 1, 3, 3, 3, 5]), None),
             World::Single => (1, None),
             World::Cluster => (3, None),
-            World::Roles => ([2, 4, 5, 6, 7][(seed % 5) as usize], None),
+            World::Roles => (draws.pick(&[2, 4, 5, 6, 7]), None),
             World::Tiered => (3, Some("remote.log.storage.system.enable=true")),
             World::Storage => return Ok(run_small(&trialog_sim_storage::WORLD, seed, mutant)),
             World::Scheduler => return Ok(run_small(&trialog_sim_scheduler::WORLD, seed, mutant)),
@@ -101,7 +107,7 @@ impl World {
         let overrides = setting.map(|text| text.parse().expect("a valid setting"));
         let source = Source::of_nodes(
             nodes,
-            fault_phase(nodes, seed),
+            self.fault_phase(nodes, draws),
             Vec::from_iter(overrides),
             mutant,
         );
@@ -129,6 +135,19 @@ impl World {
             }
             None => Outcome::Inconclusive,
         })
+    }
+
+    /// Most bugs show early in a run or at its end, so more short runs find more. One full seed in
+    /// three has the time for expiries and long absences.
+    fn fault_phase(self, nodes: usize, mut draws: Draws) -> Span {
+        let seconds: &[u64] = match (self, nodes) {
+            (World::Tiny, _) => &[6, 10],
+            (_, 1) => &[20, 20, 60],
+            _ => &[30, 30, 60],
+        };
+        Span {
+            ms: draws.pick(seconds) * 1000,
+        }
     }
 }
 
@@ -185,17 +204,6 @@ impl FailedRun {
         write(&directory.join("report.txt"), &printable_lines(&text))?;
         Ok(violation)
     }
-}
-
-/// Most bugs show early in a run or at its end, so more short runs find more. One seed in four has
-/// the time for expiries and long absences.
-fn fault_phase(nodes: usize, seed: u64) -> Span {
-    let seconds = match (seed % 4, nodes) {
-        (3, _) => 60,
-        (_, 1) => 20,
-        _ => 30,
-    };
-    Span { ms: seconds * 1000 }
 }
 
 fn run_small(world: &'static SmallWorld, seed: u64, mutant: Option<Mutant>) -> Outcome {

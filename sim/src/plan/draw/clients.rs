@@ -17,7 +17,7 @@ use super::properties::{DELIVERY_TIMEOUT_MS, DISORDER_MS_MAX, producers_expire};
 use super::themes::Theme;
 use super::topics::{DELETED, LOOSE, TRIMMED};
 use super::{
-    Context, Ids, connection, groups, importers, jobs, memory, pipelines, queues, streams,
+    Context, Ids, Scale, connection, groups, importers, jobs, memory, pipelines, queues, streams,
 };
 use crate::plan::clients::{Clients, Malformed, offsets_expire};
 use crate::plan::validate::{AGE_MAX, producer_age_max};
@@ -71,16 +71,21 @@ pub(in crate::plan) fn clients(
         let counts = cx.by_emphasis(themes, on, &[0], mixed);
         list(name, if is_allowed { counts } else { &[0] })
     };
-    let is_mixed = cx.themes.is_mixed();
-    let producers = list("producers", if is_mixed { &[2, 3, 4] } else { &[2, 2, 3] })?;
-    let consumers = list("consumers", if is_mixed { &[1, 2, 3] } else { &[1, 2] })?;
+    let (producers, consumers): (&[usize], &[usize]) = match cx.scale {
+        Scale::Tiny => (&[1, 2], &[1]),
+        Scale::Full if cx.themes.is_mixed() => (&[2, 3, 4], &[1, 2, 3]),
+        Scale::Full => (&[2, 2, 3], &[1, 2]),
+    };
+    let producers = list("producers", producers)?;
+    let consumers = list("consumers", consumers)?;
     let count = [2 + usize::from(offsets_expire(config))];
     let groups = themed("groups", true, &[Theme::Groups], &count, &count)?;
     // Steady traffic can hide a missing wakeup, so some seeds have no fuzzers or probes.
     let probing = cx.workloads.probing;
     let counts = [0, 2, 3, 4, 5];
     let fuzzers = themed("fuzzers", probing, &[Theme::Groups], &counts, &counts)?;
-    let probes_ms: [&[u64]; 3] = [&[100], &[0, 0, 400], &[0, 100, 400, 400]];
+    let rare_probes_ms: &[u64] = cx.scale.choose(&[0], &[0, 0, 400]);
+    let probes_ms: [&[u64]; 3] = [&[100], rare_probes_ms, &[0, 100, 400, 400]];
     let probes_ms = cx.by_emphasis(&[Theme::Admin], probes_ms[0], probes_ms[1], probes_ms[2]);
     let probe_ms = u64::from(probing) * cx.draws("probes", 0).pick(probes_ms);
     let themes = [Theme::Security, Theme::Admin];
@@ -185,7 +190,10 @@ pub(in crate::plan) fn clients(
     })?;
     if !cx.root.is_written() {
         let kept = Vec::from_iter(partitions.iter().filter(|tp| kept.contains(&tp.topic)));
-        for id in STEADY_PRODUCERS.into_iter().take(cx.nodes) {
+        for id in STEADY_PRODUCERS
+            .into_iter()
+            .take(cx.scale.choose(1, cx.nodes))
+        {
             let partition = cx.draws("steady partition", id).choose(&kept);
             let partition = Vec::from_iter(partition.map(|tp| **tp));
             let mut producer = draw_producer(cx, &Field::default(), id, &partition, config)?;
@@ -251,7 +259,7 @@ pub(in crate::plan) fn clients(
             let drawn = admin::quotas::Settings {
                 id: id as usize,
                 interval: Nanos(draws.pick(&[200, 500, 1500]) * MILLISECOND),
-                connection: connection(&mut draws, AGE_MAX),
+                connection: connection(cx, &mut draws, AGE_MAX),
             };
             item.over(drawn, &[])
         })?,
@@ -262,7 +270,7 @@ pub(in crate::plan) fn clients(
                 id: id as usize,
                 interval: Nanos(draws.pick(&[700, 2000, 5000]) * MILLISECOND),
                 cordons: !draws.one_in(4) && cluster.metadata_version == MetadataVersion::Latest,
-                connection: connection(&mut draws, AGE_MAX),
+                connection: connection(cx, &mut draws, AGE_MAX),
             };
             item.over(drawn, &[])
         })?,
@@ -272,7 +280,7 @@ pub(in crate::plan) fn clients(
             let drawn = admin::properties::Settings {
                 id: id as usize,
                 interval: Nanos(draws.pick(&[150, 500]) * MILLISECOND),
-                connection: connection(&mut draws, AGE_MAX),
+                connection: connection(cx, &mut draws, AGE_MAX),
             };
             item.over(drawn, &[])
         })?,
@@ -368,7 +376,7 @@ fn draw_admin(cx: &Context<'_>, cluster: &Cluster, config: &Config) -> admin::Se
         trimmed_topics: Vec::from_iter(is_active.then_some(TRIMMED[0])),
         deleted_topics: Vec::from_iter(is_active.then_some(DELETED)),
         awaits_brokers: false,
-        connection: connection(&mut draws, AGE_MAX),
+        connection: connection(cx, &mut draws, AGE_MAX),
     }
 }
 
@@ -455,7 +463,7 @@ fn draw_producer(
         records_max: draws.pick(&[1, 3, 12]),
         value_bytes_max: draws.pick(&[1, 60, 300, 2000]),
         interval: draws.pick(intervals_ms) * MILLISECOND,
-        sticky_for: draws.pick(&[0, 0, 3, 12]) * SECOND,
+        sticky_for: draws.pick(cx.scale.choose(&[0, 0, 1, 2], &[0, 0, 3, 12])) * SECOND,
         delivery_timeout: if draws.one_in(2) || expires {
             DELIVERY_TIMEOUT_MS * MILLISECOND
         } else {
@@ -476,7 +484,7 @@ fn draw_producer(
         } else {
             Vec::new()
         },
-        connection: connection(&mut draws, producer_age_max(codec)),
+        connection: connection(cx, &mut draws, producer_age_max(codec)),
     };
     item.over(drawn, &["acks", "idempotent"])
 }
@@ -484,16 +492,17 @@ fn draw_producer(
 fn draw_consumer(cx: &Context<'_>, id: u64, partitions: &[TopicPartition]) -> consumer::Settings {
     let mut draws = cx.draws("client", id);
     let partition_max_bytes = draws.pick(&[1, 300, 10_000, 1 << 20]);
+    let longest_wait_ms = cx.scale.choose(3000, 70_000);
     consumer::Settings {
         id: id as usize,
-        max_wait_ms: draws.pick(&[0, 20, 20, 200, 200, 500, 500, 70_000]),
+        max_wait_ms: draws.pick(&[0, 20, 20, 200, 200, 500, 500, longest_wait_ms]),
         // A minimum above the maximum would make every fetch wait.
         min_bytes: draws.pick(&[1, 1, 1000, 50_000]).min(partition_max_bytes),
         max_bytes: draws.pick(&[1, 500, 100_000, 50 << 20]),
         partition_max_bytes,
         sessions: !draws.one_in(4),
         lookup_interval: draws.pick(&[0, 300, 1000, 5000]) * MILLISECOND,
-        seek_interval: draws.pick(&[0, 1000, 6000]) * MILLISECOND,
+        seek_interval: draws.pick(&[0, 1000, cx.scale.choose(2000, 6000)]) * MILLISECOND,
         listing_interval: 0,
         pause: draws.pick(&[1, 20, 100]) * MILLISECOND,
         partitions: some_partitions(cx, &mut draws, partitions),
@@ -501,6 +510,6 @@ fn draw_consumer(cx: &Context<'_>, id: u64, partitions: &[TopicPartition]) -> co
         stall_percent: 0,
         fixed_order: false,
         verifies: false,
-        connection: connection(&mut draws, AGE_MAX),
+        connection: connection(cx, &mut draws, AGE_MAX),
     }
 }

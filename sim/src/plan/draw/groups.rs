@@ -77,13 +77,15 @@ pub(super) fn group(
 fn member(cx: &Context<'_>, item: &Field<'_>, id: u64, group: &Group) -> Result<Member, PlanError> {
     let mut draws = cx.draws("client", id);
     let is_static = item.get("static").read()?.unwrap_or(draws.one_in(3));
+    let commit_intervals_ms = cx.scale.choose(&[200, 500, 1000], &[500, 2000, 5000]);
+    let restart_intervals = cx.scale.choose(&[0, 2, 5], &[0, 5, 20]);
     let drawn = Member {
         id: id as usize,
         is_static,
         rebalance_timeout_ms: draws.pick(&[3000, 6000]),
         heartbeat_interval: Nanos(draws.pick(&[500, 1000, 1000]) * MILLISECOND),
         poll_interval: Nanos(draws.pick(&[300, 1000, 2000]) * MILLISECOND),
-        commit_interval: Nanos(draws.pick(&[500, 2000, 5000]) * MILLISECOND),
+        commit_interval: Nanos(draws.pick(commit_intervals_ms) * MILLISECOND),
         commits_on_revoke: !draws.one_in(3) || cx.is_custom(),
         // A member that starts before its topic exists reads nothing until it refreshes.
         metadata_max_age: Nanos(
@@ -91,9 +93,13 @@ fn member(cx: &Context<'_>, item: &Field<'_>, id: u64, group: &Group) -> Result<
         ),
         // In a test of the user's settings, only faults should cause redeliveries.
         restart_interval: Nanos(
-            draws.pick(if cx.is_custom() { &[0] } else { &[0, 5, 20] }) * SECOND,
+            draws.pick(if cx.is_custom() {
+                &[0]
+            } else {
+                restart_intervals
+            }) * SECOND,
         ),
-        connection: connection(&mut draws, member_age_max(group, is_static)),
+        connection: connection(cx, &mut draws, member_age_max(group, is_static)),
     };
     item.over(drawn, &[])
 }
@@ -121,6 +127,6 @@ pub(super) fn fuzzer(
             .draws("fuzzer transactions", id)
             .pick(&[1, 2])
             .min(transaction_version_max),
-        connection: connection(&mut cx.draws("client", id), AGE_MAX),
+        connection: connection(cx, &mut cx.draws("client", id), AGE_MAX),
     }
 }

@@ -51,6 +51,6 @@ fn reader(cx: &Context<'_>, id: u64, partitions: &[TopicPartition]) -> Settings 
         fixed_order: !draws.one_in(4),
         partitions: partitions.to_vec(),
         verifies: false,
-        connection: connection(&mut draws, AGE_MAX),
+        connection: connection(cx, &mut draws, AGE_MAX),
     }
 }

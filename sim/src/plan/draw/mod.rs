@@ -9,6 +9,7 @@ mod memory;
 mod pipelines;
 mod properties;
 mod queues;
+mod scale;
 mod streams;
 mod themes;
 mod topics;
@@ -30,6 +31,7 @@ use super::{Plan, PlanError, Properties};
 pub(super) use clients::clients;
 pub(super) use faults::faults;
 pub(super) use properties::{is_set_in, producers_expire, properties};
+pub(super) use scale::Scale;
 pub(super) use themes::Themes;
 use themes::{Emphasis, Theme};
 pub(super) use topics::topics;
@@ -59,6 +61,7 @@ pub(super) struct Context<'a> {
     pub needs_protection: bool,
     pub workloads: Workloads,
     pub themes: Themes,
+    pub scale: Scale,
 }
 
 impl Context<'_> {
@@ -330,10 +333,10 @@ fn sizes(cx: &Context<'_>) -> Sizes {
 }
 
 /// The connection settings of a client that is at most `age_max` API versions behind.
-fn connection(draws: &mut Draws, age_max: i16) -> Profile {
+fn connection(cx: &Context<'_>, draws: &mut Draws, age_max: i16) -> Profile {
     Profile {
         age: draws.pick(&[-1, 0, 0, 0, 1, 2, 4, 7]).min(age_max),
-        request_timeout: draws.pick(&[2, 5, 30]) * SECOND,
+        request_timeout: draws.pick(&[2, 5, cx.scale.choose(2, 30)]) * SECOND,
         backoff: draws.pick(&[20, 50, 200]) * MILLISECOND,
     }
 }

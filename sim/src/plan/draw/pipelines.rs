@@ -57,6 +57,8 @@ pub(super) fn pipeline(
         } else {
             count
         })?;
+    let timeouts_ms = cx.scale.choose(&[1000, 2000, 5000], &[2000, 5000, 10_000]);
+    let intervals_ms = cx.scale.choose(&[80, 150, 400], &[150, 400, 1000]);
     let unwritten = Field::default();
     let fuzzer = has_fuzzer.then_some((&unwritten, Role::Fuzzer));
     for (item, role) in members.iter().zip(ROLES.into_iter().cycle()).chain(fuzzer) {
@@ -70,10 +72,10 @@ pub(super) fn pipeline(
                 (true, Role::Fuzzer) => 2,
                 (true, _) => draws.pick(&[1, 2]),
             },
-            transaction_timeout_ms: draws.pick(&[2000, 5000, 10_000]),
-            interval: Nanos(draws.pick(&[150, 400, 1000]) * MILLISECOND),
+            transaction_timeout_ms: draws.pick(timeouts_ms),
+            interval: Nanos(draws.pick(intervals_ms) * MILLISECOND),
             rarity: draws.pick(&[4, 10, 30]),
-            connection: connection(&mut draws, 0),
+            connection: connection(cx, &mut draws, 0),
         };
         pipeline.members.push(item.over(drawn, &[])?);
     }

@@ -134,10 +134,9 @@ impl Drawn<'_> {
     /// Sets `name` to one of `values`, unless it is set.
     fn set<T: Copy + ToString>(&mut self, name: &str, values: &[T]) {
         if !is_set_in(&self.properties, name) {
-            self.properties.insert(
-                name.to_owned(),
-                self.cx.draws(name, 0).pick(values).to_string(),
-            );
+            let values = self.cx.scale.values(name, values);
+            let value = self.cx.draws(name, 0).pick(&values);
+            self.properties.insert(name.to_owned(), value.to_string());
         }
     }
 
@@ -327,6 +326,7 @@ impl Drawn<'_> {
         }
         // Few faults outlast the default session. With a short one, leaders change more often.
         let percent = (self.cx).by_emphasis(&[Theme::Failover, Theme::Healing], 90, 65, 50);
+        let percent = self.cx.scale.choose(100, percent);
         if self.cx.draws("short session", 1).below(100) < percent && !self.cx.fixes_any("broker.") {
             self.set("broker.session.timeout.ms", &[3000]);
             self.set("broker.heartbeat.interval.ms", &[750]);
@@ -349,7 +349,7 @@ impl Drawn<'_> {
             self.set("trialog.fast.failover.enable", &[false]);
         }
         // With the default lag time, a broker is fenced before any leader shrinks its ISR.
-        if self.one_in(4, "short lag") && !self.cx.fixes_any("replica.") {
+        if self.one_in(self.cx.scale.choose(2, 4), "short lag") && !self.cx.fixes_any("replica.") {
             self.set("replica.lag.time.max.ms", &[2000]);
         }
         // The selector needs racks, and chooses wrongly only if a replica lags.

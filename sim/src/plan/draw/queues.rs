@@ -63,7 +63,7 @@ pub(super) fn queue(
             role: ROLES.get(index).copied().unwrap_or(Role::Worker),
             interval: Nanos(draws.pick(&[100, 200, 500]) * MILLISECOND),
             rarity: draws.pick(&[5, 12]),
-            connection: connection(&mut draws, 0),
+            connection: connection(cx, &mut draws, 0),
         };
         queue.members.push(item.over(drawn, &[])?);
     }

@@ -50,7 +50,7 @@ pub(super) fn application(
             is_static: draws.one_in(3),
             interval: Nanos(draws.pick(&[400, 800]) * MILLISECOND),
             rarity: draws.pick(&[15, 40]),
-            connection: connection(&mut draws, 1),
+            connection: connection(cx, &mut draws, 1),
         };
         application.members.push(item.over(drawn, &[])?);
     }

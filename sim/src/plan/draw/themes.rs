@@ -3,10 +3,13 @@
 //! A seed takes up to three themes, with the settings, clients and faults that they need, and leaves
 //! out the clients of the others. Consecutive seeds take turns with the first two, so a short
 //! range covers all of them. One seed in eight, and a run with the user's plan, properties or
-//! faults, mix all features instead, each with its own odds.
+//! faults, mix all features instead, each with its own odds. A tiny seed has only those two themes,
+//! or one of them.
 
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::faults::Fault;
+
+use super::Scale;
 
 /// A feature of the broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -158,9 +161,9 @@ pub(super) enum Emphasis {
 pub(in crate::plan) struct Themes(Vec<Theme>);
 
 impl Themes {
-    pub fn draw(seed: u64, nodes: usize) -> Themes {
+    pub fn draw(seed: u64, nodes: usize, scale: Scale) -> Themes {
         let mut draws = Draws::new(seed, "themes", 0);
-        if draws.one_in(8) {
+        if draws.one_in(8) && scale == Scale::Full {
             return Themes::default();
         }
         let rotation = if nodes == 1 { OF_NODE } else { OF_CLUSTER };
@@ -172,7 +175,7 @@ impl Themes {
         match draws.below(8) {
             // Another feature's traffic can hide a missing wakeup.
             0 => themes = vec![one],
-            1..=3 => {
+            1..=3 if scale == Scale::Full => {
                 let companion = draws.pick(one.companions());
                 themes.extend(Some(companion).filter(|theme| !pair.contains(theme)));
             }
@@ -227,7 +230,7 @@ mod tests {
     #[test]
     fn a_short_range_of_seeds_has_every_theme_and_a_mix() {
         for (nodes, all) in [(1, OF_NODE.concat()), (3, OF_CLUSTER.concat())] {
-            let drawn = Vec::from_iter((1..=40).map(|seed| Themes::draw(seed, nodes)));
+            let drawn = Vec::from_iter((1..=40).map(|seed| Themes::draw(seed, nodes, Scale::Full)));
             assert!(drawn.iter().any(Themes::is_mixed));
             for theme in &all {
                 assert!(drawn.iter().any(|one| one.includes(*theme)), "{theme:?}");

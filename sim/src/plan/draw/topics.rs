@@ -42,9 +42,10 @@ pub(in crate::plan) fn topics(
         } else {
             draws.pick(&[1, 2, 3, 3, 5])
         };
+        let partitions = draws.pick(cx.scale.choose(&[1, 1, 2], &[1, 2, 3]));
         let mut topic = NewTopic {
             id: id as TopicNo,
-            partitions: fixed(broker_key::NUM_PARTITIONS).unwrap_or(draws.pick(&[1, 2, 3])) as i32,
+            partitions: fixed(broker_key::NUM_PARTITIONS).unwrap_or(partitions) as i32,
             replication_factor: fixed(broker_key::DEFAULT_REPLICATION_FACTOR)
                 .unwrap_or(replicas.min(cluster.brokers) as i64)
                 as i16,
@@ -72,9 +73,8 @@ fn configure(cx: &Context<'_>, topic: &mut NewTopic) {
     let mut set = |percent: u64, name: &str, values: &[&str]| {
         let mut draws = cx.draws(name, 100 + u64::from(id));
         if draws.below(100) < percent && !is_set_in(&cx.fixed, name) {
-            topic
-                .configs
-                .insert(name.to_owned(), draws.pick(values).to_owned());
+            let value = draws.pick(&cx.scale.values(name, values));
+            topic.configs.insert(name.to_owned(), value.to_owned());
         }
     };
     // Tiny segments cause half of a run's events, so other themes have them in one topic only.

@@ -11,6 +11,7 @@ use trialog_sim_base::faults::{DISASTERS, Fault};
 use trialog_sim_base::text::Nanos;
 
 use super::{Kinds, Schedule, WARM_UP};
+use crate::plan::draw::Scale;
 use crate::plan::draw::themes::Emphasis;
 use crate::plan::{NodeTarget, PlannedFault, When};
 
@@ -72,7 +73,8 @@ impl Schedule<'_> {
                 return;
             }
             let mut draws = self.draws("episode", episode);
-            let length_ms = draws.pick(&LENGTHS_MS);
+            let longest_ms = self.scale.choose(4000, LONG_MS);
+            let length_ms = draws.pick(&LENGTHS_MS).min(longest_ms);
             let end = start + length_ms * MILLISECOND;
             let victim = NodeTarget::Id(1 + draws.index(self.plan.nodes));
             let has_one_victim = !draws.one_in(3);
@@ -108,6 +110,8 @@ impl Schedule<'_> {
     fn pause(&self, draws: &mut Draws) -> u64 {
         if draws.one_in(5) {
             draws.millis(0, 1000)
+        } else if self.scale == Scale::Tiny {
+            draws.millis(500, 2000)
         } else if self.plan.nodes == 1 {
             draws.millis(1500, 4000)
         } else {

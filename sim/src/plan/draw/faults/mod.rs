@@ -16,7 +16,7 @@ use trialog_sim_env::plan::MetadataVersion;
 
 use super::properties::{producers_expire, trims_metadata};
 use super::themes::{Emphasis, Theme, Themes};
-use super::{Context, Ids};
+use super::{Context, Ids, Scale};
 use crate::plan::{NodeTarget, Plan, PlanError, PlannedFault, When, validate};
 use companions::Combination;
 
@@ -106,6 +106,7 @@ pub(in crate::plan) fn faults(
         plan,
         selected,
         themes: &cx.themes,
+        scale: cx.scale,
         is_protected: cx.is_protected(&plan.cluster),
         faults: Vec::new(),
     };
@@ -154,6 +155,7 @@ struct Schedule<'a> {
     /// The kinds that the user has chosen.
     selected: Option<&'a Kinds>,
     themes: &'a Themes,
+    scale: Scale,
     /// See [`Context::is_protected`].
     is_protected: bool,
     faults: Vec<PlannedFault>,
@@ -267,8 +269,13 @@ impl Schedule<'_> {
             let mut times = self.draws("times", kind as u64);
             let typical_ms = kind.spec().rate.map_or(0, |(_, seconds)| seconds * 1000);
             let mut gap_ms = times.between(typical_ms / 3, typical_ms * 2);
-            // A kind that the user has chosen occurs even in a short run.
-            if self.selected.is_some() {
+            let is_hastened = self.scale == Scale::Tiny && !DISASTERS.contains(&kind);
+            let is_themed = self.themes.emphasis_of_fault(kind) == Emphasis::On;
+            if is_hastened {
+                gap_ms /= 2;
+            }
+            // A kind that the user has chosen, or that a tiny seed is about, occurs even in a short run.
+            if self.selected.is_some() || (is_hastened && is_themed) {
                 gap_ms = gap_ms
                     .min(end.saturating_sub(WARM_UP) / MILLISECOND / 2)
                     .max(4);
@@ -318,7 +325,12 @@ impl Schedule<'_> {
         }
         // Each of these phases costs as much as several episodes.
         let is_off = self.themes.emphasis(&[Theme::Failover, Theme::Disks]) == Emphasis::Off;
-        if is_off && !self.draws("has failover", 0).one_in(4) {
+        let odds = if is_off {
+            self.scale.choose(16, 4)
+        } else {
+            self.scale.choose(3, 1)
+        };
+        if !self.draws("has failover", 0).one_in(odds) {
             failovers.clear();
         }
         for kind in failovers {

@@ -48,7 +48,7 @@ impl Actor<Simulation> for GeneratedRequests {
     fn start(&mut self, env: &mut Env, plan: &Plan) {
         if let Some(acls) = plan.cluster.acls {
             (self.seed, self.allow_everyone) = (plan.seed, acls.allow_everyone);
-            env.set_timer::<Self>(INTERVAL);
+            env.set_timer::<Self>(INTERVAL.min(plan.duration.0 * 2 / 3));
         }
     }
 
