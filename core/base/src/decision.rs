@@ -1,16 +1,17 @@
-//! Why a node commits, deletes, truncates, skips or elects: the records that explain failures.
+//! Why a node commits, rejects, deletes, truncates, skips or elects: what explains a failure.
 //!
 //! Code that takes such a decision calls [`decision!`](crate::decision!) with the values that the
 //! rule depends on. Decisions are not events, so logs, metrics and recordings never see them. Only
-//! a tracer enables them; otherwise each costs one branch.
+//! a tracer enables them; otherwise each costs one branch. On the path of every Produce or Fetch
+//! even that counts, so report the rejection there, and not the acceptance.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::ops::Range;
 use std::time::Duration;
 
-use trialog_wire::Str;
-use trialog_wire::ids::{ConnId, LeaderEpoch, NodeId, Offset, ProducerId, Uuid};
+use trialog_wire::ids::{ConnId, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerId, Uuid};
+use trialog_wire::{ErrorCode, Str};
 
 /// Adds a [`Decision`](crate::decision::Decision) to the field `decisions` of the first argument.
 ///
@@ -19,9 +20,9 @@ use trialog_wire::ids::{ConnId, LeaderEpoch, NodeId, Offset, ProducerId, Uuid};
 /// change no state, and cannot use `mutate!`. Report settings as they are configured, and no
 /// record keys or values.
 ///
-/// An explanation prefers decisions whose offsets the violation names, or whose input `epoch` or
-/// `producer` it names, and actions that warn in capitals. It keeps decisions with different
-/// values of `follower` apart.
+/// An explanation prefers decisions whose offsets the violation names, whose input `epoch`,
+/// `producer` or `error` it names, whose action shares its words, and actions that warn in capitals.
+/// It keeps decisions with different values of `follower` apart.
 #[macro_export]
 macro_rules! decision {
     (@value $name:ident) => { $name };
@@ -149,11 +150,12 @@ macro_rules! to_value {
 
 to_value!(bool => |flag| Value::Flag(*flag));
 to_value!(i64 => |number| Value::Number(*number));
-to_value!(i16, i32, u32 => |number| Value::Number(i64::from(*number)));
+to_value!(i8, u8, i16, u16, i32, u32 => |number| Value::Number(i64::from(*number)));
 to_value!(u64, u128, usize => |number| Value::Number(i64::try_from(*number).unwrap_or(i64::MAX)));
-to_value!(LeaderEpoch, NodeId, Offset, ProducerId => |id| id.0.to_value());
+to_value!(LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerId => |id| id.0.to_value());
 to_value!(Duration => |duration| duration.as_millis().to_value());
 to_value!(str, String, Str, Uuid => |text| Value::Text(text.to_string()));
+to_value!(ErrorCode => |code| (*code != ErrorCode::NONE).then(|| code.to_string()).to_value());
 
 impl<T: ToValue + ?Sized> ToValue for &T {
     fn to_value(&self) -> Value {
@@ -167,9 +169,15 @@ impl<T: ToValue> ToValue for Option<T> {
     }
 }
 
-impl<T: ToValue> ToValue for Vec<T> {
+impl<T: ToValue> ToValue for [T] {
     fn to_value(&self) -> Value {
         Value::List(self.iter().map(T::to_value).collect())
+    }
+}
+
+impl<T: ToValue> ToValue for Vec<T> {
+    fn to_value(&self) -> Value {
+        self.as_slice().to_value()
     }
 }
 

@@ -41,6 +41,9 @@ impl Controller {
             }
             () => ErrorCode::NONE,
         };
+        if error_code == ErrorCode::STALE_BROKER_EPOCH {
+            self.report_stale_broker("rejects an ISR proposal", sender, request.broker_epoch);
+        }
         let mut records = Vec::new();
         let mut topics = Vec::new();
         if error_code == ErrorCode::NONE {
@@ -84,9 +87,13 @@ impl Controller {
         let Some(partition) = self.image.topics.partition(topic, index) else {
             return rejected(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
         };
-        if let Err(error_code) = self.check_alteration(sender, partition, proposal, mutants) {
+        let checked = self.check_alteration(sender, partition, proposal, mutants);
+        self.report_proposal(sender, topic, proposal, checked.err());
+        if let Err(error_code) = checked {
             return rejected(error_code);
         }
+        let partition = self.image.topics.partition(topic, index);
+        let partition = partition.expect("it was just checked");
         let change = if requests_new_epoch(proposal) {
             Some(PartitionChangeRecord {
                 leader: sender.0,
@@ -196,7 +203,7 @@ fn requests_new_epoch(proposal: &PartitionData) -> bool {
 }
 
 /// The proposed ISR. Before version 3 it has no broker epochs.
-fn new_isr(proposal: &PartitionData) -> impl Iterator<Item = BrokerState> {
+pub(super) fn new_isr(proposal: &PartitionData) -> impl Iterator<Item = BrokerState> {
     let unknown = proposal.new_isr.iter().map(|id| BrokerState {
         broker_id: *id,
         ..Default::default()

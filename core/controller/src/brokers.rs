@@ -64,6 +64,17 @@ impl Controller {
         now: Instant,
         mutants: &mut Mutants,
     ) -> Result<(), ErrorCode> {
+        self.try_register_broker(request, cluster_id, now, mutants)
+            .inspect_err(|error| self.report_rejected_registration(request, *error))
+    }
+
+    fn try_register_broker(
+        &mut self,
+        request: &BrokerRegistrationRequest,
+        cluster_id: &str,
+        now: Instant,
+        mutants: &mut Mutants,
+    ) -> Result<(), ErrorCode> {
         if request.cluster_id.as_str() != cluster_id {
             return Err(ErrorCode::INCONSISTENT_CLUSTER_ID);
         }
@@ -136,7 +147,9 @@ impl Controller {
             "it has a new incarnation",
             claimed_epoch = request.previous_broker_epoch,
             known_epoch = self.broker_epoch(NodeId(id)),
-            was_unfenced = self.image.is_unfenced(id)
+            was_unfenced = self.image.is_unfenced(id),
+            same_address =
+                (self.image.brokers.get(&id)).map(|known| registration.has_addresses_of(known))
         );
         self.register(registration, is_clean);
         Ok(())
@@ -269,12 +282,11 @@ impl Controller {
             ..Default::default()
         };
         let id = request.broker_id;
-        let Some(broker) = self.image.brokers.get(&id) else {
+        let broker = self.image.brokers.get(&id);
+        let Some(broker) = broker.filter(|known| known.broker_epoch == request.broker_epoch) else {
+            self.report_stale_broker("rejects a heartbeat", NodeId(id), request.broker_epoch);
             return rejected(ErrorCode::STALE_BROKER_EPOCH);
         };
-        if broker.broker_epoch != request.broker_epoch {
-            return rejected(ErrorCode::STALE_BROKER_EPOCH);
-        }
         let (fenced, dirs) = (broker.fenced, broker.log_dirs.clone());
         self.contacted.insert(id);
         let session = self.sessions.entry(id).or_insert(Session::new(now));
@@ -304,6 +316,14 @@ impl Controller {
                 let replaces =
                     |job: &Job| matches!(job, Job::RegisterBroker(new) if new.node_id.0 == id);
                 if is_caught_up && !self.jobs.iter().any(replaces) {
+                    decision!(
+                        self,
+                        Subject::Broker(NodeId(id)),
+                        "unfences a broker",
+                        "it has applied its registration",
+                        metadata_offset = request.current_metadata_offset,
+                        broker_epoch = request.broker_epoch
+                    );
                     self.unfence(NodeId(id));
                 }
                 false

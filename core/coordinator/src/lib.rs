@@ -433,9 +433,10 @@ impl<M: Machine> Coordinator<M> {
                     invariant!(
                         cx.mutants,
                         !appended.duplicate && appended.base >= shard.end,
-                        "{}-{index}: the state includes the offsets below {}, but its next write is {appended:?}",
+                        "{}-{index}: the state includes the offsets below {}, but its next write is at offset {}, or skipped as a duplicate",
                         self.topic,
-                        shard.end
+                        shard.end,
+                        appended.base
                     );
                     let end = appended.last.next();
                     shard.end = end;

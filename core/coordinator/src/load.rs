@@ -4,7 +4,10 @@
 //! could lack records that an earlier leader appended.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::io::{Cx, Effect, Token};
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
@@ -65,6 +68,15 @@ impl<M: Machine> Coordinator<M> {
             Some(Load::First) => {
                 let view = world.store.view(shard.log);
                 shard.end = view.map_or(Offset(0), |view| view.start);
+                decision!(
+                    cx.out,
+                    Subject::partition(self.topic, index),
+                    "starts to load a coordinator",
+                    "it leads the partition, or has discarded its state",
+                    from = shard.end,
+                    end = view.map(|view| view.end),
+                    epoch = shard.epoch
+                );
                 shard.ledger = Ledger::default();
                 shard.oversized = None;
                 shard.load = Some(Load::Next);
@@ -123,7 +135,7 @@ impl<M: Machine> Coordinator<M> {
         let found = read(cx, world.store, world.partitions, shard.log, request);
         match found.map(|found| (found.outcome, found.high_watermark)) {
             Ok((ReadOutcome::Ready(records), committed)) if records.parts.is_empty() => {
-                // Compaction has left nothing from here to the high watermark.
+                report_gap(cx, self.topic, index, shard.end..committed);
                 shard.end = committed;
                 shard.load = Some(Load::Next);
                 self.loading.insert(index);
@@ -161,6 +173,7 @@ impl<M: Machine> Coordinator<M> {
         match outcome {
             Ok(records) if records.parts.is_empty() => {
                 if let Some(shard) = self.shards.get_mut(&index) {
+                    report_gap(cx, self.topic, index, shard.end..records.next);
                     shard.end = records.next.max(shard.end);
                     shard.load = Some(Load::Next);
                     self.loading.insert(index);
@@ -266,6 +279,15 @@ impl<M: Machine> Coordinator<M> {
         if shard.oversized.is_some() {
             return self.end_measurement(cx, index);
         }
+        decision!(
+            cx.out,
+            Subject::partition(self.topic, index),
+            "ends the load of a coordinator",
+            "it has replayed the log to its end",
+            replayed_end = shard.end,
+            end = world.store.view(shard.log).map(|view| view.end),
+            epoch = shard.epoch
+        );
         self.full = None;
         shard.load = None;
         shard.committed = Some(Committed::new(shard.machine.clone()));
@@ -290,4 +312,13 @@ impl<M: Machine> Coordinator<M> {
             }
         });
     }
+}
+
+fn report_gap(cx: &mut Cx, topic: &str, index: PartitionIndex, offsets: Range<Offset>) {
+    decision!(
+        cx.out,
+        Subject::records(topic, index, offsets.clone()),
+        "skips offsets in the load of a coordinator",
+        "compaction has left no record there"
+    );
 }

@@ -11,6 +11,7 @@
 mod admin;
 pub mod classic;
 pub mod consumer;
+mod decisions;
 mod epochs;
 pub mod errors;
 mod features;

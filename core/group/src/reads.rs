@@ -76,7 +76,7 @@ impl Groups {
             Request::Share(share::Request::Describe(id)) => {
                 ctx.reply(request_ctx.waiter, self.describe_share_group(ctx, &id))
             }
-            write => unreachable!("not a read: {write:?}"),
+            _ => unreachable!("a write is handled as a read"),
         }
     }
 

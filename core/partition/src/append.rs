@@ -42,6 +42,7 @@ pub fn append<E>(
     let partition =
         partition.ok_or_else(|| AppendRejection::Unusable(partitions.error_of_removed(log)))?;
     if let Err(error) = partition.usable(None) {
+        partition.report_rejected_append(cx, error);
         // This broker may lead by the time that the producer's second batch arrives.
         if let Ok(batch) = &batch
             && batch.header.base_sequence == 0
@@ -58,6 +59,7 @@ pub fn append<E>(
     let lacks_replicas = acks == Acks::All && !partition.has_enough_replicas();
     mutate!(cx.mutants, Mutant::AppendBelowMinIsr => let lacks_replicas = false);
     if lacks_replicas {
+        partition.report_rejected_append(cx, ErrorCode::NOT_ENOUGH_REPLICAS);
         if let Ok(batch) = &batch {
             store.note_rejected(log, &batch.header);
         }

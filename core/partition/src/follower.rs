@@ -24,6 +24,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use trialog_base::config::Config;
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::indexed_map::IndexedMap;
 use trialog_base::io::{Component, Cx, Wake};
 use trialog_base::mutate;
@@ -418,6 +420,14 @@ fn follow_start(cx: &mut Cx, store: &mut LogStore, partition: &Partition, start:
         && store.view(log).is_some_and(|view| view.log_start < start)
     {
         store.note_high_watermark(log, committed);
+        decision!(
+            cx.out,
+            Subject::partition(&partition.topic, partition.index),
+            "follows its leader's log start",
+            "the records below it are committed",
+            leader_start = start,
+            high_watermark = committed
+        );
         mutate!(cx.mutants, Mutant::DeleteBeyondLeaderStart
             => let start = committed.min(start.next()));
         // If the store rejects this, the next fetch tries again.

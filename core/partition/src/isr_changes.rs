@@ -158,7 +158,7 @@ impl IsrChanges {
                     Subject::partition(&partition.topic, partition.index),
                     "withdraws its ISR proposal",
                     "the controller has rejected it",
-                    error = code.to_string()
+                    error = code
                 );
                 partition.on_proposal_rejected();
                 if partition.high_watermark() > previous {
@@ -213,6 +213,7 @@ fn propose(cx: &mut Cx, logs: &mut LocalLogs) -> Option<AlterPartitionRequest> {
             .view(log)
             .map_or(Offset(0), |view| view.log_start);
         let Some(isr) = partition.propose(now, lag, start, cx.mutants, may_join) else {
+            partition.report_kept_isr(cx, lag, may_join);
             continue;
         };
         cx.out

@@ -14,6 +14,7 @@ mod local_logs;
 mod outages;
 mod partition;
 pub mod read;
+mod rejections;
 pub mod repair;
 pub mod replicas;
 pub mod selector;

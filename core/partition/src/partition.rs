@@ -149,7 +149,12 @@ impl Partition {
 
     /// Ends the comparison, and begins to lead the current epoch with a log that ends at `end`.
     pub(crate) fn begin_leading(&mut self, standing: Standing, end: Offset, now: Instant) {
-        assert!(self.is_verifying(), "no comparison has ended: {self:?}");
+        assert!(
+            self.is_verifying(),
+            "{}-{} begins to lead, but was not comparing its log",
+            self.topic,
+            self.index
+        );
         self.role = Role::Leader(Leadership::new(standing, self.durable_start, now));
         self.inherited_end = end;
         self.advance();

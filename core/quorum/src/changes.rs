@@ -7,6 +7,8 @@
 //! It responds when a majority of the new set has the record. A leader that has removed itself then
 //! resigns.
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_base::trigger::Trigger;
@@ -211,6 +213,17 @@ impl Quorum {
         store: &mut L,
         voters: &VoterSet,
     ) -> AppendedChange {
+        decision!(
+            cx.out,
+            Subject::Quorum,
+            "changes the voters",
+            "its epoch and the previous change are committed",
+            voters = self.voters().to_string(),
+            new_voters = voters.to_string(),
+            previous_change = self.voters_offset(),
+            high_watermark = self.log.high_watermark(),
+            epoch_committed = self.role.has_committed_epoch(&self.log)
+        );
         AppendedChange {
             epoch: self.state.epoch(),
             offset: self.append_controls(cx, store, vec![Control::Voters(voters.to_record())]),

@@ -1,9 +1,10 @@
 //! How this node learns of epochs and their leaders: from a leader's BeginQuorumEpoch and
 //! EndQuorumEpoch, and from the epoch in any response (KIP-595).
 
+use trialog_base::decision::Subject;
 use trialog_base::io::Cx;
 use trialog_base::trigger::Trigger;
-use trialog_base::{invariant, mutate};
+use trialog_base::{decision, invariant, mutate};
 use trialog_wire::ids::{LeaderEpoch, NodeId};
 use trialog_wire::{
     BeginQuorumEpochRequest, EndQuorumEpochRequest, ErrorCode, begin_quorum_epoch_response,
@@ -60,6 +61,13 @@ impl Quorum {
                 }
             }
         };
+        if let Some(partition) = partition.filter(|_| error_code != ErrorCode::NONE) {
+            let sender = (
+                NodeId(partition.leader_id),
+                LeaderEpoch(partition.leader_epoch),
+            );
+            self.report_rejection(cx, "rejects a BeginQuorumEpoch request", sender, error_code);
+        }
         begin_quorum_epoch_response::PartitionData {
             error_code,
             leader_id: self.leader().unwrap_or(NodeId::NONE).0,
@@ -136,6 +144,33 @@ impl Quorum {
             return true;
         }
         false
+    }
+
+    /// Reports why a request that `sender` has sent in `sent_epoch` gets `error`.
+    pub(super) fn report_rejection(
+        &self,
+        cx: &mut Cx,
+        action: &'static str,
+        (sender, sent_epoch): (NodeId, LeaderEpoch),
+        error: ErrorCode,
+    ) {
+        decision!(
+            cx.out,
+            Subject::Quorum,
+            action,
+            match error {
+                ErrorCode::FENCED_LEADER_EPOCH => "the sender's epoch has ended",
+                ErrorCode::INCONSISTENT_VOTER_SET => "it does not take the sender for a voter",
+                ErrorCode::INVALID_VOTER_KEY => "the request is for another directory",
+                ErrorCode::INVALID_REQUEST => "no epoch could follow the sender's",
+                _ => "it does not vote yet",
+            },
+            error,
+            sender,
+            sent_epoch,
+            epoch = self.state.epoch(),
+            voters = self.voters().to_string()
+        );
     }
 
     /// Enters a later epoch whose leader is unknown.

@@ -31,7 +31,11 @@ impl Quorum {
         let (me, state) = (self.config.node_id, self.state.current());
         match &self.role {
             Role::Leader(leading) => {
-                assert!(state.leader == me, "node {me} leads with {state:?}");
+                assert!(
+                    state.leader == me,
+                    "node {me} leads, but its quorum-state names the leader {}",
+                    state.leader
+                );
                 for (replica, progress) in leading.replicas.iter() {
                     assert!(replica.id != me, "node {me} counts itself twice");
                     assert!(

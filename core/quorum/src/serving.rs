@@ -99,6 +99,16 @@ impl Quorum {
             epoch: last,
         });
         if from > Offset(0) && !follows_snapshot && (epoch < last || end < from) {
+            decision!(
+                cx.out,
+                Subject::records(TOPIC, 0, end..from),
+                "has a diverging follower truncate",
+                "its own log ends that epoch earlier",
+                follower = request.replica_state.replica_id.max(request.replica_id),
+                last_fetched_epoch = last,
+                epoch,
+                epoch_end = end
+            );
             response.diverging_epoch = EpochEndOffset {
                 epoch: epoch.0.max(0),
                 end_offset: end.0.max(0),

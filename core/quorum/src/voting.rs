@@ -68,8 +68,12 @@ impl Quorum {
             let reported = SyncedLogEnd::of_candidate(requested);
             self.on_voter_report(cx, store, candidate, reported);
             let end = reported.get();
-            vote_granted = self.is_electable(cx, store, candidate, end, requested.pre_vote)
-                && (requested.pre_vote || !self.skip_unsurveyed_epochs(cx, store));
+            let objection = (self.objection(cx, store, candidate, end, requested.pre_vote))
+                .or_else(|| {
+                    let is_skipped = !requested.pre_vote && self.skip_unsurveyed_epochs(cx, store);
+                    is_skipped.then_some("it may have voted in this epoch before it lost its state")
+                });
+            vote_granted = objection.is_none();
             decision!(
                 cx.out,
                 Subject::Quorum,
@@ -79,11 +83,7 @@ impl Quorum {
                     (false, true) => "denies a pre-vote",
                     (false, false) => "denies its vote",
                 },
-                if vote_granted {
-                    "the candidate is electable"
-                } else {
-                    "it is not free to vote for this log"
-                },
+                objection.unwrap_or("the candidate is electable"),
                 candidate = candidate.id,
                 epoch,
                 candidate_last_epoch = end.epoch,
@@ -103,6 +103,9 @@ impl Quorum {
             if vote_granted && !requested.pre_vote {
                 self.cast_vote(cx, store, candidate, end);
             }
+        } else {
+            let sender = (candidate.id, epoch);
+            self.report_rejection(cx, "rejects a Vote request", sender, error_code);
         }
         let partition = vote_response::PartitionData {
             error_code,
@@ -121,15 +124,15 @@ impl Quorum {
         }
     }
 
-    /// Does this voter grant its vote to a candidate whose log ends at `end`?
-    fn is_electable<L: MetadataLog>(
+    /// Why this voter denies its vote to a candidate whose log ends at `end`; `None` if it grants it.
+    fn objection<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
         store: &L,
         candidate: ReplicaKey,
         end: LogEnd,
         pre: bool,
-    ) -> bool {
+    ) -> Option<&'static str> {
         let is_free = match &self.role {
             // The leader, and a follower with a recent response from it, reject pre-votes. KIP-996.
             Role::Leader(_) => false,
@@ -152,23 +155,26 @@ impl Quorum {
         let local_end = self.log_end(store);
         let is_shorter = end < local_end;
         mutate!(cx.mutants, Mutant::VoteForShorterLog if is_free => let is_shorter = false);
-        if !is_free || is_shorter {
-            return false;
+        if !is_free {
+            return Some("it has a leader, or has voted in this epoch");
+        }
+        if is_shorter {
+            return Some("the candidate's log is shorter");
         }
         if pre && self.head_start.delays(cx, candidate.id) {
-            return false;
+            return Some("another voter has a head start");
         }
         if pre && end == local_end && self.has_precedence_over(cx, candidate.id) {
-            return false;
+            return Some("it has the same log, and takes precedence");
         }
-        if self.is_surveying()
-            || self.state.is_below_survey(end)
-            || self.reports.withholds_vote(cx, &self.membership, end)
-        {
-            return false;
+        if self.is_surveying() || self.state.is_below_survey(end) {
+            return Some("it has lost its state, and the candidate may lack committed records");
+        }
+        if self.reports.withholds_vote(cx, &self.membership, end) {
+            return Some("another voter's log is longer, or not known yet");
         }
         if self.state.is_lacking() && end.offset > Offset(0) {
-            mutate!(cx.mutants, Mutant::VoteWithBlankDisk => return true);
+            mutate!(cx.mutants, Mutant::VoteWithBlankDisk => return None);
             if !std::mem::replace(&mut self.warned, true) {
                 let candidate = candidate.id;
                 let message = format!(
@@ -177,9 +183,9 @@ impl Quorum {
                 let level = Level::Warn;
                 cx.out.event(Event::Note { level, message });
             }
-            return false;
+            return Some("its disk is blank, and the candidate has records");
         }
-        true
+        None
     }
 
     /// Gives the vote of the current epoch to a candidate whose log ends at `end`.
@@ -202,7 +208,11 @@ impl Quorum {
         invariant!(
             cx.mutants,
             end >= local_end,
-            "voting for {candidate}, whose log ends at {end:?}, before this node's at {local_end:?}"
+            "voting for {candidate}, whose log ends at offset {} in epoch {}, before this node's at offset {} in epoch {}",
+            end.offset,
+            end.epoch,
+            local_end.offset,
+            local_end.epoch
         );
         self.state.vote(candidate);
         self.save(cx, store);

@@ -216,7 +216,7 @@ impl Deletions {
                 invariant!(
                     ctx.cx.mutants,
                     queued.is_deletable(ctx.now(), ctx.timeout()),
-                    "{}-{}: deleting the objects of remote segment {id}, which is {queued:?}",
+                    "{}-{}: deleting the objects of remote segment {id} while its deletion must still wait",
                     remote.topic,
                     key.1
                 );

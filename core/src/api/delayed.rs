@@ -164,7 +164,7 @@ impl DelayedOperations {
             deadline,
         };
         let previous = self.operations.insert(id, waiting);
-        assert!(previous.is_none(), "{id:?} already waits: {previous:?}");
+        assert!(previous.is_none(), "{id:?} already waits");
     }
 
     /// The operation of a request, if it is a `T`.

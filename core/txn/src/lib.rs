@@ -282,8 +282,55 @@ impl Transactions {
             Err(ErrorCode::CONCURRENT_TRANSACTIONS) if ctx.now.mono < request.deadline => {
                 self.park(id, request)
             }
-            Err(error) => ctx.reply(request.sender.waiter, Err(error)),
+            Err(error) => {
+                let (action, producer) = match request.write {
+                    Write::Init { expected, .. } => ("rejects an InitProducerId", expected),
+                    Write::Add { producer, .. } => {
+                        ("rejects partitions of a transaction", Some(producer))
+                    }
+                    Write::End {
+                        producer,
+                        commit: true,
+                        ..
+                    } => ("rejects the commit of a transaction", Some(producer)),
+                    Write::End { producer, .. } => {
+                        ("rejects the abort of a transaction", Some(producer))
+                    }
+                };
+                self.report_rejection(ctx, id, action, producer, error);
+                ctx.reply(request.sender.waiter, Err(error));
+            }
         }
+    }
+
+    #[cold]
+    fn report_rejection(
+        &self,
+        ctx: &mut TxnContext,
+        id: &Str,
+        action: &'static str,
+        sender: Option<Producer>,
+        error: ErrorCode,
+    ) {
+        let current = || self.ids.get(id);
+        decision!(
+            ctx.out,
+            Subject::Transaction(id.clone()),
+            action,
+            match error {
+                ErrorCode::INVALID_PRODUCER_ID_MAPPING => "the id has another producer, or none",
+                ErrorCode::PRODUCER_FENCED => "the sender's epoch is fenced",
+                ErrorCode::CONCURRENT_TRANSACTIONS => "the previous transaction is still ending",
+                ErrorCode::COORDINATOR_LOAD_IN_PROGRESS => "it has no spare producer id",
+                _ => "the state does not permit it",
+            },
+            error,
+            producer = sender.map(|sender| sender.id),
+            epoch = sender.map(|sender| sender.epoch),
+            current_producer = current().map(|current| current.producer.id),
+            current_epoch = current().map(|current| current.producer.epoch),
+            state = current().map(|current| current.state.name())
+        );
     }
 
     fn park(&mut self, id: &Str, request: Parked) {
@@ -456,11 +503,14 @@ impl Machine for Transactions {
             Request::Verify(id, producer, partitions) => {
                 mutate!(ctx.mutants, Mutant::VerifyAnyPartition
                     => let partitions = BTreeSet::new());
-                transitions::verify(self.ids.get(&id), producer, partitions)
+                transitions::verify(self.ids.get(&id), producer, partitions).inspect_err(|error| {
+                    let action = "rejects a verification";
+                    self.report_rejection(ctx, &id, action, Some(producer), *error);
+                })
             }
             Request::Describe(id) => self.describe(&id),
             Request::List(filter) => Ok(self.list(&filter, ctx.now.wall.0)),
-            Request::Write(..) => unreachable!("not a read: {request:?}"),
+            Request::Write(..) => unreachable!("a write is handled as a read"),
         };
         ctx.reply(sender.waiter, response);
     }

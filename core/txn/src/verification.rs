@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use trialog_base::config::{Config, broker_key};
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::io::Cx;
-use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
@@ -97,12 +98,12 @@ pub struct Verifier {
 /// Decides on a transactional write to `log`. `verified` is the guard of its last successful verification. The append must follow in the
 /// same step.
 pub fn admit(
+    cx: &mut Cx,
     logs: &LocalLogs,
     log: LogId,
     producer: Producer,
     protocol: Protocol,
     verified: Option<Guard>,
-    mutants: &mut Mutants,
 ) -> Admission {
     let replica = logs.partitions.of(log);
     let Some(replica) = replica.filter(|replica| replica.usable(None).is_ok()) else {
@@ -119,16 +120,31 @@ pub fn admit(
     };
     let is_open =
         known.is_some_and(|known| known.epoch == producer.epoch && known.transaction.is_some());
-    let is_exempt =
-        || protocol != Protocol::Add && !logs.config.transaction_partition_verification_enable();
-    if is_open || verified == Some(guard) || is_exempt() {
+    if is_open || verified == Some(guard) {
         return Admission::Append;
     }
-    mutate!(mutants, Mutant::SkipVerification if protocol != Protocol::Add
-        => return Admission::Append);
+    let is_enabled = || logs.config.transaction_partition_verification_enable();
+    let is_exempt = protocol != Protocol::Add && !is_enabled();
+    mutate!(cx.mutants, Mutant::SkipVerification if !is_exempt && protocol != Protocol::Add
+        => let is_exempt = true);
     // KAFKA-14884.
-    mutate!(mutants, Mutant::TrustStaleVerification if verified.is_some()
-        => return Admission::Append);
+    mutate!(cx.mutants, Mutant::TrustStaleVerification if !is_exempt && verified.is_some()
+        => let is_exempt = true);
+    if is_exempt {
+        decision!(
+            cx.out,
+            Subject::partition(&replica.topic, replica.index),
+            "skips the verification of a transactional write",
+            "verification is disabled",
+            producer = producer.id,
+            epoch = producer.epoch,
+            verification_enabled = is_enabled(),
+            last_marker = guard.last_marker,
+            verified_in_leader_epoch = verified.map(|guard| guard.leader_epoch),
+            verified_at_marker = verified.and_then(|guard| guard.last_marker)
+        );
+        return Admission::Append;
+    }
     Admission::Verify(guard)
 }
 

@@ -136,4 +136,9 @@ impl ClassicGroup {
             State::Empty | State::PreparingRebalance | State::Stable => Ok(()),
         }
     }
+
+    /// The group's generation, if `member` is in the group.
+    pub(crate) fn generation_of(&self, member: &str) -> Option<i32> {
+        self.members.contains_key(member).then_some(self.generation)
+    }
 }

@@ -8,7 +8,13 @@ use super::{ClassicGroup, State, Timer};
 impl ClassicGroup {
     /// Panics if an invariant is violated.
     pub(crate) fn check(&self, name: &Str, timers: &Timers<crate::Timer>) {
-        let require = |holds: bool, what: &str| assert!(holds, "group {name}: {what}: {self:?}");
+        let require = |holds: bool, what: &str| {
+            let (generation, members) = (self.generation, self.members.len());
+            assert!(
+                holds,
+                "group {name}, with {members} members in generation {generation}: {what}"
+            );
+        };
         let is_set = |timer| timers.when(&crate::Timer::Classic(timer)).is_some();
         let is_preparing = self.state == State::PreparingRebalance;
         let members = || self.members.values();

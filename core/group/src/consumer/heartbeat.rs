@@ -27,6 +27,10 @@ impl Groups {
                 LEAVE | STATIC_LEAVE => self.leave(ctx, &request),
                 _ => self.join_or_heartbeat(ctx, &request_ctx, &request),
             });
+        if let Err(rejection) = &result {
+            let sender = (&request.member_id, request.member_epoch);
+            self.report_rejected_heartbeat(ctx, &request.group_id, sender, rejection.error_code);
+        }
         let response = result.unwrap_or_else(|rejection| ConsumerGroupHeartbeatResponse {
             error_code: rejection.error_code,
             error_message: Some(Str::sentence(rejection.message)),

@@ -7,7 +7,13 @@ use super::ConsumerGroup;
 impl ConsumerGroup {
     /// Panics if an invariant is violated.
     pub(crate) fn check(&self, name: &Str) {
-        let require = |holds: bool, what: &str| assert!(holds, "group {name}: {what}: {self:?}");
+        let require = |holds: bool, what: &str| {
+            let (epoch, members) = (self.roster().epoch, self.members.len());
+            assert!(
+                holds,
+                "group {name}, with {members} members in epoch {epoch}: {what}"
+            );
+        };
         self.roster().check(self.targets.keys(), require);
         // A classic leader may have given one partition to several members before an upgrade; the index names one of them.
         let indexed = self.members.iter().flat_map(|(id, member)| {

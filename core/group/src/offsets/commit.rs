@@ -182,6 +182,9 @@ impl Groups {
                 })
                 .err()
         };
+        if !topics.is_empty() {
+            self.report_commit(ctx, &request, rejection);
+        }
         for topic in topics {
             let partitions = match rejection {
                 Some(error) => topic

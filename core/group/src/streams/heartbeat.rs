@@ -52,6 +52,10 @@ impl Groups {
                 }
                 _ => self.renew_streams_member(ctx, request_ctx, request, topology),
             });
+        if let Err(rejection) = &result {
+            let sender = (&request.member_id, request.member_epoch);
+            self.report_rejected_heartbeat(ctx, &request.group_id, sender, rejection.error_code);
+        }
         let response = match result {
             Ok(result) => Response::StreamsGroupHeartbeat(result),
             Err(rejection) => {

@@ -141,7 +141,13 @@ impl StreamsGroup {
 
     /// Panics if an invariant is violated.
     pub(crate) fn check(&self, name: &Str) {
-        let require = |holds: bool, what: &str| assert!(holds, "group {name}: {what}: {self:?}");
+        let require = |holds: bool, what: &str| {
+            let (epoch, members) = (self.roster().epoch, self.members.len());
+            assert!(
+                holds,
+                "group {name}, with {members} members in epoch {epoch}: {what}"
+            );
+        };
         self.roster().check(self.targets.keys(), require);
         let owners = self.members.iter().flat_map(|(id, member)| {
             member

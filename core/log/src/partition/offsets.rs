@@ -57,6 +57,28 @@ pub struct DurableOffsets {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DurableStart(Offset);
 
+impl std::fmt::Display for Offsets {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let offsets = [
+            ("first_base", self.first_base),
+            ("checkpointed_start", self.checkpointed_start),
+            ("durable_start", self.durable_start),
+            ("start", self.start),
+            ("high_watermark", self.high_watermark),
+            ("synced", self.synced),
+            ("durable", self.durable),
+            ("filled", self.filled),
+            ("journaled", self.journaled),
+            ("acknowledged", self.acknowledged),
+            ("written", self.written),
+        ];
+        for (name, offset) in offsets {
+            write!(f, "{name} is {offset}, ")?;
+        }
+        write!(f, "and end is {}", self.end)
+    }
+}
+
 impl DurableOffsets {
     /// The start of a tiered log may be in the object store.
     pub fn log_start(&self, tier: Option<Tier>) -> DurableStart {

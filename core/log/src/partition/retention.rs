@@ -317,8 +317,9 @@ pub fn delete_oldest(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, reason: 
         invariant!(
             cx.mutants,
             next <= tier.durable_start || tier.oldest_copy == OldestCopy::Found(next),
-            "{}: deleting the offsets below {next} before their copy is found: {tier:?}",
-            data.identity.name()
+            "{}: deleting the offsets below {next} before their remote copy is found, although the durable log start is {}",
+            data.identity.name(),
+            tier.durable_start
         );
     }
     invariant!(

@@ -185,10 +185,14 @@ impl Writer {
                 } else {
                     "rejects a batch"
                 },
-                if checked.is_ok() {
-                    "it is a duplicate"
-                } else {
-                    "it does not follow its producer's state"
+                match checked {
+                    Ok(_) => "it is a duplicate",
+                    Err(AppendError::InvalidProducerEpoch { .. }) => "its producer epoch is fenced",
+                    Err(AppendError::CoordinatorFenced { .. }) => "its coordinator epoch is fenced",
+                    Err(AppendError::InvalidTxnState(_)) => "its producer has an open transaction",
+                    Err(_) if !data.producers.knows(producer) =>
+                        "an earlier batch of its producer was rejected",
+                    Err(_) => "its sequence does not follow that of its producer",
                 },
                 producer,
                 epoch = header.producer_epoch,

@@ -5,6 +5,8 @@
 //! and then requests that.
 
 use bytes::Bytes;
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::event::Level;
 use trialog_base::io::{Cx, Name};
 use trialog_base::mutate;
@@ -54,11 +56,21 @@ impl LogStore {
     }
 
     /// Deletes a stray with all its records. That of an unfinished repair stays.
-    pub fn delete_stray(&mut self, cx: &mut Cx<'_>, id: StrayId, reason: &str) {
+    pub fn delete_stray(&mut self, cx: &mut Cx<'_>, id: StrayId, reason: &'static str) {
         let stray = self.stray(id).filter(|_| !self.io.stopping);
         let Some(stray) = stray.filter(|stray| stray.kind != StrayKind::Repairing) else {
             return;
         };
+        let name = stray.name.as_str();
+        let (partition, _) = name.rsplit_once('.').unwrap_or((name, ""));
+        decision!(
+            cx.out,
+            Subject::Partition(partition.to_owned(), None),
+            "deletes a stray",
+            reason,
+            name,
+            topic_id = stray.partition.map(|(topic_id, _)| topic_id)
+        );
         let message = format!("Deleting {}: {reason}", self.path_of_stray(stray));
         self.io.report(cx, Level::Info, message);
         if let Some(stray) = self.forget_stray(cx, id) {

@@ -243,8 +243,9 @@ fn append(
     invariant!(
         cx.mutants,
         appended.base == header.base_offset && !appended.duplicate,
-        "the leader's batch at offset {} is replicated as {appended:?}",
-        header.base_offset
+        "the leader's batch at offset {} is replicated at offset {}, or skipped as a duplicate",
+        header.base_offset,
+        appended.base
     );
     let arrival = check.ages.arrival(header.last_offset(), cx.now.wall);
     mutate!(cx.mutants, Mutant::RestartRetentionOfCopies => let arrival = None);

@@ -22,6 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
+use trialog_base::decision;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_base::peer::{PeerRequest, PeerResponse};
@@ -406,6 +407,13 @@ impl Followers {
                 }
             }
             Ending::Kept(obstacle) => {
+                decision!(
+                    cx.out,
+                    check.witnesses.subject(None),
+                    "keeps a segment of a stray",
+                    "its check has not found all records",
+                    obstacle = obstacle.to_string()
+                );
                 let first = Kept {
                     segments: 0,
                     obstacle,

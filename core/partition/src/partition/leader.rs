@@ -338,6 +338,51 @@ impl Partition {
         );
     }
 
+    /// Reports the followers that a check leaves where they are: outside the ISR, or in it although
+    /// they have lagged for half of `lag_max`.
+    pub(crate) fn report_kept_isr(
+        &self,
+        cx: &mut Cx,
+        lag_max: Duration,
+        may_join: impl Fn(NodeId, i64) -> bool,
+    ) {
+        let Some(followers) = self.followers().filter(|_| cx.out.decisions.is_enabled()) else {
+            return;
+        };
+        for &follower in (self.assignment.replicas.iter()).filter(|id| **id != self.node) {
+            let (follower_end, lag_ms) = followers.lag_of(follower, cx.now.mono);
+            let (action, reason) = if !self.assignment.isr.contains(&follower) {
+                let reason = if may_join(follower, -1) {
+                    "it has not caught up"
+                } else {
+                    "its broker or its replica is not eligible"
+                };
+                ("keeps a follower out of the ISR", reason)
+            } else if follower_end != Some(self.written) && lag_ms > lag_max / 2 {
+                ("keeps a follower in the ISR", "its lag is within the limit")
+            } else {
+                continue;
+            };
+            decision!(
+                cx.out,
+                Subject::partition(&self.topic, self.index),
+                action,
+                match followers.proposed() {
+                    Some(_) => "an earlier proposal is undecided",
+                    None if self.successor().is_some() => "it hands over its leadership",
+                    None if self.usable(None).is_err() => "its log is not usable",
+                    None => reason,
+                },
+                follower,
+                follower_end,
+                end = self.written,
+                high_watermark = self.high_watermark,
+                lag_ms,
+                lag_max_ms = lag_max
+            );
+        }
+    }
+
     /// Reports each follower that the proposed `isr` adds or removes.
     pub(crate) fn report_proposal(&self, cx: &mut Cx, isr: &[(NodeId, i64)], lag_max: Duration) {
         let followers = self.followers().expect("only a leader proposes an ISR");

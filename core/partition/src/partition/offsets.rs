@@ -193,11 +193,19 @@ impl Partition {
         }
         assert!(
             start <= self.high_watermark && self.high_watermark <= self.acknowledged,
-            "high watermark out of range: start {start}, {self:?}"
+            "{}-{}: the high watermark {} is not between the log start {start} and the acknowledged offset {}",
+            self.topic,
+            self.index,
+            self.high_watermark,
+            self.acknowledged
         );
         assert!(
             self.acknowledged <= self.written && self.written <= end,
-            "acknowledged or written out of range: end {end}, {self:?}"
+            "{}-{}: the written offset {} is not between the acknowledged offset {} and the log end {end}",
+            self.topic,
+            self.index,
+            self.written,
+            self.acknowledged
         );
     }
 }

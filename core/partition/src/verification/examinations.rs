@@ -112,6 +112,22 @@ impl LocalLogs<'_> {
             offset: position.offset,
         };
         comparison.reports.insert(follower, (end, cx.now.mono));
+        let is_witness = comparison.witnesses.contains(&follower);
+        decision!(
+            cx.out,
+            Subject::partition(&partition.topic, partition.index),
+            if is_witness {
+                "compares its log with that of a witness"
+            } else {
+                "compares its log with that of a replica that is no witness"
+            },
+            "it must verify its log before it leads",
+            follower,
+            follower_end = end.offset,
+            last_fetched_epoch = end.epoch,
+            high_watermark = committed,
+            elr = partition.assignment().elr
+        );
         self.partitions.examinations.request(log);
         cx.wake(Trigger::Follow);
     }
@@ -155,6 +171,23 @@ impl LocalLogs<'_> {
                 || followers_min(cx, self.image, partition) > 0
                 || partition.written() == end.offset);
         mutate!(cx.mutants, Mutant::IgnoreLateWitness => let yields = false);
+        decision!(
+            cx.out,
+            Subject::partition(&partition.topic, partition.index),
+            if yields {
+                "hands over its leadership"
+            } else {
+                "has a diverging follower truncate"
+            },
+            "an unverified leader yields only to a witness with a longer log",
+            follower,
+            follower_end = other.offset,
+            follower_last_epoch = other.epoch,
+            unverified_end = end.offset,
+            last_epoch = end.epoch,
+            end = partition.written(),
+            elr = partition.assignment().elr
+        );
         if yields {
             self.hand_over(cx, log, end, follower);
             self.partitions.review(log);
@@ -302,6 +335,7 @@ impl LocalLogs<'_> {
     ) -> Option<()> {
         let partition = self.partitions.of_mut(log)?;
         let (topic, index, end) = (partition.topic.clone(), partition.index, input.end);
+        let min_isr = partition.effective_min_isr();
         let comparison = partition.comparison_mut()?;
         decision!(
             cx.out,
@@ -316,6 +350,11 @@ impl LocalLogs<'_> {
             witnesses = comparison.witnesses,
             reported_by = Vec::from_iter(comparison.reports.keys()),
             reported_ends = Vec::from_iter(comparison.reports.values().map(|(end, _)| end.offset)),
+            incomplete = input.incomplete,
+            needs_witness = input.needs_witness,
+            followers_min = input.followers_min,
+            min_isr,
+            was_read_only = comparison.is_read_only(),
             disk_full = input.is_full
         );
         if let Some(first) = comparison.first_end().filter(|first| *first < end) {

@@ -363,7 +363,8 @@ impl Machine for ShareStates {
                 .flat_map(|range| [range.first, range.end]);
             assert!(
                 std::iter::once(state.start).chain(bounds).is_sorted(),
-                "{key:?}: the ranges overlap: {state:?}"
+                "{key:?}: the ranges overlap each other or the start offset {}",
+                state.start
             );
         }
     }

@@ -334,13 +334,16 @@ impl Window {
         for run in &self.runs {
             assert!(
                 run.first == next && run.len() > 0 && run.write <= self.needed,
-                "invalid run {run:?} in {self:?}"
+                "the run of the offsets from {} to {} is empty, does not start at {next}, or waits for a write that is not needed",
+                run.first,
+                run.end
             );
             next = run.end;
         }
         assert!(
             !self.runs.first().is_some_and(Run::is_complete),
-            "the start offset trails in {self:?}"
+            "the start offset is {}, although that record is complete",
+            self.start
         );
     }
 }

@@ -76,7 +76,10 @@ impl AfterSync for DeleteRecordsRequest {
             for (index, offset) in offsets {
                 let deletion = match logs.log_of(&topic, index) {
                     Ok(log) if let Some(error) = ready.errors.get(&log) => Err(*error),
-                    Ok(log) => advance_start(cx, logs, &wait.ctx.client, &topic, log, offset),
+                    Ok(log) => advance_start(cx, logs, &wait.ctx.client, &topic, log, offset)
+                        .inspect_err(|error| {
+                            logs.report_rejected_deletion(cx, log, offset, *error)
+                        }),
                     Err(error) => Err(error),
                 };
                 let (low_watermark, error_code) = match deletion {

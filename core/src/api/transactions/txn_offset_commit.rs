@@ -82,7 +82,7 @@ fn admit(
         4 => Protocol::Verify,
         _ => Protocol::Add,
     };
-    match verification::admit(logs, log, producer, protocol, commit.guard, cx.mutants) {
+    match verification::admit(cx, logs, log, producer, protocol, commit.guard) {
         Admission::Append => {
             mutate!(cx.mutants, Mutant::IgnoreTransactionalMember
                 if !request.member_id.is_empty() => {

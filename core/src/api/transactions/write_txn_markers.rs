@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_base::time::WallMs;
@@ -78,7 +80,18 @@ pub fn handle(
                         wait.open.insert((log, end), (watch, position));
                         ErrorCode::REQUEST_TIMED_OUT
                     }
-                    Ok((log, _)) => logs.check_isr_after_append(log, Acks::All),
+                    Ok((log, end)) => {
+                        decision!(
+                            cx.out,
+                            Subject::partition(&topic, index),
+                            "confirms a marker at once",
+                            "it is committed, or not needed",
+                            producer = marker.producer_id,
+                            marker_end = end,
+                            high_watermark = logs.partitions.of(log).map(|it| it.high_watermark())
+                        );
+                        logs.check_isr_after_append(log, Acks::All)
+                    }
                     Err(error) => error,
                 };
                 results.push(WritableTxnMarkerPartitionResult {

@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use trialog_base::decision;
 use trialog_base::event::Level;
 use trialog_base::io::{Cx, Name};
 use trialog_base::mutate;
@@ -41,6 +42,14 @@ impl Log {
         let (data, mut inner_end) = (&mut self.data, None);
         for hole in data.holes.accept(end) {
             cx.out.mark(Mark::HoleAccepted);
+            decision!(
+                cx.out,
+                data.identity.records(hole.offsets.clone()),
+                "accepts a hole in its log",
+                "no in-sync replica has these records",
+                accepted_below = end,
+                log_start = data.log_start()
+            );
             if let Some(marker) = hole.marker() {
                 io.ops.detach(cx, data.folder().unlink(marker.name()).op);
             }
@@ -154,6 +163,15 @@ impl Log {
         if self.parks_reads() || self.change.is_some() || self.reads.is_scrubbing() {
             return Scrubbing::Busy;
         }
+        decision!(
+            cx.out,
+            self.data.identity.subject(),
+            "scrubs a block",
+            "its segment is due",
+            segment = base,
+            position = scrub.position,
+            segment_bytes = scrub.size
+        );
         self.start_read(cx, io, Goal::Scrub(scrub), base);
         let remaining = scrub.size.saturating_sub(scrub.position);
         Scrubbing::Started(BLOCK_BYTES_MIN.min(remaining.into()))

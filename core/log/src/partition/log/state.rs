@@ -349,7 +349,7 @@ impl Log {
         } = &self.data;
         macro_rules! require {
             ($($rule:expr),+) => {{$(
-                assert!($rule, "{} violates `{}`: {offsets:?}", identity.name(), stringify!($rule));
+                assert!($rule, "{} violates `{}`: {offsets}", identity.name(), stringify!($rule));
             )+}};
         }
         let DurableOffsets {

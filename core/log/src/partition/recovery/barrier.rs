@@ -14,6 +14,7 @@
 
 use std::collections::BTreeSet;
 
+use trialog_base::decision;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_wire::ids::{LeaderEpoch, Offset};
@@ -155,6 +156,23 @@ impl Barrier {
                 => let must_sync = data.offsets.synced < data.offsets.end);
             mutate!(cx.mutants, Mutant::TrustReplayedPageCache if evidence.durable() > Offset(0)
                 => let must_sync = data.offsets.synced < data.offsets.end);
+            if !must_sync && !evidence.is_clean() {
+                decision!(
+                    cx.out,
+                    data.identity.subject(),
+                    "skips the sync of its recovered segments",
+                    if self.is_shared {
+                        "the sync of the file system has covered them"
+                    } else {
+                        "they have no unsynced change"
+                    },
+                    synced = data.offsets.synced,
+                    end = data.offsets.end,
+                    removed_bytes = found.removed_bytes,
+                    known_durable = evidence.durable(),
+                    truncating = evidence.truncation().is_some()
+                );
+            }
             if must_sync {
                 self.step = Step::SyncingSegments;
                 let (epoch, crc) = found.last_batch.unwrap_or((LeaderEpoch::NONE, 0));

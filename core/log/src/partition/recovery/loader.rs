@@ -128,6 +128,15 @@ impl Loader {
             .collect();
         self.small_files = vec![PARTITION_METADATA, LEADER_EPOCHS];
         self.small_files.extend(listing.optional_files);
+        if !listing.unlink.is_empty() {
+            decision!(
+                cx.out,
+                data.identity.subject(),
+                "deletes leftover files",
+                "no segment needs them",
+                files = Vec::from_iter(listing.unlink.iter().map(Name::as_str))
+            );
+        }
         let unlink = data.folder().unlink_all(listing.unlink);
         // A killed process may have deleted a segment without syncing the directory. It must not come back without its other files.
         let sync = match unlink.is_empty() || evidence.is_clean() {
@@ -262,6 +271,13 @@ impl Loader {
         mutate!(cx.mutants, Mutant::ForgetProducersOfLostSnapshot
             => let has_no_producers = is_intact);
         if has_no_producers {
+            decision!(
+                cx.out,
+                data.identity.subject(),
+                "skips the replay of its producer state",
+                "a clean shutdown without a snapshot means that it has no producers",
+                expects_snapshot = self.expects_snapshot
+            );
             return Some(Offset(i64::MAX));
         }
         // Kafka skips the batches below the log start, and would append a late retry of one again.

@@ -365,6 +365,19 @@ impl Recovery {
     ) -> ScanStatus {
         self.phase = Phase::Scanning;
         if !data.segments.is_empty() {
+            if producers_from < Offset(i64::MAX) {
+                decision!(
+                    cx.out,
+                    data.identity.subject(),
+                    "replays batches into its producer state",
+                    "no usable snapshot covers them",
+                    from = producers_from,
+                    first_segment = data.oldest_base(),
+                    log_start = data.offsets.start,
+                    producer_snapshots = data.snapshots,
+                    known_producers = data.producers.len()
+                );
+            }
             self.scanner.start(
                 cx,
                 io,
@@ -616,7 +629,12 @@ impl Recovery {
             known_synced = self.evidence.synced(),
             known_durable = self.evidence.durable(),
             producer_snapshots = data.snapshots,
-            producers = data.producers.len()
+            producers = data.producers.len(),
+            last_epoch = data.epochs.entries().last().map(|(epoch, _)| *epoch),
+            transaction_indexes = Vec::from_iter(
+                (data.segments.iter()).filter_map(|it| it.has_aborted.then_some(it.base))
+            ),
+            aborted_transactions = data.aborted.within(Offset(0), Offset(i64::MAX)).count()
         );
         io.signal(Signal::Scanned(data.id()));
         self.phase = Phase::Barrier(Barrier::start(

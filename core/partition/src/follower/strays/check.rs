@@ -1,6 +1,7 @@
 //! Runs the proofs for one segment of a stray. It has one request, job or disk operation in flight.
 
 use trialog_base::config::memory::Budget;
+use trialog_base::decision;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_base::peer::{PeerRequest, PeerResponse};
@@ -43,6 +44,8 @@ pub struct SegmentCheck {
     lacking: Option<Offset>,
     /// The leader has not returned the size of its log, which might have explained that.
     lacks_size: bool,
+    /// The batches that were compared with those of the witnesses.
+    compared_batches: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -110,6 +113,7 @@ impl SegmentCheck {
             empty_fetches: 0,
             lacking: None,
             lacks_size: false,
+            compared_batches: 0,
         }
     }
 
@@ -271,11 +275,26 @@ impl SegmentCheck {
         };
         let is_leader = self.query.witness == 0;
         let proof = &mut self.comparison().proof;
-        if !proof.on_log_start(start, size_bytes, cx.mutants) {
+        let is_explained = proof.on_log_start(start, size_bytes, cx.mutants);
+        decision!(
+            cx.out,
+            self.witnesses.subject(Some(self.query.offset..start)),
+            if is_explained {
+                "takes records of a stray for expired"
+            } else {
+                "finds records of a stray missing"
+            },
+            "the leader's log start explains only what retention would delete",
+            leader_start = start,
+            expired_before_ms = self.rules.expired_before_ms,
+            leader_bytes = size_bytes,
+            retention_bytes = self.rules.retention_bytes
+        );
+        if !is_explained {
             if !is_leader {
                 return self.fail("lacks offsets that its leader has");
             }
-            proof.on_end_reached();
+            self.comparison().proof.on_end_reached();
         }
         self.compare(cx, logs)
     }
@@ -293,6 +312,17 @@ impl SegmentCheck {
         let lacking = proof.into_lacking();
         mutate!(cx.mutants, Mutant::TrustCompactionOfWitnesses => let lacking = Default::default());
         let is_expired = self.rules.has_expired_tombstones(&excerpt);
+        self.compared_batches += excerpt.batches.len();
+        decision!(
+            cx.out,
+            self.witnesses.subject(Some(excerpt.offsets.clone())),
+            "has compared records of a stray",
+            "the in-sync replicas must have them",
+            witnesses = self.witnesses.brokers,
+            missing_from = held_below,
+            compacted = self.rules.compaction != Compaction::Off,
+            tombstones_expired = is_expired
+        );
         let action = (self.search).on_excerpt_compared(&excerpt, &lacking, is_expired, held_below);
         self.act(cx, logs, action)
     }
@@ -308,7 +338,18 @@ impl SegmentCheck {
             Action::Run(job) => logs.store.match_for_examination(cx, job),
             Action::ReadNextExcerpt => logs.store.release_excerpt(cx),
             Action::ReadNextSegment => logs.store.read_later_segment(cx),
-            Action::Delete => logs.store.delete_examined_segment(cx),
+            Action::Delete => {
+                decision!(
+                    cx.out,
+                    self.witnesses.subject(None),
+                    "deletes a segment of a stray",
+                    "the in-sync replicas have its records",
+                    witnesses = self.witnesses.brokers,
+                    compared_batches = self.compared_batches,
+                    leader_epoch = self.witnesses.leader_epoch
+                );
+                logs.store.delete_examined_segment(cx);
+            }
             Action::KeepFrom(offset) => {
                 self.lacking = Some(offset);
                 (logs.store).keep_excerpt_from(cx, offset, self.witnesses.leader_epoch);

@@ -1,6 +1,9 @@
 //! Decides from the metadata which replicas must have a stray's records, and builds the requests to them.
 
+use std::ops::Range;
+
 use trialog_base::config::LogConfig;
+use trialog_base::decision::Subject;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_log::{Stray, StrayKind};
@@ -35,6 +38,11 @@ pub struct Witnesses {
 }
 
 impl Witnesses {
+    /// The subject of a decision about the stray, or about some of its offsets.
+    pub fn subject(&self, offsets: Option<Range<Offset>>) -> Subject {
+        Subject::Partition(format!("{}-{}", self.topic, self.index), offsets)
+    }
+
     /// A full ISR or, for an unfinished repair, an ISR with `min.insync.replicas` other members.
     pub fn of(cx: &mut Cx, logs: &LocalLogs, stray: &Stray) -> Result<Witnesses, Obstacle> {
         let (topic_id, index) = stray.partition.ok_or(Obstacle::UnknownTopic)?;

@@ -247,7 +247,10 @@ impl Slot {
             any_replica: reader.takes_any_replica() || reader.is_elected_for(logs, log),
         };
         match read(cx, logs.store, logs.partitions, log, query) {
-            Err(error) => self.fail(error),
+            Err(error) => {
+                logs.report_rejected_fetch(cx, log, &self.result.position, error);
+                self.fail(error);
+            }
             Ok(found) => {
                 self.result.error = ErrorCode::NONE;
                 let committed = found.high_watermark;

@@ -105,7 +105,7 @@ impl DelayedOperation for PendingProduce {
             Progress::Verified(rejections)
                 if matches!(self.phase, ProducePhase::Verifying { .. }) =>
             {
-                self.on_verified(&mut env.logs, rejections);
+                self.on_verified(cx, &mut env.logs, rejections);
                 true
             }
             _ => false,
@@ -138,7 +138,7 @@ impl DelayedOperation for PendingProduce {
         match self.phase {
             ProducePhase::AwaitingLog(_) => {}
             ProducePhase::Verifying { .. } if self.verifies_on_full_disk(&env.logs) => {
-                self.abandon_verification(&mut env.logs);
+                self.abandon_verification(cx, &mut env.logs);
             }
             ProducePhase::AwaitingAcks { .. } if self.may_time_out(&env.logs) => {
                 self.time_out(cx, &env.logs);

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::io::Cx;
 use trialog_coordinator::Waiter;
 use trialog_partition::LocalLogs;
@@ -47,7 +49,7 @@ impl Transaction {
         let (producer, protocol) = (producer_of(&header), self.protocol);
         let guard = slot.guard;
         Some(verification::admit(
-            logs, log, producer, protocol, guard, cx.mutants,
+            cx, logs, log, producer, protocol, guard,
         ))
     }
 }
@@ -66,8 +68,25 @@ impl Slot {
     }
 
     /// The log must not accept a later batch of a new producer before the retry of this one.
-    fn reject(&mut self, logs: &mut LocalLogs, outcome: Outcome) {
+    #[cold]
+    fn reject(&mut self, cx: &mut Cx, logs: &mut LocalLogs, outcome: Outcome) {
         if let Some((log, header)) = self.transactional_batch() {
+            if let Some(replica) = logs.partitions.of(log) {
+                decision!(
+                    cx.out,
+                    Subject::partition(&replica.topic, replica.index),
+                    "rejects a transactional batch",
+                    match outcome.error {
+                        ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER =>
+                            "it has overtaken the first batch of its transaction",
+                        _ => "its verification has failed",
+                    },
+                    error = outcome.error,
+                    producer = header.producer_id,
+                    epoch = header.producer_epoch,
+                    sequence = header.base_sequence
+                );
+            }
             logs.store.note_rejected(log, &header);
         }
         self.state = State::Done(outcome);
@@ -117,7 +136,7 @@ impl PendingProduce {
                 return Some(self.begin_verification(cx, logs, next, producer_of(&header)));
             }
         };
-        slot.reject(logs, rejection);
+        slot.reject(cx, logs, rejection);
         None
     }
 
@@ -173,21 +192,21 @@ impl PendingProduce {
     }
 
     /// Rejects the slots that are being verified. Their producer retries them.
-    pub fn abandon_verification(&mut self, logs: &mut LocalLogs) {
+    pub fn abandon_verification(&mut self, cx: &mut Cx, logs: &mut LocalLogs) {
         let transaction = self.transaction.as_mut().expect("a transactional request");
         // The late result must not count for another verification.
         transaction.rounds = ROUNDS_MAX;
         for (at, _) in self.phase.end_verification() {
             let outcome = failure(ErrorCode::COORDINATOR_NOT_AVAILABLE, transaction.protocol);
-            self.slots[at].reject(logs, outcome);
+            self.slots[at].reject(cx, logs, outcome);
         }
     }
 
-    pub fn on_verified(&mut self, logs: &mut LocalLogs, rejections: &Rejections) {
+    pub fn on_verified(&mut self, cx: &mut Cx, logs: &mut LocalLogs, rejections: &Rejections) {
         let transaction = self.transaction.as_ref().expect("a transactional request");
         for (at, partition) in self.phase.end_verification() {
             if let Some(error) = rejections.get(&partition) {
-                self.slots[at].reject(logs, failure(*error, transaction.protocol));
+                self.slots[at].reject(cx, logs, failure(*error, transaction.protocol));
             }
         }
     }
