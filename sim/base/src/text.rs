@@ -1,10 +1,11 @@
-//! How plans spell durations, partitions and other values: modules for `#[serde(with)]`.
+//! How plans and violations spell values. The modules are for `#[serde(with)]`.
 
 use std::collections::BTreeMap;
 
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serializer};
 use serde_json::Value;
+use trialog_core::decision::{self, ToValue};
 use trialog_core::wire::batch::Compression;
 
 /// Reads a string, number or boolean as text.
@@ -148,4 +149,38 @@ named_values!(
 #[must_use]
 pub fn printable(text: String) -> String {
     trialog_core::escape::line(&text).into_owned()
+}
+
+/// A number, a name, an error code, or a list or `Option` of those, for the message of a violation.
+///
+/// It accepts no struct, enum, tuple or map: a message states their parts in words.
+#[must_use]
+pub fn plain(value: &(impl ToValue + ?Sized)) -> String {
+    spell(&value.to_value())
+}
+
+fn spell(value: &decision::Value) -> String {
+    match value {
+        decision::Value::Absent => "none".to_owned(),
+        decision::Value::Flag(flag) => flag.to_string(),
+        decision::Value::Number(number) => number.to_string(),
+        decision::Value::Text(text) if text.is_empty() => "\"\"".to_owned(),
+        decision::Value::Text(text) => printable(text.clone()),
+        decision::Value::List(items) => {
+            format!("[{}]", Vec::from_iter(items.iter().map(spell)).join(", "))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use trialog_core::ids::Offset;
+
+    use super::*;
+
+    #[test]
+    fn plain_values_have_no_debug_notation() {
+        assert_eq!(plain(&vec![Some(Offset(5)), None]), "[5, none]");
+        assert_eq!(plain(&["a\n", ""][..]), "[a\\n, \"\"]");
+    }
 }
