@@ -1,4 +1,4 @@
-//! The offsets, epochs and ids that a violation names, and the decisions that touch them.
+//! The offsets, epochs, ids and words that a violation names, and the decisions that touch them.
 
 use std::collections::BTreeSet;
 
@@ -6,14 +6,26 @@ use trialog_sim_base::{Subject, Violation};
 
 use crate::decision::Decision;
 use crate::digest::Relevance;
+use crate::event::Event;
 
 /// A number after such a word is compared with a decision's input of the same name.
 const NOUNS: [&str; 3] = ["epoch", "producer", "connection"];
+/// Words count as the same if they begin with the same letters, as "deletes" and "deletion" do.
+const STEM_LEN: usize = 4;
+/// Nearly every violation or decision has these, so they connect none.
+const COMMON_WORDS: [&str; 20] = [
+    "after", "before", "broker", "brokers", "from", "have", "into", "leader", "node", "offset",
+    "offsets", "only", "other", "record", "records", "replica", "replicas", "that", "them", "with",
+];
 
 #[derive(Clone, Debug)]
 pub struct Clues {
     pub offsets: BTreeSet<i64>,
     numbers: BTreeSet<(&'static str, i64)>,
+    pub nodes: BTreeSet<i64>,
+    message: String,
+    stems: BTreeSet<String>,
+    at_ns: u64,
 }
 
 impl Clues {
@@ -40,7 +52,33 @@ impl Clues {
             Subject::Group(..) => offsets.clear(),
             _ => {}
         }
-        Clues { offsets, numbers }
+        let nodes = ["node", "broker", "leader", "follower"].into_iter();
+        Clues {
+            offsets,
+            numbers,
+            nodes: nodes
+                .flat_map(|noun| numbers_after(message, noun))
+                .collect(),
+            message: message.clone(),
+            stems: stems(message).collect(),
+            at_ns: violation.at,
+        }
+    }
+
+    /// How many significant words of `text` the violation has too.
+    pub fn shared_words(&self, text: &str) -> usize {
+        stems(text).filter(|stem| self.stems.contains(stem)).count()
+    }
+
+    /// Whether the violation names the decision's input `error`.
+    pub fn names_error(&self, decision: &Decision) -> bool {
+        let error = decision.input("error").and_then(|error| error.as_str());
+        error.is_some_and(|error| names_in(&self.message).any(|word| word == error))
+    }
+
+    /// Whether the event has the time of the violation. The decisions of a small world have none.
+    pub fn is_at_violation(&self, event: &Event) -> bool {
+        event.at_ns > 0 && event.at_ns == self.at_ns
     }
 
     /// Whether the violation names the decision's input `noun`.
@@ -61,6 +99,18 @@ impl Clues {
             Relevance::Decision
         }
     }
+}
+
+/// The beginnings of the significant words of `text`. Abbreviations such as ISR count too.
+fn stems(text: &str) -> impl Iterator<Item = String> {
+    let words = text.split(|c: char| !c.is_ascii_alphabetic());
+    let is_abbreviation = |word: &str| word.len() == 3 && word == word.to_ascii_uppercase();
+    let words = words.filter(move |word| word.len() >= STEM_LEN || is_abbreviation(word));
+    words.filter_map(|word| {
+        let word = word.to_ascii_lowercase();
+        let stem = word.chars().take(STEM_LEN).collect();
+        (!COMMON_WORDS.contains(&word.as_str())).then_some(stem)
+    })
 }
 
 /// The words of `text` that may name a log, group or transactional id. A word with a dot also

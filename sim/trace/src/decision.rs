@@ -10,7 +10,7 @@ use crate::digest::{Entry, Relevance};
 use crate::event::{Event, Kind, METADATA_LOG, as_map};
 use crate::phrases::{field, offsets};
 
-/// A node commits, deletes, truncates, skips or elects.
+/// A node commits, rejects, deletes, truncates, skips or elects.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Decision {
     pub action: &'static str,
@@ -59,10 +59,15 @@ impl Decision {
         }
     }
 
+    /// The input of this name.
+    pub fn input(&self, name: &str) -> Option<&Value> {
+        let (_, value) = self.inputs.iter().find(|(input, _)| *input == name)?;
+        Some(value)
+    }
+
     /// The input of this name, if it is a number.
     pub fn number(&self, name: &str) -> Option<i64> {
-        let (_, value) = self.inputs.iter().find(|(input, _)| *input == name)?;
-        value.as_i64()
+        self.input(name)?.as_i64()
     }
 
     /// Decisions of different nodes, or about different logs or followers, are no repetitions.
@@ -90,6 +95,15 @@ impl Decision {
 
     pub fn affects(&self, offset: i64) -> bool {
         self.start.is_some_and(|start| start <= offset) && self.end.is_none_or(|end| offset < end)
+    }
+}
+
+impl Event {
+    pub(crate) fn decision(&self) -> Option<&Decision> {
+        match &self.kind {
+            Kind::Decision(decision) => Some(decision),
+            _ => None,
+        }
     }
 }
 

@@ -24,6 +24,8 @@ const REPEATS_MAX: usize = 3;
 pub enum Relevance {
     /// The violation, and the acknowledgement that it breaks.
     Essential,
+    /// One of the few decisions that have most in common with the violation.
+    Suspect,
     /// A coordinator's requests and responses. They need each other, so they are kept without gaps.
     Dialogue,
     /// A decision about an offset that the violation names.
@@ -38,6 +40,8 @@ pub enum Relevance {
     Change,
     Fault,
     Context,
+    /// A decision that the run takes all the time, and that concerns no offset of the violation.
+    Routine,
     /// It only counts as a repetition.
     Folded,
 }
@@ -69,12 +73,22 @@ impl Relevance {
     /// Its queue gets one turn in so many.
     fn stride(self) -> usize {
         match self {
-            Relevance::Essential => 0,
+            Relevance::Essential | Relevance::Suspect => 0,
             Relevance::Dialogue => 1,
             Relevance::Offset | Relevance::History => 2,
             Relevance::Named | Relevance::Decision | Relevance::Change => 3,
             Relevance::Fault => 4,
             Relevance::Context | Relevance::Folded => 5,
+            Relevance::Routine => 8,
+        }
+    }
+
+    /// How many entries of one kind, from all actors, may be shown.
+    fn kind_max(self) -> usize {
+        match self {
+            Relevance::Routine => 1,
+            Relevance::Offset => REPEATS_MAX,
+            _ => usize::MAX,
         }
     }
 
@@ -186,7 +200,9 @@ fn queue(entries: &[Entry], relevance: Relevance) -> Vec<usize> {
         let repeats = count(&mut of_actors, (actor, kind));
         if repeats < relevance.repeats_max() {
             let of_kind = count(&mut kinds, kind);
-            ranked.push((kinds.len() + 2 * of_kind + 4 * repeats, Reverse(index)));
+            if of_kind < relevance.kind_max() {
+                ranked.push((kinds.len() + 2 * of_kind + 4 * repeats, Reverse(index)));
+            }
         }
     }
     ranked.sort_unstable();

@@ -2,7 +2,7 @@
 //!
 //! Every leader, ISR and replica change of the affected log is kept. Around these go the history of the affected offsets, the faults near
 //! their acknowledgement, and the last events of each kind before the violation. A violation that names a transaction follows that
-//! instead, and leaves out what preceded it.
+//! instead, and leaves out what preceded it. The decisions that `suspects` finds are always kept.
 //!
 //! The full text and the report show all of these. The default text is a digest of them.
 
@@ -25,6 +25,7 @@ use crate::digest::{digest, heading, wrap};
 use crate::event::{Event, Kind, METADATA_LOG, Rank, Replica, Role, Status};
 use crate::focus::Focus;
 use crate::injection::Injection;
+use crate::suspects::Suspects;
 use crate::waits::waits;
 
 /// A fault within this time of the broken acknowledgement is near it.
@@ -44,6 +45,7 @@ pub struct Trace {
 pub(crate) struct Failure {
     pub focus: Focus,
     clues: Clues,
+    suspects: Suspects,
     /// The index of the response that made the broken guarantee, if a client got one.
     pub acknowledgement: Option<usize>,
     /// The indexes of the explaining events. The last is the violation.
@@ -70,6 +72,7 @@ impl Trace {
             };
             let clues = Clues::of(violation);
             let acknowledgement = selection.select(violation, &clues);
+            let suspects = selection.suspects(&clues);
             let selected = selection.selected;
             let mut waits = Vec::new();
             if violation.invariant == Invariant::Progress && focus.has_log {
@@ -83,6 +86,7 @@ impl Trace {
             Failure {
                 focus,
                 clues,
+                suspects,
                 acknowledgement,
                 selected,
                 waits,

@@ -26,6 +26,7 @@ mod prose;
 mod recovery;
 mod replicas;
 mod snapshot;
+mod suspects;
 mod text;
 mod tracer;
 mod transaction_event;

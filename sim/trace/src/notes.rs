@@ -12,7 +12,8 @@ use trialog_sim_base::{Invariant, Violation};
 use crate::clues::{Clues, names_in, numbers_after};
 use crate::decision::Decision;
 use crate::digest::{Entry, Relevance, digest, kind_of};
-use crate::event::{Event, Kind, METADATA_LOG};
+use crate::event::{Event, METADATA_LOG};
+use crate::suspects::Suspects;
 use crate::waits::last_decision;
 
 /// One line of a trace.
@@ -71,15 +72,20 @@ impl Note {
         })
     }
 
-    fn entry(&self, subjects: &Subjects, clues: &Clues) -> Entry {
+    fn event(&self) -> Option<&Event> {
+        match &self.content {
+            Content::Text(_) => None,
+            Content::Decision(event) => Some(event),
+        }
+    }
+
+    fn entry(&self, subjects: &Subjects, rate: impl Fn(&Decision) -> Relevance) -> Entry {
         let line = self.line(subjects);
         let text = match &self.content {
             Content::Text(text) => text,
             Content::Decision(event) => {
-                let Kind::Decision(decision) = &event.kind else {
-                    unreachable!("the event is a decision")
-                };
-                return decision.entry(event, clues.relevance(decision), line);
+                let decision = event.decision().expect("the event is a decision");
+                return decision.entry(event, rate(decision), line);
             }
         };
         let relevance = match (subjects, text.len() - text.trim_start().len()) {
@@ -113,7 +119,14 @@ impl Subjects {
             let named = self.named_in(&origin.line(self));
             affected.is_empty() || named.is_empty() || !named.is_disjoint(&affected)
         });
-        let mut entries = Vec::from_iter(related.map(|note| note.entry(self, &clues)));
+        let related = Vec::from_iter(related.enumerate());
+        let decisions = (related.iter()).filter_map(|(index, note)| Some((*index, note.event()?)));
+        let suspects = Suspects::among(decisions, &clues, |_, _| true);
+        let mut entries = Vec::from_iter(related.iter().map(|(index, note)| {
+            note.entry(self, |decision| {
+                suspects.relevance(*index, decision, &clues)
+            })
+        }));
         entries.extend(wait_of(violation, events).map(Entry::essential));
         let subject = match self {
             Subjects::Quorum => METADATA_LOG.to_owned(),
@@ -140,15 +153,11 @@ fn wait_of(violation: &Violation, notes: &[Note]) -> Option<String> {
     let (before, _) = violation.message.split_once(" waits for ")?;
     let node: i32 = before.rsplit_once("node ")?.1.parse().ok()?;
     let decisions = notes.iter().filter_map(|note| {
-        let Content::Decision(event) = &note.content else {
-            return None;
-        };
-        let Kind::Decision(decision) = &event.kind else {
-            return None;
-        };
+        let event = note.event()?;
+        let decision = event.decision()?;
         let (time, _action) = note.time.split_once('#')?;
         (event.node == Some(node) && decision.concerns_own_records())
-            .then(|| (time.trim().to_owned(), node, &**decision))
+            .then(|| (time.trim().to_owned(), node, decision))
     });
     let cause = last_decision(decisions).filter(|_| violation.invariant == Invariant::Progress)?;
     Some(printable(format!("WAIT of node {node}. {cause}")))
@@ -195,6 +204,26 @@ mod tests {
         let text = explain(&logs, &notes, "a-0 lacks offset 7");
         assert!(text.contains("node 2 [a-0]: commits (offset 7)"), "{text}");
         assert!(!text.contains("b-0"), "{text}");
+    }
+
+    #[test]
+    fn an_old_decision_with_the_words_of_the_violation_is_not_drowned() {
+        let decision = |node, action| {
+            let decision = reported::Decision {
+                subject: reported::Subject::partition("a", 0),
+                action,
+                reason: "it may",
+                inputs: Vec::new(),
+            };
+            Note::decision(String::new(), node, decision)
+        };
+        let mut notes = vec![note("setup", None), decision(1, "deletes a stray")];
+        notes.extend((0..200).map(|node| decision(node, "accepts a fetch")));
+        notes.extend((0..200).map(|node| decision(node, "deletes a segment")));
+        let logs = Subjects::Logs(vec!["a-0".to_owned()]);
+        let text = explain(&logs, &notes, "the stray of a-0 is gone");
+        assert!(text.contains("node 1 [a-0]: deletes a stray"), "{text}");
+        assert_eq!(text.matches("accepts a fetch").count(), 1, "{text}");
     }
 
     #[test]

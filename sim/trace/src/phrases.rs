@@ -30,6 +30,7 @@ fn plain(value: &Value) -> String {
     match value {
         Value::String(text) if !text.is_empty() => text.clone(),
         Value::Array(items) => list(items.iter().map(plain)),
+        Value::Null => "none".to_owned(),
         other => other.to_string(),
     }
 }

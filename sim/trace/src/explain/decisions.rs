@@ -9,18 +9,28 @@ use crate::clues::{Clues, numbers_after};
 use crate::decision::Decision;
 use crate::digest::Relevance;
 use crate::event::{Event, Kind, METADATA_LOG, topic_of};
+use crate::focus::Focus;
+use crate::suspects::Suspects;
 
 impl Selection<'_> {
+    /// Selects the decisions that have most in common with the violation, however old they are.
+    pub(super) fn suspects(&mut self, clues: &Clues) -> Suspects {
+        let focus = self.focus;
+        let is_related = |index, event: &Event| {
+            let broker = event.decision().and_then(|decision| decision.broker);
+            broker.is_some_and(|id| clues.nodes.contains(&id.into()))
+                || (index >= focus.created
+                    && (concerns_subject(focus, event) || focus.is_in_log(event)))
+        };
+        let suspects = Suspects::among(self.events.iter().enumerate(), clues, is_related);
+        self.selected.extend(&suspects.indexes);
+        suspects
+    }
+
     pub(super) fn decisions(&mut self, violation: &Violation, clues: &Clues) {
         let focus = self.focus;
         let in_log = |event: &Event| focus.is_in_log(event);
-        self.last_decisions(20, &|event, _| {
-            focus.includes(event)
-                || (focus.transactional_id.is_some()
-                    && event.transactional_id == focus.transactional_id)
-                || (focus.topic.is_some()
-                    && event.partition.as_deref().map(topic_of) == focus.topic.as_deref())
-        });
+        self.last_decisions(24, &|event, _| concerns_subject(focus, event));
         self.last_decisions(4, &|_, decision| clues.names(decision, "connection"));
         if focus.group.is_some() {
             self.last_decisions(8, &|event, _| in_log(event));
@@ -92,4 +102,11 @@ impl Selection<'_> {
             .map(|id| i64::from(*id))
             .collect()
     }
+}
+
+fn concerns_subject(focus: &Focus, event: &Event) -> bool {
+    focus.includes(event)
+        || (focus.transactional_id.is_some() && event.transactional_id == focus.transactional_id)
+        || (focus.topic.is_some()
+            && event.partition.as_deref().map(topic_of) == focus.topic.as_deref())
 }

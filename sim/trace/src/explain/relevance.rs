@@ -53,7 +53,8 @@ impl Failure {
             _ if self.acknowledgement == Some(index) => Relevance::Essential,
             // It concerns a deleted topic of the same name.
             _ if index < focus.created && focus.is_in_log(event) => Relevance::Context,
-            Kind::Decision(decision) => match self.clues.relevance(decision) {
+            Kind::Decision(decision) => match self.suspects.relevance(index, decision, &self.clues)
+            {
                 // A group shares its log with others.
                 Relevance::Decision if focus.group.is_some() && event.group.is_none() => {
                     Relevance::Context
