@@ -24,6 +24,12 @@ const fn named(name: &str) -> Mutant {
     trialog_core::mutant::named(name)
 }
 
+/// The bug, in one or more sentences.
+#[must_use]
+pub fn description(mutant: Mutant) -> &'static str {
+    entry(mutant).description.trim_start()
+}
+
 /// Why the default search cannot find the mutant; `None` if it must.
 #[must_use]
 pub fn why_missed(mutant: Mutant) -> Option<&'static str> {
@@ -53,7 +59,7 @@ pub fn expected(mutant: Mutant) -> &'static [Invariant] {
 
 /// Says that a failure may come from a bug that was enabled on purpose.
 pub(crate) fn notice(mutant: Mutant) -> String {
-    let (name, bug) = (mutant.name(), entry(mutant).description.trim_start());
+    let (name, bug) = (mutant.name(), description(mutant));
     format!("{name} is on, so this run has a deliberate bug: {bug}")
 }
 

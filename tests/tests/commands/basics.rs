@@ -495,23 +495,53 @@ fn a_listener_that_others_reach_is_warned_of() {
 }
 
 #[test]
-fn the_list_of_mutants_shows_the_default_set() {
+fn the_list_of_mutants_describes_each_and_shows_the_default_set() {
     let list = |flags: &[&str]| trialog(root(), &[&["sim", "mutants", "--list"], flags].concat());
     let (code, text, err) = list(&[]);
     assert_eq!(code, 0, "{err}");
-    assert!(text.lines().any(|line| line == "AckBeforeSync"), "{text}");
-    assert!(text.contains("\nCutOldMessages (needs --only: "), "{text}");
+    assert!(
+        text.lines().all(|line| line.chars().count() <= 100),
+        "{text}"
+    );
+    // Only the line with a name is not indented.
+    let unwrapped = text.replace("\n    ", " ");
 
     let (_, json, _) = list(&["--json"]);
-    assert_eq!(text.lines().count(), trialog_sim::mutants::all().count());
+    assert_eq!(
+        unwrapped.lines().count(),
+        trialog_sim::mutants::all().count()
+    );
     assert_eq!(json.lines().count(), trialog_sim::mutants::all().count());
-    for (line, object) in text.lines().zip(json.lines()) {
+    for (line, object) in unwrapped.lines().zip(json.lines()) {
         let object: serde_json::Value = serde_json::from_str(object).expect("JSON");
-        let is_default = !line.contains("needs --only");
+        let is_default = !line.contains("Needs --only: ");
         assert_eq!(object["mutant"].as_str(), line.split(' ').next());
         assert_eq!(object["default"], is_default, "{line}");
         assert_eq!(object["why_missed"].is_null(), is_default, "{line}");
+        let description = object["description"].as_str().expect("a description");
+        let description = Vec::from_iter(description.split_whitespace()).join(" ");
+        assert!(line.contains(&description), "{line}");
     }
+
+    let (_, text, _) = list(&["--only", "VoteTwice"]);
+    assert!(text.starts_with("VoteTwice\n    "), "{text}");
+    assert_eq!(text.matches("World: ").count(), 1, "{text}");
+    assert!(
+        text.contains("World: quorum. Expected to violate: leader-epoch, "),
+        "{text}"
+    );
+    let (_, json, _) = list(&["--only", "AckBeforeSync", "--json"]);
+    let object: serde_json::Value = serde_json::from_str(&json).expect("one object");
+    assert_eq!(
+        (&object["world"], &object["nodes"]),
+        (&"nodes".into(), &1.into())
+    );
+    assert!(
+        object["expected_invariants"]
+            .to_string()
+            .contains("\"unsynced\""),
+        "{json}"
+    );
 
     let (code, _, err) = list(&["--seeds", "3"]);
     assert_eq!(code, 64, "a list runs no seeds: {err}");

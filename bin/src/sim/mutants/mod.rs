@@ -1,6 +1,7 @@
 //! `trialog sim mutants`: each known bug put back, and how many seeds it takes to find it.
 
 mod line;
+mod list;
 mod search;
 mod trial;
 
@@ -20,10 +21,12 @@ use crate::exit::{self, Failure};
 /// The arguments of `trialog sim mutants`.
 #[derive(clap::Args)]
 pub struct Args {
-    /// List all mutants instead of searching, with the reason for each one outside the default set.
-    #[arg(long, conflicts_with_all = ["only", "world", "seeds", "starts", "jobs", "duration"])]
+    /// Describe the mutants instead of searching: each bug, its world, the invariants that it should
+    /// violate, and why the default search misses it, if it does.
+    #[arg(long, conflicts_with_all = ["world", "seeds", "starts", "jobs", "duration"])]
     list: bool,
-    /// Search for these mutants, separated by commas, instead of the default set.
+    /// Search for these mutants, separated by commas, instead of the default set. With --list,
+    /// describe only these.
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = super::source::mutant)]
     only: Vec<Mutant>,
     /// Search in this small world, such as quorum, instead of each mutant's usual one.
@@ -46,26 +49,6 @@ pub struct Args {
     json: bool,
 }
 
-/// Prints one line for each mutant.
-fn list(args: &Args) -> Result<(), Failure> {
-    for mutant in mutants::all() {
-        let name = mutant.name();
-        let why_missed = mutants::why_missed(mutant);
-        if args.json {
-            exit::print(serde_json::json!({
-                "mutant": name,
-                "default": why_missed.is_none(),
-                "why_missed": why_missed,
-            }))?;
-        } else if let Some(why) = why_missed {
-            exit::print(format_args!("{name} (needs --only: {why})"))?;
-        } else {
-            exit::print(name)?;
-        }
-    }
-    Ok(())
-}
-
 /// Where the search for a mutant begins, so that the median says more than one lucky seed.
 const STARTS: [u64; 5] = [1, 1_000_001, 2_000_001, 3_000_001, 4_000_001];
 
@@ -78,7 +61,7 @@ fn starts(text: &str) -> Result<usize, String> {
 /// Searches for the mutants. Fails if one survives, or if the unmodified node fails on one of the same seeds.
 pub fn run(args: &Args) -> Result<(), Failure> {
     if args.list {
-        return list(args);
+        return list::print(&args.only, args.json);
     }
     pool::silence_panics();
     let selected = Vec::from_iter(mutants::all().filter(|mutant| match args.only.as_slice() {
