@@ -51,6 +51,12 @@ impl Epochs {
         (offset.next() == start).then_some(epoch)
     }
 
+    /// The offset after the last deleted record, or else the start of the first epoch.
+    pub fn start(&self) -> Option<Offset> {
+        let after_deleted = self.last_deleted.map(|(_, offset)| offset.next());
+        after_deleted.or(self.entries.first().map(|first| first.1))
+    }
+
     /// The latest epoch.
     #[inline]
     pub fn latest(&self) -> Option<LeaderEpoch> {

@@ -15,8 +15,10 @@ pub struct EpochCache {
     version: u64,
     /// The file may be wrong about records from this offset on. `None` if it is up to date.
     unsynced_from: Option<Offset>,
-
-    writing: bool,
+    /// The [`start`](EpochCache::start) in the file.
+    synced_start: Offset,
+    /// The start in the file that is being written.
+    writing: Option<Offset>,
     /// The log is unchanged since startup, and the file can only be wrong about an epoch without records.
     is_deferred: bool,
     /// See [`LogView::lost_start`](crate::LogView::lost_start).
@@ -37,6 +39,22 @@ impl EpochCache {
     /// A corrupt file counts as empty: recovery learns the epochs that it needs from the batches.
     pub fn load(&mut self, file: &[u8]) {
         self.epochs = Epochs::decode(file).unwrap_or_default();
+        self.synced_start = self.start();
+    }
+
+    /// The offset below which the epochs show no retained record. A tiered log finds its start by
+    /// this if the checkpoint is lost.
+    fn start(&self) -> Offset {
+        self.epochs.start().unwrap_or_default()
+    }
+
+    /// Whether the file is about to show, for the first time, that the records below `end` are deleted.
+    pub fn is_writing_trim(&self, end: Offset) -> bool {
+        self.is_writing() && self.synced_start < end && end <= self.start()
+    }
+
+    pub fn has_unsynced_trim(&self) -> bool {
+        self.synced_start < self.start()
     }
 
     /// Call after [`EpochCache::load`] if the checkpoint has no start offset for the log.
@@ -99,9 +117,11 @@ impl EpochCache {
     }
 
     /// Defers writes until the log, which ends at `log_end`, changes or closes. Each start begins an epoch in every log that the broker
-    /// leads, and recovery drops an epoch without records anyway.
+    /// leads, and recovery drops an epoch without records anyway. A trim does not wait: the segments
+    /// below the start are deleted next.
     pub fn defer_writes(&mut self, log_end: Offset) {
-        self.is_deferred = self.unsynced_from.is_none_or(|from| from >= log_end);
+        self.is_deferred =
+            self.unsynced_from.is_none_or(|from| from >= log_end) && !self.has_unsynced_trim();
     }
 
     /// Returns whether writes were deferred.
@@ -110,21 +130,23 @@ impl EpochCache {
     }
 
     pub fn is_writing(&self) -> bool {
-        self.writing
+        self.writing.is_some()
     }
 
     /// Returns the version and contents to write, unless the file is up to date, being written or deferred.
     pub fn start_write(&mut self) -> Option<(u64, Bytes)> {
-        if self.writing || self.is_deferred || self.unsynced_from.is_none() {
+        if self.is_writing() || self.is_deferred || self.unsynced_from.is_none() {
             return None;
         }
-        self.writing = true;
+        self.writing = Some(self.start());
         Some((self.version, self.epochs.encode().into()))
     }
 
     /// `synced` is the version on disk, or `None` if the write failed.
     pub fn end_write(&mut self, synced: Option<u64>) {
-        self.writing = false;
+        if let Some(start) = self.writing.take().filter(|_| synced.is_some()) {
+            self.synced_start = start;
+        }
         if synced == Some(self.version) {
             self.unsynced_from = None;
         }

@@ -295,9 +295,9 @@ impl Log {
 
     pub fn on_epochs_synced(&mut self, cx: &mut Cx<'_>, io: &mut Io, version: u64) {
         let log = DurableLog::of(&self.data);
-        let delays_retention = log
-            .tier()
-            .is_some_and(|tier| !log.has_epochs_below(tier.copied_end));
+        let delays_retention = log.tier().is_some_and(|tier| {
+            !log.has_epochs_below(tier.copied_end) || self.data.epochs.has_unsynced_trim()
+        });
         self.data.epochs.end_write(Some(version));
         self.write_epochs(cx, io);
         self.poll_recovery(cx, io);

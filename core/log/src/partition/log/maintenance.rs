@@ -340,6 +340,7 @@ impl Log {
             // The end of the rollback, or of the read, repeats the decision.
             Decision::Roll if self.writer.disk_full().is_some() => {}
             Decision::Delete(_) if self.reads.use_segments_up_to(oldest) => {}
+            Decision::Delete(_) if self.awaits_trimmed_epochs(cx, io) => {}
             Decision::Roll => {
                 rolling::roll_in_memory(cx, io, &mut self.data);
                 self.request_roll(cx, io);
@@ -350,6 +351,20 @@ impl Log {
             }
         }
         true
+    }
+
+    /// Whether the oldest segment stays until the epoch file shows that its records are deleted.
+    ///
+    /// They may never have been uploaded. If the checkpoint of the start is lost later, only that
+    /// file distinguishes them from records that the remote metadata has lost. On a full disk, the
+    /// space matters more.
+    fn awaits_trimmed_epochs(&self, cx: &mut Cx<'_>, io: &Io) -> bool {
+        let data = &self.data;
+        let must_wait = data.tier.is_some()
+            && data.epochs.is_writing_trim(data.end_of(data.oldest_base()))
+            && !io.plans_of(data.id()).any(|plan| plan.waits_for_space());
+        mutate!(cx.mutants, Mutant::DeleteBeforeEpochsAreTrimmed => let must_wait = false);
+        must_wait
     }
 
     fn delete_oldest_segment(&mut self, cx: &mut Cx<'_>, io: &mut Io, reason: DeletionReason) {
