@@ -281,7 +281,7 @@ impl World {
         self.send(broker, ListenerId(0), &request)
     }
 
-    fn send_to_controller(&mut self, request: &impl Request) -> Option<()> {
+    pub fn send_to_controller(&mut self, request: &impl Request) -> Option<()> {
         let (controller, node) = self.env.active_controller()?;
         self.send(controller, ListenerId(node.is_broker().into()), request)
     }

@@ -34,6 +34,7 @@
 
 mod actions;
 mod client;
+mod compacted_strays;
 mod healing;
 mod host;
 mod import;

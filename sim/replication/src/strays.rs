@@ -10,6 +10,7 @@ use trialog_core::log::Stray;
 use trialog_core::metadata::Resource;
 use trialog_core::wire::batch::HEADER_LEN;
 use trialog_sim_base::Invariant;
+use trialog_sim_base::choice::Draws;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::machine::node_id;
@@ -20,10 +21,10 @@ use trialog_sim_trace::Injection;
 use crate::actions::FAULT_MAX;
 use crate::world::{World, topic_partition};
 
-const DOWNTIME: u64 = 2 * FAULT_MAX;
+pub const DOWNTIME: u64 = 2 * FAULT_MAX;
 /// A broker has checked a stray by then, unless the first attempt has failed.
-const CHECK_TIME: u64 = 2 * SECOND;
-const SEGMENT_BYTES: &str = "internal.segment.bytes";
+pub const CHECK_TIME: u64 = 2 * SECOND;
+pub const SEGMENT_BYTES: &str = "internal.segment.bytes";
 /// One batch of `commit_batch` fits into a segment of this size, but no two do.
 const ONE_BATCH_BYTES: &str = "140";
 
@@ -48,6 +49,9 @@ impl World {
         (is_possible && !self.is_importing()).then_some(())?;
         self.restore_isr()?;
         self.recover()?;
+        if Draws::new(self.env.seed, "compacted stray", self.env.now).one_in(10) {
+            return self.leave_compacted_stray();
+        }
         self.commit_batch()?;
         let lack = match self.draws.below(6) {
             0 => Lack::Nothing,

@@ -41,8 +41,7 @@ bank! {
     ExcuseAnyLogStart: on replication [Lost],
 
     /// The witnesses may lack any batch of a compacted partition, although all may have copied a replica that had lost a segment.
-    TrustCompactionOfWitnesses: on 3 [Lost]
-        missed "needs a compacted stray with a key that no replica has any more: see cluster_strays_compacted.txt",
+    TrustCompactionOfWitnesses: on replication [Lost],
 
     /// The check of a stray counts towards a default `consumer_byte_rate`, so a repair that needs the space waits.
     ThrottleCheckOfStray: on 3 []
