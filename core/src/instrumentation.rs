@@ -5,6 +5,7 @@ trialog_base::mutants! {
     AcceptWriteDuringImport,
     ExpireByLocalClock,
     IgnoreClocksOfPeers,
+    CompareLogsWithOutdatedMetadata,
     AppendMarkerDuringImport,
     ImportAfterPromotion,
     AcknowledgeUncommittedImport,

@@ -10,6 +10,7 @@ trialog_base::mutants! {
     ServeAboveHighWatermark,
     ServeLastStableOffset,
     ConfigureFirstPartitionAlone,
+    ConfigureRetentionAtNextChange,
     KeepPropertiesOfNeighbour,
     RelaxFlushOfEachMessage,
     ShrinkIsrEarly,

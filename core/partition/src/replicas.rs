@@ -356,6 +356,8 @@ impl Replicas {
             }
             // The new ISR must be checked against the `min.insync.replicas` of the same metadata.
             let (_, min_isr) = properties.of(&topic.name, cx.mutants);
+            mutate!(cx.mutants, Mutant::ConfigureRetentionAtNextChange
+                => store.configure(log, properties.of(&topic.name, cx.mutants).0));
             mutate!(cx.mutants, Mutant::CommitByNewMinimum
                 if led && !partition.has_enough_replicas()
                 => partition.configure(min_isr));
@@ -390,6 +392,11 @@ impl Replicas {
             preferred.filter(|dir| store.directory_online(*dir) && !config.is_cordoned(*dir));
         let log = match source {
             Source::Found(log) => {
+                mutate!(cx.mutants, Mutant::ConfigureRetentionAtNextChange
+                => let properties = trialog_log::LogConfig {
+                    retention_ms: store_config(config).default_config.retention_ms,
+                    ..properties.clone()
+                });
                 store.configure(log, properties);
                 store.resume_move(cx, log);
                 log

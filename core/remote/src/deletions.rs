@@ -76,8 +76,10 @@ impl Deletions {
     pub fn review_led(&mut self, ctx: &mut Context, catalog: &Catalog, log: LogId) -> Option<()> {
         let (view, epoch) = (ctx.logs.store.view(log)?, ctx.leader_epoch(log)?);
         let (remote, key) = (catalog.of(&view)?, (view.topic_id, view.partition));
+        let start = view.durable_start;
+        mutate!(ctx.cx.mutants, Mutant::DeleteCopyBelowUnsyncedStart => let start = view.log_start);
         let obsolete = select(remote, |segment| {
-            segment.last_epoch() <= epoch && segment.end <= view.durable_start
+            segment.last_epoch() <= epoch && segment.end <= start
         });
         for segment in obsolete.iter().filter_map(|id| remote.segment(*id)) {
             invariant!(

@@ -11,6 +11,7 @@ trialog_base::mutants! {
     TrustUnknownPut,
     CountBothTiersTwice,
     KeepStartOfDeletedObjects,
+    DeleteCopyBelowUnsyncedStart,
     FinishDeletedSegment,
     TrustAnyStore,
     DeleteWithoutFindingCopy,

@@ -69,7 +69,7 @@ impl Node {
             }
             LogEvent::AllOpened => {
                 self.broker.incarnation.logs_recovered = true;
-                self.compare_logs();
+                self.compare_logs(cx);
             }
             LogEvent::Offline(log, _) => self.on_log_offline(cx, log),
             LogEvent::Journaled(log, end) => {

@@ -259,7 +259,7 @@ impl Node {
         self.with_remote(|remote| remote.on_metadata(cx, &delta));
         self.followers.guard.note(self.id, &self.image, &delta);
         self.replicas.note(&self.image, delta);
-        self.compare_logs();
+        self.compare_logs(cx);
     }
 
     /// Notifies the group coordinator of created, extended and deleted topics. New ACLs change the topics that regular expressions match.
@@ -320,11 +320,14 @@ impl Node {
 
     /// Starts the search for logs without a topic. The image must have this incarnation's registration, because only then does it have
     /// everything that was committed before the start.
-    pub(super) fn compare_logs(&mut self) {
-        if self.broker.incarnation.logs_recovered
-            && !self.replay.has_compared_logs
-            && self.broker.lifecycle.entry(&self.image).is_some()
-        {
+    pub(super) fn compare_logs(&mut self, cx: &mut Cx) {
+        if !self.broker.incarnation.logs_recovered || self.replay.has_compared_logs {
+            return;
+        }
+        let is_current = self.broker.lifecycle.entry(&self.image).is_some();
+        mutate!(cx.mutants, Mutant::CompareLogsWithOutdatedMetadata
+            => let is_current = self.image.broker_epoch(self.id) >= 0);
+        if is_current {
             self.replay.has_compared_logs = true;
             self.replicas.on_logs_found(&self.store);
         }

@@ -23,6 +23,32 @@ bank! {
     /// has read those records never sees the end of their transaction.
     RemoveMarkerWithoutHorizon: on 1 [Compaction],
 
+    /// A transaction marker is removed while a replica that lacks it is away. On that replica, the
+    /// transaction stays open, or the producer's next marker decides it.
+    RemoveUnreplicatedMarker: on 3 [Atomicity],
+
+    /// A transaction marker is removed while an empty batch of its transaction stays. A new replica
+    /// takes that transaction for open.
+    RemoveMarkerOfEmptyBatch: on 1 [Atomicity],
+
+    /// The delete horizon of a marker counts from its timestamp, not from the removal of its
+    /// records. A consumer that has just read those misses the marker.
+    CountHorizonFromMarker: on 1 [Compaction],
+
+    /// `retention.bytes` counts records that are not synced, so a power loss leaves too few.
+    ExpireByUnsyncedSize: on 1 [Lost, Tiered],
+
+    /// The metadata log is deleted up to a snapshot whose name a power loss can still remove.
+    TrustRenameOfSnapshot: on 1 [Unsynced],
+
+    /// A broker that starts compares its logs with metadata that has only the registration of an
+    /// earlier incarnation. It sets aside the logs of newer topics.
+    CompareLogsWithOutdatedMetadata: on 3 [Assignment],
+
+    /// After a restart, a log has the broker's `retention.ms` instead of its topic's, until its
+    /// leader or ISR changes.
+    ConfigureRetentionAtNextChange: on 1 [Configured],
+
     /// A diverged follower also truncates the uncommitted records that it shares with its leader.
     TruncateSharedRecords: on 3 [LeaderEpoch, Lost],
 

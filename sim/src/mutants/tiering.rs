@@ -35,6 +35,13 @@ bank! {
     ExpireRemoteBackfillByTimestamp: on 1 [Tiered],
     /// A leader keeps a log start whose objects a former leader has deleted.
     KeepStartOfDeletedObjects: on 3 [Tiered, Progress],
+    /// The deletion of a remote segment starts before the log start above it is synced.
+    DeleteCopyBelowUnsyncedStart: on 1 [Tiered],
+    /// A local segment without a copy is deleted before the log start above it is synced.
+    DeleteBelowUnsyncedStart: on 1 [Tiered],
+    /// Such a segment is deleted before the epoch file shows that. If the checkpoint of the log start
+    /// is lost too, the log starts at offsets that no tier has.
+    DeleteBeforeEpochsAreTrimmed: on 1 [Tiered],
     /// A late COPY_SEGMENT_FINISHED revives a segment that is being deleted.
     FinishDeletedSegment: on 1 [Tiered],
     /// A broker uses a store that lacks the cluster's marker.

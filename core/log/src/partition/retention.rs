@@ -63,7 +63,11 @@ pub fn decide(
         return Decision::Wait;
     };
     let config = log.config();
-    if log.is_deleted_below(end) {
+    let is_deleted = log.is_deleted_below(end);
+    mutate!(mutants, Mutant::DeleteBelowUnsyncedStart
+        if log.tier().is_some_and(|tier| end <= tier.start)
+        => let is_deleted = true);
+    if is_deleted {
         return Decision::Delete(DeletionReason::LogStart);
     }
     if log.tier().is_some_and(|tier| end <= tier.start) {
@@ -155,13 +159,16 @@ fn expire(
     now_ms: i64,
     mutants: &mut Mutants,
 ) -> Decision {
+    let durable_size = log.size_bytes(check.size);
+    mutate!(mutants, Mutant::ExpireByUnsyncedSize if bytes_max >= 0
+        => let durable_size = Some(check.size.expected_bytes()));
     let mut is_excess = |size: u64| {
         let excess = u64::try_from(bytes_max).map_or(0, |limit| size.saturating_sub(limit));
         let leaves_enough = excess >= u64::from(oldest.size);
         mutate!(mutants, Mutant::DeleteOneSegmentTooMany if excess > 0 => let leaves_enough = true);
         excess > 0 && leaves_enough
     };
-    let otherwise = match log.size_bytes(check.size) {
+    let otherwise = match durable_size {
         Some(size) if is_excess(size) => {
             return expired(DeletionReason::Retention(bytes_name, bytes_max));
         }

@@ -541,6 +541,9 @@ impl LogStore {
                 let stages = files::replace(cx, &mut self.io, folder, name.as_str(), content);
                 mutate!(cx.mutants, Mutant::RenameMetadataFileBeforeSync
                     => let stages = files::without_file_syncs(&stages));
+                mutate!(cx.mutants, Mutant::TrustRenameOfSnapshot
+                    if name.as_str().ends_with(".checkpoint")
+                    => let stages = stages[..stages.len() - 1].to_vec());
                 self.io.run(
                     cx,
                     folder.dir,

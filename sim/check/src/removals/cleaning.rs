@@ -1,19 +1,21 @@
-//! Explains each record and marker that a cleaned segment lacks, from the replica's own files.
-//! KIP-98, KIP-534.
+//! Explains each record and marker that a cleaned segment lacks, from the replica's synced files
+//! and the progress of the other replicas. KIP-98, KIP-534.
 //!
 //! | Removed | Cause |
 //! |---|---|
 //! | Any record | It has no key, its transaction is aborted, or its key has a later committed record |
-//! | A tombstone | Also: its delete horizon has passed, and no earlier record of its key remains |
-//! | A marker | Its delete horizon has passed, and no record of its transaction remains |
+//! | A tombstone | Also: its delete horizon has passed, every replica has had it, and no earlier record of its key remains |
+//! | A marker | Its delete horizon has passed, every replica has had it, and no batch of its transaction remains, not even an empty one |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use trialog_core::ids::Offset;
+use trialog_core::wire::batch::BatchHeader;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::records::{self, Stored};
 
+use super::replicated::Laggard;
 use super::{Replica, Unexplained};
 
 /// Ends the name of a cleaned segment until it replaces its group.
@@ -21,8 +23,18 @@ pub(super) const SUFFIX: &str = ".log.cleaned";
 /// The key of an abort marker: its version and its type.
 const ABORT: [u8; 4] = [0; 4];
 
+/// What a swap may do with tombstones and markers.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Limits {
+    /// The greatest time by which the node may have expired one.
+    pub wall_ms: i64,
+    /// The earliest delete horizon that it may set, if that is known.
+    pub horizon_ms_min: Option<i64>,
+    pub laggard: Option<Laggard>,
+}
+
 /// The node is about to rename the cleaned segment `base`. Its log has that segment in memory.
-pub(super) fn check(replica: &Replica<'_>, base: i64, wall_ms: i64) -> Result<(), Unexplained> {
+pub(super) fn check(replica: &Replica<'_>, base: i64, limits: Limits) -> Result<(), Unexplained> {
     let (view, file) = (&replica.view, format!("{base:020}{SUFFIX}"));
     let name = replica.name();
     let cleaned = replica.disk().content(view.dir, &[&name], &file);
@@ -34,18 +46,33 @@ pub(super) fn check(replica: &Replica<'_>, base: i64, wall_ms: i64) -> Result<()
         return Ok(());
     };
     let (segments, end) = (replica.segments(), group.offsets.end.0);
-    let read = |bases: Range<i64>| {
-        segments
-            .range(bases)
-            .flat_map(|(_, bytes)| records::stored(bytes))
-    };
+    let read = |bases: Range<i64>| segments.range(bases).flat_map(|(_, bytes)| entries(bytes));
     let swap = Swap {
         old: read(base..end).collect(),
-        new: records::stored(cleaned),
+        new: entries(cleaned),
         committed: view.start.0..view.high_watermark.0,
-        wall_ms,
+        limits,
     };
+    swap.check_horizons()?;
     swap.check(read(0..base), read(end..i64::MAX))
+}
+
+/// The records of a segment, and an entry without a key for each empty batch.
+fn entries(mut segment: &[u8]) -> Vec<Stored> {
+    let mut all = records::stored(segment);
+    while let Ok(batch) = BatchHeader::decode(segment) {
+        if batch.count == 0 {
+            all.push(Stored {
+                offset: batch.last_offset().0,
+                key: None,
+                is_tombstone: false,
+                batch,
+            });
+        }
+        segment = segment.get(batch.size()..).unwrap_or_default();
+    }
+    all.sort_by_key(|entry| entry.offset);
+    all
 }
 
 /// The records of a group of segments, and of the segment that replaces it.
@@ -54,17 +81,45 @@ struct Swap {
     new: Vec<Stored>,
     /// From the start of the log to its high watermark.
     committed: Range<i64>,
-    wall_ms: i64,
+    limits: Limits,
 }
 
 impl Swap {
+    /// Checks the delete horizons that the new segment sets or changes.
+    fn check_horizons(&self) -> Result<(), Unexplained> {
+        let Some(min_ms) = self.limits.horizon_ms_min else {
+            return Ok(());
+        };
+        for record in &self.new {
+            let horizon = record.batch.delete_horizon();
+            let is_same =
+                |old: &Stored| old.offset == record.offset && old.batch.delete_horizon() == horizon;
+            if let Some(ms) = horizon.filter(|ms| *ms < min_ms)
+                && !self.old.iter().any(is_same)
+            {
+                return Err(Unexplained {
+                    invariant: Invariant::Compaction,
+                    offset: record.offset,
+                    what: format!(
+                        "gives the batch with {} at offset {} a delete horizon that is {} ms before the end of delete.retention.ms, counted from this pass",
+                        describe(record),
+                        record.offset,
+                        min_ms.abs_diff(ms)
+                    ),
+                });
+            }
+        }
+        Ok(())
+    }
+
     /// Reads the log's `earlier` and `later` records only as far as it needs them.
     fn check(
         &self,
         earlier: impl Iterator<Item = Stored>,
         later: impl Iterator<Item = Stored>,
     ) -> Result<(), Unexplained> {
-        let kept = BTreeSet::from_iter(self.new.iter().map(|record| record.offset));
+        let kept = self.new.iter().filter(|record| record.batch.count > 0);
+        let kept = BTreeSet::from_iter(kept.map(|record| record.offset));
         let (markers, data): (Vec<&Stored>, Vec<&Stored>) = self
             .old
             .iter()
@@ -147,7 +202,7 @@ impl Swap {
                 other.batch.is_transactional() && other.batch.producer_id == batch.producer_id
             });
             if let Some(other) = previous.filter(|other| !other.batch.is_control()) {
-                let why = format!("its transaction still has a record at {}", other.offset);
+                let why = format!("its transaction still has a batch at {}", other.offset);
                 return fail(Invariant::Atomicity, why);
             }
         } else if !record.is_tombstone {
@@ -160,9 +215,24 @@ impl Swap {
             let why = format!("that key still has a record at {}", other.offset);
             return fail(Invariant::Undeleted, why);
         }
+        let Limits {
+            wall_ms, laggard, ..
+        } = self.limits;
+        if let Some(Laggard { node, end }) = laggard.filter(|laggard| laggard.end <= offset) {
+            let why = format!(
+                "the replica on node {} has only reached offset {end}",
+                node.0
+            );
+            let invariant = if batch.is_control() {
+                Invariant::Atomicity
+            } else {
+                Invariant::Undeleted
+            };
+            return fail(invariant, why);
+        }
         let why = match batch.delete_horizon() {
-            Some(horizon) if horizon <= self.wall_ms => return Ok(()),
-            Some(horizon) => format!("its delete horizon is {} ms away", horizon - self.wall_ms),
+            Some(horizon) if horizon <= wall_ms => return Ok(()),
+            Some(horizon) => format!("its delete horizon is {} ms away", horizon - wall_ms),
             None => "no earlier pass has given it a delete horizon".to_owned(),
         };
         fail(Invariant::Compaction, why)
@@ -183,6 +253,7 @@ fn describe(record: &Stored) -> String {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use trialog_core::ids::NodeId;
     use trialog_core::wire::batch::{
         ATTRIBUTE_CONTROL, ATTRIBUTE_DELETE_HORIZON, ATTRIBUTE_TRANSACTIONAL, BatchOptions,
         RecordToWrite, encode_batch,
@@ -192,14 +263,15 @@ mod tests {
 
     const HORIZON: i64 = 100;
 
-    /// `v` is a value, `t` a transactional value, `d` a tombstone, `c` a commit and `a` an abort.
+    /// `v` is a value, `t` a transactional value, `e` an empty transactional batch, `d` a tombstone,
+    /// `c` a commit and `a` an abort.
     fn record(kind: char, offset: i64) -> Stored {
         let marker = ATTRIBUTE_CONTROL | ATTRIBUTE_TRANSACTIONAL | ATTRIBUTE_DELETE_HORIZON;
         let (attributes, key) = match kind {
             'a' => (marker, ABORT),
             'c' => (marker, [0, 0, 0, 1]),
             'd' => (ATTRIBUTE_DELETE_HORIZON, *b"name"),
-            't' => (ATTRIBUTE_TRANSACTIONAL, *b"name"),
+            'e' | 't' => (ATTRIBUTE_TRANSACTIONAL, *b"name"),
             _ => (0, *b"name"),
         };
         let record = RecordToWrite {
@@ -212,27 +284,43 @@ mod tests {
             attributes,
             ..BatchOptions::default()
         };
-        Stored {
-            offset,
-            ..records::stored(&encode_batch(options, &[record])).remove(0)
+        let mut stored = records::stored(&encode_batch(options, &[record])).remove(0);
+        stored.offset = offset;
+        if kind == 'e' {
+            stored.key = None;
+            stored.batch.count = 0;
         }
+        stored
     }
 
     /// Removes the records in upper case. The first three offsets are committed.
-    fn violated(log: &str, wall_ms: i64) -> Option<Invariant> {
+    fn swap(log: &str, limits: Limits) -> Swap {
         let all = || log.chars().zip(0..);
         let parse = |(kind, offset): (char, i64)| record(kind.to_ascii_lowercase(), offset);
-        let swap = Swap {
+        Swap {
             old: all().map(parse).collect(),
             new: all()
                 .filter(|(kind, _)| kind.is_lowercase())
                 .map(parse)
                 .collect(),
             committed: 0..3,
-            wall_ms,
-        };
-        let result = swap.check(std::iter::empty(), std::iter::empty());
+            limits,
+        }
+    }
+
+    fn violated_within(log: &str, limits: Limits) -> Option<Invariant> {
+        let result = swap(log, limits).check(std::iter::empty(), std::iter::empty());
         result.err().map(|removal| removal.invariant)
+    }
+
+    fn violated(log: &str, wall_ms: i64) -> Option<Invariant> {
+        violated_within(
+            log,
+            Limits {
+                wall_ms,
+                ..Limits::default()
+            },
+        )
     }
 
     #[test]
@@ -253,5 +341,41 @@ mod tests {
         }
         assert_eq!(violated("vD", HORIZON), Some(Invariant::Undeleted));
         assert_eq!(violated("tC", HORIZON), Some(Invariant::Atomicity));
+        assert_eq!(violated("eC", HORIZON), Some(Invariant::Atomicity));
+    }
+
+    #[test]
+    fn tombstones_and_markers_stay_until_every_replica_has_them() {
+        let up_to = |end| Limits {
+            wall_ms: HORIZON,
+            horizon_ms_min: None,
+            laggard: Some(Laggard {
+                node: NodeId(2),
+                end,
+            }),
+        };
+        for (log, invariant) in [("VD", Invariant::Undeleted), ("TA", Invariant::Atomicity)] {
+            assert_eq!(violated_within(log, up_to(1)), Some(invariant));
+            assert_eq!(violated_within(log, up_to(2)), None);
+        }
+        assert_eq!(violated_within("Dv", up_to(0)), None);
+    }
+
+    #[test]
+    fn only_a_new_horizon_must_count_from_the_pass() {
+        let is_accepted = |old: char, min_ms| {
+            let horizon_ms_min = Some(min_ms);
+            let mut swap = swap(
+                "d",
+                Limits {
+                    horizon_ms_min,
+                    ..Limits::default()
+                },
+            );
+            swap.old = vec![record(old, 0)];
+            swap.check_horizons().is_ok()
+        };
+        assert!(is_accepted('v', HORIZON) && is_accepted('d', HORIZON + 1));
+        assert!(!is_accepted('v', HORIZON + 1));
     }
 }

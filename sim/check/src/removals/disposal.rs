@@ -1,15 +1,46 @@
 //! A node deletes or sets aside a log with records only if its metadata does not assign it that
-//! replica, or if the log may be corrupt or from an earlier assignment.
+//! replica, or if the log may be corrupt or from an earlier assignment. None of that excuses
+//! a replica that the newest metadata has in the ISR.
 
 use trialog_core::node::Node;
-use trialog_sim_base::Invariant;
 use trialog_sim_base::machine::node_id;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_model::Model;
 use trialog_sim_model::observation::Step;
 
-use super::LogState;
+use super::{LogState, describe_offsets, newest_image};
 
-/// Checks a `log` that the node has had until this step.
+/// Checks a `log` that the node has had until this step against the newest metadata, whatever the
+/// node knows of that.
+pub(super) fn check_in_sync(
+    step: &Step<'_>,
+    node: &Node,
+    log: &LogState,
+    model: &mut Model,
+) -> Option<()> {
+    let ((topic, index), id) = (log.key, node_id(step.machine));
+    let newest = newest_image(step.machines)?;
+    let topic = newest.topics.by_id(topic)?;
+    let state = topic.partitions.get(&index.0)?;
+    let offsets = log.extent.start.0..log.extent.end.0;
+    let name = format!("{}-{index}", topic.name);
+    let subject = model.topics.subject_of_dir(&name, None);
+    // An unclean election can choose a broker that has yet to learn of an earlier removal.
+    let is_unclean = matches!(subject, Subject::Partition(tp, _) if model.rollbacks.includes(tp));
+    if state.isr.contains(&id) && !offsets.is_empty() && !is_unclean {
+        let message = format!(
+            "{name}: node {id} gives up its log with {} by its metadata at offset {}, although the metadata at offset {} has it in the ISR {:?}",
+            describe_offsets(&offsets),
+            node.image().offset,
+            newest.offset,
+            state.isr
+        );
+        model.violate_of(subject, Invariant::Assignment, message);
+    }
+    Some(())
+}
+
+/// The same against the node's own metadata.
 pub(super) fn check(step: &Step<'_>, node: &Node, log: &LogState, model: &mut Model) {
     let ((topic, index), id) = (log.key, node_id(step.machine));
     let topics = &node.image().topics;
@@ -36,7 +67,8 @@ pub(super) fn check(step: &Step<'_>, node: &Node, log: &LogState, model: &mut Mo
         return;
     }
     let message = format!(
-        "{name}: node {id} gives up its log with the offsets {offsets:?}, although its disk has had no fault, and its metadata at offset {} has the replicas {:?} (adding {:?}), the ISR {:?} and the ELR {:?}",
+        "{name}: node {id} gives up its log with {}, although its disk has had no fault, and its metadata at offset {} has the replicas {:?} (adding {:?}), the ISR {:?} and the ELR {:?}",
+        describe_offsets(&offsets),
         node.image().offset,
         state.replicas,
         state.adding_replicas,

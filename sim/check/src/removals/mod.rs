@@ -8,6 +8,7 @@
 //! |---|---|
 //! | The log start or the local start advances | [`start`] |
 //! | A cleaned segment replaces others | [`cleaning`] |
+//! | A file of a tiered log is deleted, or the metadata log's start advances | [`evidence`] |
 //! | A truncation ends | [`truncation`] |
 //! | The log is deleted or set aside | [`disposal`] |
 //!
@@ -15,13 +16,15 @@
 //!
 //! | Removal | Causes | Reported as |
 //! |---|---|---|
-//! | The log start advances | A DeleteRecords request to this node, entire segments past their retention (by age only on the leader, and counted from their [`arrivals`]), or the start of another replica | `lost` |
-//! | Share state is pruned | Each removed snapshot has a later one, or a tombstone | `share-state` |
+//! | The log start advances | A DeleteRecords request to this node, entire segments past their retention (by age only on the leader, and counted from their [`arrivals`]; by size only if the bytes that remain are synced), or the start of another replica | `lost` |
+//! | Share state is pruned | Each removed snapshot has a later one or a tombstone, which is committed | `share-state` |
 //! | A local segment of a tiered log | It is past its local retention, and its copy is verified | `tiered` |
+//! | A local segment of a tiered log, without a copy | The synced checkpoint and the synced leader epochs both start above it | `tiered` |
+//! | The metadata log's start advances | A synced snapshot reaches that far | `unsynced` |
 //! | Compaction removes a record | It is aborted, or its key has a later record that is committed and synced | `lost` |
-//! | Compaction removes the last tombstone of a key, or a marker | Its delete horizon has passed, and no record of its key or transaction remains | `compaction`, `undeleted`, `atomicity` |
+//! | Compaction removes the last tombstone of a key, or a marker | Its delete [`horizon`] has passed, no record of its key or batch of its transaction remains, and it is [`replicated`] | `compaction`, `undeleted`, `atomicity` |
 //! | A follower truncates | Its leader lacks the first removed record or, in a compacted log, the last | `leader-epoch` |
-//! | A log is deleted or set aside | It is unassigned or a duplicate, its disk has had a fault, or it is not electable and is compacted or being added | `assignment` |
+//! | A log is deleted or set aside | It is unassigned or a duplicate, its disk has had a fault, or it is not electable and is compacted or being added. In the newest metadata, it is not in the ISR. | `assignment` |
 //!
 //! A truncation is not compared with the leader if it empties the log, or if the leader changes
 //! meanwhile. A log on a disk that has had a fault may open with any start, which counts as
@@ -30,30 +33,38 @@
 mod arrivals;
 mod cleaning;
 mod disposal;
+mod evidence;
+mod horizon;
+mod replicated;
 mod retention;
 mod start;
 mod truncation;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use trialog_core::coordinator::TraceEvent;
 use trialog_core::group::Groups;
 use trialog_core::ids::{DirId, LogId, Offset, PartitionIndex, Uuid};
-use trialog_core::io::{DiskOp, Effect, Input, Name};
+use trialog_core::io::{DiskError, DiskOp, Effect, Input, Name};
 use trialog_core::log::{Extent, LogView};
+use trialog_core::metadata::Image;
 use trialog_core::node::Node;
 use trialog_core::partition::Partition;
 use trialog_sim_base::disk::Disk;
 use trialog_sim_base::ids::name_of;
-use trialog_sim_base::machine::node_id;
+use trialog_sim_base::machine::{Machine, node_id};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::{Check, NodeAudit, Step};
+use trialog_sim_model::replica_changes::ReplicaChange;
 use trialog_sim_model::{Model, medium};
 
 use crate::retained::log_of;
 use arrivals::Arrivals;
+use horizon::Rewrite;
+use replicated::{Assignments, Ends};
 use retention::Policy;
 use start::Starts;
 use truncation::Tail;
@@ -64,8 +75,15 @@ pub(crate) struct Removals {
     /// A scenario changes disks and tiers without reporting that to the model.
     is_scenario: bool,
     processes: BTreeMap<MachineId, Process>,
+    partitions: Partitions,
+}
+
+/// What the replicas of each partition have shown, on all nodes.
+#[derive(Clone, Debug, Default)]
+struct Partitions {
     arrivals: Arrivals,
     starts: Starts,
+    ends: Ends,
 }
 
 /// A running node after its last step.
@@ -81,6 +99,8 @@ struct Process {
     dirs: BTreeMap<DirId, Name>,
     /// The greatest time by which it could expire data. The clock may jump back during a cleaning pass.
     wall_ms_max: i64,
+    /// A disk operation has failed for lack of space.
+    was_disk_full: bool,
 }
 
 /// A topic id and a partition index.
@@ -95,6 +115,17 @@ struct LogState {
     is_leader: bool,
     /// It does not change from the request of a truncation to its end.
     tail: Option<Tail>,
+    lasting: Lasting,
+}
+
+/// What the checker keeps of a log for as long as its process has it.
+#[derive(Clone, Debug, Default)]
+struct Lasting {
+    assignments: Assignments,
+    /// The last cleaned segment that the node has begun.
+    rewrite: Option<Rewrite>,
+    /// It has had properties without tiering.
+    was_local: bool,
 }
 
 /// A replica after a step.
@@ -123,7 +154,12 @@ impl Removals {
 impl Check for Removals {
     fn on_input(&mut self, step: &Step<'_>, input: &Input, _: &mut Model) {
         if let Input::Frame { conn, frame } = input {
-            self.starts.on_frame(step, *conn, frame);
+            self.partitions.starts.on_frame(step, *conn, frame);
+        } else if let Input::Disk { result, .. } = input
+            && matches!(result, Err(DiskError::Full))
+        {
+            let process = self.processes.entry(step.machine).or_default();
+            process.was_disk_full = true;
         }
     }
 
@@ -142,22 +178,26 @@ impl Check for Removals {
         process.wall_ms_max = process
             .wall_ms_max
             .max(machine.clock.expiry_ms_max(step.now));
-        process.compare_logs(step, node, &mut self.starts, &mut self.arrivals, model);
+        process.compare_logs(step, node, &mut self.partitions, model);
         for effect in effects {
             if let Effect::Disk { op, .. } = effect {
-                process.on_disk_op(step, node, op, model);
+                process.on_disk_op(step, node, op, &self.partitions.ends, model);
             }
         }
     }
 
+    fn on_replica_change(&mut self, change: &ReplicaChange<'_>, _: &mut Model) {
+        self.partitions.ends.note(change);
+    }
+
     fn on_process_end(&mut self, machine: MachineId, _: &mut Model) {
         self.processes.remove(&machine);
-        self.starts.on_process_end(machine);
+        self.partitions.starts.on_process_end(machine);
     }
 
     fn on_node_audit(&mut self, audit: &NodeAudit<'_>, model: &mut Model) {
         if let Some(node) = audit.view.node() {
-            self.arrivals.audit(audit.view, node, model);
+            self.partitions.arrivals.audit(audit.view, node, model);
         }
     }
 }
@@ -167,10 +207,14 @@ impl Process {
         &mut self,
         step: &Step<'_>,
         node: &Node,
-        starts: &mut Starts,
-        arrivals: &mut Arrivals,
+        partitions: &mut Partitions,
         model: &mut Model,
     ) {
+        let Partitions {
+            arrivals,
+            starts,
+            ends,
+        } = partitions;
         let store = node.store();
         let metadata =
             (!node.is_applying_metadata()).then(|| (node.image().offset, node.partitions().len()));
@@ -187,15 +231,21 @@ impl Process {
             let Some(view) = store.view(log) else {
                 continue;
             };
-            let before = self.logs.remove(&log);
+            let mut before = self.logs.remove(&log);
+            let lasting = before.as_mut().map(|it| std::mem::take(&mut it.lasting));
             let mut state = LogState {
                 key: (view.topic_id, view.partition),
                 extent,
                 policy: None,
                 is_leader: false,
                 tail: None,
+                lasting: lasting.unwrap_or_default(),
             };
-            if let Some(replica) = Replica::of(step, node, log) {
+            if view.topic_id == Uuid::METADATA_TOPIC {
+                let before = before.map(|before| before.extent);
+                evidence::check_metadata_start(step, &view, before, extent, model);
+            } else if let Some(replica) = Replica::of(step, node, log) {
+                state.lasting.update(&replica, ends);
                 let before = before.filter(|before| before.policy.is_some());
                 if extent.is_serving {
                     if let Some(before) = before.as_ref().filter(|it| it.extent.is_serving) {
@@ -226,23 +276,94 @@ impl Process {
                 // A crash during a move between log directories leaves two equal logs.
                 let mut others = previous.iter().filter_map(|(log, _)| self.logs.get(log));
                 if !others.any(|other| other.key == state.key) {
+                    disposal::check_in_sync(step, node, &state, model);
                     disposal::check(step, node, &state, model);
                 }
             }
         }
     }
 
-    fn on_disk_op(&mut self, step: &Step<'_>, node: &Node, op: &DiskOp, model: &mut Model) {
+    fn on_disk_op(
+        &mut self,
+        step: &Step<'_>,
+        node: &Node,
+        op: &DiskOp,
+        ends: &Ends,
+        model: &mut Model,
+    ) -> Option<()> {
         if let DiskOp::MakeDir { name, dir, .. } | DiskOp::OpenDir { name, dir, .. } = op {
             self.dirs.insert(*dir, name.clone());
-        } else if let DiskOp::Rename { dir, from, .. } = op
-            && let Some(base) = from.as_str().strip_suffix(cleaning::SUFFIX)
-            && let Ok(base) = base.parse::<i64>()
-            && let Some(name) = self.dirs.get(dir)
-            && let Some(replica) = Replica::named(step, node, log_of(name.as_str()))
-        {
-            replica.report(cleaning::check(&replica, base, self.wall_ms_max), model);
+            return None;
         }
+        let (dir, change) = SegmentChange::of(op)?;
+        let replica = Replica::named(step, node, log_of(self.dirs.get(&dir)?.as_str()))?;
+        let lasting = &mut self.logs.get_mut(&replica.partition.log)?.lasting;
+        match change {
+            SegmentChange::Rewrite => lasting.rewrite = Some(Rewrite::begin(&replica)),
+            SegmentChange::Swap(base) => {
+                let limits = cleaning::Limits {
+                    wall_ms: self.wall_ms_max,
+                    horizon_ms_min: (lasting.rewrite.take())
+                        .and_then(|rewrite| rewrite.horizon_ms_min(model)),
+                    laggard: lasting.assignments.laggard(&replica, ends),
+                };
+                replica.report(cleaning::check(&replica, base, limits), model);
+            }
+            SegmentChange::Deletion(base) if !lasting.was_local => {
+                let result = evidence::check_segment(&replica, base, self.was_disk_full, model);
+                replica.report(result, model);
+            }
+            SegmentChange::Deletion(_) => {}
+        }
+        Some(())
+    }
+}
+
+/// A disk operation on the segment with this base offset.
+enum SegmentChange {
+    /// The node makes way for a cleaned segment.
+    Rewrite,
+    Swap(i64),
+    Deletion(i64),
+}
+
+impl SegmentChange {
+    fn of(op: &DiskOp) -> Option<(DirId, SegmentChange)> {
+        let base = |name: &Name, suffix: &str| name.as_str().strip_suffix(suffix)?.parse().ok();
+        if let DiskOp::Unlink { dir, name } = op {
+            return base(name, cleaning::SUFFIX).map(|_| (*dir, SegmentChange::Rewrite));
+        }
+        let DiskOp::Rename { dir, from, to } = op else {
+            return None;
+        };
+        let swap = base(from, cleaning::SUFFIX).map(SegmentChange::Swap);
+        let change = swap.or_else(|| base(to, ".log.deleted").map(SegmentChange::Deletion))?;
+        Some((*dir, change))
+    }
+}
+
+impl Lasting {
+    fn update(&mut self, replica: &Replica<'_>, ends: &Ends) {
+        self.assignments.update(replica, ends);
+        self.was_local |= replica.view.config.tiering.is_none();
+        if let Some(rewrite) = &mut self.rewrite {
+            rewrite.note_properties(replica);
+        }
+    }
+}
+
+/// The latest metadata that a running node has.
+pub(crate) fn newest_image(machines: &[Machine]) -> Option<&Image> {
+    let images = machines.iter().filter_map(Machine::node).map(Node::image);
+    images.max_by_key(|image| image.offset)
+}
+
+/// Names a range in a message.
+pub(crate) fn describe_offsets(range: &Range<i64>) -> String {
+    match range.end - range.start {
+        ..=0 => "no offsets".to_owned(),
+        1 => format!("the offset {}", range.start),
+        _ => format!("the offsets {} to {}", range.start, range.end - 1),
     }
 }
 
@@ -269,6 +390,10 @@ impl<'a> Replica<'a> {
         format!("{}-{}", self.view.topic, self.view.partition)
     }
 
+    fn key(&self) -> Key {
+        (self.view.topic_id, self.view.partition)
+    }
+
     fn is_leader(&self) -> bool {
         self.partition.assignment().leader.0 == node_id(self.step.machine)
     }
@@ -280,6 +405,16 @@ impl<'a> Replica<'a> {
     /// The segments that a power loss would leave. A record outside them justifies no removal.
     fn segments(&self) -> BTreeMap<i64, &'a [u8]> {
         medium::segments(&self.disk().durable_files(self.view.dir, &self.name()))
+    }
+
+    /// The segments that a killed process would leave.
+    fn written_segments(&self) -> BTreeMap<i64, &'a [u8]> {
+        let (disk, root, name) = (self.disk(), self.view.dir, self.name());
+        let files = disk.list(root, &[&name]).unwrap_or_default();
+        let contents = files
+            .iter()
+            .filter_map(|file| Some((file.as_str(), disk.content(root, &[&name], file)?)));
+        medium::segments(&contents.collect())
     }
 
     /// Whether its files may differ from what the node has written.

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use trialog_core::ids::Offset;
 use trialog_core::log::LogConfig;
 
 use super::Replica;
@@ -63,14 +62,12 @@ pub(super) fn check(
     if removed.is_empty() {
         return Ok(());
     }
-    // A tiered log moves its start first, and then still has the segment.
-    let store = replica.node.store();
-    let last = store.closed_segment(replica.partition.log, Offset(removed.end - 1));
-    let kept_bytes = last.map_or_else(|| replica.view.size_bytes(), |last| last.bytes_after);
     let step = replica.step;
     let wall_ms = step.machines[step.machine].clock.expiry_ms_max(step.now);
     let segments = replica.segments();
-    let key = (replica.view.topic_id, replica.view.partition);
+    let kept = segments.range(removed.end..);
+    let kept_bytes = kept.map(|(_, segment)| segment.len() as u64).sum();
+    let key = replica.key();
     let arrival_ms = |segment: &[u8]| arrivals.earliest_ms(key, segment, model);
     let check = |limits: Limits| limits.check(&segments, removed, kept_bytes, wall_ms, arrival_ms);
     check(previous).or_else(|_| check(current))
@@ -106,7 +103,7 @@ impl Limits {
             let age_ms = wall_ms - newest(segment).max(arrival_ms).unwrap_or(0).max(0);
             if !(0..age_ms).contains(&self.ms) {
                 return Err(format!(
-                    "segment {base} is {age_ms} ms old and {kept_bytes} bytes remain, with a retention of {} ms and {} bytes",
+                    "segment {base} is {age_ms} ms old and {kept_bytes} synced bytes remain, with a retention of {} ms and {} bytes",
                     self.ms, self.bytes
                 ));
             }

@@ -21,7 +21,7 @@ use trialog_sim_model::traffic::Call;
 
 use super::arrivals::Arrivals;
 use super::retention::{self, Policy};
-use super::{Key, LogState, Replica, Unexplained};
+use super::{Key, LogState, Replica, Unexplained, describe_offsets};
 
 /// The offset with which DeleteRecords names the high watermark.
 const HIGH_WATERMARK: i64 = -1;
@@ -93,7 +93,8 @@ impl Starts {
             invariant: Invariant::Tiered,
             offset: local.start,
             what: format!(
-                "deletes its local offsets {local:?} before their local retention: {why}"
+                "deletes {} locally before their local retention: {why}",
+                describe_offsets(&local)
             ),
         })
     }
@@ -149,7 +150,8 @@ impl Starts {
             invariant: Invariant::Lost,
             offset: removed.end - 1,
             what: format!(
-                "{action} the offsets {removed:?}, but no other replica has, its unused DeleteRecords requests name {requested:?}, and {why}"
+                "{action} {}, but no other replica has, its unused DeleteRecords requests name {requested:?}, and {why}",
+                describe_offsets(&removed)
             ),
         })
     }
@@ -158,11 +160,15 @@ impl Starts {
 /// The share coordinator needs the latest snapshot of each share partition, and what follows it.
 fn check_pruning(replica: &Replica<'_>, removed: &Range<i64>) -> Result<(), Unexplained> {
     // With relaxed flushing, a committed snapshot need not be on the disk yet.
-    if replica.view.durable < replica.view.high_watermark {
-        return Ok(());
-    }
+    let committed = replica.partition.high_watermark();
+    let segments = if replica.view.durable < committed {
+        replica.written_segments()
+    } else {
+        replica.segments()
+    };
+    let records = segments.into_values().flat_map(records::stored);
     let mut latest = BTreeMap::new();
-    for record in replica.segments().into_values().flat_map(records::stored) {
+    for record in records.filter(|record| record.offset < committed.0) {
         if let Some(key) = record.key.filter(|key| key.starts_with(&SHARE_SNAPSHOT)) {
             latest.insert(key, (record.offset, record.is_tombstone));
         }
@@ -173,7 +179,8 @@ fn check_pruning(replica: &Replica<'_>, removed: &Range<i64>) -> Result<(), Unex
                 invariant: Invariant::ShareState,
                 offset,
                 what: format!(
-                    "prunes the offsets {removed:?}, but {offset} has the latest snapshot of the key `{}`",
+                    "prunes {}, but {offset} has the latest committed snapshot of the key `{}`",
+                    describe_offsets(removed),
                     key.escape_ascii()
                 ),
             });

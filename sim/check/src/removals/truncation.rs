@@ -10,7 +10,7 @@ use trialog_sim_base::Invariant;
 use trialog_sim_base::machine::machine_of;
 use trialog_sim_model::Model;
 
-use super::{LogState, Replica, Unexplained};
+use super::{LogState, Replica, Unexplained, describe_offsets};
 
 /// A follower's log and its leader, before a truncation.
 #[derive(Clone, Debug)]
@@ -82,8 +82,8 @@ impl Tail {
             invariant: Invariant::LeaderEpoch,
             offset: offset.0,
             what: format!(
-                "truncates the offsets {removed:?} for node {}, which leads in epoch {} with the offsets {}..{}, although both had a record of epoch {epoch} at {offset}",
-                self.leader.0, self.leader_epoch, log.start, log.end
+                "truncates {} for node {}, which leads in epoch {} with {}, although both had a record of epoch {epoch} at {offset}",
+                describe_offsets(&removed), self.leader.0, self.leader_epoch, describe_offsets(&(log.start.0..log.end.0))
             ),
         })
     }

@@ -49,7 +49,11 @@ impl TieredModel {
             };
             let tiered = tiered.entry((at, key_of(&view))).or_insert(off);
             let observed = self.partitions.entry(key_of(&view)).or_default();
-            if *tiered <= off && view.log_start == view.start && observed.log_start < view.start.0 {
+            let has_dropped = *tiered <= off && view.log_start == view.start;
+            if has_dropped {
+                observed.durable_start = observed.durable_start.max(view.start.0);
+            }
+            if has_dropped && observed.log_start < view.start.0 {
                 observed.log_start = view.start.0;
                 let name = format!("{}-{}", view.topic, view.partition);
                 model.remote_records_dropped(&name, view.start.0);

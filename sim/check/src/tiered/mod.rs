@@ -26,8 +26,9 @@ use trialog_core::work::{self, Job, JobResult};
 use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::objects::{Location, ObjectStore, creates_object};
-use trialog_sim_model::Model;
+use trialog_sim_model::{Model, medium};
 
+use crate::removals::{describe_offsets, newest_image};
 use binding::{Binding, STAMP_TOPIC, is_of_segment};
 
 const COPY_STARTED: i8 = 0;
@@ -67,6 +68,8 @@ struct Segment {
 #[derive(Clone, Debug, Default)]
 struct Observed {
     log_start: i64,
+    /// The greatest log start that a disk has had synced.
+    durable_start: i64,
     stable: i64,
     /// The deletion of its topic is in the remote metadata.
     is_deleted: bool,
@@ -79,7 +82,7 @@ struct Observed {
 struct ReplicaState {
     log: LogId,
     dir: usize,
-    offsets: [Offset; 4],
+    offsets: [Offset; 5],
     is_copy_disabled: bool,
 }
 
@@ -203,6 +206,7 @@ impl TieredModel {
                 log: replica.log,
                 dir: view.dir,
                 offsets: [
+                    view.durable_start,
                     view.log_start,
                     view.start,
                     replica.high_watermark(),
@@ -242,6 +246,9 @@ impl TieredModel {
             }
             let observed = self.partitions.entry(key).or_default();
             observed.log_start = observed.log_start.max(view.log_start.0);
+            if observed.durable_start < view.durable_start.0 {
+                observed.durable_start = observed.durable_start.max(synced_start(machine, &view));
+            }
             observed.stable = observed.stable.max(
                 node.store()
                     .last_stable_offset(replica.log, replica.high_watermark())
@@ -571,8 +578,8 @@ impl TieredModel {
                     });
                 if end != Some(segment.offsets.end) || log.len() != segment.size {
                     return Err(format!(
-                        "{name}.log is corrupt, or does not have the offsets {:?}",
-                        segment.offsets
+                        "{name}.log is corrupt, or does not have {}",
+                        describe_offsets(&segment.offsets)
                     ));
                 }
                 // A later leader takes a gap before a finished copy for deleted records.
@@ -588,13 +595,10 @@ impl TieredModel {
             }
             (COPY_FINISHED, DELETE_STARTED) if exists(machines, segment.partition.0) => {
                 let (key, Range { start, end }) = (segment.partition, segment.offsets.clone());
-                if let Some(offset) =
-                    self.first_missing(key, start.max(self.partitions[&key].log_start)..end, |_| {
-                        true
-                    })
-                {
+                let synced = self.partitions[&key].durable_start;
+                if let Some(offset) = self.first_missing(key, start.max(synced)..end, |_| true) {
                     return Err(format!(
-                        "{name} is deleted, but offset {offset} is retained and has no other copy"
+                        "{name} is deleted, but offset {offset} has no other copy, and no replica has synced a log start above {synced}"
                     ));
                 }
             }
@@ -654,6 +658,20 @@ fn has_epoch(node: &Node, log: LogId, header: &BatchHeader) -> bool {
     [-1, header.leader_epoch.0].contains(&node.store().epoch_at(log, header.base_offset).0)
 }
 
+/// The start of a tiered log after a power loss. A fault may have corrupted its checkpoint.
+fn synced_start(machine: &Machine, view: &LogView<'_>) -> i64 {
+    if machine.disk.was_faulty() {
+        return view.durable_start.0;
+    }
+    let log = format!("{}-{}", view.topic, view.partition);
+    medium::checkpoint(
+        &machine.disk,
+        (view.dir, &log),
+        "log-start-offset-checkpoint",
+    )
+    .unwrap_or(0)
+}
+
 fn objects_of(segment: &str) -> [String; 3] {
     SUFFIXES.map(|suffix| format!("{segment}.{suffix}"))
 }
@@ -696,10 +714,5 @@ fn metadata_replicas(machine: &Machine) -> impl Iterator<Item = (&Partition, Log
 }
 
 fn exists(machines: &[Machine], topic: Uuid) -> bool {
-    let newest = machines
-        .iter()
-        .filter_map(Machine::node)
-        .map(Node::image)
-        .max_by_key(|image| image.offset);
-    newest.is_some_and(|image| image.topics.by_id(topic).is_some())
+    newest_image(machines).is_some_and(|image| image.topics.by_id(topic).is_some())
 }

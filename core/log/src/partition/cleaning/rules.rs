@@ -128,7 +128,10 @@ impl Rules {
         aborted: &AbortedRanges,
         keep_header: bool,
     ) -> BatchRule {
-        if header.is_transactional() {
+        let opens_transaction = header.is_transactional();
+        mutate!(cx.mutants, Mutant::RemoveMarkerOfEmptyBatch if header.count == 0
+            => let opens_transaction = false);
+        if opens_transaction {
             self.in_transaction.insert(header.producer_id);
         }
         if aborted.contains(header) {
@@ -187,6 +190,8 @@ impl Rules {
                 let must_wait = is_early || last >= self.replicated;
                 mutate!(cx.mutants, Mutant::RemoveUnreplicatedTombstone
                     => let must_wait = is_early);
+                mutate!(cx.mutants, Mutant::RemoveUnreplicatedMarker if header.is_control()
+                    => let must_wait = is_early);
                 if must_wait {
                     Horizon::Wait
                 } else {
@@ -194,7 +199,12 @@ impl Rules {
                     Horizon::Expired
                 }
             }
-            Some(_) | None => Horizon::Set(now_ms.saturating_add(data.config.delete_retention_ms)),
+            Some(_) | None => {
+                let from_ms = now_ms;
+                mutate!(cx.mutants, Mutant::CountHorizonFromMarker if header.is_control()
+                    => let from_ms = header.max_timestamp);
+                Horizon::Set(from_ms.saturating_add(data.config.delete_retention_ms))
+            }
         }
     }
 }
