@@ -222,8 +222,12 @@ impl Compaction {
             expected = offset + 1;
             let committed = model.compacted[&tp].records.get(&offset).copied();
             let Some(id) = id.filter(|id| committed.is_none_or(|known| known == *id)) else {
+                let found = id.map_or("a record that no producer sent".to_owned(), |id| {
+                    id.to_string()
+                });
+                let expected = committed.map_or("a committed one".to_owned(), |id| id.to_string());
                 let message = format!(
-                    "{reader} holds {id:?} at offset {offset} of {tp}, not {committed:?}",
+                    "{reader} holds {found} at offset {offset} of {tp}, not {expected}",
                     tp = model.label(tp)
                 );
                 return model.violate_of(tp.at(offset), Invariant::InconsistentOffset, message);

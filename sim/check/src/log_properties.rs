@@ -1,58 +1,126 @@
 //! Checks that each open log has the properties that its node's metadata gives it: those of its
 //! topic, then the dynamic ones of its broker and of the cluster, then `server.properties`.
 //!
-//! Many properties have no effect that a short run would show. Owns no state.
+//! Many properties have no effect that a short run would show, and `removals` trusts them all. So
+//! the checker compares them whenever a node has applied records or a snapshot, or opened a log, and
+//! in each audit. It resolves a topic's properties again only if their sources have changed.
 
 use std::collections::BTreeMap;
 
 use trialog_core::config::table::{self, Value};
 use trialog_core::config::tiering::{self, Tiering};
 use trialog_core::config::{self, Config};
+use trialog_core::coordinator::TraceEvent;
+use trialog_core::group::Groups;
+use trialog_core::ids::{LogId, Offset, Uuid};
+use trialog_core::io::Effect;
 use trialog_core::log::LogConfig;
 use trialog_core::metadata::Resource;
+use trialog_core::node::Node;
+use trialog_core::work::TimestampType;
 use trialog_sim_base::Invariant;
+use trialog_sim_base::machine::Machine;
+use trialog_sim_base::net::MachineId;
 use trialog_sim_model::Model;
-use trialog_sim_model::observation::{Check, NodeAudit};
+use trialog_sim_model::observation::{Check, NodeAudit, Step};
+
+type Properties = BTreeMap<String, String>;
 
 /// The checker of log properties.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LogProperties;
+pub(crate) struct LogProperties {
+    processes: BTreeMap<MachineId, Process>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Process {
+    /// At the last comparison: the offset of its image, its next log, and how many logs were open.
+    compared: Option<(Offset, LogId, usize)>,
+    /// The dynamic properties of the cluster and of the broker at that time.
+    dynamic: [Properties; 2],
+    /// For each topic: its own properties, and those of a log that has matched them and `dynamic`.
+    verified: BTreeMap<Uuid, (Properties, LogConfig)>,
+}
 
 impl Check for LogProperties {
-    fn on_node_audit(&mut self, audit: &NodeAudit<'_>, model: &mut Model) {
-        let Some(node) = audit
-            .view
-            .node()
-            .filter(|node| !node.is_applying_metadata())
-        else {
+    fn on_step(
+        &mut self,
+        step: &Step<'_>,
+        effects: &[Effect],
+        _: &mut Vec<TraceEvent<Groups>>,
+        model: &mut Model,
+    ) {
+        let machine = &step.machines[step.machine];
+        let Some(node) = machine.node().filter(|node| !node.is_applying_metadata()) else {
             return;
         };
-        let file = audit.view.machines[audit.view.machine].config();
+        let open = node.partitions().iter().filter(|replica| replica.is_open());
+        let state = (node.image().offset, node.store().next_log(), open.count());
+        let process = self.processes.entry(step.machine).or_default();
+        let halts = || {
+            effects
+                .iter()
+                .any(|effect| matches!(effect, Effect::Halt { .. }))
+        };
+        if process.compared.replace(state) != Some(state) && !halts() {
+            process.compare(machine, node, model);
+        }
+    }
+
+    fn on_process_end(&mut self, machine: MachineId, _: &mut Model) {
+        self.processes.remove(&machine);
+    }
+
+    fn on_node_audit(&mut self, audit: &NodeAudit<'_>, model: &mut Model) {
+        let view = audit.view;
+        if let Some(node) = view.node().filter(|node| !node.is_applying_metadata()) {
+            let process = self.processes.entry(view.machine).or_default();
+            process.compare(&view.machines[view.machine], node, model);
+        }
+    }
+}
+
+impl Process {
+    fn compare(&mut self, machine: &Machine, node: &Node, model: &mut Model) {
+        let (file, image) = (machine.config(), node.image());
         let id = file.node_id();
-        let broker = file.overlaid(node.image().dynamic(id));
+        let dynamic = [Resource::all_brokers(), Resource::broker(id)].map(|of| image.config(&of));
+        if self.dynamic.each_ref() != dynamic {
+            self.dynamic = dynamic.map(Properties::clone);
+            self.verified.clear();
+        }
+        let mut broker = None;
         for replica in node.partitions().iter().filter(|replica| replica.is_open()) {
-            let overrides = node.image().config(&Resource::topic(replica.topic.clone()));
-            if let Some(view) = node.store().view(replica.log)
-                && let Some(difference) = wrong_number(view.config, &broker, overrides)
-                    .or_else(|| wrong_field(view.config, &broker, &replica.topic, overrides))
+            let Some(view) = node.store().view(replica.log) else {
+                continue;
+            };
+            let overrides = image.config(&Resource::topic(replica.topic.clone()));
+            let verified = self.verified.get(&replica.topic_id);
+            if verified.is_some_and(|(known, log)| known == overrides && log == view.config) {
+                continue;
+            }
+            let broker = broker.get_or_insert_with(|| file.overlaid(image.dynamic(id)));
+            if let Some(difference) = wrong_number(view.config, broker, overrides)
+                .or_else(|| wrong_field(view.config, broker, &replica.topic, overrides))
             {
                 let log = format!("{}-{}", replica.topic, replica.index);
-                model.violate_of(
+                return model.violate_of(
                     model.topics.subject_of_dir(&log, None),
                     Invariant::Configured,
-                    format!("{log}: the log of node {id} has {difference}"),
+                    format!(
+                        "{log}: at metadata offset {}, the log of node {id} has {difference}",
+                        image.offset
+                    ),
                 );
             }
+            let verified = (overrides.clone(), view.config.clone());
+            self.verified.insert(replica.topic_id, verified);
         }
     }
 }
 
 /// Compares the numbers that a log takes unchanged, without the node's conversions.
-fn wrong_number(
-    log: &LogConfig,
-    broker: &Config,
-    overrides: &BTreeMap<String, String>,
-) -> Option<String> {
+fn wrong_number(log: &LogConfig, broker: &Config, overrides: &Properties) -> Option<String> {
     let numbers: [(&str, i64); 14] = [
         ("delete.retention.ms", log.delete_retention_ms),
         ("file.delete.delay.ms", log.file_delete_delay_ms),
@@ -99,7 +167,7 @@ fn wrong_field(
     log: &LogConfig,
     broker: &Config,
     topic: &str,
-    overrides: &BTreeMap<String, String>,
+    overrides: &Properties,
 ) -> Option<String> {
     let mut expected = LogConfig {
         may_be_tiered: broker.remote_log_storage_system_enable(),
@@ -110,12 +178,52 @@ fn wrong_field(
     if *log == expected {
         return None;
     }
-    let [actual, expected] = [log, &expected].map(|config| format!("{config:?}"));
-    let mut fields = actual.split([',', '{']).zip(expected.split([',', '{']));
-    let (actual, expected) = fields.find(|(actual, expected)| actual != expected)?;
-    Some(format!(
-        "`{}`, but its metadata gives `{}`",
-        actual.trim(),
-        expected.trim()
-    ))
+    let mut fields = converted(log).into_iter().zip(converted(&expected));
+    Some(match fields.find(|(actual, expected)| actual != expected) {
+        Some(((name, actual), (_, expected))) => {
+            format!("{actual} for {name}, but its metadata gives {expected}")
+        }
+        None => "other properties than a new log of its topic".to_owned(),
+    })
+}
+
+/// The properties that a log keeps in another form than the metadata, for a message.
+fn converted(log: &LogConfig) -> [(&'static str, String); 16] {
+    let number = |value: Option<i64>| value.map_or("no value".to_owned(), |it| it.to_string());
+    let of_tier = |field: fn(Tiering) -> i64| number(log.tiering.map(field));
+    let is_append_time = log.timestamp_type == TimestampType::LogAppendTime;
+    let is_copy_disabled = log.tiering.is_some_and(|tier| tier.is_copy_disabled);
+    [
+        ("compact in cleanup.policy", log.compact.to_string()),
+        ("delete in cleanup.policy", log.delete.to_string()),
+        ("segment.bytes", log.segment_bytes.to_string()),
+        ("segment.ms", log.segment_ms.to_string()),
+        (
+            "trialog.retention.from.arrival",
+            log.retention_from_arrival.to_string(),
+        ),
+        (
+            "min.cleanable.dirty.ratio in millionths",
+            log.min_cleanable_ratio_ppm.to_string(),
+        ),
+        ("flush.messages", number(log.flush_messages)),
+        ("LogAppendTime", is_append_time.to_string()),
+        (
+            "the id of its codec",
+            number(log.compression.map(|codec| codec as i64)),
+        ),
+        ("the compression level", log.compression_level.to_string()),
+        ("remote.storage.enable", log.tiering.is_some().to_string()),
+        ("remote.log.copy.disable", is_copy_disabled.to_string()),
+        (
+            "local.retention.ms",
+            of_tier(|tier| tier.local_retention_ms),
+        ),
+        (
+            "local.retention.bytes",
+            of_tier(|tier| tier.local_retention_bytes),
+        ),
+        ("remote.copy.lag.ms", of_tier(|tier| tier.copy_lag_ms)),
+        ("remote.copy.lag.bytes", of_tier(|tier| tier.copy_lag_bytes)),
+    ]
 }

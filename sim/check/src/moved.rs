@@ -31,9 +31,11 @@ pub fn equals_original(disk: &Disk, source: usize, log: &LogView<'_>) -> Result<
             copies.get(name).copied(),
         );
         if original != copy {
-            let [original, copy] = [original, copy].map(|file| file.map(<[u8]>::len));
+            let [original, copy] = [original, copy].map(|file| {
+                file.map_or("missing".to_owned(), |file| format!("{} bytes", file.len()))
+            });
             return Err(format!(
-                "{dir} has moved, but the synced copy of {name} ({copy:?} bytes) differs from the original ({original:?} bytes)"
+                "{dir} has moved, but the synced copy of {name} ({copy}) differs from the original ({original})"
             ));
         }
     }

@@ -11,7 +11,7 @@ use trialog_core::group::Groups;
 use trialog_core::ids::{Offset, PartitionIndex};
 use trialog_core::metadata::OFFSETS_TOPIC;
 use trialog_core::node::Node;
-use trialog_core::wire::{GroupRecordKey, Reader, batch};
+use trialog_core::wire::{GroupRecordKey, GroupRecordValue, Reader, batch};
 use trialog_core::work::{self, Job, JobResult};
 use trialog_sim_base::Subject;
 use trialog_sim_base::disk::Disk;
@@ -147,13 +147,28 @@ fn group_of(key: &Bytes, names: &Names) -> Subject {
 }
 
 fn describe_key(key: &Bytes) -> String {
-    GroupRecordKey::decode(key.clone())
-        .map_or_else(|_| format!("{key:?}"), |key| format!("{key:?}"))
+    if let Ok(GroupRecordKey::OffsetCommit(key)) = GroupRecordKey::decode(key.clone()) {
+        return format!(
+            "the offset of group {} in {}-{}",
+            key.group, key.topic, key.partition
+        );
+    }
+    let (kind, fields) = key.split_first_chunk().unwrap_or((&[0; 2], key));
+    let kind = i16::from_be_bytes(*kind);
+    format!(
+        "the record of type {kind} with the key `{}`",
+        fields.escape_ascii()
+    )
 }
 
 fn describe_value(key: &Bytes, value: &Bytes) -> String {
-    let decoded = GroupRecordKey::decode(key.clone())
-        .and_then(|key| key.decode_value(value.clone()))
-        .map(|(value, _)| format!("{value:?}"));
-    decoded.unwrap_or_else(|_| format!("{value:?}"))
+    let decoded =
+        GroupRecordKey::decode(key.clone()).and_then(|key| key.decode_value(value.clone()));
+    if let Ok((GroupRecordValue::OffsetCommit(commit), _)) = decoded {
+        return format!(
+            "{}, committed at {} ms",
+            commit.offset, commit.commit_timestamp
+        );
+    }
+    format!("the value `{}`", value.escape_ascii())
 }
