@@ -355,7 +355,8 @@ impl World {
         require!(
             result.is_ok(),
             Protocol,
-            "the deletion of committed records fails: {result:?}"
+            "the deletion of committed records {}",
+            crate::reads::describe_result(&result)
         );
         self.take_events().map(drop)
     }

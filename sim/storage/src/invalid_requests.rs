@@ -1,6 +1,8 @@
 //! Requests that must leave a log unchanged: invalid or repeated batches, offsets out of range, and
 //! writes to a log that is out of service.
 
+use std::fmt;
+
 use bytes::Bytes;
 use trialog_core::ids::{LogId, Offset, ProducerId};
 use trialog_core::io::Component;
@@ -12,6 +14,7 @@ use trialog_core::work::ValidBatch;
 
 use crate::actions::PRODUCERS;
 use crate::model::Partition;
+use crate::reads::describe_result;
 use crate::world::World;
 use crate::{Checked, require};
 
@@ -28,6 +31,20 @@ enum Expected {
     CoordinatorFenced,
     InvalidTxnState,
     Unavailable,
+}
+
+impl fmt::Display for Expected {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Expected::DuplicateOf(base) => return write!(f, "a duplicate of offset {base}"),
+            Expected::TooLarge => "too large",
+            Expected::OutOfOrder => "out of sequence",
+            Expected::ProducerFenced => "one of a fenced producer",
+            Expected::CoordinatorFenced => "one of a fenced coordinator",
+            Expected::InvalidTxnState => "invalid in its transaction",
+            Expected::Unavailable => "one for an unavailable log",
+        })
+    }
 }
 
 impl World {
@@ -83,8 +100,14 @@ impl World {
         require!(
             is_correct,
             Order,
-            "{} returns {result:?} for a batch of producer {producer}, instead of {expected:?}",
-            self.partitions[index]
+            "{} should treat a batch of producer {producer} as {expected}, but {}",
+            self.partitions[index],
+            match &result {
+                Ok(appended) if appended.duplicate =>
+                    format!("takes it for a duplicate of offset {}", appended.base),
+                Ok(appended) => format!("appends it at offset {}", appended.base),
+                Err(error) => format!("rejects it: {error}"),
+            }
         );
         Ok(())
     }
@@ -104,8 +127,9 @@ impl World {
         require!(
             matches!(result, Err(ReadError::OutOfRange { .. })),
             Protocol,
-            "a read of {} at offset {from} is out of range, but returns {result:?}",
-            self.partitions[index]
+            "a read of {} at offset {from} is out of range, but it {}",
+            self.partitions[index],
+            describe_result(&result)
         );
         Ok(())
     }
@@ -117,8 +141,9 @@ impl World {
         require!(
             matches!(result, Err(ReadError::OutOfRange { .. })),
             Protocol,
-            "a deletion in {} below offset {to} is out of range, but returns {result:?}",
-            self.partitions[index]
+            "a deletion in {} below offset {to} is out of range, but it {}",
+            self.partitions[index],
+            describe_result(&result)
         );
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! Compares what the store serves with the model: batches, timestamp lookups, leader epochs, producers and transactions.
 
+use std::fmt;
 use std::time::Duration;
 
 use trialog_core::ids::{LeaderEpoch, LogId, Offset};
@@ -27,6 +28,22 @@ const BLOCK_BYTES: [u32; 6] = [15, 150, 1000, u32::MAX, u32::MAX, u32::MAX];
 pub enum Request {
     Read(Read),
     Lookup(TimestampQuery),
+}
+
+impl fmt::Display for Request {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Request::Read(read) => write!(f, "a read from offset {}", read.from),
+            Request::Lookup(TimestampQuery { target, below }) => match target {
+                TimestampTarget::AtLeast(timestamp) => {
+                    write!(f, "a lookup of timestamp {timestamp} below offset {below}")
+                }
+                TimestampTarget::Max => {
+                    write!(f, "a lookup of the maximum timestamp below offset {below}")
+                }
+            },
+        }
+    }
 }
 
 impl World {
@@ -137,7 +154,9 @@ impl World {
             require!(
                 state == expected,
                 Derived,
-                "{partition} has the last sequence and open transaction {state:?} for producer {producer}, instead of {expected:?}"
+                "in {partition}, producer {producer} has {}, instead of {}",
+                describe_producer(state),
+                describe_producer(expected)
             );
         }
         self.check_stable_offset(index, id)
@@ -175,13 +194,16 @@ impl World {
     /// An id gets one result, so one of two requests that shared it would never complete.
     fn add_request(&mut self, id: ReadId, index: usize, request: Request) -> Checked {
         let pending = self.requests.insert(id, (index, request));
-        require!(
-            pending.is_none(),
-            Progress,
-            "{request:?} in {} gets the id of a request in flight: {pending:?}",
-            self.partitions[index]
-        );
-        Ok(())
+        match pending {
+            Some((other, pending)) => Err((
+                Invariant::Progress,
+                format!(
+                    "{request} in {} gets the id of {pending} in {}, which is in flight",
+                    self.partitions[index], self.partitions[other]
+                ),
+            )),
+            None => Ok(()),
+        }
     }
 
     pub fn on_read_done(&mut self, id: ReadId, result: Result<Records, ReadError>) -> Checked {
@@ -217,7 +239,8 @@ impl World {
         require!(
             has_cause,
             Damaged,
-            "a read of {partition} at offset {from} fails: {error:?}"
+            "a read of {partition} at offset {from} fails: {}",
+            describe_error(error)
         );
         let view = partition.id.and_then(|id| self.process.store.view(id));
         if let (ReadError::Damaged(cause), Some(view)) = (error, view) {
@@ -237,10 +260,12 @@ impl World {
         let (partition, from) = (&self.partitions[index], read.from);
         let mut served = Vec::new();
         for found in batch::batches(&records.parts.to_bytes()) {
-            let found = found.map_err(|error| {
+            let found = found.map_err(|_| {
                 (
                     Invariant::Altered,
-                    format!("{partition} serves an invalid batch after offset {from}: {error:?}"),
+                    format!(
+                        "{partition} serves bytes that are no complete batch after offset {from}"
+                    ),
                 )
             })?;
             let base = found.header.base_offset;
@@ -371,8 +396,47 @@ impl World {
         require!(
             (exists && !has_missed) || partition.damage == Outcome::WrongLookups,
             TimestampLookup,
-            "{query:?} in {partition} finds {found:?}"
+            "{} in {partition} finds {}, but {}",
+            Request::Lookup(query),
+            found.map_or("nothing".to_owned(), |found| format!(
+                "timestamp {} at offset {}",
+                found.timestamp, found.offset
+            )),
+            if exists {
+                "it misses a better match"
+            } else {
+                "no batch there has that timestamp"
+            }
         );
         Ok(())
     }
+}
+
+pub fn describe_error(error: &ReadError) -> String {
+    match error {
+        ReadError::OutOfRange { start, end } => {
+            format!("the offset is outside the range from {start} to {end}")
+        }
+        ReadError::NotCommitted => "the offset is not committed".to_owned(),
+        ReadError::Offline(cause) => format!("the log is offline: {cause}"),
+        ReadError::Stopping => "the store is stopping".to_owned(),
+        ReadError::Damaged(cause) => format!("the log is damaged: {cause}"),
+        ReadError::Remote => "the offset is in the object store".to_owned(),
+        ReadError::LargeBatch(bytes) => format!("a batch of {bytes} bytes exceeds the block"),
+    }
+}
+
+/// What a read or a deletion has done, after "it".
+pub fn describe_result<T>(result: &Result<T, ReadError>) -> String {
+    match result {
+        Ok(_) => "succeeds".to_owned(),
+        Err(error) => format!("fails because {}", describe_error(error)),
+    }
+}
+
+fn describe_producer((last_sequence, transaction): (i32, Option<Offset>)) -> String {
+    let transaction = transaction.map_or("no open transaction".to_owned(), |first| {
+        format!("an open transaction from offset {first}")
+    });
+    format!("the last sequence {last_sequence} and {transaction}")
 }

@@ -60,7 +60,13 @@ impl World {
         require!(
             is_listed == (outcome == Some(Content::Abort)),
             Derived,
-            "the aborted transactions of {partition} are wrong at offset {base}, whose marker is {outcome:?}"
+            "{partition} {} offset {base} as aborted, but its transaction is {}",
+            if is_listed { "lists" } else { "does not list" },
+            match outcome {
+                Some(Content::Abort) => "aborted",
+                Some(Content::Commit | Content::Key(_)) => "committed",
+                None => "open",
+            }
         );
         Ok(())
     }
