@@ -294,6 +294,8 @@ pub struct StoreConfig {
     pub stall_check_interval_ms: u64,
     /// `trialog.scrub.period.ms`; 0 disables the scrubber.
     pub scrub_period_ms: u64,
+    /// The bytes that the scrubber reads at once.
+    pub scrub_block_bytes: u64,
     /// The properties of log compaction.
     pub cleaner: CleanerConfig,
 }
@@ -348,6 +350,7 @@ impl Default for StoreConfig {
             producer_check_interval_ms: 600_000,
             stall_check_interval_ms: 1_000,
             scrub_period_ms: 0,
+            scrub_block_bytes: crate::types::BLOCK_BYTES_MIN,
             cleaner: CleanerConfig::default(),
         }
     }

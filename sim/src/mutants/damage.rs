@@ -27,8 +27,16 @@ bank! {
         missed "few seeds remove the oldest segment of a later leader; a scenario covers it",
 
     /// No segment is verified in the background.
-    NeverScrub: on 3 [Progress]
-        missed "damage that no client reads breaks no invariant; a scenario covers it",
+    NeverScrub: on storage [Progress],
+
+    /// The scrubber does not advance beyond the second block of a segment, and reads that for ever.
+    ScrubOneBlockAgain: on storage [Progress],
+
+    /// The scrubber takes a segment for verified after its first block.
+    ScrubOnlyFirstBlock: on storage [Progress],
+
+    /// A sweep of the scrubber covers only the second half of the time since the previous one.
+    SkipSegmentsBetweenSweeps: on storage [Progress],
 
     /// A read that reaches a corrupt batch takes the whole log offline, even the last replica.
     TakeLogOfflineAtCorruptBatch: on storage [Progress],

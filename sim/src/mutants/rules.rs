@@ -43,6 +43,28 @@ bank! {
     /// After a power loss it comes back without them.
     RemoveSnapshotBeforeSegment: on storage [Derived, Order],
 
+    /// The same files are removed together with their segment, and one sync follows for all.
+    UnlinkSideFilesBeforeSync: on storage [Boundary],
+
+    /// A compacted segment replaces the old one before the names of the `.swap` files are durable.
+    /// After a power loss, recovery does not see that it must complete the swap.
+    SwapBeforeEvidenceSync: on storage [Boundary],
+
+    /// The `.swap` indexes get their final names before the swap is durable. A power loss leaves them
+    /// beside the old segments.
+    EndSwapBeforeSync: on storage [Boundary],
+
+    /// The files of a deleted log are removed before the rename of its directory is durable. After a
+    /// power loss the log is back with some of its files.
+    TrustRenameOfDeletedLog: on 1 [Boundary],
+
+    /// A stop lets Apache Kafka open the directory before the removal of the journal is durable. If
+    /// Kafka then crashes, the next start replays an outdated journal.
+    UnlockBeforeJournalRemoval: on storage [Boundary],
+
+    /// `quorum-state` is unlinked before its replacement is written. A crash in between loses the vote.
+    UnlinkMetadataFileBeforeRename: on 1 [Boundary],
+
     /// After a restart, a lookup of the maximum timestamp skips the segments whose time index it has
     /// just loaded.
     ForgetLoadedMaxTimestamp: on storage [TimestampLookup],

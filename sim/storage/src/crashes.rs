@@ -232,24 +232,6 @@ impl World {
         (1..self.partitions.len()).try_for_each(|index| self.append(index))
     }
 
-    /// An idle store must keep scrubbing until it has verified as many bytes as its topics have.
-    fn restart_and_scrub(&mut self) -> Checked {
-        self.crash_somehow();
-        self.start()?;
-        let is_complete = |world: &World| {
-            let logs = (1..world.partitions.len()).filter_map(|index| world.serving(index));
-            let bytes: u64 = logs.map(|(_, view)| view.size_bytes()).sum();
-            world.process.store.scrubbed_bytes() >= bytes
-        };
-        while self.phase == Phase::Running && !is_complete(self) {
-            let before = self.process.store.scrubbed_bytes();
-            self.wait_for("the scrubber", |world| {
-                world.process.store.scrubbed_bytes() > before || is_complete(world)
-            })?;
-        }
-        Ok(())
-    }
-
     fn stop_and_restart(&mut self) -> Checked {
         self.stop()?;
         self.lose_power()

@@ -141,6 +141,12 @@ impl Process {
         self.call(LogStore::start)
     }
 
+    /// Takes effect at the next start.
+    pub fn configure_scrubber(&mut self, period_ms: u64, block_bytes: u64) {
+        self.setup.store.scrub_period_ms = period_ms;
+        self.setup.store.scrub_block_bytes = block_bytes;
+    }
+
     pub fn crash(&mut self, crash: Crash) {
         let choices = &mut Choices::new(self.draws.word());
         self.in_flight.clear();
@@ -203,7 +209,7 @@ impl Process {
                     (token, Operation::Disk(id, subject.kind), subject.kind)
                 }
                 Effect::Work { token, job } => (token, Operation::Job(Box::new(job)), "job"),
-                other @ (Effect::Connect { .. }
+                Effect::Connect { .. }
                 | Effect::Send { .. }
                 | Effect::Pause { .. }
                 | Effect::Resume { .. }
@@ -212,8 +218,10 @@ impl Process {
                 | Effect::FrameLimit { .. }
                 | Effect::Object { .. }
                 | Effect::Sasl { .. }
-                | Effect::Halt { .. }) => {
-                    return Err((Invariant::Boundary, format!("the store requests {other:?}")));
+                | Effect::Halt { .. } => {
+                    let message =
+                        "the store requests something other than a disk operation or a job";
+                    return Err((Invariant::Boundary, message.to_owned()));
                 }
             };
             let one_in = if kind == self.setup.slow_kind {

@@ -128,6 +128,7 @@ impl Directory {
         mutate!(cx.mutants, Mutant::RemoveJournalBeforeCleanMarker => let sync = Vec::new());
         let mut stages = vec![close, sync];
         stages.extend([unlink, volume.journal_folder().sync(cx.mutants)]);
+        mutate!(cx.mutants, Mutant::UnlockBeforeJournalRemoval => stages.pop());
         if volume.has_separate_journal() {
             let unlink = vec![self.root.unlink(name(journal_link::FILE))];
             stages.extend([unlink, self.root.sync(cx.mutants)]);

@@ -369,6 +369,11 @@ pub fn delete_oldest(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, reason: 
                 .chain(segment.checksums.iter().map(|marker| marker.name())),
         ),
     ];
+    mutate!(cx.mutants, Mutant::UnlinkSideFilesBeforeSync => {
+        let mut stages = stages;
+        stages.swap(3, 4);
+        return data.run(cx, io, stages, LogPlan::SegmentRemoved);
+    });
     mutate!(cx.mutants, Mutant::RemoveSnapshotBeforeSegment => {
         let mut stages = stages;
         stages.rotate_right(1);

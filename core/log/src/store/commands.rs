@@ -544,6 +544,8 @@ impl LogStore {
                 mutate!(cx.mutants, Mutant::TrustRenameOfSnapshot
                     if name.as_str().ends_with(".checkpoint")
                     => let stages = stages[..stages.len() - 1].to_vec());
+                mutate!(cx.mutants, Mutant::UnlinkMetadataFileBeforeRename
+                    => let stages = [vec![vec![folder.unlink(name)]], stages.clone()].concat());
                 self.io.run(
                     cx,
                     folder.dir,

@@ -49,6 +49,8 @@ impl Scrubber {
         mutate!(cx.mutants, Mutant::NeverScrub => return);
         if self.cursor.is_none() {
             self.start_sweep(cx, io);
+            mutate!(cx.mutants, Mutant::SkipSegmentsBetweenSweeps
+                => self.window.start = self.window.end - sweep_interval_ms(io) / 2);
             self.move_to(io, logs, LogId(0));
         }
         let mut delay_ms = BACKOFF_MS;

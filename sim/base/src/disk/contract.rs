@@ -68,33 +68,68 @@ impl Disk {
         match root.is_some_and(|root| self.failed_roots.contains(&root)) {
             true => Err(format!(
                 "the node writes to a log directory that it reported as failed: {}",
-                Disk::brief(op)
+                self.describe(op)
             )),
             false => Ok(()),
+        }
+    }
+
+    /// The kind of an operation and the name of its file, for a breach.
+    pub(super) fn describe(&self, op: &DiskOp) -> String {
+        let kind = self.subject_of(op).kind;
+        match op {
+            DiskOp::MakeDir { name, .. }
+            | DiskOp::OpenDir { name, .. }
+            | DiskOp::RemoveDir { name, .. }
+            | DiskOp::Create { name, .. }
+            | DiskOp::Open { name, .. }
+            | DiskOp::Unlink { name, .. } => format!("{kind} {name}"),
+            DiskOp::Rename { from, to, .. } => format!("{kind} {from} to {to}"),
+            DiskOp::Close { file }
+            | DiskOp::Write { file, .. }
+            | DiskOp::WriteSynced { file, .. }
+            | DiskOp::Read { file, .. }
+            | DiskOp::Truncate { file, .. }
+            | DiskOp::SetModified { file, .. }
+            | DiskOp::Allocate { file, .. }
+                if self.files.contains_key(file) =>
+            {
+                format!("{kind} {}", self.path(*file))
+            }
+            _ => kind.to_owned(),
         }
     }
 
     fn names_open_ids(&self, op: &DiskOp) -> Result<(), Breach> {
         let need_dir = |dir: &DirId| match self.dirs.contains_key(dir) {
             true => Ok(()),
-            false => Err(format!("{dir:?} is not open: {op:?}")),
+            false => Err(format!(
+                "directory {dir} is not open: {}",
+                self.describe(op)
+            )),
         };
         let need_file = |file: &FileId| match self.files.contains_key(file) {
             true => Ok(()),
-            false => Err(format!("{file:?} is not open: {}", Disk::brief(op))),
+            false => Err(format!("file {file} is not open: {}", self.describe(op))),
         };
         match op {
             DiskOp::MakeDir { parent, dir, .. } | DiskOp::OpenDir { parent, dir, .. } => {
                 need_dir(parent)?;
                 match self.dirs.contains_key(dir) {
-                    true => Err(format!("{dir:?} is open already: {op:?}")),
+                    true => Err(format!(
+                        "directory {dir} is open already: {}",
+                        self.describe(op)
+                    )),
                     false => Ok(()),
                 }
             }
             DiskOp::Create { dir, file, .. } | DiskOp::Open { dir, file, .. } => {
                 need_dir(dir)?;
                 match self.files.contains_key(file) {
-                    true => Err(format!("{file:?} is open already: {op:?}")),
+                    true => Err(format!(
+                        "file {file} is open already: {}",
+                        self.describe(op)
+                    )),
                     false => Ok(()),
                 }
             }
@@ -120,7 +155,11 @@ impl Disk {
                 sorted.dedup();
                 match sorted.len() == files.len() {
                     true => Ok(()),
-                    false => Err(format!("a sync names a file twice: {files:?}")),
+                    false => Err(format!(
+                        "a sync of {} files names only {} different ones",
+                        files.len(),
+                        sorted.len()
+                    )),
                 }
             }
         }

@@ -8,12 +8,12 @@ impl Disk {
     /// Whether the disk has ever had a fault other than a crash, a stall or a lack of space.
     #[must_use]
     pub fn was_faulty(&self) -> bool {
-        self.was_faulty
+        self.was_damaged || self.has_failed_operation
     }
 
     /// Notes a fault that has replaced the disk, or added files to it.
     pub fn note_fault(&mut self) {
-        self.was_faulty = true;
+        self.was_damaged = true;
     }
 
     /// Whether a file [is synced](Disk::is_synced), and has all its batches.
@@ -68,7 +68,7 @@ impl Disk {
 
     /// As [`corrupt`](Disk::corrupt), for a chosen `bit`, given as a mask.
     pub fn flip(&mut self, root: usize, path: &[&str], name: &str, at: usize, bit: u8) {
-        self.was_faulty = true;
+        self.was_damaged = true;
         let inode = self.inode(root, path, name);
         if let Some(Inode::File(file)) = inode.and_then(|inode| self.inodes.get_mut(&inode)) {
             file.hidden_flip = None;
@@ -82,7 +82,7 @@ impl Disk {
 
     /// The sector with the byte at `at` cannot be read from now on.
     pub fn make_unreadable(&mut self, root: usize, path: &[&str], name: &str, at: usize) {
-        self.was_faulty = true;
+        self.was_damaged = true;
         let inode = self.inode(root, path, name);
         if let Some(Inode::File(file)) = inode.and_then(|inode| self.inodes.get_mut(&inode)) {
             file.unreadable.insert(at as u64 / SECTOR);
@@ -103,7 +103,7 @@ impl Disk {
 
     /// As [`corrupt`](Disk::corrupt), until [`repair`](Disk::repair).
     pub fn corrupt_until_repair(&mut self, root: usize, path: &[&str], name: &str, at: usize) {
-        self.was_faulty = true;
+        self.was_damaged = true;
         let inode = self.inode(root, path, name);
         if let Some(Inode::File(file)) = inode.and_then(|inode| self.inodes.get_mut(&inode)) {
             file.flipped = Some(at as u64);

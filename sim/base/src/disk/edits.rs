@@ -26,7 +26,7 @@ impl Disk {
 
     /// Applies the edits durably.
     pub fn edit(&mut self, root: usize, edits: &[Edit]) {
-        self.was_faulty = true;
+        self.was_damaged = true;
         for edit in edits {
             let (Edit::Remove(path) | Edit::Write(path, _)) = edit;
             let (folder, name) = match path.trim_end_matches('/').split_once('/') {
@@ -59,7 +59,7 @@ impl Disk {
 
     /// Durably removes a file of a log directory. A running process keeps its ids of the file.
     pub fn unlink_while_open(&mut self, root: usize, name: &str) {
-        self.was_faulty = true;
+        self.was_damaged = true;
         let parent = self.parent_of(root, name).expect("a log directory");
         let name = Name::new(name).expect("a name from a listing");
         if let Some(Inode::Dir(dir)) = self.inodes.get_mut(&parent) {

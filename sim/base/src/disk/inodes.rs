@@ -6,7 +6,7 @@ use bytes::Bytes;
 use trialog_core::io::{DiskError, Name, Parts};
 use trialog_core::time::WallMs;
 
-use super::{InodeId, OpId, SECTOR, journal};
+use super::{InodeId, OpId, SECTOR, formats, journal, preconditions};
 
 #[derive(Clone, Debug)]
 #[allow(clippy::large_enum_variant, reason = "most inodes are files")]
@@ -28,6 +28,14 @@ pub(super) struct Directory {
 }
 
 impl Directory {
+    pub(super) const EMPTY: Directory = Directory {
+        now: BTreeMap::new(),
+        durable: BTreeMap::new(),
+        changes: VecDeque::new(),
+        settled: 0,
+        queue: VecDeque::new(),
+    };
+
     pub(super) fn set(&mut self, name: &Name, inode: Option<InodeId>) {
         match inode {
             Some(inode) => self.now.insert(name.clone(), inode),
@@ -56,6 +64,8 @@ impl Directory {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct File {
+    /// Its directory, which no rename changes.
+    pub(super) parent: InodeId,
     pub(super) cache: Vec<u8>,
     pub(super) durable: Vec<u8>,
     /// The changes since `durable`, in the order of completion.
@@ -83,6 +93,9 @@ pub(super) struct File {
     pub(super) synced_modified: Option<WallMs>,
     pub(super) journaled: journal::Journaled,
     pub(super) has_entries_for: journal::Segments,
+    /// In a segment, the end of the batches that the journal has marked as synced.
+    pub(super) marked: formats::Position,
+    pub(super) marks: preconditions::Marks,
 }
 
 #[derive(Clone, Debug)]
@@ -136,6 +149,9 @@ impl File {
     pub(super) fn change(&mut self, change: Change) {
         if let Change::Truncate { len } = change {
             self.journaled.on_truncated(index(len));
+            if index(len) < self.marked.bytes {
+                self.marked = formats::Position::default();
+            }
             self.hole = Some(self.used_len()).filter(|used| *used < len);
         }
         if let (Change::Write { at, data }, Some(hole)) = (&change, &mut self.hole) {

@@ -24,6 +24,32 @@ pub struct Entry {
     pub batches: Bytes,
 }
 
+/// Says that the segments of a partition are synced up to an offset.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Mark {
+    pub topic_id: Uuid,
+    pub partition: i32,
+    /// How often the log was truncated.
+    pub truncations: u32,
+    pub end: i64,
+}
+
+/// The marks of a synced write, if it is a journal record.
+pub(super) fn marks(data: &Parts) -> impl Iterator<Item = Mark> {
+    let table = data.slices().first();
+    let table = table.filter(|table| table.starts_with(b"TLJR"));
+    let marks = table.map_or(&[][..], |table| {
+        let count = (&table[44..]).get_u32() as usize;
+        &table[52..][..32 * count]
+    });
+    marks.chunks(32).map(|mut mark| Mark {
+        topic_id: Uuid(mark.get_u128().to_be_bytes()),
+        partition: mark.get_i32(),
+        truncations: mark.get_u32(),
+        end: mark.get_i64(),
+    })
+}
+
 /// The entries of a synced write, if it is a journal record.
 pub fn entries(data: &Parts) -> Vec<Entry> {
     if !data
@@ -83,6 +109,11 @@ impl Journaled {
 
     pub(super) fn is_synced(&self) -> bool {
         self.unsynced.is_empty()
+    }
+
+    /// Whether the journal has batches beyond the durable length of the segment.
+    pub(super) fn is_needed(&self) -> bool {
+        !self.entries.is_empty()
     }
 
     pub(super) fn on_synced(&mut self, durable: &[u8]) {
@@ -162,27 +193,27 @@ impl Disk {
         let DiskOp::WriteSynced { file, at: 0, .. } = op else {
             return Ok(());
         };
-        let journal = self.files[file];
-        let segments = self
-            .open_file(*file)
-            .map(|file| std::mem::take(&mut file.has_entries_for));
-        for (topic_id, partition, base) in segments.unwrap_or_default() {
-            let segment = self
-                .segment(self.root_of_inode(journal), topic_id, partition, base)
-                .and_then(|inode| self.file(inode));
-            if segment.is_some_and(|segment| {
-                segment
-                    .journaled
-                    .entries
-                    .iter()
-                    .any(|(file, _)| *file == journal)
-            }) {
-                return Err(format!(
-                    "the node reuses a journal file before segment {base} of partition {partition} of topic {topic_id} is synced"
-                ));
-            }
+        if let Some(segment) = self.segment_that_needs(self.files[file]) {
+            return Err(format!(
+                "the node reuses a journal file before {segment} is synced"
+            ));
+        }
+        if let Ok(file) = self.open_file(*file) {
+            file.has_entries_for.clear();
         }
         Ok(())
+    }
+
+    /// Describes a segment of whose batches this journal file has the only durable copy.
+    pub(super) fn segment_that_needs(&self, journal: InodeId) -> Option<String> {
+        let root = self.root_of_inode(journal);
+        let mut segments = self.file(journal)?.has_entries_for.iter();
+        segments.find_map(|&(topic_id, partition, base)| {
+            let segment = self.file(self.segment(root, topic_id, partition, base)?)?;
+            let mut entries = segment.journaled.entries.iter();
+            (entries.any(|(file, _)| *file == journal))
+                .then(|| format!("segment {base} of partition {partition} of topic {topic_id}"))
+        })
     }
 
     /// The record with entries for these segments is durable.
@@ -194,8 +225,13 @@ impl Disk {
         }
     }
 
-    /// Finds a log by its topic marker or its `partition.metadata`: a power loss can undo the first, and a fault can corrupt the second.
     fn segment(&self, root: usize, topic_id: Uuid, partition: i32, base: i64) -> Option<InodeId> {
+        let log = self.log_name(root, topic_id, partition)?;
+        self.inode(root, &[log], &format!("{base:020}.log"))
+    }
+
+    /// Finds a log by its topic marker or its `partition.metadata`: a power loss can undo the first, and a fault can corrupt the second.
+    pub(super) fn log_name(&self, root: usize, topic_id: Uuid, partition: i32) -> Option<&str> {
         let id = topic_id.to_string();
         let (suffix, marker) = (format!("-{partition}"), format!("trialog-topic-{id}"));
         let logs = self.walk(root, &[])?.now.keys().map(|name| name.as_str());
@@ -203,9 +239,7 @@ impl Disk {
             self.durable_content(root, log, "partition.metadata")
                 .is_some_and(|text| text.trim_ascii_end().ends_with(id.as_bytes()))
         };
-        let log = logs
-            .filter(|log| log.ends_with(&suffix))
-            .find(|log| self.inode(root, &[log], &marker).is_some() || has_id(log))?;
-        self.inode(root, &[log], &format!("{base:020}.log"))
+        logs.filter(|log| log.ends_with(&suffix))
+            .find(|log| self.inode(root, &[log], &marker).is_some() || has_id(log))
     }
 }

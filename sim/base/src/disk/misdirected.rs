@@ -13,7 +13,7 @@ impl Disk {
     /// Simulates that the write of sector `from` went to sector `to`: `from` holds zeros, and `to` holds the data of `from`. Returns false and
     /// changes nothing if the fault would be undetectable.
     pub fn misdirect(&mut self, from: &FilePosition<'_>, to: &FilePosition<'_>) -> bool {
-        self.was_faulty = true;
+        self.was_damaged = true;
         let content = |position: &FilePosition<'_>| {
             self.content(position.root, &[position.dir], position.name)
         };

@@ -10,13 +10,16 @@ mod capacity;
 pub mod conformance;
 mod contract;
 mod decay;
+mod direct_reads;
 mod edits;
 mod file_system;
+mod formats;
 mod inodes;
 pub mod journal;
 mod journal_volume;
 mod loss;
 mod misdirected;
+mod preconditions;
 mod rules;
 pub mod stall;
 mod synced_write;
@@ -124,14 +127,21 @@ pub struct Disk {
     failed_roots: BTreeSet<usize>,
     /// Files with temporary damage, which [`Disk::repair`] undoes.
     to_repair: Vec<InodeId>,
-    /// A fault other than a crash or a full disk has changed a file or failed an operation.
-    was_faulty: bool,
+    /// A fault other than a crash has changed a file.
+    was_damaged: bool,
+    /// A fault other than a full disk has failed an operation.
+    has_failed_operation: bool,
+    /// Turns off the checks of the preconditions.
+    pub skips_preconditions: bool,
     /// The sectors that were written to a wrong position.
     misdirected: Vec<Vec<u8>>,
     /// The modification time that a changed file gets. Without one, the disk keeps no times.
     time: Option<WallMs>,
     capacity: capacity::Capacity,
     rules: rules::Rules,
+    preconditions: preconditions::Preconditions,
+    /// `None` until a checker has them recorded.
+    direct_reads: Option<direct_reads::DirectReads>,
     volume: journal_volume::JournalVolume,
 }
 
@@ -159,11 +169,15 @@ impl Disk {
             inode_roots: (0..roots).zip(0..).collect(),
             failed_roots: BTreeSet::new(),
             to_repair: Vec::new(),
-            was_faulty: false,
+            was_damaged: false,
+            has_failed_operation: false,
+            skips_preconditions: false,
             misdirected: Vec::new(),
             time: None,
             capacity: capacity::Capacity::default(),
             rules: rules::Rules::default(),
+            preconditions: preconditions::Preconditions::default(),
+            direct_reads: None,
             volume: journal_volume::JournalVolume::default(),
         }
     }
@@ -174,6 +188,7 @@ impl Disk {
         self.files.clear();
         self.failed_roots.clear();
         self.reset_rules();
+        self.preconditions = preconditions::Preconditions::new(self.next_inode);
         self.dirs = (0_u64..)
             .map(DirId)
             .zip(self.roots.iter().copied())
@@ -205,6 +220,9 @@ impl Disk {
     }
 
     fn add_durable(&mut self, parent: InodeId, name: &Name, inode: InodeId) {
+        if let Some(Inode::File(file)) = self.inodes.get_mut(&inode) {
+            file.parent = parent;
+        }
         if let Some(Inode::Dir(dir)) = self.inodes.get_mut(&parent) {
             dir.now.insert(name.clone(), inode);
             dir.durable.insert(name.clone(), inode);
@@ -395,6 +413,7 @@ impl Disk {
         }
         let journaled = self.begin_journal_record(&op);
         self.check_rules(id, &op, &journaled)?;
+        self.check_preconditions(&op, &journaled)?;
         self.flight.insert(
             id,
             Flight {
@@ -451,13 +470,17 @@ impl Disk {
                 bytes: 0,
             };
         };
+        self.subject_of(&flight.op)
+    }
+
+    fn subject_of(&self, op: &DiskOp) -> OpSubject {
         let of_file = |file: &FileId| {
             self.files
                 .get(file)
                 .and_then(|inode| self.file(*inode))
                 .map_or(String::new(), |file| file.role.clone())
         };
-        let (kind, role, bytes) = match &flight.op {
+        let (kind, role, bytes) = match op {
             DiskOp::MakeDir { name, .. } => ("make-dir", role(name), 0),
             DiskOp::OpenDir { name, .. } => ("open-dir", role(name), 0),
             DiskOp::CloseDir { .. } => ("close-dir", String::new(), 0),
@@ -514,7 +537,10 @@ impl Disk {
             Some(done) => done,
             None => self
                 .apply_in_volume(&flight.op, &flight.coverage)
-                .inspect(|_| self.commit_journal_record(&flight.journaled)),
+                .inspect(|_| {
+                    self.commit_journal_record(&flight.journaled);
+                    self.commit_marks(&flight.op);
+                }),
         }
     }
 
@@ -532,7 +558,7 @@ impl Disk {
         if let Some(done) = flight.done {
             return done;
         }
-        self.was_faulty = true;
+        self.has_failed_operation = true;
         if matches!(flight.op, DiskOp::Sync { .. }) {
             for (inode, upto) in &flight.coverage {
                 if let Some(Inode::File(file)) = self.inodes.get_mut(inode) {
@@ -598,6 +624,12 @@ impl Disk {
             Some(Inode::File(file)) => Some(file),
             Some(Inode::Dir(_)) | None => None,
         }
+    }
+
+    /// Whether all writes to a file have completed, and are synced.
+    fn is_file_synced(&self, inode: InodeId) -> bool {
+        self.file(inode).is_none_or(|file| file.dirty.is_empty())
+            && !self.is_written(inode, 0..u64::MAX)
     }
 
     fn open_file(&mut self, file: FileId) -> Result<&mut File, DiskError> {
@@ -679,6 +711,7 @@ impl Disk {
                     name,
                     Inode::File(File {
                         role: role(name),
+                        parent: self.dirs[dir],
                         modified: self.time,
                         ..File::default()
                     }),
@@ -731,6 +764,9 @@ impl Disk {
                 let read = self
                     .open_file(*file)?
                     .read(*at, u64::from(*len), *is_direct)?;
+                if *is_direct {
+                    self.note_direct_read(*file, *at, read.len());
+                }
                 Ok(DiskDone::Read(read))
             }
             DiskOp::Truncate { file, len } if self.is_reserve(*file) => {

@@ -6,7 +6,7 @@
 //!   only when its predecessor is. Nothing is appended until a creation or truncation is synced.
 //!   No read overlaps a write in flight.
 //!
-//! It knows only Kafka's file names, and nothing of the node's state.
+//! It knows only Kafka's file names, and nothing of the node's state. `preconditions` checks rule C.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -14,7 +14,7 @@ use std::ops::Range;
 use trialog_core::ids::FileId;
 use trialog_core::io::{DiskOp, Name};
 
-use super::{Breach, Change, Disk, Inode, InodeId, OpId};
+use super::{Breach, Change, Disk, Inode, InodeId, OpId, formats};
 
 /// What the current process has done to its logs.
 #[derive(Clone, Debug, Default)]
@@ -63,8 +63,20 @@ enum Target {
 type Violation = String;
 
 fn is_segment(name: &Name) -> bool {
-    let base = name.as_str().strip_suffix(".log");
-    base.is_some_and(|base| base.len() == 20)
+    formats::is_segment(name.as_str())
+}
+
+impl Kind {
+    fn describe(self) -> &'static str {
+        match self {
+            Kind::Creation => "the creation of a segment",
+            Kind::Truncation => "the truncation of a segment",
+            Kind::Deletion => "the deletion of a segment",
+            Kind::Swap => "the swap of a compacted segment",
+            Kind::Removal => "the removal of a segment",
+            Kind::TailRemoval => "the removal of the last segment",
+        }
+    }
 }
 
 impl Disk {
@@ -212,7 +224,7 @@ impl Disk {
     }
 
     /// Whether a write to these bytes of a segment is in flight.
-    fn is_written(&self, segment: InodeId, bytes: Range<u64>) -> bool {
+    pub(super) fn is_written(&self, segment: InodeId, bytes: Range<u64>) -> bool {
         self.flight.values().any(|flight| {
             let DiskOp::Write { file, at, data } = &flight.op else {
                 return false;
@@ -263,9 +275,7 @@ impl Disk {
         let Some((previous, inode)) = previous else {
             return Ok(());
         };
-        if self.file(*inode).is_some_and(|file| !file.dirty.is_empty())
-            || self.is_written(*inode, 0..u64::MAX)
-        {
+        if !self.is_file_synced(*inode) {
             return Err(format!("it gets a new segment before {previous} is synced"));
         }
         self.check_append(dir)
@@ -306,9 +316,7 @@ impl Disk {
             self.rules.recent.insert(dir, recent);
         }
         conflict.map_or(Ok(()), |kind| {
-            Err(format!(
-                "it continues before an earlier change is synced ({kind:?})"
-            ))
+            Err(format!("it continues before {} is synced", kind.describe()))
         })
     }
 
@@ -338,15 +346,10 @@ impl Disk {
         };
         let root = self.walk(self.root_of_inode(dir), &[]);
         let entry = root.and_then(|root| root.now.iter().find(|(_, inode)| **inode == dir));
-        let is_log = |name: &Name| {
-            name.as_str()
-                .rsplit_once('-')
-                .is_some_and(|(_, index)| index.parse::<u32>().is_ok())
-        };
         match entry {
-            Some((name, _)) if is_log(name) => Err(format!(
+            Some((name, _)) if formats::is_log(name.as_str()) => Err(format!(
                 "{name} breaks a rule of the log: {violation}: {}",
-                Disk::brief(op)
+                self.describe(op)
             )),
             Some(_) | None => Ok(()),
         }

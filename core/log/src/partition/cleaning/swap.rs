@@ -92,6 +92,7 @@ pub(super) fn start(
     let others = others.filter(|segment| base < segment.base && segment.base < end);
     let remove = folder.unlink_all(others.flat_map(Segment::file_names));
     let mut stages = vec![prepare, folder.sync(cx.mutants), replace];
+    mutate!(cx.mutants, Mutant::SwapBeforeEvidenceSync => stages.remove(1));
     if !remove.is_empty() {
         cx.out.mark(Mark::SegmentsMerged);
         stages.push(folder.sync(cx.mutants));
@@ -103,6 +104,7 @@ pub(super) fn start(
         vec![install(OFFSET_INDEX), install(TIME_INDEX), mark],
         folder.sync(cx.mutants),
     ]);
+    mutate!(cx.mutants, Mutant::EndSwapBeforeSync => stages.remove(stages.len() - 3));
     data.run(cx, io, stages, LogPlan::Swapped);
     replace_in_memory(cx, io, data, output)
 }

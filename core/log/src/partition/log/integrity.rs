@@ -15,7 +15,7 @@ use crate::format::compacted;
 use crate::format::journal_check::REMEDY;
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::read::Goal;
-use crate::types::{BLOCK_BYTES_MIN, LogEvent};
+use crate::types::LogEvent;
 
 const CORRUPTION_RETRY_MS: u64 = 200;
 
@@ -174,7 +174,7 @@ impl Log {
         );
         self.start_read(cx, io, Goal::Scrub(scrub), base);
         let remaining = scrub.size.saturating_sub(scrub.position);
-        Scrubbing::Started(BLOCK_BYTES_MIN.min(remaining.into()))
+        Scrubbing::Started(io.config.scrub_block_bytes.min(remaining.into()))
     }
 
     /// The log's directory has, or no longer has, a file with records that a follower has set aside.

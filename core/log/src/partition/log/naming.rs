@@ -51,6 +51,8 @@ impl Log {
         let rename = root.rename(from, self.retired_name(cx, disposal));
         let rename = Vec::from_iter(is_own.then(|| rename.if_exists()));
         let stages = [rename, root.sync(cx.mutants)];
+        mutate!(cx.mutants, Mutant::TrustRenameOfDeletedLog if is_own
+            => return self.data.run(cx, io, [stages[0].clone()], LogPlan::Renamed));
         self.data.run(cx, io, stages, LogPlan::Renamed);
     }
 }

@@ -377,9 +377,10 @@ impl Cursor {
             Goal::Records(read) => Read::block_bytes(read.max_bytes)
                 .max(with_successor)
                 .min(read.block_bytes_max.into()),
-            Goal::Timestamp(_) | Goal::MaxTimestamp | Goal::Rebuild(_) | Goal::Scrub(_) => {
+            Goal::Timestamp(_) | Goal::MaxTimestamp | Goal::Rebuild(_) => {
                 BLOCK_BYTES_MIN.max(with_successor)
             }
+            Goal::Scrub(_) => io.config.scrub_block_bytes.max(with_successor),
         };
         self.requested = remaining.min(block_bytes);
         let is_direct = self.goal.is_direct();
@@ -560,7 +561,12 @@ impl Cursor {
             consumed = last.at as usize + last.header.size();
             if let Goal::Scrub(mut scrub) = self.goal {
                 io.scrubbed_bytes += consumed as u64;
+                mutate!(cx.mutants, Mutant::ScrubOneBlockAgain
+                    if scrub.position > 0 && scrub.position + (consumed as u32) < scrub.size
+                    => return Status::Scrubbed(Some(scrub)));
                 scrub.position += consumed as u32;
+                mutate!(cx.mutants, Mutant::ScrubOnlyFirstBlock if scrub.position < scrub.size
+                    => return Status::Scrubbed(None));
                 scrub.next_offset = last.header.next_offset();
                 return Status::Scrubbed((scrub.position <= scrub.size).then_some(scrub));
             }
