@@ -202,8 +202,8 @@ impl World {
         require!(
             summary.lagging.is_empty(),
             Progress,
-            "without faults, topics still lag: {:?}",
-            summary.lagging
+            "without faults, topics still lag: {}",
+            describe_lag(&summary)
         );
         let verdict = backup::verify(self, Choice::Newest).map_err(failed)?;
         require!(
@@ -259,9 +259,9 @@ impl World {
                 require!(
                     summary.is_complete,
                     Progress,
-                    "without faults, point {} is not complete: {:?}",
+                    "without faults, point {} is not complete: {}",
                     summary.point,
-                    summary.lagging
+                    describe_lag(&summary)
                 );
                 return Ok(summary);
             }
@@ -448,7 +448,8 @@ impl World {
         require!(
             found == Some(point) || (found.is_none() && is_ambiguous) || is_excused,
             TimestampLookup,
-            "the time of point {point} finds {found:?}"
+            "the time of point {point} finds {}",
+            found.map_or("no point".to_owned(), |other| format!("point {other}"))
         );
         Ok(())
     }
@@ -466,4 +467,10 @@ impl World {
                 && !matches!(earlier[..], [.., first, last] if first.abs_diff(*last) < 60_000)
         }))
     }
+}
+
+/// Each lagging topic of a point, with the reason.
+fn describe_lag(summary: &Summary) -> String {
+    let topics = summary.lagging.iter();
+    Vec::from_iter(topics.map(|(name, lag)| format!("{name} ({})", lag.cause))).join(", ")
 }

@@ -260,6 +260,13 @@ impl World {
             if states.first().map(|state| state.0) == states.last().map(|state| state.0) {
                 continue;
             }
+            let split = || {
+                let [shown, hidden] = [true, false].map(|is_visible| {
+                    let parts = states.iter().filter(|state| state.0 == is_visible);
+                    Vec::from_iter(parts.map(|state| state.1.as_str())).join(", ")
+                });
+                format!("transaction {index} is visible in {shown} but not in {hidden}")
+            };
             let producer = transaction.producer;
             require!(
                 summary
@@ -267,7 +274,8 @@ impl World {
                     .iter()
                     .any(|split| split.producer_id == producer as i64),
                 Atomicity,
-                "transaction {index} is split, and the point does not say so: {states:?}"
+                "{}, and the point does not say so",
+                split()
             );
             let is_excused = !self.source.bumps_epoch[producer]
                 || self.may_be_cleaned(index)
@@ -275,7 +283,8 @@ impl World {
             require!(
                 is_excused,
                 Atomicity,
-                "transaction {index} is split, although its markers identify it: {states:?}"
+                "{}, although its markers identify it",
+                split()
             );
         }
         Ok(())
@@ -376,10 +385,17 @@ impl World {
             .into_iter()
             .for_each(|values| values.retain(|_, value| value.is_some()));
         let is_comparable = restored.is_compacted && restored.gaps.is_empty();
+        let describe = |values: &BTreeMap<u8, Option<u64>>| {
+            let pairs =
+                (values.iter()).filter_map(|(key, value)| Some(format!("{key}={}", (*value)?)));
+            Vec::from_iter(pairs).join(", ")
+        };
         require!(
             !is_comparable || expected == found,
             Compaction,
-            "{partition} has the values {found:?} instead of {expected:?}"
+            "{partition} has the latest values [{}], but its source has [{}]",
+            describe(&found),
+            describe(&expected)
         );
         Ok(())
     }

@@ -90,13 +90,15 @@ impl World {
         require!(
             skew_ms != 0 || chosen(self) == before,
             Lost,
-            "an expiry has deleted point {before:?}, which is the one for its time"
+            "an expiry has changed the point for the oldest time that it must keep, which was {}",
+            before.map_or("none".to_owned(), |point| format!("point {point}"))
         );
         let lost = Vec::from_iter(intact.difference(&self.intact_topics()?).cloned());
         require!(
             lost.is_empty(),
             Lost,
-            "an expiry has deleted the last intact point of {lost:?}"
+            "an expiry has deleted the last intact point of {}",
+            lost.join(", ")
         );
         Ok(())
     }

@@ -175,7 +175,7 @@ impl World {
             let result = survived(result).map_err(|(_, why)| {
                 (
                     Invariant::Lost,
-                    format!("in the restore of {choice:?}, {why}"),
+                    format!("in the restore of {}, {why}", describe(choice)),
                 )
             })?;
             let Some((restored, plan)) = result else {
@@ -187,7 +187,8 @@ impl World {
             require!(
                 choice == Choice::Number(point),
                 InconsistentOffset,
-                "the restore of {choice:?} continues with point {point}"
+                "the restore of {} continues with point {point}",
+                describe(choice)
             );
             require!(
                 !is_intact || restored.damage.is_empty(),
@@ -271,5 +272,13 @@ impl Target for World {
             }
         }
         self.survive().map(|()| failed)
+    }
+}
+
+fn describe(choice: Choice) -> String {
+    match choice {
+        Choice::Newest => "the newest point".to_owned(),
+        Choice::Number(point) => format!("point {point}"),
+        Choice::At(time_ms) => format!("the point for the time {time_ms}"),
     }
 }

@@ -183,9 +183,13 @@ impl<H: Host> Env<H> {
     /// Advances the time to `at`, and dispatches the event unless its process is paused.
     pub fn handle(&mut self, at: u64, event: Event) {
         if self.queue.is_spinning() {
-            let timers: Vec<_> = self.machines.iter().map(Machine::next_wakeup).collect();
+            let due = (1..).zip(&self.machines).filter_map(|(id, machine)| {
+                let (wakes_at, _) = machine.next_wakeup()?;
+                (wakes_at <= at).then_some(id)
+            });
+            let due: Vec<usize> = due.collect();
             let message = format!(
-                "livelock: simulated time does not advance; the nodes' timers are {timers:?}"
+                "livelock: simulated time does not advance, and the nodes {due:?} have a timer that is due"
             );
             return self.host.violate(Invariant::Progress, message);
         }
