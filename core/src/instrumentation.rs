@@ -8,6 +8,7 @@ trialog_base::mutants! {
     CompareLogsWithOutdatedMetadata,
     AppendMarkerDuringImport,
     ImportAfterPromotion,
+    CheckPromotionOnArrival,
     AcknowledgeUncommittedImport,
     RenumberRepeatedImport,
     ImportLocalProducerId,

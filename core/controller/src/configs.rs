@@ -187,7 +187,7 @@ impl Controller {
         }
         let mut records: Vec<MetadataRecord> = Vec::new();
         let mut alter = |alteration: &&Alteration| {
-            let altered = self.altered(alteration, by_broker);
+            let altered = self.altered(alteration, by_broker, mutants);
             altered.map(|altered| records.extend(altered))
         };
         let response = alterations.iter().map(&mut alter).collect();
@@ -213,6 +213,7 @@ impl Controller {
         &self,
         alteration: &Alteration,
         by_broker: bool,
+        mutants: &mut Mutants,
     ) -> Result<Vec<MetadataRecord>, ApiError> {
         let resource = &alteration.resource;
         let before = self.image.config(resource);
@@ -236,7 +237,7 @@ impl Controller {
             if resource.kind == Resource::BROKER
                 && let Some(value) = value
             {
-                imports::check_property(&self.image, resource, name, value)?;
+                imports::check_property(&self.image, resource, name, value, mutants)?;
             }
             self.check_min_isr(resource, name, value.as_ref())?;
             match value {

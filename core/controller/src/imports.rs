@@ -2,10 +2,13 @@
 //!
 //! A client sets the property, and then creates the topic. No existing topic can start an import.
 
+use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_metadata::{Image, Resource, import};
 use trialog_wire::{ConfigRecord, ErrorCode, MetadataRecord};
 
 use super::ApiError;
+use crate::instrumentation::Mutant;
 
 /// Checks the new value of a broker property.
 ///
@@ -16,6 +19,7 @@ pub(super) fn check_property(
     resource: &Resource,
     name: &str,
     value: &str,
+    mutants: &mut Mutants,
 ) -> Result<(), ApiError> {
     let Some(topic) = import::topic_of(name) else {
         return Ok(());
@@ -24,6 +28,8 @@ pub(super) fn check_property(
         .config(resource)
         .get(name)
         .map(|old| import::source_of(old));
+    mutate!(mutants, Mutant::ResumePromotedImport if image.topics.by_name(topic).is_some()
+        => let source = source.or(Some(import::source_of(value))));
     let why = if *resource != Resource::all_brokers() {
         format!("{name} applies to the cluster, and cannot be set for one broker.")
     } else if super::is_internal_topic(topic) {

@@ -12,6 +12,7 @@ trialog_base::mutants! {
     AlterOlderState,
     ElectOutsideIsr,
     KeepElrAtNewMinimum,
+    ResumePromotedImport,
     SkipElectionAfterUnfence,
     SkipAutoRebalance,
     AlterInStaleLeaderEpoch,

@@ -106,6 +106,7 @@ impl World {
             self.import_batches();
             return;
         }
+        self.send_late_write();
         for broker in 0..self.env.brokers {
             if self.leads(broker) {
                 self.produce_to(broker);

@@ -10,6 +10,12 @@ bank! {
     /// A leader accepts an import after the promotion of its topic.
     ImportAfterPromotion: on replication [InconsistentOffset],
 
+    /// A leader checks for the promotion when an import arrives, and not when it appends it.
+    CheckPromotionOnArrival: on replication [InconsistentOffset],
+
+    /// The progress that a late mirror saves turns a promoted topic into an imported one again.
+    ResumePromotedImport: on replication [Fencing],
+
     /// A leader acknowledges an import before it is committed.
     AcknowledgeUncommittedImport: on replication [Lost],
 

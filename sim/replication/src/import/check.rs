@@ -11,19 +11,23 @@ use trialog_core::coordinator::TraceEvent;
 use trialog_core::group::Groups;
 use trialog_core::ids::ConnId;
 use trialog_core::io::{Effect, Input};
+use trialog_core::metadata::Image;
 use trialog_core::metadata::import::{ACKS, PRODUCER_ID_MIN};
 use trialog_core::node::Node;
 use trialog_core::wire::batch::{self, BatchView, HEADER_LEN, header_and_body};
 use trialog_core::wire::fetch_response::PartitionData;
 use trialog_core::wire::{ErrorCode, FetchRequest, ProduceRequest};
 use trialog_core::work::decoded;
-use trialog_sim_base::net::{ConnRole, conn_role};
+use trialog_sim_base::machine::Machine;
+use trialog_sim_base::names::topic_name;
+use trialog_sim_base::net::{ConnRole, MachineId, conn_role};
 use trialog_sim_base::records;
 use trialog_sim_harness::{Checked, require};
 use trialog_sim_model::Model;
 use trialog_sim_model::observation::{Check, Step};
 use trialog_sim_model::traffic::{Packet, Reply, Traffic};
 
+use super::intruder::SHIFTED_ID;
 use super::source::{Batch, Source, is_filler};
 use crate::client::Isolation;
 use crate::world::topic_partition;
@@ -33,6 +37,12 @@ pub struct Imports {
     pub source: Source,
     /// The import is complete, and its property may be gone.
     pub is_promoted: bool,
+    /// The leader that got an import of the offset after the source's end, just before the promotion.
+    pub slow_import_at: Option<MachineId>,
+    /// That leader has appended it before it saw the promotion.
+    is_slow_import_timely: bool,
+    /// The newest metadata has had the promotion.
+    is_promotion_committed: bool,
     /// The responses to clients that the importers have not seen yet.
     pub replies: VecDeque<Reply>,
     /// The connection of the last response to a client's Fetch, and the offset after its batches.
@@ -69,6 +79,10 @@ impl Check for Imports {
         }
     }
 
+    fn on_metadata(&mut self, image: &Image, _: &[Machine], model: &mut Model) {
+        report(self.check_promotion(image), model);
+    }
+
     fn on_step(
         &mut self,
         step: &Step<'_>,
@@ -76,6 +90,15 @@ impl Check for Imports {
         _: &mut Vec<TraceEvent<Groups>>,
         model: &mut Model,
     ) {
+        if let Some(node) = step.machines[step.machine].node()
+            && self.slow_import_at == Some(step.machine)
+            && node.image().is_importing(&topic_name(0))
+        {
+            let mut logs = node.partitions().iter().filter(|replica| replica.leads());
+            self.is_slow_import_timely |= logs.any(|replica| {
+                (node.store().view(replica.log)).is_some_and(|log| log.end.0 > self.source.end)
+            });
+        }
         for effect in effects {
             if let Effect::Send { conn, .. } = effect
                 && conn_role(*conn) != ConnRole::Outbound
@@ -97,6 +120,9 @@ impl Imports {
         Imports {
             source: Source::new(seed),
             is_promoted: false,
+            slow_import_at: None,
+            is_slow_import_timely: false,
+            is_promotion_committed: false,
             replies: VecDeque::new(),
             last_read: None,
             traffic: Traffic::default(),
@@ -115,6 +141,18 @@ impl Imports {
             );
             from = batch.header.next_offset().0;
         }
+        Ok(())
+    }
+
+    fn check_promotion(&mut self, image: &Image) -> Checked {
+        let is_importing = image.is_importing(&topic_name(0));
+        require!(
+            !(is_importing && self.is_promotion_committed),
+            Fencing,
+            "the topic was promoted, but at metadata offset {} it is being imported again",
+            image.offset
+        );
+        self.is_promotion_committed |= self.is_promoted && !is_importing;
         Ok(())
     }
 
@@ -210,6 +248,9 @@ impl Imports {
 
     fn is_from_source(&self, batch: &BatchView) -> bool {
         let (base, end) = (batch.header.base_offset.0, batch.header.next_offset().0);
+        if batch.header.producer_id.0 == SHIFTED_ID {
+            return self.is_slow_import_timely && base == self.source.end;
+        }
         match self.source.batch_within(base..end) {
             Some(original) => is_import_of(batch, original),
             None => is_filler(&batch.header) && end <= self.source.end,

@@ -14,7 +14,7 @@ use crate::world::World;
 /// Neither the source nor an ordinary write has this producer.
 const PRODUCER: u32 = 2_000_000;
 const LOCAL_ID: i64 = PRODUCER as i64;
-const SHIFTED_ID: i64 = LOCAL_ID + PRODUCER_ID_MIN;
+pub(super) const SHIFTED_ID: i64 = LOCAL_ID + PRODUCER_ID_MIN;
 
 impl World {
     /// Sends an ordinary write, a stray marker, or an invalid import at the log end.
@@ -36,13 +36,6 @@ impl World {
         }
     }
 
-    /// Sends a valid import at the log end, if the leader has seen the promotion.
-    pub(super) fn import_late(&mut self) -> Option<()> {
-        let leader = self.promoted_leader()?;
-        let end = self.log(leader)?.end.0;
-        self.send_records(leader, ACKS, batch(SHIFTED_ID, end))
-    }
-
     fn send_stray_marker(&mut self, broker: MachineId) -> Option<()> {
         let topics = vec![message!(
             write_txn_markers_request::WritableTxnMarkerTopic {
@@ -61,7 +54,7 @@ impl World {
     }
 }
 
-fn batch(producer_id: i64, offset: i64) -> Bytes {
+pub(super) fn batch(producer_id: i64, offset: i64) -> Bytes {
     let record = Outgoing {
         id: RecordId {
             producer: PRODUCER,

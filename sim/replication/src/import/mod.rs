@@ -10,7 +10,8 @@
 //! |---|---|
 //! | The source | It grows by plain, idempotent and transactional batches, markers, compacted batches and gaps. Its log start is usually above 0, and a third of the sources draw a gap of about 2^31 to 2^35 offsets. |
 //! | The importer | It resumes at the committed end after each error, and moves the log start. It is killed, repeats requests, and races with a second one. |
-//! | An intruder | It sends ordinary writes, markers of local producers, and imports with a local producer id, a gap or a wrong checksum. After the promotion it sends a valid import. |
+//! | An intruder | It sends ordinary writes, markers of local producers, and imports with a local producer id, a gap or a wrong checksum. |
+//! | A late mirror | The leader still scans one of its imports when the topic is promoted. Amid the clients' writes, it then repeats its last import, imports at the log end, and saves its progress. |
 //! | Producers | After the promotion, they write with the producer ids that the source has used. |
 //!
 //! | When | Must hold |
@@ -18,6 +19,7 @@
 //! | A batch is acknowledged, replicated or read | It equals the source's at that offset, except for the leader epoch and the shifted producer id, or it is empty and fills a gap. Only ordinary writes follow the source's end, and only after the promotion. |
 //! | An import is acknowledged | It is committed at its own offsets, so the rules of `acks=all` protect it. |
 //! | A client reads with `read_committed` | The aborted transactions are the source's, and no batch is of an open one. |
+//! | The topic is promoted | It is never imported again. |
 //! | The faults end | The import completes within 60 s. |
 //! | At the end | Each replica serves all records and markers of the source that were not deleted, unless a permitted rollback has followed the promotion. |
 //!
@@ -27,6 +29,7 @@
 mod check;
 mod importer;
 mod intruder;
+mod late;
 mod source;
 
 use trialog_core::metadata::{Resource, import};
@@ -102,13 +105,15 @@ impl World {
             })
         })?;
         self.env.host.imports.as_mut()?.is_promoted = true;
+        self.send_slow_import();
         self.configure_import(None)?;
+        self.delay_first_write();
         // The leader may still reject this write.
         self.produce();
         self.repeat("no leader has seen the promotion", |world| {
             world.run_to(SECOND, World::promoted_leader)?;
             world.take_steps();
-            world.import_late()
+            world.import_at_log_end()
         })?;
         self.take_steps();
         Some(())
@@ -167,12 +172,5 @@ impl World {
             _ => {}
         }
         Some(())
-    }
-
-    /// The leader, if its metadata lacks the import's property.
-    fn promoted_leader(&self) -> Option<MachineId> {
-        let leader = self.leader()?;
-        let image = self.env.machines[leader].node()?.image();
-        (!image.is_importing(&self.topic)).then_some(leader)
     }
 }

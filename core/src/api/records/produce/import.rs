@@ -64,6 +64,7 @@ impl Import {
         let topic = partition.topic.clone();
         let is_importing = logs.is_importing(log);
         mutate!(cx.mutants, Mutant::ImportAfterPromotion => let is_importing = true);
+        mutate!(cx.mutants, Mutant::CheckPromotionOnArrival => let is_importing = true);
         if !is_importing {
             let why = "the topic is not being imported";
             return Err(Outcome::because(ErrorCode::POLICY_VIOLATION, why).into());

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use trialog_base::io::{Cx, Effect};
+use trialog_base::mutate;
 use trialog_base::pending::Pending;
 use trialog_base::time::Instant;
 use trialog_base::work::{Job, needs_copy};
@@ -24,6 +25,7 @@ use crate::api::context::RequestContext;
 use crate::api::delayed::{NEW_LOG_TIMEOUT, millis};
 use crate::api::id_reserve::IdReserve;
 use crate::api::records::sync_wait::DISK_TIMEOUT_MIN;
+use crate::instrumentation::Mutant;
 
 /// The client id whose holder may write to internal topics.
 const ADMIN_CLIENT: &str = "__admin_client";
@@ -151,6 +153,9 @@ impl PendingProduce {
                     Some(_) => target,
                     None => target.and(Err(ErrorCode::INVALID_REQUIRED_ACKS)),
                 };
+                mutate!(cx.mutants, Mutant::CheckPromotionOnArrival
+                    if is_import && target.is_ok_and(|log| !logs.is_importing(log))
+                    => let target = Err(ErrorCode::POLICY_VIOLATION));
                 let state = if is_import && target.is_ok() {
                     produce.scan(cx, validations, partition.records.unwrap_or_default())
                 } else {
