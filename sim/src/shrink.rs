@@ -415,6 +415,8 @@ fn settings(plan: &Plan, _round: usize) -> Vec<Edit> {
         edit(|plan| plan.cluster.sizes = Default::default()),
         edit(|plan| plan.cluster.sizes.chunk_items = None),
         edit(|plan| plan.cluster.sizes.chunk_bytes = None),
+        edit(|plan| plan.old_logs.metadata = None),
+        edit(|plan| plan.old_logs.topics.clear()),
     ];
     for id in plan.faults.iter().map(|fault| fault.id) {
         edits.push(edit(move |plan| {

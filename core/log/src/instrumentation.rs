@@ -5,6 +5,8 @@ trialog_base::mutants! {
     ForgetRemoteStart,
     ReadAcrossHole,
     NeverScrub,
+    GrowSegmentBeyondIndexRange,
+    MergeDistantSegments,
     TakeLogOfflineAtCorruptBatch,
     ReportDeletedCorruption,
     ForgetCorruptionAtRestart,

@@ -5,6 +5,7 @@ trialog_base::mutants! {
     RejectAppendWhileUnderReplicated,
     RejectFetchOfEmptyLog,
     ForgetFetchSession,
+    TruncateBrokerEpoch,
     RemoteOffsetOutOfRange,
     RetryMovedOffset,
     ServeAboveHighWatermark,

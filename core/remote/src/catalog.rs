@@ -208,7 +208,10 @@ impl RemoteLog {
         let mut end = range.start;
         loop {
             let copies = self.copies(epochs, end..end.next(), range.end, mutants);
-            match copies.last() {
+            let copy = copies.last();
+            mutate!(mutants, Mutant::IgnoreOverlappingCopy
+                if range.start < end && copy.is_some_and(|copy| copy.start < end) => return end);
+            match copy {
                 Some(segment) => end = segment.end,
                 None => return end,
             }

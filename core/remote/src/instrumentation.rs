@@ -21,6 +21,8 @@ trialog_base::mutants! {
     DeleteInCopiedCluster,
     ForgetCopyAtRestart,
     FinishUploadsInAnyOrder,
+    SkipPartlyUploadedSegment,
+    IgnoreOverlappingCopy,
     SkipPendingStamp,
     RestoreWithoutFindingCopies,
     TrustNewLeadersHighWatermark,

@@ -19,6 +19,7 @@ pub mod members;
 pub mod names;
 pub mod net;
 pub mod objects;
+pub mod old_offsets;
 pub mod records;
 mod subject;
 pub mod text;

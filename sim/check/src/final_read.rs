@@ -31,7 +31,7 @@ impl Check for FinalRead {
                 let seen = match offset.or(send.first_offset) {
                     Some(position) => position < start || position < end,
                     // Acknowledged as a duplicate without an offset: it may have been deleted unseen.
-                    None => start > 0,
+                    None => start > model.first_offset(send.to),
                 };
                 if !seen {
                     let id = RecordId {

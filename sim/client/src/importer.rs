@@ -35,8 +35,8 @@ const RECORD_PRODUCER: u32 = 1_000_000;
 const RETRY_BACKOFF: u64 = 200 * MILLISECOND;
 /// The `resource_type` of brokers, and two values of `config_operation`.
 const BROKER: i8 = 4;
-const SET: i8 = 0;
-const DELETE: i8 = 1;
+pub(crate) const SET: i8 = 0;
+pub(crate) const DELETE: i8 = 1;
 
 /// An importer in a plan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,6 +108,24 @@ fn source_batch(base: i64) -> Bytes {
     header_and_body(&mut header, &bytes[HEADER_LEN..])
 }
 
+/// Sets or deletes `trialog.import.TOPIC` for each of `topics`.
+pub(crate) fn mark_request(topics: &[Str], config_operation: i8) -> IncrementalAlterConfigsRequest {
+    let configs = topics.iter().map(|topic| {
+        message!(incremental_alter_configs_request::AlterableConfig {
+            name: import::property(topic).into(),
+            config_operation,
+            value: (config_operation == SET).then(|| "source".into())
+        })
+    });
+    let resource = message!(incremental_alter_configs_request::AlterConfigsResource {
+        resource_type: BROKER,
+        configs: configs.collect()
+    });
+    message!(IncrementalAlterConfigsRequest {
+        resources: vec![resource]
+    })
+}
+
 impl Importer {
     /// An importer that starts at once.
     #[must_use]
@@ -138,8 +156,12 @@ impl Importer {
             return;
         }
         match step {
-            Step::Mark => self.session.request(cx, &self.mark_request(SET), step),
-            Step::Promote => self.session.request(cx, &self.mark_request(DELETE), step),
+            Step::Mark => self
+                .session
+                .request(cx, &mark_request(&[self.topic()], SET), step),
+            Step::Promote => self
+                .session
+                .request(cx, &mark_request(&[self.topic()], DELETE), step),
             Step::Create => self.session.request(cx, &self.create_request(), step),
             Step::FindLeader => {
                 let name = Some(self.topic());
@@ -154,21 +176,6 @@ impl Importer {
             Step::Append(end) => self.session.request(cx, &self.import_request(end), step),
             Step::Read(offset) => self.session.request(cx, &self.fetch_request(offset), step),
         };
-    }
-
-    fn mark_request(&self, config_operation: i8) -> IncrementalAlterConfigsRequest {
-        let config = message!(incremental_alter_configs_request::AlterableConfig {
-            name: import::property(&self.topic()).into(),
-            config_operation,
-            value: (config_operation == SET).then(|| "source".into())
-        });
-        let resource = message!(incremental_alter_configs_request::AlterConfigsResource {
-            resource_type: BROKER,
-            configs: vec![config]
-        });
-        message!(IncrementalAlterConfigsRequest {
-            resources: vec![resource]
-        })
     }
 
     fn create_request(&self) -> CreateTopicsRequest {

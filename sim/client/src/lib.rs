@@ -9,6 +9,7 @@ pub mod admin;
 pub mod api_probe;
 pub mod caller;
 pub mod consumer;
+pub mod gap_importer;
 pub mod generator;
 pub mod group;
 pub mod guest;

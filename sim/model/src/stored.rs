@@ -79,6 +79,13 @@ fn segment_end(
             let next = header.base_offset.0;
             return Err((expected, format!("the next one is at {next}")));
         }
+        // Kafka's `LogSegment.canConvertToRelativeOffset`.
+        if header.last_offset().0 - base > i32::MAX.into() {
+            let last = header.last_offset();
+            let what =
+                format!("no index holds its last offset {last}, 2^31 or more above the base");
+            return Err((expected, what));
+        }
         expected = header.next_offset().0;
     }
     Ok(expected)

@@ -20,8 +20,10 @@ impl World {
         if self.is_importing() {
             self.configure_import(Some("source"))?;
         }
+        self.prepare_old_logs()?;
         self.create_topic();
-        self.recover()
+        self.recover()?;
+        self.import_gaps()
     }
 
     /// Ends all faults but deaths. The live replicas must then catch up without a further write.
@@ -172,7 +174,8 @@ impl World {
         let host = &mut self.env.host;
         host.records
             .check_bounds(self.partition, start, end, &mut host.model);
-        let mut next = self.read_imported(broker, start, end)?;
+        let first = start.max(self.setup.old_logs.first_offset);
+        let mut next = self.read_imported(broker, first, end)?;
         while next < end {
             self.fetch(broker, next, Isolation::ReadUncommitted)?;
             self.run_for(SECOND / 20);

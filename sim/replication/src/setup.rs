@@ -8,6 +8,8 @@ use trialog_sim_base::hardware::{Hardware, Pace};
 use trialog_sim_env::plan::{Cluster, MetadataVersion, Properties};
 use trialog_sim_harness::drawn_sizes;
 
+use crate::old_logs::OldLogs;
+
 /// The broker properties, each with the values to draw from.
 const PROPERTIES: &[(&str, &[&str])] = &[
     ("broker.heartbeat.interval.ms", &["500"]),
@@ -54,6 +56,7 @@ pub struct Setup {
     pub heals: bool,
     /// The topic starts without a replica on the last broker.
     pub has_empty_broker: bool,
+    pub old_logs: OldLogs,
 }
 
 impl Setup {
@@ -96,6 +99,10 @@ impl Setup {
             1 => topic_configs.push(("flush.ms", "60000")),
             _ => {}
         }
+        let old_logs = OldLogs::draw(seed, workload);
+        if old_logs.has_uneven_segments {
+            topic_configs.push(("index.interval.bytes", "0"));
+        }
         let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
         let properties = PROPERTIES
             .iter()
@@ -108,6 +115,7 @@ impl Setup {
             topic_configs: topic_configs.into_iter().map(owned).collect(),
             heals: false,
             has_empty_broker: false,
+            old_logs,
         };
         let (name, value) = owned(("trialog.stray.retention.ms", "0"));
         setup.properties.insert(name, value);
@@ -162,6 +170,7 @@ impl fmt::Display for Setup {
             cluster.metadata_version,
             self.partitions
         )?;
+        self.old_logs.fmt(f)?;
         let topic = self.topic_configs.iter().map(|(name, value)| (name, value));
         topic
             .chain(&self.properties)

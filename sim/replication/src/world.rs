@@ -54,6 +54,9 @@ impl World {
         let mut machines = setup
             .cluster
             .build(plan.seed, &setup.properties, plan.mutant);
+        if let Some(metadata) = setup.old_logs.metadata {
+            metadata.install(&mut machines);
+        }
         let mut net = Net::new(machine::names(machines.len()), Vec::new());
         // The check for lost wake-ups is expensive in a short run, in which most steps are rare.
         let is_checked = draws.one_in(16);

@@ -109,6 +109,7 @@ mod journal;
 mod log;
 mod memory;
 mod moves;
+mod old_logs;
 mod quorum;
 mod registration;
 mod removals;
@@ -142,6 +143,7 @@ fn entries() -> impl Iterator<Item = &'static Entry> {
         log::ENTRIES,
         memory::ENTRIES,
         moves::ENTRIES,
+        old_logs::ENTRIES,
         quorum::ENTRIES,
         registration::ENTRIES,
         removals::ENTRIES,

@@ -33,6 +33,9 @@
 //! sends the voter changes of the plan to controllers or brokers, several at once, and retries them.
 //! It replaces a voter that has lost its disk, and removes no other voter meanwhile.
 //!
+//! Some seeds have **old logs**, which cross offset 2^31, 2^32 or 2^33 in the run: the metadata log
+//! of a static quorum, or the topics. See `draw/old_logs.rs`.
+//!
 //! A **compacted topic** has few keys, tombstones and a small key map. Cleaning passes run early and
 //! often.
 //!
@@ -55,6 +58,7 @@ mod clients;
 mod clocks;
 mod draw;
 mod incident;
+mod old_logs;
 mod template;
 mod validate;
 
@@ -72,6 +76,7 @@ pub use trialog_sim_env::plan::{
 pub(crate) use clients::ADMIN;
 pub use clients::{CLIENT_IDS, Clients};
 pub use incident::Incident;
+pub use old_logs::OldLogs;
 pub use template::Template;
 
 /// The release of this simulator.
@@ -111,6 +116,9 @@ pub struct Plan {
     pub faults: Vec<PlannedFault>,
     /// The topics that are created at the start.
     pub topics: Vec<NewTopic>,
+    /// The logs that do not begin at offset 0.
+    #[serde(skip_serializing_if = "OldLogs::is_empty")]
+    pub old_logs: OldLogs,
     /// The workload.
     pub clients: Clients,
     /// The properties that all nodes share.

@@ -15,12 +15,13 @@ use super::{
 };
 
 /// The top-level fields of a plan file.
-const FIELDS: [&str; 17] = [
+const FIELDS: [&str; 18] = [
     "description",
     "nodes",
     "duration",
     "properties",
     "topics",
+    "old_logs",
     "clients",
     "faults",
     "expect",
@@ -118,6 +119,7 @@ impl Template {
             faults: Vec::new(),
             clients: draw::clients(cx, &cluster, &topics, &config)?,
             topics,
+            old_logs: Default::default(),
             properties,
             disk_usage_percent: (root.get("disk_usage_percent").read()?)
                 .or_else(|| draw::disk_usage_percent(cx, &cluster)),
@@ -136,6 +138,7 @@ impl Template {
         }
         draw::fit_clocks(cx, &mut plan);
         validate::clients(&plan, &config)?;
+        plan.old_logs = draw::old_logs(cx, &plan)?;
         plan.faults = draw::faults(cx, &plan, self.only.as_ref(), &self.without)?;
         validate::jobs(&plan)?;
         self.check_selection()?;

@@ -82,6 +82,9 @@ impl World {
         for machine in &mut machines {
             machine.is_checked = !plan.skips_self_checks;
         }
+        if let Some(metadata) = plan.old_logs.metadata {
+            metadata.install(&mut machines);
+        }
         let host = Simulation::new(&machines);
         let mut env = Env::new(plan.seed, machines, net, host, actors::all());
         env.racks = (0..plan.nodes)

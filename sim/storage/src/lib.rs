@@ -54,6 +54,7 @@ mod damage;
 mod invalid_requests;
 mod journal_volume;
 mod model;
+mod old_offsets;
 mod process;
 mod reads;
 mod scrubber;
@@ -131,6 +132,7 @@ impl World {
         self.process.trace.note(|| self.setup.to_string());
         self.start()?;
         self.create_logs()?;
+        self.start_at_old_offsets()?;
         for (action, draws) in plan.streams(ACTIONS) {
             self.crashes.begin_action(action);
             self.process.draws = draws;

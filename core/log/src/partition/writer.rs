@@ -273,6 +273,9 @@ impl Writer {
                 now,
             )
         });
+        mutate!(cx.mutants, Mutant::GrowSegmentBeyondIndexRange
+            if origin == Origin::Client && last.since(data.active().base) > i32::MAX.into()
+            => let must_roll = false);
         if must_roll {
             rolling::roll_in_memory(cx, io, data);
         }

@@ -143,6 +143,8 @@ impl Followers {
             .set_address(cx, id, &endpoint.host, endpoint.port);
         self.registrations
             .insert(id, registration(image, id.leader));
+        mutate!(cx.mutants, Mutant::TruncateBrokerEpoch
+            => let broker_epoch = i64::from(broker_epoch as i32));
         let request = FetchRequest {
             replica_state: ReplicaState {
                 replica_id: self.node.0,

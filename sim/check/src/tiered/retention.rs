@@ -214,7 +214,10 @@ impl TieredModel {
         let holes = led.filter_map(|(.., view)| {
             let missing = |range| self.first_missing(key_of(&view), range, |_| true);
             let first = missing(view.log_start.0..view.start.0)?;
-            let end = (first..view.start.0).find(|offset| missing(*offset..offset + 1).is_none());
+            let starts = self.finished(key_of(&view)).map(|copy| copy.offsets.start);
+            let end = starts
+                .filter(|start| (first + 1..view.start.0).contains(start))
+                .min();
             let hole = first..end.unwrap_or(view.start.0);
             (first > view.log_start.0).then(|| (view.topic.to_owned(), view.partition.0, hole))
         });

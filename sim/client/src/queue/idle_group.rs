@@ -81,27 +81,28 @@ impl IdleGroup {
         let topic = common.queue.topic();
         let dead_letter_topic = format!("dlq.idle-{}", common.settings.id).into();
         let partition = link.partitions(&topic)[0];
+        let first = common.queue.first_offset(cx.checker);
         let target = match self.step {
             Step::Fetch | Step::Reject => Target::Leader(partition),
             _ => Target::GroupCoordinator(group.clone()),
         };
         match self.step {
             _ if !link.reach(cx, target) => {}
-            Step::Reset => link.send(cx, &reset(group, topic, 0)),
+            Step::Reset => link.send(cx, &reset(group, topic, first)),
             Step::Configure => {
                 let property = ("errors.deadletterqueue.topic.name", dead_letter_topic);
                 link.send(cx, &set_properties(group, [property]));
             }
             Step::Fetch => link.send(cx, &fetch_one(group, partition)),
-            Step::Reject => link.send(cx, &acknowledge_one(group, partition, 0, REJECT)),
+            Step::Reject => link.send(cx, &acknowledge_one(group, partition, first, REJECT)),
             Step::CreateTopic => link.send(cx, &creation(&common.queue, dead_letter_topic, 1)),
             Step::AwaitLetter => link.send(cx, &describe_offsets(group)),
             Step::Idle | Step::Done => unreachable!("the resetter has the link"),
         }
     }
 
-    pub fn on_reply(&mut self, cx: &mut Cx<'_>, reply: &Reply) -> Option<()> {
-        let next = self.next_step(cx, reply);
+    pub fn on_reply(&mut self, cx: &mut Cx<'_>, common: &Common, reply: &Reply) -> Option<()> {
+        let next = self.next_step(cx, common, reply);
         match next {
             Some(step) => self.step = step,
             None => self.on_failure(),
@@ -113,7 +114,7 @@ impl IdleGroup {
         format!("idle-{}-{}", common.settings.id, self.generation).into()
     }
 
-    fn next_step(&self, cx: &mut Cx<'_>, reply: &Reply) -> Option<Step> {
+    fn next_step(&self, cx: &mut Cx<'_>, common: &Common, reply: &Reply) -> Option<Step> {
         match self.step {
             Step::Reset => {
                 let mut response = reply.decode::<AlterShareGroupOffsetsRequest>(cx)?;
@@ -146,7 +147,8 @@ impl IdleGroup {
             Step::AwaitLetter => {
                 let mut response = reply.decode::<DescribeShareGroupOffsetsRequest>(cx)?;
                 let partition = response.groups.pop()?.topics.pop()?.partitions.pop()?;
-                (partition.start_offset > 0).then_some(Step::Done)
+                (partition.start_offset > common.queue.first_offset(cx.checker))
+                    .then_some(Step::Done)
             }
             Step::Idle | Step::Done => unreachable!("the resetter has the link"),
         }

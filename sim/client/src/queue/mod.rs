@@ -88,8 +88,15 @@ impl Queue {
         count(Role::Owner) == 1 && count(Role::Worker) > 0
     }
 
-    fn topic(&self) -> Str {
+    /// The name of its topic.
+    #[must_use]
+    pub fn topic(&self) -> Str {
         format!("queue-{}", self.id).into()
+    }
+
+    /// The offset of the first record in partition 0.
+    fn first_offset(&self, checker: &Checker) -> i64 {
+        checker.first_offset_in(&format!("{}-0", self.topic()))
     }
 
     fn dead_letter_topic(&self) -> Str {
@@ -194,7 +201,7 @@ impl QueueClient {
         let succeeded = match &mut self.behaviour {
             Behaviour::Owner(owner) => owner.on_reply(cx, common, link, reply),
             Behaviour::Worker(worker) => worker.on_reply(cx, common, link, reply),
-            Behaviour::Resetter(_, idle) if idle.is_active() => idle.on_reply(cx, reply),
+            Behaviour::Resetter(_, idle) if idle.is_active() => idle.on_reply(cx, common, reply),
             Behaviour::Resetter(resetter, _) => resetter.on_reply(cx, common, link, reply),
             Behaviour::StateFuzzer(fuzzer) => fuzzer.on_reply(cx, common, link, reply),
         };

@@ -78,7 +78,7 @@ impl Resetter {
         match self.step {
             _ if !link.reach(cx, target) => {}
             Step::Reset => {
-                self.start = cx.below(20, 1) as i64;
+                self.start = common.queue.first_offset(cx.checker) + cx.below(20, 1) as i64;
                 link.send(cx, &reset(group_id, topic_name, self.start));
             }
             Step::DescribeOffsets => link.send(cx, &describe_offsets(group_id)),

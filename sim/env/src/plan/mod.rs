@@ -6,6 +6,7 @@ mod cluster;
 pub mod document;
 mod fault;
 mod names;
+mod old_metadata;
 pub mod sasl;
 pub mod validate;
 
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 pub use cluster::{Cluster, MetadataVersion, is_node_specific};
 pub use document::{Document, PlanError, parse_object};
 pub use fault::{NodeTarget, PlannedFault, Trigger, When};
+pub use old_metadata::OldMetadata;
 
 /// The version of the plan format.
 pub const FORMAT: u32 = 1;

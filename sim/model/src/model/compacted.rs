@@ -61,7 +61,8 @@ impl Model {
         if offsets.is_empty() || self.topics.is_gone(tp.topic) {
             return;
         }
-        if !self.topics.rules(tp.topic).compact {
+        let offsets = offsets.start.max(self.first_offset(tp))..offsets.end;
+        if !offsets.is_empty() && !self.topics.rules(tp.topic).compact {
             let Range { start, end } = offsets;
             let message = format!(
                 "{reader} fetched {tp} at offset {start} and got offset {end}",

@@ -32,7 +32,7 @@ impl Model {
         let first = earlier
             .filter_map(|send| send.first_offset)
             .next()
-            .map_or(0, |offset| offset + 1);
+            .map_or_else(|| self.first_offset(tp), |offset| offset + 1);
         let known = partition
             .known()
             .filter(|(offset, _)| (first..start).contains(offset));
@@ -56,7 +56,7 @@ impl Model {
             .rev()
             .filter(|send| send.to == tp)
             .find_map(|send| send.first_offset)
-            .map_or(0, |predecessor| predecessor + 1);
+            .map_or_else(|| self.first_offset(tp), |predecessor| predecessor + 1);
         let known = partition
             .known()
             .filter(|(at, _)| (first..offset).contains(at));

@@ -10,6 +10,7 @@ mod compacted;
 mod corruption;
 mod deletion;
 pub mod exemptions;
+mod gaps;
 mod history;
 mod hosts;
 mod leaders;
@@ -52,6 +53,8 @@ pub struct Model {
 
     /// The record at each offset, and the offsets that are guaranteed.
     pub partitions: partition::Partitions,
+    /// By the name of a log that begins with an imported gap: the end of that gap.
+    first_offsets: BTreeMap<String, i64>,
     /// The committed records of each compacted partition.
     pub compacted: BTreeMap<TopicPartition, compacted::History>,
     /// Every record that was sent.

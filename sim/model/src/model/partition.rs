@@ -14,7 +14,7 @@ use crate::Offsets;
 /// [`Partitions`] allow for rollbacks. A power loss resets `written_end` to `committed_end`.
 #[derive(Clone, Debug, Default)]
 pub struct PartitionModel {
-    cells: Vec<Option<RecordId>>,
+    cells: BTreeMap<i64, RecordId>,
     /// Records below this offset survive every fault.
     pub committed_end: i64,
     /// Records below this offset survive a process crash.
@@ -35,45 +35,29 @@ pub struct PartitionModel {
     pub final_range: Option<(i64, i64)>,
 }
 
-fn cell(offset: i64) -> usize {
-    usize::try_from(offset).unwrap_or(usize::MAX >> 1)
-}
-
 impl PartitionModel {
     /// Stores `id` at `offset` unless that offset has a record, and returns the previous record.
     pub(super) fn put(&mut self, offset: i64, id: RecordId) -> Option<RecordId> {
-        let at = cell(offset);
-        if self.cells.len() <= at {
-            self.cells.resize(at + 1, None);
-        }
-        let before = self.cells[at];
-        if before.is_none() {
-            self.cells[at] = Some(id);
-        }
+        let before = self.cells.get(&offset).copied();
+        self.cells.entry(offset).or_insert(id);
         before
     }
 
     /// Removes and returns the records at and above `end`.
     pub(super) fn truncate(&mut self, end: i64) -> Vec<RecordId> {
-        let end = cell(end).min(self.cells.len());
-        self.cells.drain(end..).flatten().collect()
+        self.cells.split_off(&end).into_values().collect()
     }
 
     /// Forgets the records at these offsets, for good.
     pub(super) fn roll_back(&mut self, offsets: Range<i64>) {
-        let cells = self.cells.iter_mut().take(cell(offsets.end));
-        cells
-            .skip(cell(offsets.start))
-            .for_each(|cell| *cell = None);
+        self.cells.retain(|offset, _| !offsets.contains(offset));
         self.undeleted_end = self.undeleted_end.max(offsets.end);
         self.void.insert(offsets);
     }
 
     /// The known records with their offsets, in order.
     pub fn known(&self) -> impl Iterator<Item = (i64, RecordId)> {
-        (0_i64..)
-            .zip(&self.cells)
-            .filter_map(|(offset, id)| Some((offset, (*id)?)))
+        self.cells.iter().map(|(offset, id)| (*offset, *id))
     }
 }
 

@@ -62,6 +62,7 @@ pub(in crate::plan) fn topics(
             if config.remote_log_storage_system_enable() {
                 tier(cx, &mut topic, config);
             }
+            super::old_logs::stagger_rolls(cx, &mut topic);
         }
         item.over(topic, &[])
     });

@@ -12,6 +12,7 @@ pub mod inject;
 mod invalid_inits;
 mod liveness;
 mod login_probes;
+mod old_topics;
 pub mod operator;
 mod pacing;
 pub mod property_changes;
@@ -36,6 +37,7 @@ pub fn all() -> Vec<Box<dyn Actor<Simulation>>> {
         actor::<compaction::Compaction>(),
         actor::<storage::Storage>(),
         actor::<handover::Handovers>(),
+        actor::<old_topics::OldTopics>(),
         actor::<guests::Guests>(),
         actor::<generated::GeneratedRequests>(),
         actor::<operator::Operator>(),

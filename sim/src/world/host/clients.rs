@@ -1,5 +1,6 @@
 //! The simulated clients: their timers, their connections, and the events that they receive.
 
+use std::collections::BTreeSet;
 use std::ops::{Index, IndexMut};
 
 use trialog_core::ids::ConnId;
@@ -23,13 +24,17 @@ const SLOWDOWN: u64 = 8;
 pub const FIRST_PROBE: ClientId = CLIENT_IDS;
 /// The client id of the consumer that reads everything at the end.
 pub const FINAL_READER: ClientId = FIRST_PROBE + NODES_MAX;
+/// The client id of the importer of old topics.
+pub const GAP_IMPORTER: ClientId = FINAL_READER + 1;
 /// All client ids are below this.
-pub const SLOTS: usize = FINAL_READER + 1;
+pub const SLOTS: usize = GAP_IMPORTER + 1;
 
 /// The clients by id, with their timers and connections.
 #[derive(Clone, Debug, Default)]
 pub struct Clients {
     slots: Vec<Option<Box<Slot>>>,
+    /// The clients that do not start before [`release`].
+    pub held: BTreeSet<ClientId>,
     /// The run has used up its budget of events.
     pub is_over_budget: bool,
     /// See [`Cx::is_load_paused`].
@@ -276,6 +281,12 @@ pub fn add(env: &mut Env, id: ClientId, client: Box<dyn Client>) {
     wake(env, id, MILLISECOND);
 }
 
+/// Starts a client that was held.
+pub fn release(env: &mut Env, client: ClientId) {
+    env.host.clients.held.remove(&client);
+    wake(env, client, MILLISECOND);
+}
+
 /// Restarts the process of a client. `silently`: its connections stay half open.
 pub fn restart(env: &mut Env, client: ClientId, silently: bool) {
     let ((), acts) = with(env, client, |client, cx| client.restart(cx));
@@ -284,9 +295,13 @@ pub fn restart(env: &mut Env, client: ClientId, silently: bool) {
 }
 
 pub fn on_timer(env: &mut Env, client: ClientId, at: u64) {
+    let is_held = env.host.clients.held.contains(&client);
     let slot = env.host.clients.slot_mut(client);
     if slot.timer == at {
         slot.timer = u64::MAX;
+        if is_held {
+            return;
+        }
         match slot.client.next_wake() <= env.now {
             true => step(env, client, None),
             false => wake(env, client, 0),

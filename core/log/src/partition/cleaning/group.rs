@@ -5,9 +5,12 @@
 
 use std::ops::Range;
 
+use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_wire::ids::Offset;
 
 use crate::format::index::{TIME_ENTRY, relative};
+use crate::instrumentation::Mutant;
 use crate::partition::contents::Contents;
 use crate::partition::segment::Segment;
 
@@ -23,8 +26,13 @@ pub(super) struct Group {
 
 impl Group {
     /// Groups the segment `base` with following ones that start below `end`.
-    pub(super) fn starting_at(data: &Contents, base: Offset, end: Offset) -> Group {
-        let mut members = fitting(data, base, end);
+    pub(super) fn starting_at(
+        data: &Contents,
+        base: Offset,
+        end: Offset,
+        mutants: &mut Mutants,
+    ) -> Group {
+        let mut members = fitting(data, base, end, mutants);
         // A dominant segment begins the next group.
         while let Some(index @ 1..) = dominant(members) {
             members = &members[..index];
@@ -38,7 +46,12 @@ impl Group {
 }
 
 /// The segment `base`, and the following ones below `end` that fit into one segment with it.
-fn fitting(data: &Contents, base: Offset, end: Offset) -> &[Segment] {
+fn fitting<'a>(
+    data: &'a Contents,
+    base: Offset,
+    end: Offset,
+    mutants: &mut Mutants,
+) -> &'a [Segment] {
     let config = &data.config;
     let indexable = u64::from(config.segment_index_bytes) / TIME_ENTRY as u64
         * (u64::from(config.index_interval_bytes) + 1);
@@ -48,6 +61,8 @@ fn fitting(data: &Contents, base: Offset, end: Offset) -> &[Segment] {
         bytes += u64::from(segment.size);
         let last_offset = data.end_of(segment.base).previous();
         let fits = bytes <= bytes_max && relative(base, last_offset).is_some();
+        mutate!(mutants, Mutant::MergeDistantSegments if segment.base < end
+            => let fits = bytes <= bytes_max);
         segment.base <= base || (segment.base < end && fits)
     });
     &segments[..fitting.count()]

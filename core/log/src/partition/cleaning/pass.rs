@@ -573,7 +573,7 @@ impl Pass {
         let Group {
             offsets,
             is_worth_merging,
-        } = Group::starting_at(data, self.source, end);
+        } = Group::starting_at(data, self.source, end, cx.mutants);
         let needs_trial = !is_worth_merging;
         mutate!(cx.mutants, Mutant::RewriteUnchangedSegment => let needs_trial = false);
         if let Some(rules) = self.rules.as_ref().filter(|_| needs_trial) {

@@ -34,7 +34,7 @@ pub use targeted::trigger::FileChanges;
 
 impl FaultHost for Simulation {
     fn rules_out(env: &Env, fault: &PlannedFault) -> bool {
-        env.actor::<FileDamage>().rules_out(fault)
+        !env.host.clients.held.is_empty() || env.actor::<FileDamage>().rules_out(fault)
     }
 
     fn apply(env: &mut Env, fault: Active) {
