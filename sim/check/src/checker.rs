@@ -13,7 +13,6 @@ use trialog_core::wire::{ApiKey, Parts, Reader, RequestHeader};
 use trialog_sim_base::Subject;
 use trialog_sim_base::damage::Damage;
 use trialog_sim_base::disk::Disk;
-use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_check_cluster::{
@@ -22,7 +21,6 @@ use trialog_sim_check_cluster::{
 };
 use trialog_sim_check_coordinator::{groups::Coordinators, transactions::TransactionModel};
 use trialog_sim_model::observation::{Check, Checks, NodeAudit, PeerRequest, Poll, Step};
-use trialog_sim_model::replica_changes::ReplicaStates;
 use trialog_sim_model::{Model, NodeView};
 
 use crate::{
@@ -41,7 +39,6 @@ macro_rules! checkers {
             pub(crate) model: Model,
             /// See [`moves_single_replicas`](crate::healing::moves_single_replicas).
             pub moves_single_replicas: bool,
-            replica_states: ReplicaStates,
             $(pub(crate) $name: $type,)+
         }
 
@@ -158,6 +155,14 @@ impl Checker {
         let machine = &step.machines[step.machine];
         let correction_ms = machine.times(step.now).0.wall.0 - machine.clock.now(step.now).wall.0;
         (self.model.clocks).note_correction(step.machine, correction_ms, step.now);
+        if step.machines.len() == 1
+            && let Some(node) = machine.node()
+        {
+            self.model.observe_assignments(node.image());
+            for change in self.model.observe_replicas(step.machine, step.machines) {
+                self.single_node.replica_changed(&change, &mut self.model);
+            }
+        }
         notify!(self.on_step(step, effects, &mut group_events, &mut self.model));
     }
 
@@ -179,6 +184,7 @@ impl Checker {
 
     /// A node of a cluster has an `image` that is newer than any before.
     pub fn metadata_changed(&mut self, image: &Image, machines: &[Machine]) {
+        self.model.observe_assignments(image);
         self.model.observe_metadata(image);
         notify!(self.on_metadata(image, machines, &mut self.model));
     }
@@ -188,7 +194,7 @@ impl Checker {
         let Some(node) = machines[machine].node() else {
             return;
         };
-        for change in self.replica_states.changes(machine, machines, node) {
+        for change in self.model.observe_replicas(machine, machines) {
             notify!(self.on_replica_change(&change, &mut self.model));
         }
         notify!(self.on_step_end(machine, node, &mut self.model));
@@ -223,8 +229,8 @@ impl Checker {
     }
 
     /// The log that replaces a corrupt one has caught up.
-    pub fn repaired(&mut self, machine: MachineId, tp: TopicPartition) {
-        if self.model.corruption.complete_repair(machine, tp) {
+    pub fn repaired(&mut self, machine: MachineId, dir: &str) {
+        if let Some(tp) = self.model.complete_repair(machine, dir) {
             notify!(self.on_repair(machine, tp, &mut self.model));
         }
     }
@@ -241,12 +247,7 @@ impl Checker {
     /// Whether the log with this name must keep its committed records when `machine` loses them.
     #[must_use]
     pub fn is_protected(&self, machine: MachineId, log: &str) -> bool {
-        self.protection.is_protected(machine, log)
-    }
-
-    /// Ends the exemption of the damaged replicas that have caught up. Returns whether all have.
-    pub fn audit_damaged(&mut self, machines: &[Machine]) -> bool {
-        protection::audit(machines, &mut self.model)
+        self.protection.is_protected(machine, log, &self.model)
     }
 
     /// A client has received a successful Fetch response for one partition. `consumer` names it in violation messages.

@@ -395,7 +395,7 @@ impl Reads {
         let partition = model
             .partitions
             .get(&lookup.tp)
-            .filter(|_| !model.corruption.has_corrupt_time_index(lookup.tp))?;
+            .filter(|_| !model.replicas().has_corrupt_time_index(lookup.tp))?;
         if may_find_emptied_batch(lookup, model) {
             return None;
         }

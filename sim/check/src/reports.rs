@@ -435,6 +435,6 @@ impl Checker {
     /// A machine is about to get new disks.
     pub fn metadata_log_lost(&mut self, machine: MachineId, machines: &[Machine]) {
         self.quorum.log_lost(machine, &machines[machine].disk);
-        self.replicas.disks_replaced(machine);
+        self.model.forget_syncs(machine);
     }
 }

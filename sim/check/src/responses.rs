@@ -6,7 +6,6 @@
 
 mod brokers;
 mod deadlines;
-mod discards;
 mod epoch_ends;
 mod fetch;
 mod followers;
@@ -37,7 +36,7 @@ use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_model::ledger::Obligation;
 use trialog_sim_model::medium::{self, Cursor};
 use trialog_sim_model::observation::{Check, NodeAudit, PeerRequest, Step};
-use trialog_sim_model::replica_changes::ReplicaChange;
+use trialog_sim_model::replicas::{ReplicaChange, ReplicaId};
 use trialog_sim_model::traffic::{LENGTH, body, response_body};
 use trialog_sim_model::{Log, Model, NodeView, admin};
 
@@ -78,7 +77,7 @@ struct InFlight {
 /// The progress of a log, according to the responses sent so far.
 #[derive(Clone, Debug, Default)]
 struct LogProgress {
-    cursors: BTreeMap<MachineId, Cursor>,
+    cursors: BTreeMap<ReplicaId, Cursor>,
     /// The offsets that responses have reported as committed.
     ends: Timeline,
     /// The last stable offsets that fetch responses have reported.
@@ -100,7 +99,6 @@ pub(crate) struct Responses {
     selection: selection::Selection,
     acks: produce::LeaderAcks,
     sole_leaders: produce::SoleLeaders,
-    discards: discards::Discards,
     /// The greatest log start offset that each follower has reported in a fetch.
     follower_starts: BTreeMap<(Log, i32), i64>,
     /// Connections on which a node fetches the metadata log.
@@ -251,7 +249,6 @@ impl Responses {
             self.peers.image_changed(machine, image, now);
             self.selection.image_changed(machine, image, now);
             self.quotas.image_changed(machine, image, now);
-            self.discards.image_changed(machine, image, now);
             self.sole_leaders.image_changed(machine, image, now);
             for topic in image.topics.iter() {
                 self.first_seen.entry((machine, topic.id)).or_insert(now);
@@ -263,7 +260,6 @@ impl Responses {
                     self.replicated.insert(topic.id);
                 }
             }
-            model.observe_hosts(image);
         }
     }
 
@@ -419,7 +415,6 @@ impl Responses {
         self.memory.remove(&machine);
         self.terms.retain(|(leader, _), _| *leader != machine);
         self.acks.process_ended(machine);
-        self.discards.process_ended(machine);
     }
 
     /// Checks a response that the node sends.
@@ -560,22 +555,22 @@ impl Responses {
         let Some((root, dir)) = node_view.location(log) else {
             return;
         };
+        let (machine, replicas) = (node_view.machine, model.replicas());
+        let replica = replicas.held_by(machine, log);
         let was_compacted = rules.compact || model.topics.was_compacted(&dir);
         let known = self.logs.entry(log).or_default();
-        let cursor = known.cursors.entry(node_view.machine).or_default();
+        let cursor = known.cursors.entry(replica).or_default();
         let mut reached = cursor.reach(node_view.disk, (root, &dir), end);
         if reached.is_err() && was_compacted {
             reached = cursor.reach_compacted(node_view.disk, (root, &dir), end);
         } else if reached.is_err() && cursor.has_advanced() {
-            // A log that was truncated or recreated has other batches at the cursor by now.
+            // A log that was truncated or repaired has other batches at the cursor by now.
             *cursor = medium::Cursor::default();
             reached = cursor.reach(node_view.disk, (root, &dir), end);
         }
         if let Err(why) = reached
-            && !model.is_dir_corrupt(node_view.machine, &dir)
-            && !self
-                .discards
-                .has_discarded(node_view.machine, log, end, request.arrived)
+            && !replicas.is_faulty(machine, log)
+            && !(model.is_cluster() && replicas.has_discarded(machine, log, end, request.arrived))
         {
             model.violate_of(
                 model.topics.subject_of_dir(&dir, Some(end - 1)),

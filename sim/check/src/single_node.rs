@@ -9,33 +9,27 @@ use std::collections::BTreeMap;
 
 use trialog_core::coordinator::TraceEvent;
 use trialog_core::group::Groups;
-use trialog_core::ids::{PartitionIndex, Uuid};
 use trialog_core::io::Effect;
 use trialog_sim_base::Invariant;
-use trialog_sim_base::ids::TopicNo;
 use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::MachineId;
-use trialog_sim_model::Model;
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::image::METADATA_LOG;
 use trialog_sim_model::observation::{Check, Step};
-use trialog_sim_model::replica_changes::ReplicaStates;
+use trialog_sim_model::replicas::ReplicaChange;
 use trialog_sim_model::rollback::Cause;
+use trialog_sim_model::{Log, Model};
 
 /// The checker of a single node's logs.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SingleNode {
-    states: ReplicaStates,
-    logs: BTreeMap<(Uuid, PartitionIndex), Progress>,
+    logs: BTreeMap<Log, Progress>,
     /// The greatest high watermark of the metadata log.
     committed_metadata: i64,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Progress {
-    name: String,
-    /// The topic that had this name at the log's last change, if the admin has created it.
-    topic: Option<TopicNo>,
     has_relaxed_flush: bool,
     /// The log must not end below this offset.
     committed: i64,
@@ -64,53 +58,35 @@ impl Check for SingleNode {
             );
             self.committed_metadata = self.committed_metadata.max(quorum.high_watermark().0);
         }
-        for change in self.states.changes(step.machine, step.machines, node) {
-            let replica = change.replica;
-            let Some(view) = node
-                .store()
-                .view(replica.log)
-                .filter(|view| view.health.is_online())
-            else {
-                continue;
-            };
-            let key = (replica.topic_id, replica.index);
-            let log = self.logs.entry(key).or_insert_with(|| Progress {
-                name: format!("{}-{}", replica.topic, replica.index),
-                ..Progress::default()
-            });
-            if replica.topic.starts_with("__") {
-                check_end(&log.name, view.end.0, &mut log.committed, model);
-            }
-            // The node's own setting says when an exemption begins, but cannot grant one.
-            log.has_relaxed_flush |= view.config.has_relaxed_flush()
-                && (model.topics.rules_in(node.image(), replica.topic_id)).loose_flush;
-            log.committed = log.committed.max(change.after.high_watermark.0);
-            log.topic = model.topics.named(&replica.topic);
-            log.durable = view.durable.0;
-            log.end = view.end.0;
-            // A deleted topic must not void the offsets of the next one with its name.
-            if change.before.is_none() {
-                let is_namesake = |log: &Progress| {
-                    log.name
-                        .rsplit_once('-')
-                        .is_some_and(|(topic, _)| topic == &*replica.topic)
-                };
-                self.logs
-                    .retain(|other, log| other.0 == key.0 || !is_namesake(log));
-            }
-        }
     }
 
     fn on_power_loss(&mut self, _: MachineId, _: &[Machine], model: &mut Model) {
-        // The model gives a name to its next topic before the node has created that one's logs.
-        self.logs.retain(|_, log| {
-            let name = log.name.rsplit_once('-').map(|(name, _)| name);
-            log.topic.is_none() || log.topic == name.and_then(|name| model.topics.named(name))
-        });
-        for log in self.logs.values_mut().filter(|log| log.has_relaxed_flush) {
-            log.committed = log.committed.min(log.durable);
-            model.roll_back(&log.name, Cause::Flush, log.durable..log.end);
+        for (log, progress) in self.logs.iter_mut().filter(|(_, it)| it.has_relaxed_flush) {
+            progress.committed = progress.committed.min(progress.durable);
+            model.roll_back_log(*log, Cause::Flush, progress.durable..progress.end);
         }
+    }
+}
+
+impl SingleNode {
+    /// A step of the only node has changed a replica.
+    pub(crate) fn replica_changed(&mut self, change: &ReplicaChange<'_>, model: &mut Model) {
+        let (node, replica, log) = (change.node, change.replica, change.id.log);
+        let view = node.store().view(replica.log);
+        let Some(view) = view.filter(|view| view.health.is_online()) else {
+            return;
+        };
+        let progress = self.logs.entry(log).or_default();
+        if replica.topic.starts_with("__") && view.end.0 < progress.committed {
+            let name = model.replicas().name(log).to_owned();
+            check_end(&name, view.end.0, &mut progress.committed, model);
+        }
+        // The node's own setting says when an exemption begins, but cannot grant one.
+        progress.has_relaxed_flush |= view.config.has_relaxed_flush()
+            && model.topics.rules_in(node.image(), log.topic).loose_flush;
+        progress.committed = progress.committed.max(change.after.high_watermark.0);
+        progress.durable = view.durable.0;
+        progress.end = view.end.0;
     }
 }
 

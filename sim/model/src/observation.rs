@@ -14,7 +14,7 @@ use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::records::Polled;
 
-use crate::replica_changes::ReplicaChange;
+use crate::replicas::ReplicaChange;
 use crate::{Model, NodeView};
 
 /// A checker: private state, and rules that it applies to the observations that it needs.

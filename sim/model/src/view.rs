@@ -28,12 +28,23 @@ pub struct NodeView<'a> {
 }
 
 /// A partition by topic id, because a recreated topic reuses the name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Log {
     /// The topic's id.
     pub topic: Uuid,
     /// The partition index.
     pub index: i32,
+}
+
+impl Log {
+    /// The partition of a node's replica.
+    #[must_use]
+    pub fn of(replica: &Partition) -> Log {
+        Log {
+            topic: replica.topic_id,
+            index: replica.index.0,
+        }
+    }
 }
 
 impl<'a> NodeView<'a> {

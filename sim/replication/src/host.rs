@@ -19,7 +19,6 @@ use trialog_sim_env::{Host, Speed};
 use trialog_sim_model::Model;
 use trialog_sim_model::ledger::Delay;
 use trialog_sim_model::observation::{Check, PeerRequest, Step};
-use trialog_sim_model::replica_changes::ReplicaStates;
 use trialog_sim_model::traffic::{Call, LENGTH};
 
 use crate::import::Imports;
@@ -49,7 +48,6 @@ pub struct Observer {
     expansions: expansions::Expansions,
     cluster: cluster::ClusterChecker,
     causes: causes::Causes,
-    replica_states: ReplicaStates,
     newest_metadata: Option<Offset>,
 }
 
@@ -174,9 +172,10 @@ impl Host for Observer {
             host.balance_moves += running
                 .filter(|each| !before.running.contains(each))
                 .count() as u64;
+            host.model.observe_assignments(node.image());
             notify!(host, on_metadata(node.image(), machines));
         }
-        for change in host.replica_states.changes(machine, machines, node) {
+        for change in host.model.observe_replicas(machine, machines) {
             notify!(host, on_replica_change(&change));
             if change.after.is_truncating
                 || change

@@ -7,7 +7,6 @@ use trialog_sim_base::damage::{Cell, Extent, How, Kind};
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::machine::node_id;
 use trialog_sim_base::net::MachineId;
-use trialog_sim_check_cluster::protection;
 use trialog_sim_env::inject::middlebox::reject;
 use trialog_sim_env::inject::network::block;
 use trialog_sim_env::inject::repair;
@@ -203,7 +202,7 @@ impl World {
             (0..self.setup.partitions).map(|index| host.model.label(topic_partition(index))),
         );
         logs.iter()
-            .all(|log| host.protection.is_protected(victim, log))
+            .all(|log| host.protection.is_protected(victim, log, &host.model))
             .then_some(())?;
         const LATENESS: u64 = 15 * SECOND;
         let is_late = self.draws.one_in(2);
@@ -244,7 +243,12 @@ impl World {
         }
         self.recover()?;
         self.repeat("a damaged replica has not caught up", |world| {
-            protection::audit(&world.env.machines, &mut world.env.host.model).then_some(())
+            world
+                .env
+                .host
+                .model
+                .audit_damaged(&world.env.machines)
+                .then_some(())
         })
     }
 

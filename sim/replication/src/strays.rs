@@ -135,9 +135,8 @@ impl World {
         for (broker, machine) in self.env.machines.iter().enumerate() {
             // All rules apply again to a replica whose corrupt file is gone.
             if machine.disk.content(0, &[&log], &file).is_none() {
-                let corruption = &mut self.env.host.model.corruption;
-                corruption.repair_started(broker, tp);
-                corruption.complete_repair(broker, tp);
+                self.env.host.model.repair_started(broker, &log);
+                self.env.host.model.complete_repair(broker, &log);
             }
         }
         Some(())

@@ -1,25 +1,20 @@
-//! Follows the replicas that the table of damage has hit, and knows which partitions must survive that.
-//!
-//! A damaged replica may lack committed records although it is in the ISR or ELR. It is exempt from the rules about its own files until it
-//! has caught up. The other replicas, and all that clients see, stay under every rule.
+//! Knows which partitions must survive the damage of one broker.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::config::{broker_key, topic_key};
-use trialog_core::ids::{PartitionIndex, Uuid};
+use trialog_core::ids::Uuid;
 use trialog_core::metadata::{Image, Resource, features};
-use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::machine::{Machine, machine_of};
 use trialog_sim_base::net::MachineId;
-use trialog_sim_model::Model;
-use trialog_sim_model::image::METADATA_LOG;
 use trialog_sim_model::observation::Check;
+use trialog_sim_model::{Log, Model};
 
 /// The checker's view of which replicas are not the only ones with their records.
 #[derive(Clone, Debug, Default)]
 pub struct Protection {
-    /// By log name: the ISR and ELR, if every committed record is on at least two of them and stays electable.
-    electable: BTreeMap<String, Option<Vec<MachineId>>>,
+    /// The ISR and ELR, if every committed record is on at least two of them and stays electable.
+    electable: BTreeMap<Log, Option<Vec<MachineId>>>,
     /// The topics that have had relaxed flushing.
     relaxed: BTreeSet<Uuid>,
 }
@@ -52,7 +47,10 @@ impl Check for Protection {
                 let electable = state.isr.iter().chain(&state.elr);
                 let electable = Vec::from_iter(electable.filter_map(|id| machine_of(*id)));
                 self.electable.insert(
-                    format!("{}-{index}", topic.name),
+                    Log {
+                        topic: topic.id,
+                        index: *index,
+                    },
                     Some(electable).filter(|_| is_guaranteed && !is_moving),
                 );
             }
@@ -62,57 +60,9 @@ impl Check for Protection {
 
 impl Protection {
     /// Whether the log with this name keeps its committed records if `machine` loses them. The log of a deleted topic has none.
-    pub fn is_protected(&self, machine: MachineId, log: &str) -> bool {
-        self.electable.get(log).is_none_or(|electable| {
-            let mut electable = electable.iter().flatten();
-            electable.any(|other| *other != machine)
-        })
+    pub fn is_protected(&self, machine: MachineId, dir: &str, model: &Model) -> bool {
+        let log = model.replicas().log_named(dir);
+        let electable = log.and_then(|log| self.electable.get(&log));
+        electable.is_none_or(|electable| electable.iter().flatten().any(|other| *other != machine))
     }
-}
-
-/// Ends the exemption of the damaged replicas that have caught up. Returns whether all have.
-pub fn audit(machines: &[Machine], model: &mut Model) -> bool {
-    let now = model.now;
-    model.corruption.retain_damaged(|machine, log| {
-        // A leader may still count on what the previous process had fetched.
-        let has_settled = machines[machine].serves() && machines[machine].ready_at + SECOND <= now;
-        log == METADATA_LOG || !has_settled || is_behind(machines, machine, log).unwrap_or(false)
-    });
-    model
-        .corruption
-        .damaged_logs()
-        .all(|log| log == METADATA_LOG)
-}
-
-/// Whether a replica is not in sync with a leader that serves; `None` if the machine no longer has that replica.
-fn is_behind(machines: &[Machine], machine: MachineId, log: &str) -> Option<bool> {
-    let (topic, index) = log.rsplit_once('-')?;
-    let images = machines
-        .iter()
-        .filter_map(Machine::node)
-        .map(|node| node.image());
-    let image = images.max_by_key(|image| image.offset)?;
-    let (topic, index) = (image.topics.id(topic)?, index.parse().ok()?);
-    let state = image.topics.partition(topic, index)?;
-    let is_member = |ids: &[i32]| ids.iter().any(|id| machine_of(*id) == Some(machine));
-    is_member(&state.replicas).then_some(())?;
-    let replica_on = |at: MachineId| {
-        let replica = machines
-            .get(at)?
-            .node()?
-            .partitions()
-            .find(topic, PartitionIndex(index))?;
-        let is_current = replica.assignment().leader_epoch == state.leader_epoch;
-        (is_current && replica.is_open() && !replica.is_truncating()).then_some(replica)
-    };
-    let leader = machine_of(state.leader.0).and_then(replica_on);
-    let is_in_sync = leader
-        .zip(replica_on(machine))
-        .is_some_and(|(leader, replica)| {
-            leader.leads()
-                && leader.has_enough_replicas()
-                && is_member(&state.isr)
-                && replica.acknowledged() >= leader.high_watermark()
-        });
-    Some(!is_in_sync)
 }

@@ -37,9 +37,8 @@ pub struct Registrations {
 }
 
 impl Check for Registrations {
-    fn on_input(&mut self, step: &Step<'_>, _: &Input, _: &mut Model) {
-        self.returned
-            .before_step(node_id(step.machine), &step.machines[step.machine]);
+    fn on_input(&mut self, step: &Step<'_>, _: &Input, model: &mut Model) {
+        self.returned.before_step(step, model.replicas());
     }
 
     fn on_peer_request(&mut self, request: &PeerRequest<'_>, _: &mut Model) {
@@ -65,7 +64,6 @@ impl Check for Registrations {
     }
 
     fn on_metadata(&mut self, image: &Image, machines: &[Machine], model: &mut Model) {
-        self.returned.on_metadata(image);
         let brokers = image.brokers.iter();
         let brokers = brokers.map(|(id, broker)| (*id, broker.incarnation_id));
         let known = std::mem::replace(&mut self.brokers, brokers.collect());
@@ -74,10 +72,11 @@ impl Check for Registrations {
             if !self.registered.insert(broker.incarnation_id) {
                 continue;
             }
-            let machine = machine_of(*id).and_then(|at| machines.get(at));
-            let may_seem_lost =
-                machine.is_some_and(|machine| self.returned.may_seem_lost(*id, machine, image));
-            self.returned.on_registered(*id);
+            let Some(at) = machine_of(*id) else { continue };
+            let machine = machines.get(at);
+            let may_seem_lost = machine
+                .is_some_and(|machine| self.returned.may_seem_lost(at, machine, model.replicas()));
+            self.returned.on_registered(at);
             if !broker.fenced || !self.unclean.contains(&broker.incarnation_id) {
                 continue;
             }

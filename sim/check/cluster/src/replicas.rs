@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use trialog_core::ids::{LeaderEpoch, Offset, PartitionIndex, Uuid};
+use trialog_core::ids::{LeaderEpoch, Offset, PartitionIndex};
 use trialog_core::log::LogView;
 use trialog_core::metadata::{self, Image, OFFSETS_TOPIC};
 use trialog_core::node::Node;
@@ -20,33 +20,28 @@ use trialog_sim_base::net::MachineId;
 use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_model::ledger::Debtor;
 use trialog_sim_model::observation::Check;
-use trialog_sim_model::replica_changes::{ReplicaChange, ReplicaState};
+use trialog_sim_model::replicas::{ReplicaChange, ReplicaId, ReplicaState};
 use trialog_sim_model::rollback::Cause;
-use trialog_sim_model::{Model, Offsets};
+use trialog_sim_model::{Log, Model, Offsets};
 
 use crate::committed_epochs::CommittedEpochs;
 
 /// A broker must remove a replica within this many nanoseconds after its image reassigns it.
 pub(crate) const REMOVAL_TIMEOUT: u64 = 10 * SECOND;
 
-type Key = (Uuid, PartitionIndex);
-
 #[derive(Clone, Debug, Default)]
 struct History {
-    /// The name of the partition.
-    name: String,
+    log: Log,
     /// The leader epoch of each committed offset; NONE where the record was deleted before the checker saw it.
     epochs: CommittedEpochs,
     /// ISR and ELR by the newest metadata.
     electable: Vec<i32>,
     /// Its topic sets `flush.ms` or `flush.messages`.
     loose_flush: bool,
-    /// With `loose_flush`, the machines whose replica has not caught up since a power loss.
-    unflushed: BTreeSet<MachineId>,
-    /// The epochs in the newest metadata.
+    /// With `loose_flush`, the replicas that have not caught up since a power loss.
+    unflushed: BTreeSet<ReplicaId>,
+    /// The leader epoch in the newest metadata.
     leader_epoch: i32,
-    partition_epoch: i32,
-    assigned: BTreeMap<MachineId, Assigned>,
     /// No replica has had a record at this offset or above.
     end_max: i64,
     /// The offsets that rollbacks may have reused.
@@ -54,38 +49,33 @@ struct History {
     /// The cause and the first offset of the rollbacks, by leader epoch.
     rollbacks: BTreeMap<i32, (Cause, i64)>,
     /// The winners of the last unclean election, until one leads. Each may still be truncating for its former leader.
-    unclean_winners: Vec<MachineId>,
+    unclean_winners: Vec<ReplicaId>,
     /// The replicas that were truncating when they were last seen, perhaps before a restart.
-    truncating: BTreeSet<MachineId>,
+    truncating: BTreeSet<ReplicaId>,
     /// Its topic has permitted unclean elections.
     may_elect_uncleanly: bool,
     /// The epoch and the log end of each leader that can commit alone, after its last step.
     lone_leaders: BTreeMap<MachineId, (LeaderEpoch, i64)>,
 }
 
-/// A replica in the newest metadata.
-#[derive(Clone, Copy, Debug)]
-struct Assigned {
-    /// The leader epoch in which it was added.
-    since_epoch: i32,
-    /// The end of the committed records that it has synced.
-    synced: i64,
-}
-
 /// The committed history of each partition.
 #[derive(Clone, Debug, Default)]
 pub struct Replicas {
-    histories: BTreeMap<Key, History>,
+    histories: BTreeMap<Log, History>,
     /// A scenario may request unclean elections, so it keeps no histories.
     is_scenario: bool,
     /// Since when each machine has held a replica that its own image assigns to other brokers.
-    moved: BTreeMap<(MachineId, Key), u64>,
+    moved: BTreeMap<ReplicaId, u64>,
 }
 
 fn violate(model: &mut Model, of: &Partition, end: Offset, invariant: Invariant, what: &str) {
     let dir = format!("{}-{}", of.topic, of.index);
     let subject = model.topics.subject_of_dir(&dir, Some(end.0 - 1));
     model.violate_of(subject, invariant, format!("{dir}: {what}"));
+}
+
+fn find(node: &Node, log: Log) -> Option<&Partition> {
+    node.partitions().find(log.topic, PartitionIndex(log.index))
 }
 
 /// The log of a replica that is open and not being truncated.
@@ -109,52 +99,13 @@ impl History {
                 .is_none_or(|epoch| actual == epoch || [actual, epoch].contains(&LeaderEpoch::NONE))
     }
 
-    /// One image can hold two changes: a cancellation that removes a new replica, which raises the
-    /// leader epoch, and a reassignment that adds it again. Its broker still deletes the log.
-    fn forget_readded(&mut self, partition: &metadata::Partition) {
-        let previous = std::mem::replace(&mut self.partition_epoch, partition.partition_epoch);
-        if partition.partition_epoch > previous + 1 && partition.leader_epoch.0 > self.leader_epoch
-        {
-            let is_electable = |id: &&i32| partition.isr.contains(id) || partition.elr.contains(id);
-            let adding = partition
-                .adding_replicas
-                .iter()
-                .filter(|id| !is_electable(id));
-            for at in adding.filter_map(|id| machine_of(*id)) {
-                self.assigned.remove(&at);
-            }
-        }
-    }
-
-    fn assign(&mut self, leader_epoch: i32, replicas: impl Iterator<Item = MachineId>) {
-        self.leader_epoch = leader_epoch;
-        let added = Assigned {
-            since_epoch: leader_epoch,
-            synced: 0,
-        };
-        self.assigned = replicas
-            .map(|at| (at, self.assigned.get(&at).copied().unwrap_or(added)))
-            .collect();
-    }
-
-    /// A replica in an epoch before its addition has yet to learn that it was removed, and then
-    /// deletes its log. So its records do not count.
-    fn on_synced(&mut self, machine: MachineId, epoch: LeaderEpoch, end: i64) {
-        if let Some(replica) = self.assigned.get_mut(&machine)
-            && epoch.0 >= replica.since_epoch
-        {
-            replica.synced = end;
-        }
-    }
-
     /// Any of the `candidates` may lead next, with no more than the records that it has synced.
     fn roll_back(&mut self, cause: Cause, candidates: &[MachineId], model: &mut Model) {
+        let replicas = model.replicas();
         let kept = candidates.iter().map(|at| {
-            let intact = self
-                .assigned
-                .get(at)
-                .filter(|_| !model.is_dir_corrupt(*at, &self.name));
-            intact.map_or(0, |replica| self.void.trim(replica.synced))
+            let assigned = replicas.assigned_to(*at, self.log);
+            let intact = assigned.filter(|_| !replicas.is_faulty(*at, self.log));
+            intact.map_or(0, |replica| self.void.trim(replica.synced_end))
         });
         let from = kept.min().unwrap_or(0);
         self.epochs.truncate(from);
@@ -171,8 +122,8 @@ impl History {
     ///
     /// Kafka loses the same records: `UnifiedLog.truncateTo` calls `truncateFullyAndStartAt`, which
     /// moves the log start past the remote ones.
-    fn has_emptied_winner(&mut self, machine: MachineId, is_emptied: bool, leads: bool) -> bool {
-        let is_winner = self.unclean_winners.contains(&machine);
+    fn has_emptied_winner(&mut self, replica: ReplicaId, is_emptied: bool, leads: bool) -> bool {
+        let is_winner = self.unclean_winners.contains(&replica);
         if is_winner && leads {
             self.unclean_winners.clear();
         }
@@ -181,7 +132,7 @@ impl History {
 
     fn make_void(&mut self, cause: Cause, offsets: Range<i64>, model: &mut Model) {
         self.void.insert(offsets.clone());
-        model.roll_back(&self.name, cause, offsets);
+        model.roll_back_log(self.log, cause, offsets);
     }
 
     /// The deepest rollback that a replica in this leader epoch has not learned of.
@@ -204,19 +155,28 @@ impl History {
         Some((cause, from..end))
     }
 
-    fn check_electable(&mut self, key: Key, machines: &[Machine], model: &mut Model) {
-        let mut electable = self.electable.iter().filter_map(|id| machine_of(*id));
-        if self.loose_flush && electable.all(|at| self.unflushed.contains(&at)) {
-            let replicas = Vec::from_iter(self.assigned.keys().copied());
+    fn electable_replicas(&self, model: &Model) -> impl Iterator<Item = ReplicaId> {
+        let machines = self.electable.iter().filter_map(|id| machine_of(*id));
+        machines.filter_map(|at| Some(model.replicas().assigned_to(at, self.log)?.id))
+    }
+
+    fn check_electable(&mut self, machines: &[Machine], model: &mut Model) {
+        if self.loose_flush
+            && self
+                .electable_replicas(model)
+                .all(|id| self.unflushed.contains(&id))
+        {
+            let replicas = model.replicas().assigned(self.log);
+            let replicas = Vec::from_iter(replicas.map(|replica| replica.id.machine));
             self.roll_back(Cause::Flush, &replicas, model);
         }
         let end = self.end();
         for id in &self.electable {
             // A broker opens its replicas only after its registration, which removes it from the ISR and ELR if it may have lost records.
             if let Some(at) =
-                machine_of(*id).filter(|at| !model.corruption.is_damaged(*at, &self.name))
+                machine_of(*id).filter(|at| !model.replicas().is_replica_damaged(*at, self.log))
                 && let Some(node) = machines.get(at).and_then(Machine::node)
-                && let Some(replica) = node.partitions().find(key.0, key.1)
+                && let Some(replica) = find(node, self.log)
                 && let Some(view) = log(node, replica)
                 && (view.acknowledged < end || !self.agrees(node, replica, end))
             {
@@ -274,34 +234,28 @@ impl Replicas {
     /// Updates the electable replicas from `image`, the newest metadata image that any node has.
     fn observe_metadata(&mut self, image: &Image, machines: &[Machine], model: &mut Model) {
         self.histories
-            .retain(|(topic, _), _| image.topics.by_id(*topic).is_some());
+            .retain(|log, _| image.topics.by_id(log.topic).is_some());
         for (topic, index, partition) in image.topics.partitions_after(None) {
-            let key = (topic, PartitionIndex(index));
-            let history = self.histories.entry(key).or_insert_with(|| History {
-                name: image
-                    .topics
-                    .by_id(topic)
-                    .map_or_else(String::new, |topic| format!("{}-{index}", topic.name)),
-                ..History::default()
-            });
+            let log = Log { topic, index };
+            let history = self.histories.entry(log).or_default();
+            history.log = log;
             let rules = model.topics.rules_in(image, topic);
             history.loose_flush |= rules.loose_flush;
             history.may_elect_uncleanly |= rules.unclean;
-            history.forget_readded(partition);
-            let assigned = partition.replicas.iter().filter_map(|id| machine_of(*id));
-            history.assign(partition.leader_epoch.0, assigned);
+            history.leader_epoch = partition.leader_epoch.0;
             let electable = [partition.isr.as_slice(), &partition.elr].concat();
             // An unclean election replaces the entire ISR and ELR. Its winner may be fenced again within the same image.
             let is_unclean = partition.leader_epoch.0 > 0
                 && !electable.is_empty()
                 && !electable.iter().any(|id| history.electable.contains(id));
+            history.electable = electable;
             if is_unclean && rules.unclean {
-                let winners = Vec::from_iter(electable.iter().filter_map(|id| machine_of(*id)));
-                history.roll_back(Cause::UncleanElection, &winners, model);
+                let winners = Vec::from_iter(history.electable_replicas(model));
+                let candidates = Vec::from_iter(winners.iter().map(|id| id.machine));
+                history.roll_back(Cause::UncleanElection, &candidates, model);
                 history.unclean_winners = winners;
             }
-            history.electable = electable;
-            history.check_electable(key, machines, model);
+            history.check_electable(machines, model);
         }
     }
 
@@ -309,7 +263,7 @@ impl Replicas {
     fn observe_lone_leaders(&mut self, machine: MachineId, node: &Node, model: &mut Model) {
         let histories = self.histories.iter_mut();
         for (key, history) in histories.filter(|(_, history)| history.may_elect_uncleanly) {
-            let Some(replica) = node.partitions().find(key.0, key.1) else {
+            let Some(replica) = find(node, *key) else {
                 if let Some((cause, offsets)) = history.on_removed(machine) {
                     history.make_void(cause, offsets, model);
                 }
@@ -338,7 +292,7 @@ impl Replicas {
         let mut offline = Vec::new();
         let is_lost = |id: &i32| machine_of(*id) == Some(machine);
         for (topic, index, partition) in image.topics.partitions_after(None) {
-            if let Some(history) = self.histories.get_mut(&(topic, PartitionIndex(index)))
+            if let Some(history) = self.histories.get_mut(&Log { topic, index })
                 && partition.replicas.iter().any(is_lost)
                 && history.electable.iter().all(is_lost)
             {
@@ -357,24 +311,12 @@ impl Replicas {
         offline
     }
 
-    /// A machine gets new disks.
-    pub fn disks_replaced(&mut self, machine: MachineId) {
-        for history in self.histories.values_mut() {
-            if let Some(replica) = history.assigned.get_mut(&machine) {
-                replica.synced = 0;
-            }
-        }
-    }
-
     /// The power of `machine` has failed.
     fn power_failed(&mut self, machine: MachineId, machines: &[Machine], model: &mut Model) {
-        for (key, history) in self
-            .histories
-            .iter_mut()
-            .filter(|(_, history)| history.loose_flush)
-        {
-            history.unflushed.insert(machine);
-            history.check_electable(*key, machines, model);
+        for history in self.histories.values_mut().filter(|it| it.loose_flush) {
+            let replica = model.replicas().assigned_to(machine, history.log);
+            history.unflushed.extend(replica.map(|replica| replica.id));
+            history.check_electable(machines, model);
         }
     }
 
@@ -393,7 +335,7 @@ impl Replicas {
                 {
                     continue;
                 }
-                let key = (at, (replica.topic_id, replica.index));
+                let key = model.replicas().held_by(at, Log::of(replica));
                 let since = before.get(&key).copied().unwrap_or(model.now);
                 self.moved.insert(key, since);
                 let removal = Debtor::Timer(at).owes_since(since).within(REMOVAL_TIMEOUT);
@@ -416,6 +358,7 @@ impl Replicas {
 
     fn replica_changed(&mut self, change: &ReplicaChange<'_>, model: &mut Model) {
         let ReplicaChange {
+            id: incarnation,
             machine,
             machines,
             node,
@@ -424,22 +367,21 @@ impl Replicas {
             after,
         } = *change;
         let (id, high_watermark, epoch) = (machine + 1, after.high_watermark, after.epoch);
-        let key = (replica.topic_id, replica.index);
-        let (Some(history), Some(view)) = (self.histories.get_mut(&key), log(node, replica)) else {
+        let history = self.histories.get_mut(&incarnation.log);
+        let (Some(history), Some(view)) = (history, log(node, replica)) else {
             return;
         };
         history.end_max = history.end_max.max(view.end.0);
-        history.on_synced(machine, epoch, view.durable.min(high_watermark).0);
         let committed = |seen: ReplicaState| (seen.high_watermark, seen.epoch, seen.is_truncating);
         if before.map(committed) == Some(committed(after)) {
             return;
         }
-        let was_truncating = history.truncating.remove(&machine);
+        let was_truncating = history.truncating.remove(&incarnation);
         let is_emptied = was_truncating && view.config.tiering.is_some() && view.start == view.end;
         if after.is_truncating {
-            history.truncating.insert(machine);
+            history.truncating.insert(incarnation);
         }
-        if history.has_emptied_winner(machine, is_emptied, replica.leads()) {
+        if history.has_emptied_winner(incarnation, is_emptied, replica.leads()) {
             history.roll_back(Cause::UncleanElection, &[machine], model);
         }
         // An isolated leader that is alone in its ISR still commits.
@@ -449,10 +391,10 @@ impl Replicas {
             return history.make_void(cause, from..high_watermark.0, model);
         }
         if high_watermark >= history.end() {
-            history.unflushed.remove(&machine);
+            history.unflushed.remove(&incarnation);
         }
         // It may have lost the records below its checkpointed high watermark, or have older ones.
-        if model.corruption.is_damaged(machine, &history.name) && !replica.leads() {
+        if model.replicas().is_replica_damaged(machine, history.log) && !replica.leads() {
             return;
         }
         let mut fail =
@@ -491,7 +433,7 @@ impl Replicas {
             let epoch_at = |offset| node.store().epoch_at(replica.log, Offset(offset));
             history.epochs.extend_to(high_watermark.0, epoch_at);
         }
-        history.check_electable(key, machines, model);
+        history.check_electable(machines, model);
     }
 }
 
@@ -517,7 +459,7 @@ pub fn under_replicated(image: &Image, machines: &[Machine], model: &Model) -> O
                     let mut isr = state.isr.iter().filter_map(|id| machine_of(*id));
                     (!is_served
                         && can_report(image)
-                        && isr.any(|at| !model.corruption.is_corrupt_on(at, tp)))
+                        && isr.any(|at| !model.replicas().is_corrupt_on(at, tp)))
                     .then_some(dir)
                 }
                 _ => Some(dir),
@@ -535,8 +477,8 @@ pub fn is_beyond_repair(
     model: &Model,
 ) -> bool {
     let has_intact_leader =
-        machine_of(state.leader.0).is_some_and(|at| !model.corruption.is_corrupt_on(at, tp));
-    model.corruption.is_corrupt(tp) && !(has_intact_leader && can_report(image))
+        machine_of(state.leader.0).is_some_and(|at| !model.replicas().is_corrupt_on(at, tp));
+    model.replicas().is_corrupt(tp) && !(has_intact_leader && can_report(image))
 }
 
 /// Without directory ids a broker cannot report a corrupt replica.
@@ -552,29 +494,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_log_of_a_previous_assignment_does_not_count() {
-        let mut history = History::default();
-        history.assign(6, [0, 1].into_iter());
-        history.on_synced(1, LeaderEpoch(6), 3);
-        assert_eq!(history.assigned[&1].synced, 3);
-        history.assign(7, [0].into_iter());
-        history.assign(7, [0, 1].into_iter());
-        history.on_synced(1, LeaderEpoch(6), 5);
-        assert_eq!(history.assigned[&1].synced, 0);
-        history.on_synced(1, LeaderEpoch(7), 2);
-        assert_eq!(history.assigned[&1].synced, 2);
-    }
-
-    #[test]
     fn an_emptied_log_is_excused_only_between_an_unclean_election_and_the_leadership() {
+        let [other, winner] = [0, 1].map(|incarnation| ReplicaId {
+            machine: 1,
+            log: Log::default(),
+            incarnation,
+        });
         let mut history = History::default();
-        assert!(!history.has_emptied_winner(1, true, false));
-        history.unclean_winners = vec![1];
-        assert!(!history.has_emptied_winner(0, true, true));
-        assert!(!history.has_emptied_winner(1, false, false));
-        assert!(history.has_emptied_winner(1, true, false));
-        assert!(history.has_emptied_winner(1, true, true));
-        assert!(!history.has_emptied_winner(1, true, true));
+        assert!(!history.has_emptied_winner(winner, true, false));
+        history.unclean_winners = vec![winner];
+        assert!(!history.has_emptied_winner(other, true, true));
+        assert!(!history.has_emptied_winner(winner, false, false));
+        assert!(history.has_emptied_winner(winner, true, false));
+        assert!(history.has_emptied_winner(winner, true, true));
+        assert!(!history.has_emptied_winner(winner, true, true));
     }
 
     #[test]

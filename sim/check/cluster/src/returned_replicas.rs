@@ -7,125 +7,93 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::ids::{PartitionIndex, Uuid};
+use trialog_core::ids::PartitionIndex;
 use trialog_core::log::format::checkpoint::CLEAN_SHUTDOWN;
 use trialog_core::log::format::manifest::{self, Manifest};
-use trialog_core::metadata::Image;
 use trialog_sim_base::disk::Disk;
 use trialog_sim_base::machine::Machine;
-use trialog_sim_model::medium;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_model::observation::Step;
+use trialog_sim_model::replicas::{Phase, ReplicaHistory};
+use trialog_sim_model::{Log, medium};
 
-/// A broker id, a topic id and a partition index.
-type Replica = (i32, Uuid, i32);
-
-/// Finds the replicas whose logs a broker has had to delete.
+/// Remembers which logs each broker could miss at its starts.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReturnedReplicas {
-    /// The replicas in the previous image, and whether each was being added.
-    assigned: BTreeMap<Replica, bool>,
-    /// The replicas that were removed, and whether each has been electable since.
-    removed: BTreeMap<Replica, bool>,
-    topic_names: BTreeMap<Uuid, String>,
-    starts: BTreeMap<i32, Starts>,
+    starts: BTreeMap<MachineId, Starts>,
 }
 
-/// The replicas that a broker's disk has listed when its processes started.
+/// The logs that a broker's disk has listed when its processes started. No file names an incarnation.
 #[derive(Clone, Debug, Default)]
 struct Starts {
     incarnation: Option<u64>,
-    latest: BTreeSet<Replica>,
+    latest: BTreeSet<Log>,
     /// At the other starts since its last registration. Their doubt passes to the next process.
-    unregistered: BTreeSet<Replica>,
+    unregistered: BTreeSet<Log>,
     is_registered: bool,
 }
 
 impl ReturnedReplicas {
-    pub fn on_metadata(&mut self, image: &Image) {
-        for topic in image.topics.iter() {
-            self.topic_names
-                .entry(topic.id)
-                .or_insert_with(|| topic.name.to_string());
-        }
-        let assigned = image
-            .topics
-            .partitions_after(None)
-            .flat_map(|(topic, index, partition)| {
-                partition
-                    .replicas
-                    .iter()
-                    .map(move |id| ((*id, topic, index), partition.adding_replicas.contains(id)))
-            });
-        for (replica, was_adding) in std::mem::replace(&mut self.assigned, assigned.collect()) {
-            if self
-                .assigned
-                .get(&replica)
-                .is_none_or(|is_adding| *is_adding && !was_adding)
-            {
-                self.removed.insert(replica, false);
-            }
-        }
-        for ((id, topic, index), was_electable) in &mut self.removed {
-            let state = image.topics.partition(*topic, *index);
-            *was_electable |=
-                state.is_some_and(|state| state.isr.contains(id) || state.elr.contains(id));
-        }
-    }
-
-    /// Broker `id` is about to make a step.
-    pub fn before_step(&mut self, id: i32, machine: &Machine) {
-        let starts = self.starts.entry(id).or_default();
+    /// A node is about to make a step.
+    pub fn before_step(&mut self, step: &Step<'_>, history: &ReplicaHistory) {
+        let machine = &step.machines[step.machine];
+        let starts = self.starts.entry(step.machine).or_default();
         if starts.incarnation.replace(machine.incarnation) == Some(machine.incarnation) {
             return;
         }
-        let known = self.assigned.keys().chain(self.removed.keys()).copied();
-        let listed = known.filter(|&(broker, topic, index)| {
-            broker == id && lists(&machine.disk, topic, &self.topic_names[&topic], index)
-        });
+        let is_cluster = step.machines.len() > 1;
+        let known = history.logs_of(step.machine).filter(|_| is_cluster);
+        let listed = known.filter(|log| lists(&machine.disk, *log, history.name(*log)));
         let previous = std::mem::replace(&mut starts.latest, listed.collect());
         if !std::mem::take(&mut starts.is_registered) {
             starts.unregistered.extend(previous);
         }
     }
 
-    /// A new incarnation of broker `id` has appeared in the metadata, and has been checked.
-    pub fn on_registered(&mut self, id: i32) {
-        let starts = self.starts.entry(id).or_default();
+    /// A new incarnation of the broker has appeared in the metadata, and has been checked.
+    pub fn on_registered(&mut self, at: MachineId) {
+        let starts = self.starts.entry(at).or_default();
         starts.unregistered.clear();
         starts.is_registered = true;
     }
 
-    /// Whether broker `id` has no records of a returned replica, and cannot know that it needs none.
-    pub fn may_seem_lost(&self, id: i32, machine: &Machine, image: &Image) -> bool {
-        let mut removed = self.removed.iter().filter(|(replica, _)| replica.0 == id);
-        removed.any(|(replica, was_electable)| {
-            let (_, topic, index) = *replica;
-            let was_listed = self.starts.get(&id).is_some_and(|starts| {
-                starts.latest.contains(replica) || starts.unregistered.contains(replica)
+    /// Whether the broker has no records of a returned replica, and cannot know that it needs none.
+    pub fn may_seem_lost(
+        &self,
+        at: MachineId,
+        machine: &Machine,
+        history: &ReplicaHistory,
+    ) -> bool {
+        let assigned = history
+            .logs_of(at)
+            .filter_map(|log| history.assigned_to(at, log));
+        assigned.filter(|it| it.is_returned).any(|replica| {
+            let log = replica.id.log;
+            let was_listed = self.starts.get(&at).is_some_and(|starts| {
+                starts.latest.contains(&log) || starts.unregistered.contains(&log)
             });
-            let is_expected = image.topics.partition(topic, index).is_some_and(|state| {
-                state.replicas.contains(&id)
-                    && (*was_electable || (was_listed && !state.adding_replicas.contains(&id)))
-            });
-            let log = machine.node().and_then(|node| {
+            let is_expected =
+                replica.was_electable || (was_listed && replica.phase != Phase::Adding);
+            let view = machine.node().and_then(|node| {
                 node.store()
-                    .view(node.store().find(topic, PartitionIndex(index))?)
+                    .view(node.store().find(log.topic, PartitionIndex(log.index))?)
             });
-            is_expected && log.is_none_or(|log| log.end.0 == 0)
+            is_expected && view.is_none_or(|view| view.end.0 == 0)
         })
     }
 }
 
 /// Whether a manifest lists the log or, after a clean shutdown, a checkpoint does. A log directory
 /// without a manifest may have had any log.
-fn lists(disk: &Disk, topic: Uuid, name: &str, index: i32) -> bool {
-    let log = format!("{name}-{index}");
+fn lists(disk: &Disk, log: Log, dir: &str) -> bool {
+    let key = (log.topic, PartitionIndex(log.index));
     (0..disk.roots()).any(|root| {
         let listing = disk
             .content(root, &[], manifest::FILE)
             .and_then(Manifest::decode);
         let is_clean = disk.content(root, &[], CLEAN_SHUTDOWN).is_some();
-        let point = medium::checkpoint(disk, (root, &log), "recovery-point-offset-checkpoint");
-        listing.is_none_or(|listing| listing.logs.contains_key(&(topic, PartitionIndex(index))))
+        let point = medium::checkpoint(disk, (root, dir), "recovery-point-offset-checkpoint");
+        listing.is_none_or(|listing| listing.logs.contains_key(&key))
             || (is_clean && point > Some(0))
     })
 }

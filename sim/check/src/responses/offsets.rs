@@ -170,7 +170,7 @@ impl Responses {
                 .unwrap_or(0),
             false => medium::start(node_view.disk, (root, &dir)),
         };
-        if durable < start && !model.is_dir_corrupt(node_view.machine, &dir) {
+        if durable < start && !model.replicas().is_faulty(node_view.machine, log) {
             let message = format!(
                 "DeleteRecords confirmed the log start offset {start}, but it is {durable} on disk"
             );
@@ -234,8 +234,8 @@ impl Responses {
         }
         let node = i32::try_from(node_view.machine + 1).ok();
         if let Some(tp) = model
-            .leaders
-            .partition_of(log.topic, log.index)
+            .replicas()
+            .partition_of(log)
             .filter(|tp| model.topics.is_replicated(*tp) && model.leads(*tp, node))
         {
             model.deletion_confirmed(tp, start, &confirmed, &state.elr);

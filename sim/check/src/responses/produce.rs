@@ -222,8 +222,8 @@ impl Responses {
             self.violate_at(log, base, Invariant::Lost, &message, node_view, model);
         }
         if let Some(tp) = model
-            .leaders
-            .partition_of(log.topic, log.index)
+            .replicas()
+            .partition_of(log)
             .filter(|tp| model.topics.is_replicated(*tp))
         {
             let sent = (base..).zip(records::read(batch, 0).unwrap_or_default());
@@ -235,7 +235,7 @@ impl Responses {
 
     /// Records the log start offset of a leader that rejects a batch: it may not know the producers of deleted batches.
     fn record_log_start(&mut self, log: Log, node_view: &NodeView<'_>, model: &mut Model) {
-        if let Some(tp) = model.leaders.partition_of(log.topic, log.index)
+        if let Some(tp) = model.replicas().partition_of(log)
             && let Some(partition) = model.partitions.get_mut(&tp)
             && let Some(view) = node_view.view(log)
         {

@@ -66,13 +66,7 @@ impl Responses {
         replica: &Partition,
         model: &mut Model,
     ) {
-        let log = Log {
-            topic: replica.topic_id,
-            index: replica.index.0,
-        };
-        self.discards
-            .replica_changed(machine, log, replica, model.now);
-
+        let log = Log::of(replica);
         let terms = &mut self.terms;
         if !replica.leads() {
             terms.remove(&(machine, log));

@@ -430,6 +430,7 @@ fn retention_alarm(
         node.disk
             .install(0, Some(&name("topic-0-0")), &file, &record(base));
     }
+    node.checker.observe_assignments(&node.image);
     (0..100).find(|seconds| {
         node.checker.at(seconds * SECOND);
         each_second(&mut node.checker, *seconds);

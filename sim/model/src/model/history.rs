@@ -181,7 +181,7 @@ impl Model {
         *self.ended.entry(machine).or_default() += 1;
         let hosted = self.partitions.iter();
         let ends: Vec<(TopicPartition, i64)> = hosted
-            .filter(|(tp, _)| self.hosts.is_on(machine, **tp))
+            .filter(|(tp, _)| self.may_host(machine, **tp))
             .map(|(tp, partition)| (*tp, partition.committed_end.max(partition.written_end)))
             .collect();
         self.forget_beyond(&ends);
@@ -192,7 +192,7 @@ impl Model {
         *self.ended.entry(machine).or_default() += 1;
         let hosted = self.partitions.keys();
         let hosted: Vec<TopicPartition> = hosted
-            .filter(|tp| self.hosts.is_on(machine, **tp))
+            .filter(|tp| self.may_host(machine, **tp))
             .copied()
             .collect();
         let mut ends = Vec::new();
@@ -203,6 +203,13 @@ impl Model {
             }
         }
         self.forget_beyond(&ends);
+    }
+
+    /// Whether the end of a process on `machine` can affect the partition. A request that names a
+    /// deleted topic may have reached its successor, so this goes by the name.
+    fn may_host(&self, machine: MachineId, tp: TopicPartition) -> bool {
+        let dir = self.names().directory(tp);
+        !self.replicas().is_only_elsewhere(machine, &dir)
     }
 
     fn forget_beyond(&mut self, ends: &[(TopicPartition, i64)]) {

@@ -156,11 +156,6 @@ impl Model {
         let count = self.leaders.coordinators.len();
         (count > 0).then(|| partition_for(self.topics.names.group(group), count).0)
     }
-
-    /// Learns the machine of each single-replica partition, unless `image` is outdated.
-    pub fn observe_hosts(&mut self, image: &Image) {
-        self.hosts.observe(image, &self.topics.names);
-    }
 }
 
 fn is_coordinator(leaders: &[i32], key: &str, node: Option<i32>) -> bool {

@@ -12,7 +12,6 @@ mod deletion;
 pub mod exemptions;
 mod gaps;
 mod history;
-mod hosts;
 mod leaders;
 pub mod partition;
 pub mod producers;
@@ -23,13 +22,16 @@ mod violations;
 
 use std::collections::BTreeMap;
 
+use trialog_core::metadata::Image;
 use trialog_sim_base::Violation;
 use trialog_sim_base::ids::{GroupNo, TopicPartition, name_of};
+use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::records::RecordId;
 
 use crate::Names;
 use crate::ledger::{Ledger, Obligation, Overdue};
+use crate::replicas::{ReplicaChange, ReplicaHistory};
 use crate::voters::VoterHistory;
 
 /// Everything that was acknowledged and observed in one run.
@@ -47,7 +49,6 @@ pub struct Model {
     pub topics: topics::Topics,
     /// The leaders in the newest metadata.
     pub leaders: leaders::Leaders,
-    hosts: hosts::Hosts,
     /// Every voter set of the metadata quorum so far.
     pub voters: VoterHistory,
 
@@ -74,8 +75,8 @@ pub struct Model {
     pub group_expirations: BTreeMap<GroupNo, u64>,
     /// Since when the replication throttle of each leader has had credit to spare.
     pub leader_credit_since: BTreeMap<MachineId, u64>,
-    /// The replicas that faults have corrupted or damaged.
-    pub corruption: corruption::Corruption,
+    /// Every incarnation of every replica.
+    pub corruption: ReplicaHistory,
     /// The losses that the configuration has permitted.
     pub rollbacks: rollback::Rollbacks,
 }
@@ -148,5 +149,30 @@ impl Model {
     /// Every voter set of the metadata quorum so far.
     pub fn voters(&self) -> &VoterHistory {
         &self.voters
+    }
+
+    /// Every incarnation of every replica so far.
+    pub fn replicas(&self) -> &ReplicaHistory {
+        &self.corruption
+    }
+
+    /// Updates the history of the replicas, unless `image` is no newer than an earlier one.
+    pub fn observe_assignments(&mut self, image: &Image) {
+        self.corruption
+            .observe_metadata(image, &self.topics, self.now);
+    }
+
+    /// Updates the history of the replicas after a step of a node. Returns those that have changed.
+    pub fn observe_replicas<'a>(
+        &mut self,
+        machine: MachineId,
+        machines: &'a [Machine],
+    ) -> Vec<ReplicaChange<'a>> {
+        self.corruption.observe_node(machine, machines, self.now)
+    }
+
+    /// The metadata log of a machine is lost or damaged, so its replicas may lack what they had synced.
+    pub fn forget_syncs(&mut self, machine: MachineId) {
+        self.corruption.forget_syncs(machine);
     }
 }

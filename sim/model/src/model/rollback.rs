@@ -18,7 +18,7 @@ use trialog_sim_base::ids::{GroupNo, TopicNo, TopicPartition};
 use trialog_sim_base::{Invariant, Subject};
 
 use super::exemptions::Exemption;
-use crate::Model;
+use crate::{Log, Model};
 
 /// The setting that permits a loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -87,6 +87,14 @@ impl Rollbacks {
 }
 
 impl Model {
+    /// As [`Model::roll_back`]. The log of a deleted topic voids nothing of the next one with its name.
+    pub fn roll_back_log(&mut self, log: Log, cause: Cause, offsets: Range<i64>) {
+        if !self.replicas().has_successor(log, &self.topics) {
+            let name = self.replicas().name(log).to_owned();
+            self.roll_back(&name, cause, offsets);
+        }
+    }
+
     /// The log with this name may have lost these offsets. None of its replicas has written beyond.
     pub fn roll_back(&mut self, name: &str, cause: Cause, offsets: Range<i64>) {
         if !offsets.is_empty() {

@@ -28,12 +28,10 @@ impl Actor<Simulation> for Storage {
 fn on_storage_event(env: &mut Env, machine: MachineId, event: &StorageEvent) {
     let subject = env.host.checker.topics.subject_of_dir(event.log(), None);
     match (event, subject) {
-        (StorageEvent::RepairStarted { .. }, Subject::Partition(tp, _)) => {
-            env.host.checker.corruption.repair_started(machine, tp)
+        (StorageEvent::RepairStarted { log, .. }, _) => {
+            env.host.checker.repair_started(machine, log)
         }
-        (StorageEvent::Repaired { .. }, Subject::Partition(tp, _)) => {
-            env.host.checker.repaired(machine, tp)
-        }
+        (StorageEvent::Repaired { log, .. }, _) => env.host.checker.repaired(machine, log),
         (StorageEvent::Moved { log, .. }, subject) => {
             // A fault may have changed the original after it was copied.
             let is_damaged = matches!(subject, Subject::Partition(tp, _)

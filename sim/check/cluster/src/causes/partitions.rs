@@ -5,6 +5,7 @@ use trialog_core::wire::list_offsets_request::ListOffsetsPartition;
 use trialog_core::wire::{
     ApiKey, DeleteRecordsRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest, ProduceRequest,
 };
+use trialog_sim_model::Log;
 
 use super::case::Case;
 use super::history::ReplicaCondition;
@@ -89,7 +90,7 @@ pub(super) fn is_removed(case: &Case<'_>) -> bool {
 
 /// A fault of another replica or of an earlier incarnation counts only if this log shows it.
 pub(super) fn is_damaged(case: &Case<'_>) -> bool {
-    let (cx, Some(target), Some(name)) = (case.cx, case.target, case.partition_name()) else {
+    let (cx, Some(target)) = (case.cx, case.target) else {
         return false;
     };
     if !case.states().any(|state| state.replicas.contains(&cx.id)) {
@@ -99,8 +100,12 @@ pub(super) fn is_damaged(case: &Case<'_>) -> bool {
         || target
             .view(cx.node)
             .is_none_or(|view| !view.health.is_online() || view.health.is_damaged());
+    let mut logs = case.images().filter_map(|image| {
+        let (topic, index) = (target.topic(image)?.id, target.index);
+        Some(Log { topic, index })
+    });
     cx.machine.has_disk_failure
-        || cx.model.is_dir_corrupt(cx.at, &name)
+        || logs.any(|log| cx.model.replicas().is_faulty(cx.at, log))
         || cx.has_disk_faults && is_unusable
 }
 

@@ -55,7 +55,7 @@ pub(super) fn cannot_use_log(case: &Case<'_>) -> bool {
         || case
             .cx
             .model
-            .corruption
+            .replicas()
             .is_damaged(case.cx.at, METADATA_LOG)
         || is_disk_full(case)
         || is_stopping(case)

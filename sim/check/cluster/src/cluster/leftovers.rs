@@ -2,52 +2,45 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::ids::Uuid;
+use trialog_sim_model::Log;
 use trialog_sim_model::ledger::Debtor;
+use trialog_sim_model::replicas::{ReplicaHistory, ReplicaId};
 
 use super::{Checked, Context, ensure_in_time};
 use crate::replicas::REMOVAL_TIMEOUT;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Leftovers {
-    /// The replicas that this incarnation has had open, with the names of their directories.
-    opened: BTreeSet<(Uuid, i32, String)>,
-    /// When each directory was first seen without an assignment.
-    unassigned: BTreeMap<(Uuid, i32), u64>,
+    /// The partitions that this process has had open.
+    opened: BTreeSet<Log>,
+    /// When each replica's directory was first seen without an assignment.
+    unassigned: BTreeMap<ReplicaId, u64>,
 }
 
 impl Leftovers {
-    pub fn audit(&mut self, cx: Context<'_>) -> Checked {
-        for replica in cx
-            .node
-            .partitions()
-            .iter()
-            .filter(|replica| replica.is_open())
-        {
-            self.opened.insert((
-                replica.topic_id,
-                replica.index.0,
-                format!("{}-{}", replica.topic, replica.index),
-            ));
-        }
+    pub fn audit(&mut self, cx: Context<'_>, history: &ReplicaHistory) -> Checked {
+        let open = cx.node.partitions().iter().filter(|it| it.is_open());
+        self.opened.extend(open.map(Log::of));
         let previous = std::mem::take(&mut self.unassigned);
         if cx.may_step_down() {
             return Ok(());
         }
         let disk = &cx.machine.disk;
-        for (topic, index, dir) in &self.opened {
-            let state = cx.node.image().topics.partition(*topic, *index);
+        for &log in &self.opened {
+            let dir = history.name(log);
+            let state = cx.node.image().topics.partition(log.topic, log.index);
             let exists_in = |root| {
                 disk.content(root, &[dir], "partition.metadata")
-                    .is_some_and(|file| file.ends_with(topic.to_string().as_bytes()))
+                    .is_some_and(|file| file.ends_with(log.topic.to_string().as_bytes()))
             };
             if state.is_some_and(|state| state.replicas.contains(&cx.id))
                 || !(0..disk.roots()).any(exists_in)
             {
                 continue;
             }
-            let since = previous.get(&(*topic, *index)).copied().unwrap_or(cx.now);
-            self.unassigned.insert((*topic, *index), since);
+            let replica = history.held_by(cx.at, log);
+            let since = previous.get(&replica).copied().unwrap_or(cx.now);
+            self.unassigned.insert(replica, since);
             let removal = Debtor::Node(cx.at)
                 .owes_since(since)
                 .within(REMOVAL_TIMEOUT);

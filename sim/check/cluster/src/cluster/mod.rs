@@ -252,7 +252,7 @@ impl ClusterChecker {
         for (at, process) in &mut self.processes {
             if let Some(cx) = Context::new(*at, machines, &model.ledger, model.now)
                 && !process.disk_was_full
-                && let Err(alarm) = process.leftovers.audit(cx)
+                && let Err(alarm) = process.leftovers.audit(cx, model.replicas())
             {
                 alarm.report(model);
             }

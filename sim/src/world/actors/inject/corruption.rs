@@ -235,13 +235,13 @@ fn flip_time_index(env: &mut Env, machine: MachineId) -> Option<String> {
     });
     sealed.dedup_by_key(|(.., tp)| *tp);
     let disk = &mut env.machines[machine].disk;
-    let (root, dir, name, tp) = sealed.into_iter().find_map(|(root, dir, name, tp)| {
+    let (root, dir, name) = sealed.into_iter().find_map(|(root, dir, name, _)| {
         let name = name.replace(".log", ".timeindex");
         let index = disk.content(root, &[&dir], &name)?;
-        (index.len() == 12 && index[2] == 1).then_some((root, dir, name, tp))
+        (index.len() == 12 && index[2] == 1).then_some((root, dir, name))
     })?;
     disk.flip(root, &[&dir], &name, 2, 1);
-    env.host.checker.corruption.time_index_corrupted(tp);
+    env.host.checker.time_index_corrupted(machine, &dir);
     Some(format!("{dir}/{name}"))
 }
 

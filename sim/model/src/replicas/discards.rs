@@ -7,15 +7,21 @@
 
 use std::collections::BTreeMap;
 
+use trialog_core::ids::Offset;
 use trialog_core::metadata::Image;
-use trialog_core::partition::Partition;
 use trialog_sim_base::machine::node_id;
 use trialog_sim_base::net::MachineId;
-use trialog_sim_model::Log;
 
-/// The history of the replicas of all running processes.
+use super::ReplicaState;
+use crate::Log;
+
+/// The discards of one process, across the incarnations of its replicas.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Discards(BTreeMap<MachineId, BTreeMap<Log, History>>);
+pub(super) struct Discards {
+    /// The offset of its last observed image.
+    image_offset: Option<Offset>,
+    logs: BTreeMap<Log, History>,
+}
 
 #[derive(Clone, Debug, Default)]
 struct History {
@@ -35,22 +41,19 @@ struct Discard {
 }
 
 impl Discards {
-    pub(super) fn replica_changed(
-        &mut self,
-        machine: MachineId,
-        log: Log,
-        replica: &Partition,
-        now: u64,
-    ) {
-        let history = self.0.entry(machine).or_default().entry(log).or_default();
-        history.ends_at(replica.written().0, now);
-        history.commits(replica.high_watermark().min(replica.acknowledged()).0);
+    pub fn observe_replica(&mut self, log: Log, state: ReplicaState, now: u64) {
+        let history = self.logs.entry(log).or_default();
+        history.ends_at(state.written.0, now);
+        history.commits(state.high_watermark.min(state.durable).0);
     }
 
     /// A node removes the replicas that its image no longer assigns to it.
-    pub(super) fn image_changed(&mut self, machine: MachineId, image: &Image, now: u64) {
+    pub fn observe_image(&mut self, machine: MachineId, image: &Image, now: u64) {
+        if self.image_offset.replace(image.offset) == Some(image.offset) {
+            return;
+        }
         let node = node_id(machine);
-        for (log, history) in self.0.entry(machine).or_default() {
+        for (log, history) in &mut self.logs {
             let state = image.topics.partition(log.topic, log.index);
             if state.is_some_and(|state| !state.replicas.contains(&node)) {
                 history.ends_at(0, now);
@@ -58,13 +61,8 @@ impl Discards {
         }
     }
 
-    pub(super) fn process_ended(&mut self, machine: MachineId) {
-        self.0.remove(&machine);
-    }
-
-    /// Whether the node had committed offset `end - 1`, and discarded it at `since` or later.
-    pub(super) fn has_discarded(&self, machine: MachineId, log: Log, end: i64, since: u64) -> bool {
-        let history = self.0.get(&machine).and_then(|logs| logs.get(&log));
+    pub fn has_discarded(&self, log: Log, end: i64, since: u64) -> bool {
+        let history = self.logs.get(&log);
         history.is_some_and(|history| history.has_discarded(end, since))
     }
 }
