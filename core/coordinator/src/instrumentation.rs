@@ -9,6 +9,7 @@ trialog_base::mutants! {
     KeepRefusedState,
     AnswerOneAtATime,
     ForgetDeletionWhileLoading,
+    SkipTombstonesAfterGap,
     NeverTimeOutGroupWrites,
     HoldGroupReads,
     ReadUncommittedGroups,

@@ -2,6 +2,9 @@
 //!
 //! Only committed records are read, and the machine serves requests only once the high watermark has reached the log end. Otherwise its state
 //! could lack records that an earlier leader appended.
+//!
+//! The cleaner may replace segments between two reads. A load can therefore replay a record that
+//! compaction has since removed, and miss the records that replaced it, except the last one.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -234,12 +237,16 @@ impl<M: Machine> Coordinator<M> {
                 continue;
             }
             shard.machine.on_position(shard.end);
-            shard.end = batch.last.next();
+            let previous_end = std::mem::replace(&mut shard.end, batch.last.next());
             if let (Some(producer), Some(marker)) = (batch.producer, batch.marker) {
                 shard.machine.end_transaction(producer, marker.commit);
             }
+            let count = batch.records.len() as i64;
             for record in batch.records {
                 let Some(key) = record.key else { continue };
+                mutate!(cx.mutants, Mutant::SkipTombstonesAfterGap
+                    if record.value.is_none() && previous_end.plus(count) < shard.end
+                    => continue);
                 let value = record.value;
                 let record = Record { key, value };
                 shard.ledger.charge::<M>(&record, batch.producer);

@@ -35,6 +35,8 @@ trialog_base::mutants! {
     AcceptCommitBeforeOwnership,
     ForgetMemberRack,
     ForgetEmptySince,
+    TruncateStoredGeneration,
+    TruncateGroupEpoch,
     OmitRepeatedTasks,
     AssignTaskBeforeRevoked,
     IgnoreTaskProcess,

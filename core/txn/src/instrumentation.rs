@@ -21,4 +21,7 @@ trialog_base::mutants! {
     VerifyAnyPartition,
     ConfirmPartitionsFromMemory,
     ConfirmEndFromMemory,
+    KeepExhaustedProducerId,
+    RejectEndRetryAfterNewId,
+    TruncateNextProducerId,
 }

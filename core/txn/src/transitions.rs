@@ -113,7 +113,7 @@ pub(super) fn decide(
         ) => {
             mutate!(mutants, Mutant::KeepEpochAcrossTransactions => let bumps_epoch = false);
             if bumps_epoch {
-                end_with_next_epoch(current, producer, commit, cx)
+                end_with_next_epoch(current, producer, commit, cx, mutants)
             } else {
                 end_in_same_epoch(current, producer, commit, cx, mutants)
             }
@@ -163,9 +163,12 @@ fn init(
         last_epoch: expected.map(|old| old.epoch),
         ..current.successor(State::Empty, cx.now_ms)
     };
+    let is_exhausted = current.producer.is_exhausted();
+    mutate!(mutants, Mutant::KeepExhaustedProducerId
+        => let is_exhausted = current.producer.epoch == i16::MAX);
     if is_retry && current.producer.epoch < i16::MAX {
         next.previous_id = current.previous_id;
-    } else if current.producer.is_exhausted() {
+    } else if is_exhausted {
         next.producer = first_epoch(cx.spare()?.id);
     } else {
         next.producer.epoch += 1;
@@ -262,6 +265,7 @@ fn end_with_next_epoch(
     producer: Producer,
     commit: bool,
     cx: Context,
+    mutants: &mut Mutants,
 ) -> Decided {
     current.check_not_ending()?;
     let is_retry = match current.has_replaced(producer) {
@@ -273,6 +277,8 @@ fn end_with_next_epoch(
                 && producer.epoch.checked_add(1) == Some(current.producer.epoch)
         }
     };
+    mutate!(mutants, Mutant::RejectEndRetryAfterNewId if producer.id != current.producer.id
+        => let is_retry = false);
     if is_retry {
         return repeat_end(current, commit, cx);
     }
@@ -289,6 +295,9 @@ fn end_with_next_epoch(
         next.next_id = Some(cx.spare()?.id);
     }
     let successor = next.next_id.map_or(next.producer, first_epoch);
+    mutate!(mutants, Mutant::TruncateNextProducerId
+        if next.next_id.is_some_and(|id| id.0 > i32::MAX.into())
+        => next.next_id = Some(ProducerId(successor.id.0 & i64::from(i32::MAX))));
     Ok(Decision::Change(next, Reply::Producer(successor)))
 }
 

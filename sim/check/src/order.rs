@@ -43,7 +43,8 @@ fn order_violation(
         // A plain producer with several requests in flight keeps the order only of records acknowledged at their first attempt.
         let settled = matches!(send.state, SendState::Acked { acks, .. } if acks != 0);
         let in_order = producer.ordered || (settled && send.attempts == 1);
-        if !in_order || send.to != tp || send.first_offset != Some(offset) {
+        let is_unfenced = producer.has_changed_id && send.state == SendState::Unknown;
+        if !in_order || is_unfenced || send.to != tp || send.first_offset != Some(offset) {
             continue;
         }
         // Compaction, a deletion or a rollback may hide part of a plain producer's batch before anyone reads it. Those records first appear in its

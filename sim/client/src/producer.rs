@@ -2,7 +2,11 @@
 //! delivery timeout, and (if idempotent) sequences and local epoch bumps. KIP-98, KIP-360.
 //!
 //! Owns the batches that have no final result yet. A retried batch keeps its sequence. When a batch reaches the delivery timeout, the producer
-//! abandons it and every batch of its partition that was already sent, and bumps its epoch.
+//! abandons it and every batch of its partition that was already sent, and bumps its epoch. After the greatest epoch, it requests a new
+//! producer id.
+//!
+//! It may begin as if it had run for years, with a high epoch and sequence. To a broker it is then a
+//! producer whose state has expired, from which Kafka's `ProducerAppendInfo.checkSequence` accepts any.
 
 mod probes;
 mod responses;
@@ -29,7 +33,7 @@ use trialog_sim_model::topics::TopicState;
 
 use crate::lookup::{self, Leaders};
 use crate::session::{Profile, Session, SessionEvent};
-use crate::{Client, Cx};
+use crate::{Client, Cx, or_none, sequence_after};
 
 /// The behaviour of a producer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,6 +75,12 @@ pub struct Settings {
     pub partitions: Vec<TopicPartition>,
     /// Whether it occasionally bumps its epoch while the network still holds a duplicate of a batch of the previous one.
     pub bumps_epoch: bool,
+    /// The epoch with which it begins to use a producer id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_epoch: Option<i16>,
+    /// The sequence of the first record that it sends to a partition with a producer id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_sequence: Option<i32>,
     /// Topics in which it sometimes deletes the records that it has just written with `acks=1`.
     pub trimmed_topics: Vec<TopicNo>,
     /// How it connects.
@@ -104,7 +114,8 @@ impl Batch {
 #[derive(Clone, Debug, Default)]
 struct PartitionState {
     queue: VecDeque<Batch>,
-    epoch: (i64, i16),
+    /// The producer id and epoch of `sequence`; `None` before the first batch.
+    epoch: Option<(i64, i16)>,
     sequence: i32,
     /// The broker has acknowledged a batch of this epoch, so it knows the producer.
     known: bool,
@@ -299,7 +310,7 @@ impl Producer {
             cx.checker.producers.gave_up(&batch.ids());
         }
         if tried {
-            self.bump_epoch();
+            self.bump_epoch(cx);
         }
     }
 
@@ -325,8 +336,10 @@ impl Producer {
         if cx.is_load_paused {
             return;
         }
-        if self.settings.bumps_epoch && cx.below(30, 6) == 0 {
-            self.bump_epoch();
+        // The last epochs pass quickly, so that a short run exhausts them.
+        let is_old = self.id.is_some_and(|(_, epoch)| epoch > i16::MAX - 3);
+        if self.settings.bumps_epoch && cx.below(if is_old { 8 } else { 30 }, 6) == 0 {
+            self.bump_epoch(cx);
         }
         let partitions: Vec<TopicPartition> = self.partitions.keys().copied().collect();
         let nth = match cx.now.checked_div(self.settings.sticky_for) {
@@ -567,8 +580,9 @@ impl Producer {
         } else if !later && cx.checker.topics.state(tp.topic) == Some(TopicState::Exists) {
             cx.checker.violate_of(tp, Invariant::Duplicate,
                 format!(
-                    "{} had a new producer epoch acknowledged in {tp}, but a late batch of the previous epoch returned {error:?}",
-                    self.name()
+                    "{} had a new producer epoch acknowledged in {tp}, but a late batch of the previous epoch returned {}",
+                    self.name(),
+                    or_none(error)
                 ),
             );
         }
@@ -583,15 +597,18 @@ impl Producer {
             return;
         };
         let tried = partition.queue.iter().any(|batch| batch.attempts > 0);
-        if partition.epoch != id && !tried {
+        if partition.epoch != Some(id) && !tried {
             let last = partition.last.take();
             partition.last_of_previous_epoch =
                 last.filter(|(_, writer)| writer.producer_id == id.0);
-            partition.epoch = id;
-            partition.sequence = 0;
+            let previous_id = partition.epoch.replace(id).map(|(id, _)| id);
+            partition.sequence = match self.settings.first_sequence {
+                Some(first) if previous_id != Some(id.0) => first,
+                Some(_) | None => 0,
+            };
             partition.known = false;
         }
-        let (epoch, sequence) = (partition.epoch, partition.sequence);
+        let (epoch, sequence) = (partition.epoch.unwrap_or(id), partition.sequence);
         let Some(batch) = partition
             .queue
             .iter_mut()
@@ -605,7 +622,7 @@ impl Producer {
                 epoch: epoch.1,
                 sequence,
             });
-            partition.sequence += i32::try_from(batch.records.len()).unwrap_or(0);
+            partition.sequence = sequence_after(sequence, batch.records.len());
         }
     }
 }
@@ -714,10 +731,10 @@ impl Client for Producer {
             .map(|(tp, partition)| format!("{tp}: {} batches", partition.queue.len()))
             .collect();
         format!(
-            "connected: {}, producer id: {:?}, last error: {:?}, waits for {}",
+            "connected: {}, producer id: {}, last error: {}, waits for {}",
             self.session.is_up(),
-            self.id,
-            self.error,
+            or_none(self.id.map(|(id, epoch)| format!("{id} in epoch {epoch}"))),
+            or_none(self.error),
             pending.join(", ")
         )
     }

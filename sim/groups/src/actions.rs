@@ -30,6 +30,11 @@ pub const TABLE: &[(Action, usize, u64)] = &[
     (World::change_topic, 1, 2),
     (World::fail_over, 2, 2),
     (|world, _| world.coordinator.compact(), 1, 2),
+    (
+        |world, _| world.coordinator.fail_over_during_compaction(),
+        1,
+        2,
+    ),
 ];
 
 const PROPERTIES: [(&str, &[&str]); 8] = [

@@ -11,7 +11,7 @@ use trialog_sim_harness::coordinator::Checker;
 use trialog_sim_harness::{Checked, require};
 
 #[derive(Debug, Default)]
-pub struct GroupChecker(Standalone);
+pub struct GroupChecker(pub Standalone);
 
 impl Checker<Groups> for GroupChecker {
     fn check(

@@ -10,6 +10,9 @@
 //!
 //! In a quarter of the seeds, `offsets.retention.minutes` is unset and all members pause for days.
 //!
+//! In half of the seeds, the log begins with a group whose generation or epoch is large. The log may
+//! be compacted in the middle of a load.
+//!
 //! Here and in the transactions world, a request that adds an id or an offset must have a memory
 //! estimate above zero, so that a full coordinator can reject it. No expired timer may remain after
 //! the timers have fired.
@@ -21,6 +24,7 @@ mod actions;
 mod application;
 mod checker;
 mod member;
+mod old_group;
 
 use trialog_sim_base::choice::Draws;
 use trialog_sim_harness::{Checked, Detail, Plan, Report, Runtime, SmallWorld, enabled_actions};
@@ -42,6 +46,7 @@ fn run(plan: &Plan, detail: Option<Detail>) -> (Report, Vec<String>) {
     let runtime = Runtime::new(plan, detail).with_ids(member::GROUPS);
     let has_long_pauses = Draws::new(plan.seed, "long pauses", 0).one_in(4);
     let mut world = World::new(runtime, Application::of_seed(plan.seed), has_long_pauses);
+    old_group::inherit(plan.seed, &mut world.coordinator);
     let outcome = run_actions(&mut world, plan);
     world.coordinator.finish(outcome)
 }

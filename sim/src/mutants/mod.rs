@@ -109,6 +109,7 @@ mod journal;
 mod log;
 mod memory;
 mod moves;
+mod old_ids;
 mod old_logs;
 mod quorum;
 mod registration;
@@ -144,6 +145,7 @@ fn entries() -> impl Iterator<Item = &'static Entry> {
         memory::ENTRIES,
         moves::ENTRIES,
         old_logs::ENTRIES,
+        old_ids::ENTRIES,
         quorum::ENTRIES,
         registration::ENTRIES,
         removals::ENTRIES,

@@ -18,6 +18,7 @@ use trialog_sim_client::group::{self, GroupConsumer, Protocol};
 use trialog_sim_client::importer::{self, Importer};
 use trialog_sim_client::job::{self, Jobs};
 use trialog_sim_client::misbehaving::MisbehavingClient;
+use trialog_sim_client::pipeline::fleet::Fleet;
 use trialog_sim_client::pipeline::fuzzer::Fuzzer;
 use trialog_sim_client::pipeline::reader::Reader;
 use trialog_sim_client::pipeline::writer::Writer;
@@ -282,6 +283,7 @@ impl Clients {
                     member.id,
                     match member.role {
                         Role::Reader => Box::new(Reader::new(pipeline, member)),
+                        Role::Fleet => Box::new(Fleet::new(pipeline, member, can_expire, checker)),
                         Role::Fuzzer => {
                             let replicas = config.transaction_state_log_replication_factor() as i16;
                             let fuzzer =

@@ -220,6 +220,16 @@ fn producer(field: &Field<'_>, producer: &producer::Settings, plan: &Plan) -> Ch
         !producer.idempotent || producer.acks == -1,
         "expected false, unless acks is \"all\"",
     )?;
+    field.within(
+        "first_epoch",
+        producer.first_epoch.unwrap_or(0),
+        0..=i16::MAX,
+    )?;
+    field.within(
+        "first_sequence",
+        producer.first_sequence.unwrap_or(0),
+        0..=i32::MAX,
+    )?;
     field.within("max_in_flight", producer.max_in_flight, 1..=5)?;
     // The liveness deadlines assume batches of at most this size.
     field.within("records_max", producer.records_max, 1..=12)?;
@@ -371,6 +381,18 @@ fn pipeline(field: &Field<'_>, pipeline: &Pipeline, plan: &Plan, config: &Config
         )?;
         field.within("interval", member.interval, millis(10, 2000))?;
         field.within("rarity", member.rarity, 0..=1000)?;
+        field.within(
+            "backdate_ms",
+            member.backdate_ms.unwrap_or(0),
+            0..=365 * 86_400_000,
+        )?;
+        field.require(
+            "first_sequence",
+            member
+                .first_sequence
+                .is_none_or(|first| first >= 0 && member.may_begin_late()),
+            "expected 0 or more, and only for a source of transaction version 1",
+        )?;
     }
     Ok(())
 }

@@ -23,9 +23,11 @@ use crate::world::{Phase, World};
 use crate::{Checked, require};
 
 const TRANSACTIONAL: [ProducerId; 2] = [ProducerId(3), ProducerId(4)];
+/// Its sequence wraps within a few batches, and the low 32 bits of its id are those of another.
+pub const OLD_PRODUCER: ProducerId = ProducerId((1 << 32) + 1);
 pub const PRODUCERS: [ProducerId; 4] = [
     ProducerId(1),
-    ProducerId(2),
+    OLD_PRODUCER,
     TRANSACTIONAL[0],
     TRANSACTIONAL[1],
 ];
@@ -507,7 +509,7 @@ fn draw_batch(
             },
             producer_id: producer,
             producer_epoch: 0,
-            base_sequence: partition.last_sequence(producer) + 1,
+            base_sequence: partition.next_sequence(producer),
         };
     }
     let (content, key, value, count);

@@ -163,7 +163,7 @@ fn invalid_batches(partition: &Partition) -> Vec<(Append, Expected)> {
             attributes: last.attributes,
             producer_id: producer,
             producer_epoch: last.producer_epoch,
-            base_sequence: last.last_sequence() + 1,
+            base_sequence: partition.next_sequence(producer),
         };
         for (epoch_delta, base_sequence, expected) in [
             (
@@ -171,8 +171,12 @@ fn invalid_batches(partition: &Partition) -> Vec<(Append, Expected)> {
                 last.base_sequence,
                 Expected::DuplicateOf(last.base_offset),
             ),
-            (0, next.base_sequence + 1, Expected::OutOfOrder),
-            (1, next.base_sequence, Expected::OutOfOrder),
+            (
+                0,
+                next.base_sequence.checked_add(1).unwrap_or(0),
+                Expected::OutOfOrder,
+            ),
+            (1, next.base_sequence.max(1), Expected::OutOfOrder),
             (-1, next.base_sequence, Expected::ProducerFenced),
         ] {
             let options = BatchOptions {

@@ -128,6 +128,13 @@ impl Partition {
         last.map_or(-1, |batch| batch.header.last_sequence())
     }
 
+    pub fn next_sequence(&self, producer: ProducerId) -> i32 {
+        match self.last_sequence(producer) {
+            -1 if producer == crate::actions::OLD_PRODUCER => i32::MAX - 2,
+            last => last.checked_add(1).unwrap_or(0),
+        }
+    }
+
     pub fn open_transaction(&self, producer: ProducerId) -> Option<Offset> {
         let headers = self.batches_of(producer).rev().map(|batch| &batch.header);
         let open = headers.take_while(|header| header.is_transactional() && !header.is_control());

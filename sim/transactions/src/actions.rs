@@ -3,7 +3,7 @@
 use trialog_core::metadata::features::TRANSACTION_VERSION;
 use trialog_core::txn::{Producer, Request, Sender, Transactions};
 use trialog_sim_base::choice::Draws;
-use trialog_sim_harness::coordinator::Coordinator;
+use trialog_sim_harness::coordinator::{Brief, Coordinator};
 use trialog_sim_harness::{Checked, Runtime};
 
 use crate::checker::TransactionChecker;
@@ -26,6 +26,11 @@ pub const TABLE: &[(Action, usize, u64)] = &[
     (World::fail_over, 3, 2),
     (|world, _| world.change_version(), 1, 2),
     (|world, _| world.coordinator.compact(), 1, 2),
+    (
+        |world, _| world.coordinator.fail_over_during_compaction(),
+        1,
+        2,
+    ),
 ];
 
 const PROPERTIES: [(&str, &[&str]); 5] = [
@@ -61,7 +66,8 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(mut runtime: Runtime) -> World {
+    /// The producer ids of the run follow `last_producer_id`.
+    pub fn new(mut runtime: Runtime, last_producer_id: i64) -> World {
         let draws = &mut runtime.draws;
         let properties = PROPERTIES.map(|(name, values)| (name, draws.pick(values)));
         let ids = &IDS[..=draws.index(IDS.len())];
@@ -70,7 +76,7 @@ impl World {
             coordinator: Coordinator::new(runtime, &properties),
             ids,
             sent: Vec::new(),
-            last_producer_id: 0,
+            last_producer_id,
         }
     }
 
@@ -98,7 +104,7 @@ impl World {
     /// Now and then, the broker has run out of producer ids.
     fn send(&mut self, client: usize, request: Request) -> Checked {
         let runtime = &mut self.coordinator.runtime;
-        runtime.note(format_args!("c{client} sends {request:?}"));
+        runtime.note(format_args!("c{client} sends {}", Brief(&request)));
         let spare = (request.may_need_producer_id() && !runtime.draws.one_in(10)).then(|| {
             self.last_producer_id += 1;
             Producer::new(self.last_producer_id, runtime.draws.pick(&FIRST_EPOCHS))

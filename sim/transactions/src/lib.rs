@@ -2,7 +2,8 @@
 //! loses its tail and is compacted.
 //!
 //! Producers of both protocols share transactional ids, exhaust their epochs, lose responses, and
-//! send stale requests. Markers are not written: the world only reports them as committed.
+//! send stale requests. Markers are not written: the world only reports them as committed. In
+//! most seeds, the producer ids pass 31 or 32 bits, or are near the greatest.
 //!
 //! | When | Must hold |
 //! |---|---|
@@ -18,6 +19,7 @@ mod actions;
 mod checker;
 mod client;
 
+use trialog_sim_base::choice::Draws;
 use trialog_sim_harness::{Checked, Detail, Plan, Report, Runtime, SmallWorld, enabled_actions};
 
 use actions::World;
@@ -31,9 +33,13 @@ pub static WORLD: SmallWorld = SmallWorld {
 
 /// The number of actions in a run.
 const ACTIONS: u16 = 400;
+/// The last producer id that the cluster has allocated before the run.
+const USED_PRODUCER_IDS: [i64; 4] = [0, (1 << 31) - 10, (1 << 32) - 10, i64::MAX - 1000];
 
 fn run(plan: &Plan, detail: Option<Detail>) -> (Report, Vec<String>) {
-    let mut world = World::new(Runtime::new(plan, detail).with_ids(actions::IDS));
+    let runtime = Runtime::new(plan, detail).with_ids(actions::IDS);
+    let last_producer_id = Draws::new(plan.seed, "old producer ids", 0).pick(&USED_PRODUCER_IDS);
+    let mut world = World::new(runtime, last_producer_id);
     let outcome = run_actions(&mut world, plan);
     world.coordinator.finish(outcome)
 }

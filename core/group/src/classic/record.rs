@@ -134,6 +134,8 @@ impl GroupContext<'_, '_> {
         let value = self.group.to_value();
         mutate!(self.ctx.mutants, Mutant::ForgetEmptySince if value.members.is_empty()
             => let value = GroupMetadataValue { current_state_timestamp: -1, ..value.clone() });
+        mutate!(self.ctx.mutants, Mutant::TruncateStoredGeneration
+            => let value = GroupMetadataValue { generation: value.generation & 0xffff, ..value.clone() });
         let record = crate::encode(&key, Some(&(value.clone().into(), VERSION)));
         let value_bytes = record.value.as_ref().map_or(0, Bytes::len);
         if BATCH_BYTES + record.key.len() + value_bytes > self.record_bytes_max() {

@@ -16,7 +16,7 @@ impl ConsumerGroup {
     }
 
     /// Adds a member, or replaces its subscription.
-    pub(super) fn subscribe(&mut self, member: &Str, mut subscription: Subscription) {
+    pub(super) fn subscribe(&mut self, member_id: &Str, mut subscription: Subscription) {
         // Most members of a group subscribe to the same topics, so they share one list.
         if let Some((list, _)) = self.lists.get_key_value(&subscription.topics) {
             subscription.topics = Arc::clone(list);
@@ -25,7 +25,7 @@ impl ConsumerGroup {
             subscription.topics = names.map(|name| self.topics.interned(name)).collect();
         }
 
-        let id = self.interned_id(member);
+        let id = self.interned_id(member_id);
         self.topics.add(&subscription.topics);
         if !subscription.topics.is_empty() {
             *self
@@ -45,6 +45,8 @@ impl ConsumerGroup {
         if let Some(before) = before
             .instance
             .filter(|before| Some(before) != instance.as_ref())
+            // A load during a compaction may already have replayed the instance id's next holder.
+            && self.static_members.get(&before) == Some(member_id)
         {
             self.static_members.remove(&before);
         }

@@ -129,6 +129,7 @@ impl ConsumerContext<'_, '_> {
         };
         self.ctx.out.event(Event::Group(self.name.clone(), started));
         let epoch = group.epoch.saturating_add(1);
+        mutate!(self.ctx.mutants, Mutant::TruncateGroupEpoch => let epoch = epoch.min(i16::MAX.into()));
         let has_partition_metadata = group.has_partition_metadata;
         self.put_epoch(epoch, hash);
         if has_partition_metadata {

@@ -118,6 +118,9 @@ impl Producers {
                 mutate!(mutants, Mutant::DeduplicateAcrossEpochs if header.is_transactional()
                     => let is_retry = true);
                 mutate!(mutants, Mutant::RejectRetriedBatch => let is_retry = false);
+                mutate!(mutants, Mutant::MissRetryAcrossWrap
+                    if duplicate.last_sequence < header.base_sequence
+                    => let is_retry = false);
                 if is_retry {
                     return Ok(Some(*duplicate));
                 }
@@ -134,6 +137,9 @@ impl Producers {
         let is_stale = header.producer_epoch < min_epoch;
         mutate!(mutants, Mutant::AcceptStaleMarkerEpoch if marker.is_some()
             => let is_stale = false);
+        mutate!(mutants, Mutant::FenceLastProducerEpoch
+            if origin == Origin::Client && header.producer_epoch == i16::MAX
+            => let is_stale = true);
         if is_stale {
             return Err(AppendError::InvalidProducerEpoch {
                 producer: header.producer_id,
@@ -152,7 +158,7 @@ impl Producers {
             return Ok(None);
         }
         if origin == Origin::Client {
-            check_sequence(header, &known)?;
+            check_sequence(header, &known, mutants)?;
         }
         if known.transaction.is_some() && !header.is_transactional() {
             mutate!(mutants, Mutant::AcceptPlainBatchInTransaction => return Ok(None));
@@ -349,9 +355,13 @@ impl Producers {
             mutate!(mutants, Mutant::ExpireBusyProducer if producer.transaction.is_none()
                 => let is_active = producer.batches.front()
                     .map_or(is_active, |first| is_recent(first.timestamp)));
-            producer.transaction.is_some() || is_active
+            let stays = producer.transaction.is_some() || is_active;
+            mutate!(mutants, Mutant::ExpireProducerInTransaction => let stays = is_active);
+            stays
         };
-        self.producers.expire(stays, |time| !is_recent(time));
+        self.producers.retain_unpacked(stays);
+        self.producers
+            .expire_packed(|time| !is_recent(time), mutants);
     }
 
     /// The `.snapshot` file.
@@ -449,7 +459,11 @@ impl Producers {
     }
 }
 
-fn check_sequence(header: &BatchHeader, known: &Producer) -> Result<(), AppendError> {
+fn check_sequence(
+    header: &BatchHeader,
+    known: &Producer,
+    mutants: &mut Mutants,
+) -> Result<(), AppendError> {
     let sequence = header.base_sequence;
     let in_order = if header.producer_epoch != known.epoch {
         sequence == 0 || known.epoch == NO_EPOCH
@@ -459,6 +473,9 @@ fn check_sequence(header: &BatchHeader, known: &Producer) -> Result<(), AppendEr
             || i64::from(sequence) == i64::from(last) + 1
             || (sequence == 0 && last == i32::MAX)
     };
+    mutate!(mutants, Mutant::RejectWrappedSequence
+        if header.producer_epoch == known.epoch && known.last_sequence() == i32::MAX
+        => let in_order = false);
     if in_order {
         return Ok(());
     }

@@ -5,12 +5,16 @@
 
 use std::collections::BTreeMap;
 
+use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_wire::ids::ProducerId;
+
+use crate::instrumentation::Mutant;
 
 /// The limit per log. Beyond it, the oldest entry is dropped.
 const PRODUCERS_MAX: usize = 1_000;
 
-/// The lowest rejected sequence of each such producer.
+/// The earliest rejected sequence of each such producer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rejected {
     firsts: BTreeMap<ProducerId, First>,
@@ -26,7 +30,7 @@ struct First {
 
 impl Rejected {
     /// Records a rejected batch of an unknown producer.
-    pub fn note(&mut self, id: ProducerId, epoch: i16, sequence: i32) {
+    pub fn note(&mut self, id: ProducerId, epoch: i16, sequence: i32, mutants: &mut Mutants) {
         self.count += 1;
         let first = First {
             epoch,
@@ -34,7 +38,9 @@ impl Rejected {
             nth: self.count,
         };
         let known = self.firsts.entry(id).or_insert(first);
-        if epoch > known.epoch || epoch == known.epoch && sequence < known.sequence {
+        if epoch > known.epoch
+            || epoch == known.epoch && precedes(sequence, known.sequence, mutants)
+        {
             *known = first;
         }
         if self.firsts.len() > PRODUCERS_MAX {
@@ -45,9 +51,17 @@ impl Rejected {
     }
 
     /// Whether an earlier batch must be retried first.
-    pub fn holds_back(&self, id: ProducerId, epoch: i16, sequence: i32) -> bool {
+    pub fn holds_back(
+        &self,
+        id: ProducerId,
+        epoch: i16,
+        sequence: i32,
+        mutants: &mut Mutants,
+    ) -> bool {
         let first = self.firsts.get(&id);
-        first.is_some_and(|first| epoch == first.epoch && sequence > first.sequence)
+        first.is_some_and(|first| {
+            epoch == first.epoch && precedes(first.sequence, sequence, mutants)
+        })
     }
 
     /// The log knows the producer now.
@@ -58,6 +72,14 @@ impl Rejected {
     }
 }
 
+/// Sequences continue with 0 after `i32::MAX`, so the order of two is that of the shorter way around.
+fn precedes(earlier: i32, later: i32, mutants: &mut Mutants) -> bool {
+    let distance = later.wrapping_sub(earlier) & i32::MAX;
+    let precedes = (1..=i32::MAX / 2).contains(&distance);
+    mutate!(mutants, Mutant::CompareSequencesWithoutWrap => let precedes = earlier < later);
+    precedes
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -66,21 +88,28 @@ mod tests {
 
     #[test]
     fn later_batches_wait_for_the_first_that_was_rejected() {
-        let mut rejected = Rejected::default();
-        assert!(!rejected.holds_back(ID, 0, 3));
-        rejected.note(ID, 0, 3);
-        rejected.note(ID, 0, 5);
-        assert!(rejected.holds_back(ID, 0, 5) && !rejected.holds_back(ID, 0, 3));
-        assert!(!rejected.holds_back(ID, 1, 5), "a newer epoch begins anew");
-        rejected.forget(ID);
-        assert!(!rejected.holds_back(ID, 0, 5));
+        let mutants = &mut Mutants::default();
+        for (first, second) in [(3, 5), (i32::MAX - 1, 0), (i32::MAX, 2)] {
+            for order in [[first, second], [second, first]] {
+                let mut rejected = Rejected::default();
+                assert!(!rejected.holds_back(ID, 0, second, mutants));
+                for sequence in order {
+                    rejected.note(ID, 0, sequence, mutants);
+                }
+                assert!(rejected.holds_back(ID, 0, second, mutants));
+                assert!(!rejected.holds_back(ID, 0, first, mutants));
+                assert!(!rejected.holds_back(ID, 1, second, mutants), "a new epoch");
+                rejected.forget(ID);
+                assert!(!rejected.holds_back(ID, 0, second, mutants));
+            }
+        }
     }
 
     #[test]
     fn only_so_many_are_remembered() {
         let mut rejected = Rejected::default();
         for id in (0..=PRODUCERS_MAX as i64).rev() {
-            rejected.note(ProducerId(id), 0, 0);
+            rejected.note(ProducerId(id), 0, 0, &mut Mutants::default());
         }
         assert_eq!(rejected.firsts.len(), PRODUCERS_MAX);
         assert!(

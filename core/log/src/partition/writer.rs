@@ -7,6 +7,7 @@ use bytes::Bytes;
 use trialog_base::decision;
 use trialog_base::invariant;
 use trialog_base::io::{Cx, DiskOp, DiskPriority};
+use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
 use trialog_base::work::ValidBatch;
 use trialog_wire::Parts;
@@ -109,12 +110,13 @@ impl Writer {
     }
 
     /// See [`Rejected`].
-    pub fn note_rejected(&mut self, data: &Contents, header: &BatchHeader) {
+    pub fn note_rejected(&mut self, data: &Contents, header: &BatchHeader, mutants: &mut Mutants) {
         if has_producer(header) && !data.producers.knows(header.producer_id) {
             self.rejected.note(
                 header.producer_id,
                 header.producer_epoch,
                 header.base_sequence,
+                mutants,
             );
         }
     }
@@ -164,7 +166,7 @@ impl Writer {
         let is_held_back = origin == Origin::Client
             && self
                 .rejected
-                .holds_back(producer, header.producer_epoch, sequence)
+                .holds_back(producer, header.producer_epoch, sequence, cx.mutants)
             && !data.producers.knows(producer);
         let checked = match is_held_back {
             true => Err(AppendError::OutOfOrderSequence {
@@ -493,7 +495,7 @@ impl Writer {
         {
             mutate!(cx.mutants, Mutant::KeepRefusedSequence => continue);
             if let Some((producer, epoch, sequence)) = data.producers.undo(undo) {
-                self.rejected.note(producer, epoch, sequence);
+                self.rejected.note(producer, epoch, sequence, cx.mutants);
             }
         }
         data.tail.truncate(&mut io.tails, end);

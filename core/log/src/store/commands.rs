@@ -6,6 +6,7 @@ use bytes::Bytes;
 use trialog_base::config::loans::Share;
 use trialog_base::event::Level;
 use trialog_base::io::{Component, Cx, Name};
+use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::time::WallMs;
@@ -304,7 +305,7 @@ impl LogStore {
             append.origin,
             append.batch.body.len(),
         );
-        admitted.inspect_err(|_| log.note_rejected(&append.batch.header))?;
+        admitted.inspect_err(|_| log.note_rejected(&append.batch.header, cx.mutants))?;
         let appended = log.append(cx, &mut self.io, append)?;
         if !log.identity().is_metadata() {
             self.dirs[log.dir()].on_append(cx, &mut self.io);
@@ -347,7 +348,7 @@ impl LogStore {
     /// batches are rejected too until this one is retried.
     pub fn note_rejected(&mut self, id: LogId, header: &BatchHeader) {
         if let Some(log) = self.logs.get_mut(id) {
-            log.note_rejected(header);
+            log.note_rejected(header, &mut Mutants::default());
         }
     }
 

@@ -5,9 +5,12 @@
 //!
 //! Writers abort, stall past their timeout, leave a transaction open for good, and have requests
 //! arrive late. A new transactional id often starts a few epochs before the last one. The topics
-//! may be compacted, with unique keys. They may have one replica, so that transaction markers must
-//! wait for partitions without a leader.
+//! may be compacted, and the keys of writers are unique. They may have one replica, so that
+//! transaction markers must wait for partitions without a leader.
+//!
+//! The timestamps of a writer may be so old that only its open transaction keeps it from expiring.
 
+pub mod fleet;
 pub mod fuzzer;
 pub mod reader;
 mod records;
@@ -32,7 +35,7 @@ pub struct Pipeline {
     pub partitions: i32,
     /// The replication factor of each topic.
     pub replication_factor: i16,
-    /// The topics are compacted. Keys are unique, so the cleaner removes only aborted records and markers.
+    /// The topics are compacted. The cleaner removes only aborted records, markers, and the records of a fleet.
     pub compacted: bool,
     /// The topics are tiered.
     pub tiered: bool,
@@ -52,6 +55,8 @@ pub enum Role {
     Reader,
     /// Sends the transaction APIs in any order, on topics of its own.
     Fuzzer,
+    /// Hundreds of idempotent producers, which write to the first input partition and are mostly idle.
+    Fleet,
 }
 
 /// A client of a pipeline.
@@ -70,8 +75,24 @@ pub struct Member {
     pub interval: Nanos,
     /// Aborts, stalls and delayed requests each occur about once in this many opportunities; 0 for none.
     pub rarity: u64,
+    /// The sequence of the first record that a source of transaction version 1 sends to a partition
+    /// with a producer id. Version 2 requires 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_sequence: Option<i32>,
+    /// The age of the timestamps of a writer, or of about half of a fleet's producers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backdate_ms: Option<i64>,
     /// How it connects. It chooses the version of each request itself.
     pub connection: Profile,
+}
+
+impl Member {
+    /// Whether it may have a `first_sequence`. Copiers share their producer id, so none knows whether
+    /// a partition has seen it.
+    #[must_use]
+    pub fn may_begin_late(&self) -> bool {
+        self.role == Role::Source && self.transaction_version < 2
+    }
 }
 
 impl Pipeline {

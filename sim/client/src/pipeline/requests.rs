@@ -39,6 +39,8 @@ pub(super) struct Sender<'a> {
     pub producer: (i64, i16),
     pub bumps_epoch: bool,
     pub timeout_ms: i32,
+    /// The age of its records' timestamps.
+    pub backdate_ms: i64,
     /// If set, the request is stored here and not sent.
     pub held_back: Option<&'a mut Bytes>,
 }
@@ -145,7 +147,8 @@ impl Sender<'_> {
                 self.send(cx, &[0, 1, 2, 3], &[], &request);
             }
             Step::Produce(stream, written) => {
-                let batch = records::batch(written, self.producer, number as i32, true, cx.wall_ms);
+                let timestamp = cx.wall_ms - self.backdate_ms;
+                let batch = records::batch(written, self.producer, number as i32, true, timestamp);
                 let partition_data = vec![message!(produce_request::PartitionProduceData {
                     index: stream.index,
                     records: Some(batch)

@@ -9,7 +9,7 @@
 //! - A deposed group coordinator serves OffsetFetch from its old state (`GroupCoordinatorService.fetchOffsets` appends nothing). So the
 //!   writer first has the same broker commit an offset.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use trialog_core::wire::{
@@ -24,7 +24,7 @@ use trialog_sim_check::{Checker, Consumed, Stream, TxnNo, TxnRecord};
 use super::requests::{Sender, Step, error_of};
 use super::routing::{Link, decode, is_retriable};
 use super::{Member, Pipeline, Role, records};
-use crate::{Client, Cx, Line, NetAction};
+use crate::{Client, Cx, Line, NetAction, sequence_after};
 
 const NO_PRODUCER: (i64, i16) = (-1, -1);
 
@@ -38,6 +38,8 @@ pub struct Writer {
     can_expire: bool,
     link: Link,
     late: Option<LateRequest>,
+    /// The partitions that may know each of its producer ids.
+    used_partitions: BTreeSet<(i64, Stream)>,
     phase: Phase,
     process: Process,
 }
@@ -98,6 +100,7 @@ impl Writer {
             can_expire,
             link: Link::new(settings.connection, pipeline),
             late: None,
+            used_partitions: BTreeSet::new(),
             phase: Phase::Running,
             process: Process::default(),
             pipeline: pipeline.clone(),
@@ -162,6 +165,7 @@ impl Writer {
             if !self.bumps_epoch() && !added.contains(&stream) {
                 added.push(stream);
                 steps.push_back(Step::AddPartition(stream));
+                self.choose_first_sequence(stream);
             }
             steps.push_back(Step::Produce(stream, batch.to_vec()));
         }
@@ -180,6 +184,16 @@ impl Writer {
         steps.push_back(Step::End { commit });
         self.process.steps = steps;
         self.process.transaction = Some((transaction, consumed));
+    }
+
+    /// A partition accepts any sequence from a producer that it does not know, as after its expiry
+    /// (Kafka's `ProducerAppendInfo.checkSequence`). A new epoch of a known one must begin with 0.
+    fn choose_first_sequence(&mut self, stream: Stream) {
+        if let Some((first, (id, _))) = self.settings.first_sequence.zip(self.process.producer)
+            && self.used_partitions.insert((id, stream))
+        {
+            self.process.sequences.insert(stream, first);
+        }
     }
 
     fn send_next(&mut self, cx: &mut Cx<'_>) {
@@ -214,6 +228,7 @@ impl Writer {
             producer: process.producer.unwrap_or(NO_PRODUCER),
             bumps_epoch: self.settings.transaction_version >= 2,
             timeout_ms: self.settings.transaction_timeout_ms,
+            backdate_ms: self.settings.backdate_ms.unwrap_or(0),
             held_back: is_late.then_some(&mut frame),
         };
         let number = match &step {
@@ -230,7 +245,11 @@ impl Writer {
             (&step, process.steps.get(1))
             && stream == other
         {
-            sender.request(cx, second, number + first.len() as i64);
+            sender.request(
+                cx,
+                second,
+                sequence_after(number as i32, first.len()).into(),
+            );
         }
     }
 
@@ -406,7 +425,8 @@ impl Writer {
                 let response = decode::<ProduceRequest>(cx, version, frame)?;
                 let result = response.responses.first()?.partition_responses.first()?;
                 if result.error_code == ErrorCode::NONE {
-                    *self.process.sequences.entry(*stream).or_default() += written.len() as i32;
+                    let sequence = self.process.sequences.entry(*stream).or_default();
+                    *sequence = sequence_after(*sequence, written.len());
                     for (offset, record) in (result.base_offset..).zip(written) {
                         cx.checker.transactional_ack(*stream, offset, *record);
                     }

@@ -67,7 +67,8 @@ impl Producer {
                 match response {
                     Some(response) if response.error_code == ErrorCode::NONE => {
                         cx.checker.producer_id(response.producer_id);
-                        self.id = Some((response.producer_id, response.producer_epoch));
+                        let epoch = self.settings.first_epoch.unwrap_or(response.producer_epoch);
+                        self.id = Some((response.producer_id, epoch));
                     }
                     Some(_) | None => self.next_init_at = cx.now + 100 * MILLISECOND,
                 }
@@ -125,13 +126,16 @@ impl Producer {
             }
             self.orphans.push(tp);
             // A batch in transit may reach a recreated topic of the same name. The new epoch fences it there.
-            self.bump_epoch();
+            self.bump_epoch(cx);
         }
     }
 
-    pub(super) fn bump_epoch(&mut self) {
+    pub(super) fn bump_epoch(&mut self, cx: &mut Cx<'_>) {
         if let Some((id, epoch)) = self.id {
             self.id = epoch.checked_add(1).map(|epoch| (id, epoch));
+            if self.id.is_none() {
+                cx.checker.producers.exhausted_epochs(self.number);
+            }
         }
     }
 
@@ -179,6 +183,21 @@ impl Producer {
                     "a batch of {size} bytes for {tp}, whose limit is {limit}, returned {error}"
                 ),
             );
+        }
+    }
+
+    fn has_latest_epoch(&mut self, tp: TopicPartition, serial: u64) -> bool {
+        let writer = self.batch(tp, serial).and_then(|batch| batch.writer);
+        writer.is_some_and(|writer| Some((writer.producer_id, writer.epoch)) == self.id)
+    }
+
+    fn describe_batch(&mut self, tp: TopicPartition, serial: u64) -> String {
+        match self.batch(tp, serial).and_then(|batch| batch.writer) {
+            Some(writer) => format!(
+                "the batch with producer id {}, epoch {} and sequence {}",
+                writer.producer_id, writer.epoch, writer.sequence
+            ),
+            None => "a batch without a producer id".to_owned(),
         }
     }
 
@@ -247,15 +266,18 @@ impl Producer {
             } else if is_unexpected && cx.checker.is_last_ack_void(tp, self.number) {
                 cx.checker.exempt(Exemption::Rollback);
             } else if is_unexpected {
-                let writer = self.batch(tp, serial).and_then(|batch| batch.writer);
-                cx.checker.violate_of(
-                    tp,
-                    Invariant::Order,
-                    format!(
-                        "{} sent all its batches to {tp} in order, but {writer:?} returned {error}",
-                        self.name()
-                    ),
+                let (name, batch) = (self.name(), self.describe_batch(tp, serial));
+                let message = format!(
+                    "{name} sent all its batches to {tp} in order, but {batch} got {error}"
                 );
+                cx.checker.violate_of(tp, Invariant::Order, message);
+            } else if error == ErrorCode::INVALID_PRODUCER_EPOCH
+                && self.has_latest_epoch(tp, serial)
+            {
+                let (name, batch) = (self.name(), self.describe_batch(tp, serial));
+                let message =
+                    format!("{name} has used no later epoch, but {batch} got {error} from {tp}");
+                cx.checker.violate_of(tp, Invariant::Fencing, message);
             }
             if first {
                 // A broker accepts any sequence from an unknown producer, so a later batch may have overtaken the first.

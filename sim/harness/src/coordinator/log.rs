@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use trialog_core::coordinator::{Machine, Record};
 use trialog_core::ids::{LeaderEpoch, Offset, ProducerId};
+use trialog_sim_base::choice::Draws;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum Batch {
     Records(Vec<Record>, Option<ProducerId>),
     Marker { producer: ProducerId, commit: bool },
@@ -76,6 +77,25 @@ impl Log {
     pub fn load<M: Machine>(&self) -> M {
         let mut machine = M::default();
         for (batch, ..) in &self.batches {
+            batch.replay(&mut machine);
+        }
+        machine
+    }
+
+    /// Loads the log while it is compacted. The load reads one range of batches before the cleaner
+    /// has replaced them, and the others afterwards.
+    pub fn load_during_compaction<M: Machine>(&mut self, draws: &mut Draws) -> M {
+        let end = draws.index(self.batches.len() + 1);
+        let start = if draws.one_in(3) {
+            draws.index(end + 1)
+        } else {
+            0
+        };
+        let outdated = self.batches[start..end].to_vec();
+        self.compact(draws.index(6));
+        let (before, after) = (&self.batches[..start], &self.batches[end..]);
+        let mut machine = M::default();
+        for (batch, ..) in before.iter().chain(&outdated).chain(after) {
             batch.replay(&mut machine);
         }
         machine

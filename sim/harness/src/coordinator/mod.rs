@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use trialog_core::config::Config;
 use trialog_core::coordinator::{
-    Cause, ContextOf, CoordinatorContext, Machine, TraceEvent, Waiter,
+    Cause, ContextOf, CoordinatorContext, Machine, Record, TraceEvent, Waiter,
 };
-use trialog_core::ids::{LeaderEpoch, LogId, PartitionIndex, ProducerId, RequestId};
+use trialog_core::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, ProducerId, RequestId};
 use trialog_core::metadata::{Delta, Image};
 use trialog_core::time::{Instant, Now};
 use trialog_core::wire::{MetadataRecord, Str};
+use trialog_sim_base::choice::Draws;
 use trialog_sim_base::message;
 
 use crate::{Checked, Report, Runtime, require};
@@ -285,6 +286,29 @@ impl<M: Machine, C: Checker<M>> Coordinator<M, C> {
 
     /// Another coordinator loads the log, without up to `lost` last batches.
     pub fn fail_over(&mut self, lost: usize) -> Checked {
+        self.fail_over_with(lost, |log| log.load())
+    }
+
+    /// Another coordinator loads the log, which is compacted between two of its reads.
+    pub fn fail_over_during_compaction(&mut self) -> Checked {
+        let mut draws = Draws::new(self.runtime.draws.word(), "compaction", 0);
+        self.runtime
+            .note(format_args!("the log is compacted during the next load"));
+        self.fail_over_with(0, |log| log.load_during_compaction(&mut draws))
+    }
+
+    /// Appends the `records` of coordinators from before the run. `declare` passes them to the model,
+    /// with the epoch and end of their batch. Call it before the first [`Coordinator::fail_over`].
+    pub fn inherit(
+        &mut self,
+        records: Vec<Record>,
+        declare: impl FnOnce(&mut C, LeaderEpoch, Offset),
+    ) {
+        let end = self.log.append(Batch::Records(records, None), self.epoch);
+        declare(&mut self.model, self.epoch, end);
+    }
+
+    fn fail_over_with(&mut self, lost: usize, load: impl FnOnce(&mut Log) -> M) -> Checked {
         C::check_replay(&self.machine, &self.committed)?;
         self.actions.clear();
         let (_, old_end) = self.log.end();
@@ -294,7 +318,7 @@ impl<M: Machine, C: Checker<M>> Coordinator<M, C> {
             "a new coordinator loads the log up to {end} of {old_end}"
         ));
         self.epoch.0 += 1;
-        self.machine = self.runtime.call(|_| self.log.load())?.0;
+        self.machine = self.runtime.call(|_| load(&mut self.log))?.0;
         self.committed = self.machine.clone();
         self.events.extend([
             TraceEvent::Resigned { partition },

@@ -51,6 +51,9 @@ pub struct ProducerModel {
     pub idempotent: bool,
     /// Its records must be stored in the order in which it created them.
     pub ordered: bool,
+    /// It has replaced its producer id. That does not fence the batches that it had abandoned, as a
+    /// new epoch would: Kafka's `ProducerStateManager` keeps a separate state for each id.
+    pub has_changed_id: bool,
     /// The codec of its batches.
     pub codec: Compression,
     /// Its records, in order.
@@ -71,6 +74,7 @@ impl Producers {
         self.by_number.push(ProducerModel {
             idempotent,
             ordered,
+            has_changed_id: false,
             codec,
             sends: Vec::new(),
         });
@@ -111,6 +115,11 @@ impl Producers {
             let producer = &mut self.by_number[id.producer as usize];
             producer.ordered &= producer.idempotent;
         }
+    }
+
+    /// The producer has used up the epochs of its id, and requests another.
+    pub fn exhausted_epochs(&mut self, producer: u32) {
+        self.by_number[producer as usize].has_changed_id = true;
     }
 
     /// When the producer created the record.

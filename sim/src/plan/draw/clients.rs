@@ -479,6 +479,8 @@ fn draw_producer(
         codec,
         partitions: some_partitions(cx, &mut draws, partitions),
         bumps_epoch: draws.one_in(2) && idempotent,
+        first_epoch: None,
+        first_sequence: None,
         trimmed_topics: if acks == 1 && !cx.is_custom() {
             TRIMMED.to_vec()
         } else {

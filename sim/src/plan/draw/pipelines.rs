@@ -75,6 +75,8 @@ pub(super) fn pipeline(
             transaction_timeout_ms: draws.pick(timeouts_ms),
             interval: Nanos(draws.pick(intervals_ms) * MILLISECOND),
             rarity: draws.pick(&[4, 10, 30]),
+            first_sequence: None,
+            backdate_ms: None,
             connection: connection(cx, &mut draws, 0),
         };
         pipeline.members.push(item.over(drawn, &[])?);

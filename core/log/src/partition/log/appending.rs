@@ -3,6 +3,7 @@
 use trialog_base::decision;
 use trialog_base::invariant;
 use trialog_base::io::Cx;
+use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
 use trialog_wire::batch::BatchHeader;
 use trialog_wire::ids::{FileId, LeaderEpoch, Offset};
@@ -63,8 +64,8 @@ impl Log {
         Ok(appended)
     }
 
-    pub fn note_rejected(&mut self, header: &BatchHeader) {
-        self.writer.note_rejected(&self.data, header);
+    pub fn note_rejected(&mut self, header: &BatchHeader, mutants: &mut Mutants) {
+        self.writer.note_rejected(&self.data, header, mutants);
     }
 
     pub fn note_high_watermark(&mut self, offset: Offset) {

@@ -8,9 +8,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
 
+use trialog_base::mutant::Mutants;
+use trialog_base::mutate;
 use trialog_wire::ids::{Offset, ProducerId};
 
 use super::producer::{ProducedBatch, Producer, SNAPSHOT_ENTRY};
+use crate::instrumentation::Mutant;
 
 /// A lookup decodes one chunk, and a change encodes it again.
 const CHUNK_PRODUCERS_MAX: usize = 32;
@@ -88,12 +91,13 @@ impl Packed {
     }
 
     /// Removes the producers whose last timestamp `is_expired`.
-    pub fn expire(&mut self, is_expired: impl Fn(i64) -> bool) {
+    pub fn expire(&mut self, is_expired: impl Fn(i64) -> bool, mutants: &mut Mutants) {
         let due = self.chunks.iter();
         let due = due.filter(|(_, chunk)| is_expired(chunk.oldest_ms));
         for first in Vec::from_iter(due.map(|(first, _)| *first)) {
             let mut entries = self.take(first);
             entries.retain(|(_, producer)| !is_expired(producer.last_timestamp));
+            mutate!(mutants, Mutant::ExpireWholeProducerChunk if !entries.is_empty() => continue);
             self.put(&entries);
         }
     }

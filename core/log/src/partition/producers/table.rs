@@ -58,6 +58,7 @@ impl ProducerTable {
         id: ProducerId,
         mutants: &mut Mutants,
     ) -> Option<Cow<'_, Producer>> {
+        mutate!(mutants, Mutant::TruncateProducerId => let id = ProducerId((id.0 as i32).into()));
         let producer = self.get(id)?;
         mutate!(mutants, Mutant::ForgetPackedProducer if matches!(producer, Cow::Owned(_))
             => return None);
@@ -104,15 +105,14 @@ impl ProducerTable {
         })
     }
 
-    /// Removes each unpacked producer that `stays` rejects, and each packed one whose last timestamp
-    /// `is_expired`.
-    pub fn expire(
-        &mut self,
-        mut stays: impl FnMut(&Producer) -> bool,
-        is_expired: impl Fn(i64) -> bool,
-    ) {
+    /// Removes each unpacked producer that `stays` rejects.
+    pub fn retain_unpacked(&mut self, mut stays: impl FnMut(&Producer) -> bool) {
         (self.unpacked).retain(|_, unpacked| stays(&unpacked.producer));
-        self.packed.expire(is_expired);
+    }
+
+    /// Removes each packed producer whose last timestamp `is_expired`.
+    pub fn expire_packed(&mut self, is_expired: impl Fn(i64) -> bool, mutants: &mut Mutants) {
+        self.packed.expire(is_expired, mutants);
     }
 
     fn pack(&mut self) {
@@ -182,7 +182,8 @@ mod tests {
                     let stays = |producer: &Producer| {
                         producer.transaction.is_some() || producer.last_timestamp >= 0
                     };
-                    table.expire(stays, |timestamp| timestamp < 0);
+                    table.retain_unpacked(stays);
+                    table.expire_packed(|timestamp| timestamp < 0, &mut Mutants::default());
                     map.retain(|_, producer| stays(producer));
                 }
                 1..200 => assert_eq!(table.remove(id), map.remove(&id)),

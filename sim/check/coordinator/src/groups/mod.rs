@@ -47,7 +47,7 @@ use history::History;
 use outcome::Outcome;
 use requests::{OpenRequest, Stage};
 use shard::{Phase, Shard};
-pub use standalone::Standalone;
+pub use standalone::{OldGroup, Standalone};
 use translation::Translations;
 
 /// The checker of all group coordinators of a run.

@@ -6,9 +6,14 @@ use std::collections::BTreeSet;
 use trialog_core::config::Config;
 use trialog_core::coordinator::TraceEvent;
 use trialog_core::group::Groups;
+use trialog_core::ids::{LeaderEpoch, Offset, PartitionIndex};
 use trialog_core::time::{ExpiryTime, Instant, Now};
+use trialog_core::wire::Str;
 use trialog_sim_base::Invariant;
 
+use super::classic::Classic;
+use super::consumer::Consumer;
+use super::group::{Group, Kind};
 use super::{Histories, NodeModel, Step};
 
 /// The checker of one coordinator and its successors.
@@ -18,7 +23,45 @@ pub struct Standalone {
     histories: Histories,
 }
 
+/// A group without members and offsets, whose records are older than the run.
+#[derive(Clone, Copy, Debug)]
+pub enum OldGroup {
+    /// A classic group of consumers.
+    Classic {
+        /// Its last generation.
+        generation: i32,
+        /// When its last member left, by the wall clock.
+        empty_since_ms: i64,
+    },
+    /// A consumer group with this group epoch and assignment epoch.
+    Consumer(i32),
+}
+
 impl Standalone {
+    /// The log begins with one batch that has the group `id`, and this epoch and end.
+    pub fn inherit(&mut self, id: Str, group: OldGroup, epoch: LeaderEpoch, end: Offset) {
+        let kind = match group {
+            OldGroup::Classic {
+                generation,
+                empty_since_ms,
+            } => {
+                let mut group = Classic::default();
+                group.generation = generation;
+                group.empty_since_ms = empty_since_ms;
+                group.protocol_type = "consumer".into();
+                group.stored = Some(Box::new(group.clone()));
+                Kind::Classic(group)
+            }
+            OldGroup::Consumer(epoch) => Kind::Consumer(Consumer::new(epoch)),
+        };
+        let group = Group {
+            kind,
+            ..Group::default()
+        };
+        let history = self.histories.entry(PartitionIndex(0)).or_default();
+        history.append(None, epoch, end, vec![(id, group)]);
+    }
+
     /// Checks the next events.
     ///
     /// # Errors

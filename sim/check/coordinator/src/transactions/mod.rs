@@ -5,6 +5,7 @@
 
 mod coordinator;
 mod history;
+mod producers;
 mod replay;
 mod replica;
 mod responses;
@@ -38,7 +39,7 @@ use coordinator::{Append, Context, Coordinator};
 use history::{Histories, PartitionName};
 pub use replay::AbortedTransaction;
 use replay::Batch;
-use replica::{Difference, OpenReplica, ReplicaLog, Rule};
+use replica::{Difference, OpenReplica, ReplicaLog};
 use responses::{APIS, Exchange, InFlight};
 pub use standalone::Standalone;
 
@@ -155,13 +156,7 @@ impl Check for TransactionModel {
             if let Some(log) = self.logs.get_mut(&(machine, replica.log))
                 && let Some(open) = OpenReplica::new(disk, node, replica)
             {
-                check_replica(
-                    machine,
-                    log,
-                    &open,
-                    ReplicaLog::wrong_aborted_transactions,
-                    model,
-                );
+                audit_replica(machine, log, &open, model);
             }
         }
     }
@@ -172,17 +167,36 @@ impl Check for TransactionModel {
     }
 }
 
+/// Applies the rules that read the whole log.
+fn audit_replica(
+    machine: MachineId,
+    log: &mut ReplicaLog,
+    open: &OpenReplica<'_>,
+    model: &mut Model,
+) {
+    let rule = ReplicaLog::wrong_aborted_transactions;
+    check_replica(machine, log, open, Invariant::Atomicity, rule, model);
+    if !model.is_dir_corrupt(machine, &open.name()) {
+        let wall_ms_max = model.clocks.wall_ms_max();
+        let rule = |log: &ReplicaLog, open: &OpenReplica<'_>| {
+            producers::wrong_producer(log, open, wall_ms_max)
+        };
+        check_replica(machine, log, open, Invariant::Derived, rule, model);
+    }
+}
+
 fn check_replica(
     machine: MachineId,
     log: &mut ReplicaLog,
     open: &OpenReplica<'_>,
-    rule: Rule,
+    invariant: Invariant,
+    rule: impl Fn(&ReplicaLog, &OpenReplica<'_>) -> Option<Difference>,
     model: &mut Model,
 ) {
     match log.check(open, rule) {
         Some(Difference::Wrong(wrong)) => {
             let message = format!("{}: node {} {wrong}", open.name(), node_id(machine));
-            model.violate(Invariant::Atomicity, message);
+            model.violate(invariant, message);
         }
         Some(Difference::Exempt(exemption)) => model.exempt(exemption),
         None => {}
@@ -355,17 +369,12 @@ impl TransactionModel {
             _ => {
                 self.logs.remove(&key);
                 let log = self.logs.entry(key).or_insert(ReplicaLog::load(&open));
-                check_replica(
-                    machine,
-                    log,
-                    &open,
-                    ReplicaLog::wrong_aborted_transactions,
-                    model,
-                );
+                audit_replica(machine, log, &open, model);
                 log
             }
         };
-        check_replica(machine, log, &open, ReplicaLog::wrong_stable_offset, model);
+        let rule = ReplicaLog::wrong_stable_offset;
+        check_replica(machine, log, &open, Invariant::Atomicity, rule, model);
 
         let partition = (replica.topic.clone(), replica.index.0);
         if let Some(ends) = &self.checked_ends {

@@ -41,8 +41,6 @@ pub(super) enum Difference {
     Exempt(Exemption),
 }
 
-pub(super) type Rule = fn(&ReplicaLog, &OpenReplica<'_>) -> Option<Difference>;
-
 impl<'a> OpenReplica<'a> {
     pub fn new(disk: &'a Disk, node: &'a Node, replica: &'a Partition) -> Option<OpenReplica<'a>> {
         let view = node.store().view(replica.log)?;
@@ -158,7 +156,11 @@ impl ReplicaLog {
     }
 
     /// Applies `rule`. Only a difference from the current files counts.
-    pub fn check(&mut self, open: &OpenReplica<'_>, rule: Rule) -> Option<Difference> {
+    pub fn check(
+        &mut self,
+        open: &OpenReplica<'_>,
+        rule: impl Fn(&ReplicaLog, &OpenReplica<'_>) -> Option<Difference>,
+    ) -> Option<Difference> {
         if self.is_complete
             && let exempt @ Difference::Exempt(_) = rule(self, open)?
         {

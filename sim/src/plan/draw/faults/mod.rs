@@ -12,6 +12,7 @@ use trialog_sim_base::choice::Draws;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::faults::{DISASTERS, Fault, Scope};
 use trialog_sim_base::text::Nanos;
+use trialog_sim_client::admin::TaskKind;
 use trialog_sim_env::plan::MetadataVersion;
 
 use super::properties::{producers_expire, trims_metadata};
@@ -174,6 +175,12 @@ impl Schedule<'_> {
             Fault::LastingDiskFull | Fault::LastingReserveGone => {
                 self.plan.cluster.metadata_version != MetadataVersion::Kafka36
             }
+            Fault::LoadDuringCompaction => self
+                .plan
+                .clients
+                .admin
+                .tasks
+                .contains(&TaskKind::RollOffsets),
             Fault::MemberDies => !self.plan.clients.groups.is_empty(),
             Fault::UpgradeQuorum => self
                 .plan

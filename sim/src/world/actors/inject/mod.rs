@@ -115,6 +115,7 @@ fn apply(env: &mut Env, fault: Active) {
         LongAbsence => targeted::long_absence::arm,
         InternalWriteFails => targeted::internal_write::arm,
         InterruptedOperation => targeted::interruption::arm,
+        LoadDuringCompaction => targeted::load_during_compaction::arm,
         FileWriteFails => targeted::file_write::arm,
         TwoElections => targeted::two_elections::arm,
         CrashAfterElection => targeted::crash_after_election::arm,

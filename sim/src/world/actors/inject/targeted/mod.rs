@@ -13,6 +13,7 @@ pub mod late_request;
 pub mod late_verification;
 pub mod later_batch;
 pub mod leftover;
+pub mod load_during_compaction;
 pub mod long_absence;
 pub mod lost_isr_response;
 pub mod new_disks;
