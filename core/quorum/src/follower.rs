@@ -561,6 +561,8 @@ impl Quorum {
             return self.reject_leader(cx, store);
         }
         mutate!(cx.mutants, Mutant::KeepDivergingTail => return);
+        mutate!(cx.mutants, Mutant::TruncateMetadataToKnownCommit
+            => let common_end = self.divergence.committed_end(&self.log));
         cx.out.mark(Mark::MetadataTruncated);
         decision!(
             cx.out,

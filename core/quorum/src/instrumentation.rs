@@ -5,6 +5,8 @@ trialog_base::mutants! {
     FenceVoteOfCurrentEpoch,
     KeepOldestSnapshots,
     DeleteBehindSnapshot,
+    TrustFailedSnapshot,
+    TruncateMetadataToKnownCommit,
     SkipRecordBehindSnapshot,
     VoteTwice,
     VoteForShorterLog,

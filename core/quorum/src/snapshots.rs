@@ -165,7 +165,9 @@ impl Snapshots {
         else {
             return false;
         };
-        if result.is_ok() {
+        let is_stored = result.is_ok();
+        mutate!(cx.mutants, Mutant::TrustFailedSnapshot => let is_stored = true);
+        if is_stored {
             let last_timestamp = self.last_timestamp;
             self.taken.push(Taken { id, last_timestamp });
             self.apply_retention(cx, store, config, log, id);

@@ -96,6 +96,33 @@ impl Checker {
         Ok(())
     }
 
+    /// A node in `epoch` starts a disk operation. It must keep each committed record that it has, in
+    /// its log or in a durable snapshot.
+    pub fn on_operation(&self, log: &MemoryLog, operation: u64, epoch: LeaderEpoch) -> Checked {
+        let node = log.key().id;
+        if let Some(end) = log.truncated_by(operation) {
+            // A later leader may commit a record without this node, whose own leader lacks it.
+            let later = self.committed.iter().rev();
+            let mut removed = later.take_while(|entry| entry.batch.end > end);
+            let lost = removed.find(|entry| entry.epoch <= epoch && log.has(&entry.batch));
+            if let Some(Committed { batch, epoch, .. }) = lost {
+                let message = format!(
+                    "node {node} truncates its log to offset {end}, although its record at offset {} was committed in epoch {epoch}",
+                    batch.base
+                );
+                return Err((Invariant::Lost, message));
+            }
+        }
+        require!(
+            !log.is_deletion(operation) || log.pending_start() <= log.snapshot_end(),
+            Lost,
+            "node {node} keeps its log only from offset {} on, but its durable snapshots only up to offset {}",
+            log.pending_start(),
+            log.snapshot_end()
+        );
+        Ok(())
+    }
+
     /// Checks the node of `log` after its step. `disks` includes those that were replaced.
     pub fn on_step(&mut self, process: &Process, log: &MemoryLog, disks: &[MemoryLog]) -> Checked {
         // The quorum cannot distinguish the completions of two truncations.

@@ -14,6 +14,7 @@
 //! | A Vote response of an earlier epoch arrives | It neither wins nor loses the current election or pre-vote. |
 //! | A node leads | It is the only leader of its epoch, has the votes of a majority, and has all committed records. |
 //! | A high watermark rises | A majority has synced the records, the last is of the leader's epoch, and all nodes have the same ones. |
+//! | A node truncates or deletes | It keeps each committed record that it has, in its log or in a durable snapshot. |
 //! | After every step | The image equals the committed records. The voters are the last set in the log, and change only after the previous change is committed. |
 //! | Fetched records or snapshots are truncated, repeated or corrupt | No node commits a corrupt batch, stores a corrupt snapshot, or exits. |
 //! | The write of a snapshot fails | The node keeps running, and can restart from its disk. |

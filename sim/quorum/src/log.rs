@@ -140,6 +140,41 @@ impl MemoryLog {
         }
     }
 
+    /// The offset to which an operation truncates the log, unless it empties it.
+    pub fn truncated_by(&self, operation: u64) -> Option<Offset> {
+        match self.truncations.back()? {
+            Truncation::To(end) if self.is_truncation(operation) => Some(*end),
+            Truncation::To(_) | Truncation::All(_) => None,
+        }
+    }
+
+    /// Whether an operation deletes a file, or records from the start of the log.
+    pub fn is_deletion(&self, operation: u64) -> bool {
+        matches!(
+            self.in_flight.get(&operation),
+            Some(Operation::MoveStart(_) | Operation::Remove(_) | Operation::Truncate)
+        )
+    }
+
+    /// Where the log will start once the operations in flight have completed.
+    pub fn pending_start(&self) -> Offset {
+        match self.truncations.back() {
+            Some(Truncation::All(start)) => *start,
+            Some(Truncation::To(_)) | None => self.start,
+        }
+    }
+
+    /// The end of the newest durable snapshot that is not being removed; 0 without one.
+    pub fn snapshot_end(&self) -> Offset {
+        let is_removed = |name: &String| {
+            let mut operations = self.in_flight.values();
+            operations.any(|operation| matches!(operation, Operation::Remove(file) if file == name))
+        };
+        let kept = self.files.keys().filter(|name| !is_removed(name));
+        let ids = kept.filter_map(|name| SnapshotId::from_file_name(name));
+        ids.map(|id| id.end).max().unwrap_or_default()
+    }
+
     pub fn complete(&mut self, operation: u64) -> Option<LogEvent> {
         match self.in_flight.remove(&operation)? {
             Operation::Sync(end) if end <= self.synced => None,

@@ -3,11 +3,11 @@
 //! Receivers tolerate the absence of most of these fields, so a wrong one has no other symptom. A
 //! request may have waited for a connection, so it is compared only with facts that stay true.
 
-use std::fmt::Debug;
+use std::fmt::Display;
 
 use bytes::Bytes;
 use trialog_core::ids::{LeaderEpoch, NodeId, Offset, Uuid};
-use trialog_core::quorum::{ReplicaKey, Voter, endpoints_of};
+use trialog_core::quorum::{Endpoints, ReplicaKey, endpoints_of};
 use trialog_core::wire::{
     ApiKey, BeginQuorumEpochRequest, EndQuorumEpochRequest, FetchRequest, FetchSnapshotRequest,
     Reader, RequestHeader, Str, UpdateRaftVoterRequest, VoteRequest,
@@ -80,7 +80,7 @@ impl Expected<'_> {
         self.check_cluster(request.cluster_id.as_ref())?;
         self.check_field("topic", topic.topic_name.as_str(), METADATA_TOPIC)?;
         self.check_leader(partition.leader_id, partition.leader_epoch)?;
-        self.check_field("endpoints", endpoints, voter(self.sender).endpoints)?;
+        self.check_endpoints(&endpoints)?;
         self.check_field("receiver", request.voter_id, self.receiver.0)?;
         self.check_other_voter(request.voter_id, partition.voter_directory_id)
     }
@@ -92,7 +92,7 @@ impl Expected<'_> {
         self.check_cluster(request.cluster_id.as_ref())?;
         self.check_field("topic", topic.topic_name.as_str(), METADATA_TOPIC)?;
         self.check_leader(partition.leader_id, partition.leader_epoch)?;
-        self.check_field("endpoints", endpoints, voter(self.sender).endpoints)?;
+        self.check_endpoints(&endpoints)?;
         let candidates = &partition.preferred_candidates;
         for candidate in candidates {
             self.check_other_voter(candidate.candidate_id, candidate.candidate_directory_id)?;
@@ -131,17 +131,28 @@ impl Expected<'_> {
 
     fn check_update_voter(&self, request: &UpdateRaftVoterRequest) -> Checked {
         let range = &request.kraft_version_feature;
-        let reported = Voter {
-            key: ReplicaKey::new(request.voter_id, request.voter_directory_id),
-            endpoints: endpoints_of!(request.listeners),
-            versions: (range.min_supported_version, range.max_supported_version),
-        };
+        let (min, max) = voter(self.sender).versions;
         self.check_cluster(request.cluster_id.as_ref())?;
-        self.check_field("voter", reported, voter(self.sender))
+        self.check_sender(request.voter_id, request.voter_directory_id)?;
+        self.check_endpoints(&endpoints_of!(request.listeners))?;
+        self.check_field("lowest kraft.version", range.min_supported_version, min)?;
+        self.check_field("highest kraft.version", range.max_supported_version, max)
+    }
+
+    fn check_endpoints(&self, actual: &Endpoints) -> Checked {
+        let expected = voter(self.sender).endpoints;
+        if *actual == expected {
+            return Ok(());
+        }
+        let describe = |endpoints: &Endpoints| {
+            let each = endpoints.to_wire(|name, host, port| format!("{name}://{host}:{port}"));
+            format!("[{}]", each.join(", "))
+        };
+        self.check_field("endpoints", describe(actual), describe(&expected))
     }
 
     fn check_cluster(&self, id: Option<&Str>) -> Checked {
-        self.check_field("cluster id", id.map(Str::as_str), Some(CLUSTER_ID))
+        self.check_field("cluster id", id.map_or("null", Str::as_str), CLUSTER_ID)
     }
 
     fn check_sender(&self, id: i32, directory: Uuid) -> Checked {
@@ -173,11 +184,11 @@ impl Expected<'_> {
         Ok(())
     }
 
-    fn check_field<T: PartialEq + Debug>(&self, name: &str, actual: T, expected: T) -> Checked {
+    fn check_field<T: PartialEq + Display>(&self, name: &str, actual: T, expected: T) -> Checked {
         require!(
             actual == expected,
             Protocol,
-            "node {} sends {} with the {name} {actual:?} instead of {expected:?}",
+            "node {} sends {} with the {name} {actual} instead of {expected}",
             self.sender.id,
             self.api.name()
         );

@@ -302,6 +302,9 @@ impl World {
                     .note_io(format_args!("node {} writes {name}", node_id(node)));
                 self.checker.on_write(node_id(node), name, file)?;
             }
+            if let Some(epoch) = self.quorum(node).map(Quorum::epoch) {
+                (self.checker).on_operation(&self.disks[node], operation, epoch)?;
+            }
             let start = self.runtime.now().max(self.nodes[node].disk_stalled_until);
             // A truncation recovers the log, which takes many syncs.
             let count = if self.disks[node].is_truncation(operation) {
@@ -377,7 +380,8 @@ impl World {
             | Effect::Halt { .. } => {
                 return Err((
                     Invariant::Boundary,
-                    format!("the quorum requests {effect:?}"),
+                    "the quorum requests an effect that does not concern its connections"
+                        .to_owned(),
                 ));
             }
         }
