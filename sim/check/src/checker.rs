@@ -17,7 +17,7 @@ use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_check_cluster::{
     causes, cluster, commits, expansions, fencing, protection, quorum, registrations, replicas,
-    voter_changes,
+    restarted_voters, synced_logs, voter_changes, witnesses,
 };
 use trialog_sim_check_coordinator::{groups::Coordinators, transactions::TransactionModel};
 use trialog_sim_model::observation::{Check, Checks, NodeAudit, PeerRequest, Poll, Step};
@@ -61,6 +61,9 @@ checkers! {
     fencing: fencing::Fencing,
     expansions: expansions::Expansions,
     voter_changes: voter_changes::VoterChanges,
+    witnesses: witnesses::Witnesses,
+    restarted_voters: restarted_voters::RestartedVoters,
+    synced_logs: synced_logs::SyncedLogs,
     cluster: cluster::ClusterChecker,
     coordinators: Coordinators,
     retention: retained::Retention,

@@ -12,7 +12,8 @@ use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::net::{ClientId, ConnRole, MachineId, ToClient, conn_role};
 use trialog_sim_check_cluster::{
-    causes, cluster, expansions, fencing, protection, registrations, replicas,
+    causes, cluster, expansions, fencing, protection, registrations, replicas, restarted_voters,
+    synced_logs, witnesses,
 };
 use trialog_sim_env::inject::FaultHost;
 use trialog_sim_env::{Host, Speed};
@@ -46,6 +47,9 @@ pub struct Observer {
     registrations: registrations::Registrations,
     fencing: fencing::Fencing,
     expansions: expansions::Expansions,
+    witnesses: witnesses::Witnesses,
+    restarted_voters: restarted_voters::RestartedVoters,
+    synced_logs: synced_logs::SyncedLogs,
     cluster: cluster::ClusterChecker,
     causes: causes::Causes,
     newest_metadata: Option<Offset>,
@@ -58,6 +62,9 @@ macro_rules! notify {
         $host.replicas.$method($($argument,)* &mut $host.model);
         $host.fencing.$method($($argument,)* &mut $host.model);
         $host.expansions.$method($($argument,)* &mut $host.model);
+        $host.witnesses.$method($($argument,)* &mut $host.model);
+        $host.restarted_voters.$method($($argument,)* &mut $host.model);
+        $host.synced_logs.$method($($argument,)* &mut $host.model);
         $host.cluster.$method($($argument,)* &mut $host.model);
         $host.protection.$method($($argument,)* &mut $host.model);
         if let Some(imports) = &mut $host.imports {

@@ -219,7 +219,7 @@ impl Quorum {
             self.note_leader(
                 epoch,
                 leader,
-                &format!("a response to {:?}", header.api),
+                &format!("a response to {}", header.api.name()),
                 model,
             );
         }

@@ -1,5 +1,6 @@
 //! Checks that an unclean start ends a broker's eligibility to lead (KIP-966), and that an intact
 //! broker keeps it. One that gives it up without a cause is no witness for a damaged broker's log.
+//! A replica whose unsynced records a power loss has taken is not intact.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,9 +14,11 @@ use trialog_sim_base::net::MachineId;
 use trialog_sim_model::Model;
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::{Check, PeerRequest, Step};
+use trialog_sim_model::replicas::ReplicaChange;
 use trialog_sim_model::traffic::body;
 
 use crate::returned_replicas::ReturnedReplicas;
+use crate::unsynced_tails::UnsyncedTails;
 
 /// The checker of broker registrations.
 #[derive(Clone, Debug, Default)]
@@ -34,6 +37,7 @@ pub struct Registrations {
     /// The incarnation of each broker in the previous image.
     brokers: BTreeMap<i32, Uuid>,
     returned: ReturnedReplicas,
+    unsynced: UnsyncedTails,
 }
 
 impl Check for Registrations {
@@ -57,6 +61,15 @@ impl Check for Registrations {
         }
     }
 
+    fn on_replica_change(&mut self, change: &ReplicaChange<'_>, _: &mut Model) {
+        self.unsynced.on_replica_change(change);
+    }
+
+    fn on_power_loss(&mut self, machine: MachineId, machines: &[Machine], _: &mut Model) {
+        self.unsynced
+            .on_power_loss(machine, &machines[machine].disk);
+    }
+
     fn on_process_end(&mut self, machine: MachineId, _: &mut Model) {
         let ended = self.requesting.remove(&node_id(machine));
         let is_abandoned = |id: &Uuid| self.unclean.contains(id) && !self.registered.contains(id);
@@ -77,6 +90,7 @@ impl Check for Registrations {
             let may_seem_lost = machine
                 .is_some_and(|machine| self.returned.may_seem_lost(at, machine, model.replicas()));
             self.returned.on_registered(at);
+            self.check_unsynced_tails(at, image, model);
             if !broker.fenced || !self.unclean.contains(&broker.incarnation_id) {
                 continue;
             }
@@ -105,6 +119,30 @@ impl Check for Registrations {
                 let message =
                     format!("broker {id} registered after an unclean start and is still in an ELR");
                 model.violate(Invariant::Fencing, message);
+            }
+        }
+    }
+}
+
+impl Registrations {
+    /// The broker of `machine` has registered again.
+    fn check_unsynced_tails(&mut self, machine: MachineId, image: &Image, model: &mut Model) {
+        let id = node_id(machine);
+        for (replica, tail) in self.unsynced.take(machine) {
+            let assigned = model.replicas().assigned_to(machine, replica.log);
+            if let Some(kept) = tail.kept
+                && assigned.is_some_and(|assigned| assigned.id == replica)
+                && let Some(state) = image.topics.partition(replica.log.topic, replica.log.index)
+                && state.replicas.len() > 1
+                && state.elr.contains(&id)
+                && !image.is_unfenced(id)
+            {
+                let message = format!(
+                    "{}: broker {id} is still in the ELR after its registration, although it had acknowledged the offsets below {}, and a power loss has left only those below {kept}",
+                    tail.dir, tail.acknowledged
+                );
+                let subject = model.topics.subject_of_dir(&tail.dir, None);
+                model.violate_of(subject, Invariant::Isr, message);
             }
         }
     }
