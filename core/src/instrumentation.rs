@@ -84,6 +84,7 @@ trialog_base::mutants! {
     RepairLastCopy,
     ReportRepairEarly,
     NeverRepair,
+    AcceptHoleBesideWitness,
     ForwardWithBrokerRights,
     TrustAnyEnvelope,
     AutoCreateWithoutRight,

@@ -14,6 +14,8 @@ trialog_base::mutants! {
     RestoreWithoutProducers,
     KeepUploadedSegments,
     AckBeforeSync,
+    AckBeforeSyncOnFollower,
+    AckMetadataBeforeSync,
     SkipTornTailCheck,
     ForgetDirectorySync,
     ForgetProducerState,

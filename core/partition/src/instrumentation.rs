@@ -99,6 +99,8 @@ trialog_base::mutants! {
     FetchDeclinedReplica,
     StopAwaitedTarget,
     LeadWithoutWitness,
+    LeadAloneAtMinimumOfThree,
+    LeadUnverifiedAtMinimumOfOne,
     RestartRetentionOfCopies,
     BackdateCopiedBackfill,
 }

@@ -125,7 +125,10 @@ pub(super) fn accept_needed_holes(
     let node = NodeId(logs.config.node_id());
     let is_needed =
         state.isr.contains(&node.0) && !can_be_spared(state, node, partition.effective_min_isr());
-    if is_last_resort(state, node) || (is_needed && cause == HoleCause::Unknown) {
+    let is_last = is_last_resort(state, node);
+    mutate!(cx.mutants, Mutant::AcceptHoleBesideWitness if state.isr.iter().all(|id| *id == node.0)
+        => let is_last = is_counted_on(state, node));
+    if is_last || (is_needed && cause == HoleCause::Unknown) {
         logs.store.accept_holes(cx, log, Offset(i64::MAX));
     }
 }

@@ -58,6 +58,13 @@ pub const TABLE: &[(Action, usize, u64)] = &[
     (World::elect_lagging_follower, 2, 1),
     (World::add_throttled_replica, 2, 3),
     (World::elect_during_read, 2, 2),
+    (World::restart_before_witnesses, 1, 3),
+    (World::restart_all_unclean, 1, 4),
+    (World::remove_segment, 1, 3),
+    (World::remove_log, 1, 4),
+    (World::roll_back_witness, 1, 4),
+    (World::delay_witnesses, 1, 3),
+    (World::fill_replica_disk, 1, 3),
 ];
 
 impl World {

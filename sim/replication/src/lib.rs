@@ -15,6 +15,8 @@
 //! | After every step | The invariants of `sim run` for replicas, ISR changes, elections, broker sessions and fencing |
 //! | A write is acknowledged, or a record is read | Its offset has had no other committed record, unless the topic permits a rollback. |
 //! | A replica has moved while its broker was down | The broker deletes its stray, but only with a full ISR that has the records intact on its disks. |
+//! | A broker has lost a segment, a log or its newest records | Its replica has them again afterwards. With a missing log, it does not register as electable. |
+//! | A disk is full | Its replica is reported as lost, if the ISR can spare it. |
 //! | A throttled replica catches up | Its follower does not hold it while the high watermark waits for it. |
 //! | The faults pause | All replicas are in sync within 60 s, without a further write. |
 //! | At the end | Each partition accepts a write, and each replica serves all committed records that were not deleted. |
@@ -37,6 +39,8 @@
 mod actions;
 mod client;
 mod compacted_strays;
+mod damage;
+mod full_disks;
 mod healing;
 mod host;
 mod import;
@@ -44,6 +48,7 @@ mod old_logs;
 mod records;
 mod recovery;
 mod rereads;
+mod restarts;
 mod sequences;
 mod setup;
 mod strays;

@@ -1,19 +1,17 @@
 //! Actions of several steps, which lead to states that independent faults rarely reach.
 
 use trialog_core::wire::ApiKey;
-use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
-use trialog_sim_base::damage::{Cell, Extent, How, Kind};
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::machine::node_id;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::inject::middlebox::reject;
 use trialog_sim_env::inject::network::block;
 use trialog_sim_env::inject::repair;
-use trialog_sim_trace::{Direction, Injection};
+use trialog_sim_trace::Direction;
 
 use crate::actions::FAULT_MAX;
-use crate::world::{World, topic_partition};
+use crate::world::World;
 
 impl World {
     /// A lagging follower is elected, and is replaced before the others have truncated (KIP-279).
@@ -184,127 +182,6 @@ impl World {
         self.reassign(None)
     }
 
-    /// All nodes lose power, and one disk returns to an older state. The other brokers may return
-    /// much later, in any order. The empty target of a move returns at once. No fault follows
-    /// until the damaged one has caught up.
-    pub fn damage_broker(&mut self, _: MachineId) -> Option<()> {
-        // A voter would lose metadata too, and a dead broker is a second loss.
-        (self.setup.cluster.controllers == 1 && self.lasting.dead.is_empty()).then_some(())?;
-        let (victim, follower) = self.restore_isr()?;
-        self.recover()?;
-        let older = self.env.machines[victim].disk.snapshot(0);
-        if self.draws.one_in(2) {
-            self.shrink_isr(victim, follower)?;
-        }
-        self.commit_batch()?;
-        let host = &self.env.host;
-        let logs = Vec::from_iter(
-            (0..self.setup.partitions).map(|index| host.model.label(topic_partition(index))),
-        );
-        logs.iter()
-            .all(|log| host.protection.is_protected(victim, log, &host.model))
-            .then_some(())?;
-        const LATENESS: u64 = 15 * SECOND;
-        let is_late = self.draws.one_in(2);
-        let target = is_late.then(|| self.start_stalled_move(victim)).flatten();
-        for node in 0..self.env.machines.len() {
-            let downtime = if node == victim || Some(node) == target || node >= self.env.brokers {
-                MILLISECOND
-            } else {
-                let is_last = is_late && self.draws.one_in(2);
-                let lateness = (u64::from(is_late) + u64::from(is_last)) * LATENESS;
-                lateness + self.draws.pick(&[SECOND / 10, 5 * SECOND / 2, FAULT_MAX])
-            };
-            self.inject(Fault::PowerCut, node, downtime);
-        }
-        let disk = &mut self.env.machines[victim].disk;
-        let (now, cell) = (
-            disk.snapshot(0),
-            Cell {
-                kind: Kind::LogDirectory,
-                how: How::Older,
-            },
-        );
-        let path = now.draw_target(cell, &older, |_| true, &mut self.draws)?;
-        let damage = now.damage(cell, path, Extent::draw(&mut self.draws), &older);
-        disk.edit(0, &damage.edits);
-        for log in &logs {
-            self.env.host.model.note_damage(victim, log, &damage);
-        }
-        self.env.emit_fault(victim, || Injection::Corruption {
-            fault: Fault::FilesDamaged.name(),
-            path: format!("/data/0 ({cell})"),
-            byte: None,
-        });
-        if is_late {
-            self.run_for(LATENESS - SECOND);
-            self.produce();
-            self.run_for(LATENESS);
-        }
-        self.recover()?;
-        self.repeat("a damaged replica has not caught up", |world| {
-            world
-                .env
-                .host
-                .model
-                .audit_damaged(&world.env.machines)
-                .then_some(())
-        })
-    }
-
-    /// The followers crash, and then the leader restarts. It must serve what it had committed, and
-    /// lead after an unclean election.
-    pub fn restart_alone(&mut self, _: MachineId) -> Option<()> {
-        (self.setup.cluster.controllers == 1 && !self.setup.heals).then_some(())?;
-        self.restore_isr()?;
-        self.recover()?;
-        self.commit_batch()?;
-        let leader = self.leader()?;
-        for follower in self.followers() {
-            self.inject(Fault::ProcessCrash, follower, 20 * SECOND);
-        }
-        self.run_until(FAULT_MAX, |world| {
-            (world.replica(leader)).is_some_and(|replica| !replica.has_enough_replicas())
-        })?;
-        self.run_for(SECOND / 2);
-        let committed = self.replica(leader)?.high_watermark();
-        let kind = self.draws.pick(&[Fault::CleanRestart, Fault::ProcessCrash]);
-        self.inject(kind, leader, MILLISECOND);
-        let served = self.run_to(15 * SECOND, |world| {
-            let replica = world.replica(leader)?;
-            replica.is_read_only().then(|| replica.high_watermark())
-        })?;
-        let tp = topic_partition(self.partition);
-        let problem = if served < committed {
-            format!("serves the offsets below {served}, although it had committed {committed}")
-        } else {
-            self.elect_uncleanly(leader)?;
-            if self
-                .run_until(SECOND, |world| world.leads(leader))
-                .is_some()
-            {
-                return self.recover();
-            }
-            "still waits after an unclean election".to_owned()
-        };
-        let model = &mut self.env.host.model;
-        let message = format!("{}: its restarted leader {problem}", model.label(tp));
-        model.violate_of(tp, Invariant::Progress, message);
-        None
-    }
-
-    /// Starts to move the only partition to a spare broker that cannot fetch. Returns that broker.
-    fn start_stalled_move(&mut self, leader: MachineId) -> Option<MachineId> {
-        (self.setup.partitions == 1 && self.leader() == Some(leader)).then_some(())?;
-        let mut replicas = [vec![leader], self.followers()].concat();
-        let target = (0..self.env.brokers).find(|broker| !replicas.contains(broker))?;
-        self.block(leader, target, SECOND / 2);
-        *replicas.last_mut()? = target;
-        self.reassign(Some(replicas))?;
-        self.run_until(SECOND / 4, |world| world.replica(target).is_some());
-        Some(target)
-    }
-
     /// Gets three replicas in sync, and usually ends all faults. Returns the leader and a follower.
     pub fn restore_isr(&mut self) -> Option<(MachineId, MachineId)> {
         let is_ready = |world: &World| {
@@ -337,7 +214,7 @@ impl World {
         self.run_until(SECOND, |world| world.leader() == Some(successor))
     }
 
-    fn shrink_isr(&mut self, leader: MachineId, follower: MachineId) -> Option<()> {
+    pub fn shrink_isr(&mut self, leader: MachineId, follower: MachineId) -> Option<()> {
         self.block(leader, follower, FAULT_MAX);
         self.produce();
         self.await_removal(follower)

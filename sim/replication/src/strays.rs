@@ -76,7 +76,7 @@ impl World {
     }
 
     /// Commits a batch that has a sealed segment to itself. Returns its offset.
-    fn commit_segment(&mut self) -> Option<Offset> {
+    pub fn commit_segment(&mut self) -> Option<Offset> {
         let topic = Resource::topic(self.topic.clone());
         let is_set = self.commit_property(topic.clone(), SEGMENT_BYTES, Some(ONE_BATCH_BYTES));
         let base = is_set.and_then(|()| {

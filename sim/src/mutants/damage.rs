@@ -23,8 +23,11 @@ bank! {
     ReadAcrossHole: on storage [Lost],
 
     /// A replica whose oldest segment was removed by hand makes the others delete those records.
-    SpreadRemovedHead: on 3 [Lost]
-        missed "few seeds remove the oldest segment of a later leader; a scenario covers it",
+    SpreadRemovedHead: on replication [Lost],
+
+    /// A replica that has lost a segment accepts the hole and leads, although an eligible leader
+    /// replica has those records.
+    AcceptHoleBesideWitness: on replication [Lost],
 
     /// No segment is verified in the background.
     NeverScrub: on storage [Progress],

@@ -9,19 +9,18 @@ bank! {
     ObserveDeadLeader: on 5 [Progress],
 
     /// A broker with a full disk keeps leading, and rejects every write.
-    LeadOnFullDisk: on 3 [Progress],
+    LeadOnFullDisk: on replication [Progress],
 
     /// A full disk rejects the metadata of the uploads that would free it.
     RejectRemoteMetadataOnFullDisk: on 3 [Progress]
         missed "a run frees its disks before it expects progress; the scenario tiered_full_disk covers it",
 
     /// A follower with a full disk stays in the ISR, so writes wait for `replica.lag.time.max.ms`.
-    FollowOnFullDisk: on 3 [Progress],
+    FollowOnFullDisk: on replication [Progress],
 
     /// A follower whose disk fills after it has caught up, but before it is in the ISR, reports nothing. Writes wait for it for
     /// `replica.lag.time.max.ms`.
-    JoinOnFullDisk: on 3 [Progress]
-        missed "the disk must fill for good while the follower is joining; the scenario cluster_full_disk covers it",
+    JoinOnFullDisk: on replication [Progress],
 
     /// A reserve that the file system cannot allocate counts as held. A full disk seems to have space after each second.
     TrustUnallocatedReserve: on 3 [Progress]
@@ -81,24 +80,30 @@ bank! {
     IgnoreStalledSyncs: on 3 [Progress],
 
     /// A replica that is elected after a restart leads at once, although its damaged log may be short. The intact replicas truncate.
-    LeadUnverified: on replication [Lost],
+    LeadUnverified: on replication [Election, Lost],
 
     /// Such a replica compares its log with any follower, also with one that lagged.
-    TrustAnyWitness: on replication [Lost],
+    TrustAnyWitness: on replication [Election, Lost],
 
     /// Such a replica leads after the timeout, although it could commit nothing alone.
-    LeadAloneAfterTimeout: on replication [Lost],
+    LeadAloneAfterTimeout: on replication [Election, Lost],
 
     /// Such a replica leads after the timeout with a lagging follower, although only an absent replica was electable.
-    LeadWithoutWitness: on replication [Lost],
+    LeadWithoutWitness: on replication [Election, Lost],
+
+    /// With `min.insync.replicas=3`, a restarted replica leads after the timeout, although all
+    /// other electable replicas are absent.
+    LeadAloneAtMinimumOfThree: on replication [Election, Lost],
+
+    /// With `min.insync.replicas=1`, a restarted replica leads at once, although other replicas
+    /// were electable and could repair its log.
+    LeadUnverifiedAtMinimumOfOne: on replication [Election],
 
     /// No other replica was electable, and an empty one counts as present. So such a replica leads without the intact ones.
-    CountIncompleteReplica: on 3 [Lost]
-        missed "every broker must register as unclean, which excuses a loss; two scenarios do it",
+    CountIncompleteReplica: on replication [Election, Lost],
 
     /// A replica that has lost its log confirms that of a restarted leader, because it was electable.
-    TrustEmptiedWitness: on 3 [Lost]
-        missed "two brokers must be damaged; a scenario does it",
+    TrustEmptiedWitness: on replication [Election, Lost],
 
     /// A read-only replica rejects OffsetForLeaderEpoch, so a consumer that resumes reads nothing.
     RejectEpochEndWhileReadOnly: on 3 []
@@ -130,12 +135,10 @@ bank! {
         missed "needs two replicas and a restart of the leader during a replacement: see cluster_healing_pair.txt",
 
     /// A leader that has committed nothing since the end of its wait makes a late witness truncate.
-    IgnoreLateWitness: on 3 [Lost]
-        missed "an unclean election must end the wait just before the witness returns; a scenario does it",
+    IgnoreLateWitness: on replication [Lost],
 
     /// The leader of a pair takes a write while it hands over to a late witness, and then makes that witness truncate.
-    TruncateSuccessorAfterWrite: on 3 [Lost]
-        missed "a damaged leader's first write must come while its returning witness is fenced; a scenario covers it",
+    TruncateSuccessorAfterWrite: on replication [Lost],
 
     /// A leader admits no follower for as long as it hands over to a late witness, although the controller never elects that witness.
     HandOverWithoutDeadline: on 3 [Progress]
@@ -146,33 +149,28 @@ bank! {
         missed "the log directory of a late witness must fail during the handover: see cluster_handover_deadline.txt",
 
     /// The deadline of a handover passes while no controller is reachable, so the late witness gives up committed records.
-    GiveUpHandoverWithoutController: on 3 [Lost]
-        missed "needs a long outage of the controller during a handover: see cluster_handover_deadline.txt",
+    GiveUpHandoverWithoutController: on replication [Lost],
 
     /// The last known leader leads without a comparison.
-    TrustLastKnownLeader: on 3 [Lost]
-        missed "every broker must register as unclean, which excuses a loss; a scenario does it",
+    TrustLastKnownLeader: on replication [Election, Lost],
 
     /// After a power loss, a replica with relaxed flushing stays electable.
-    KeepRelaxedReplicasElectable: on replication [Lost, Isr]
-        missed "few seeds lose acknowledged records of a replica that is in the ELR; a scenario covers it",
+    KeepRelaxedReplicasElectable: on replication [Lost, Isr],
 
     /// After a power loss, a broker reports a relaxed replica as lost although it never had its log, and then does not create it.
     WithdrawReplicaWithoutLog: on 3 [Progress]
         missed "a relaxed topic must get a partition just as its last leader loses power; a scenario covers it",
 
     /// A restarted replica leads after the timeout although it knows a longer log, because it could not write the difference.
-    LeadWhileBlocked: on 3 [Lost]
-        missed "the disk that has lost a tail must also be full for the whole timeout; a scenario does it",
+    LeadWhileBlocked: on replication [Election, Lost],
 
     /// Such a replica leads although another electable replica has a longer log.
-    IgnoreLongerLog: on replication [Lost],
+    IgnoreLongerLog: on replication [Election, Lost],
 
     /// An electable replica that returns after the wait of a restarted leader truncates its tail without keeping a copy.
     DiscardTailOfLateWitness: on 3 []
         missed "no invariant covers a replica that returns after an unclean election; a scenario shows it",
 
     /// A restarted voter votes before it has compared its damaged metadata log with those of the others.
-    VoteUnverified: on 3 []
-        missed "a voter must lag when another one is damaged; a scenario shows it",
+    VoteUnverified: on replication [Election],
 }

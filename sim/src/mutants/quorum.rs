@@ -21,6 +21,10 @@ bank! {
     /// in between are missing, or the node cannot start.
     DeleteBehindSnapshot: on quorum [NodeInvariant, Replay],
 
+    /// A snapshot whose write has failed counts as stored, so older snapshots and records are
+    /// deleted. After a restart the node has no complete metadata.
+    TrustFailedSnapshot: on quorum [Lost],
+
     /// Replay of the metadata log starts one offset after the snapshot's end, and skips a batch of one record there. A deleted topic returns,
     /// or a property has its old value.
     SkipRecordBehindSnapshot: on quorum [Replay, VoterSet],
@@ -43,6 +47,9 @@ bank! {
     /// next leader is elected without the one follower that has it.
     CountOwnUnsynced: on quorum [InconsistentOffset, Lost, Replay, NodeInvariant, Unsynced],
 
+    /// The log store counts the batches of the metadata log as synced once they are written.
+    AckMetadataBeforeSync: on replication [Unsynced],
+
     /// Records of an earlier epoch are committed as soon as a majority has them. (Raft, figure 8; KAFKA-12619.) Another leader can still
     /// replace them, until a majority also has the first record of the new epoch.
     CommitEarlierEpoch: on quorum [InconsistentOffset, Lost, Replay, NodeInvariant, LeaderEpoch],
@@ -62,6 +69,10 @@ bank! {
 
     /// A controller whose log diverges from the leader's fetches again without truncating, and never catches up.
     KeepDivergingTail: on quorum [Progress],
+
+    /// A controller whose log diverges truncates to the last commit that it knows of, and so drops
+    /// later records that it has helped to commit. (KIP-101.)
+    TruncateMetadataToKnownCommit: on quorum [Lost],
 
     /// A follower that finds a leader again during a slow truncation fetches from its old log end. It
     /// then takes the end of that truncation for the end of the next one.

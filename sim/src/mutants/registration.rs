@@ -7,8 +7,7 @@ bank! {
 
     /// A broker registers with its previous broker epoch although a log is corrupt or has lost unflushed records. (KIP-966.) It stays eligible,
     /// and is elected without acknowledged records.
-    ClaimFormerEpoch: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed]
-        missed "the elected broker then fetches the records from another eligible replica; the scenario cluster_elr_lost_log covers it",
+    ClaimFormerEpoch: on replication [Isr, Lost, InconsistentOffset, HighWatermarkRegressed],
 
     /// The controller takes an intact broker for damaged, because it has restarted before its
     /// previous registration was committed. It leaves the ELR.

@@ -4,6 +4,9 @@ bank! {
     /// A follower fetches again before it has synced. The leader counts the unsynced records, and a power loss removes acknowledged ones.
     CopyBeforeSync: on replication [Lost, Damaged, InconsistentOffset],
 
+    /// A follower's log counts batches that bypass the journal as synced once they are written.
+    AckBeforeSyncOnFollower: on replication [Unsynced, Lost],
+
     /// Followers read batches that are neither written nor in a journal round. A full disk rolls them back, and others take their offsets.
     ReplicateUnjournaled: on replication [Lost, InconsistentOffset, Damaged],
 

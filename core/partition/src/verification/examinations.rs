@@ -257,6 +257,11 @@ impl LocalLogs<'_> {
         mutate!(cx.mutants, Mutant::LeadAloneAfterTimeout => let followers_min = 0);
         mutate!(cx.mutants, Mutant::LeadAloneAfterTimeout => let needs_witness = false);
         mutate!(cx.mutants, Mutant::LeadWithoutWitness => let needs_witness = false);
+        let min_isr = partition.effective_min_isr();
+        mutate!(cx.mutants, Mutant::LeadAloneAtMinimumOfThree if min_isr > 2
+            => let followers_min = 0);
+        mutate!(cx.mutants, Mutant::LeadAloneAtMinimumOfThree if min_isr > 2
+            => let needs_witness = false);
         let state = image.topics.partition(partition.topic_id, index.0)?;
         let comparison = partition.comparison_mut()?;
         let is_lost = |id: &NodeId| state.directory(*id) == Some(Uuid::LOST);
@@ -290,6 +295,8 @@ impl LocalLogs<'_> {
         mutate!(cx.mutants, Mutant::LeadWhileBlocked if matches!(outcome, Outcome::Blocked(_))
             => outcome = Outcome::TimedOut);
         mutate!(cx.mutants, Mutant::LeadUnverified => outcome = Outcome::Confirmed);
+        mutate!(cx.mutants, Mutant::LeadUnverifiedAtMinimumOfOne if min_isr == 1
+            => outcome = Outcome::Confirmed);
         mutate!(cx.mutants, Mutant::IgnoreLongerLog if comparison.source().is_some()
             => outcome = Outcome::Confirmed);
         let next = match outcome {

@@ -138,7 +138,7 @@ impl World {
         }
     }
 
-    fn min_isr(&self, image: &Image) -> usize {
+    pub fn min_isr(&self, image: &Image) -> usize {
         let configs = image.config(&Resource::topic(self.topic.clone()));
         let value = configs.get("min.insync.replicas");
         value.and_then(|value| value.parse().ok()).unwrap_or(1)

@@ -17,7 +17,7 @@ use crate::partition::durable::DurableLog;
 use crate::partition::offsets::Offsets;
 use crate::partition::rolling;
 use crate::partition::writer::WriteState;
-use crate::types::{Append, AppendError, Appended, LogEvent};
+use crate::types::{Append, AppendError, Appended, LogEvent, Role};
 
 /// When the cached batches exceed their budget by this factor, writes are reported only once they are durable. Otherwise memory would
 /// grow as fast as the page cache outruns the device.
@@ -130,6 +130,10 @@ impl Log {
             }
             let may_acknowledge = self.data.config.has_relaxed_flush() && may_relax(cx, io);
             mutate!(cx.mutants, Mutant::AckBeforeSync => let may_acknowledge = true);
+            mutate!(cx.mutants, Mutant::AckBeforeSyncOnFollower if self.data.role == Role::Follower
+                => let may_acknowledge = true);
+            mutate!(cx.mutants, Mutant::AckMetadataBeforeSync if self.data.identity.is_metadata()
+                => let may_acknowledge = true);
             if may_acknowledge {
                 decision!(
                     cx.out,
