@@ -183,11 +183,11 @@ impl Reads {
         let overlaps = before.is_some_and(|(_, (_, last))| *last > offset)
             || after.is_some_and(|(_, (first, _))| *first < offset);
         if overlaps {
-            let epochs = epochs.clone();
+            let epochs = describe_epochs(epochs);
             model.violate_of(
                 tp.at(offset),
                 Invariant::LeaderEpoch,
-                format!("{consumer} read {tp} at {offset} in leader epoch {epoch}; epochs and their offsets are {epochs:?}", tp = model.label(tp)),
+                format!("{consumer} read {tp} at {offset} in leader epoch {epoch}, but the reads so far have {epochs}", tp = model.label(tp)),
             );
         }
     }
@@ -233,7 +233,7 @@ impl Reads {
             model.violate_of(
                 tp.at(last),
                 Invariant::LeaderEpoch,
-                format!("{reader} requested the end of leader epoch {requested} of {tp} and got epoch {returned}, offset {end}, but records up to {last} were read in it, and later {epochs:?}", tp = model.label(tp)),
+                format!("{reader} requested the end of leader epoch {requested} of {tp} and got epoch {returned}, offset {end}, but records up to {last} were read in it, and all reads have {}", describe_epochs(&epochs), tp = model.label(tp)),
             );
         }
     }
@@ -261,7 +261,11 @@ impl Reads {
         }
         let codec = rules.compression.unwrap_or(producer.codec);
         if record.codec != codec {
-            return Some(format!("it is in {:?}, not in {codec:?}", record.codec));
+            return Some(format!(
+                "its compression has the id {}, not {}",
+                record.codec.id(),
+                codec.id()
+            ));
         }
         if record.log_append_time != rules.log_append_time {
             return Some(format!(
@@ -463,4 +467,11 @@ fn may_find_emptied_batch(lookup: &Lookup, model: &Model) -> bool {
     let mut known = partition.flat_map(|partition| partition.known());
     (lookup.target, lookup.response) == (Target::Greatest, None)
         && known.any(|(offset, id)| model.may_be_compacted(lookup.tp, offset, id))
+}
+
+/// The first and last offset that were read in each leader epoch.
+fn describe_epochs(epochs: &BTreeMap<i32, (i64, i64)>) -> String {
+    let ranges = epochs.iter();
+    let ranges = ranges.map(|(epoch, (first, last))| format!("epoch {epoch} at {first} to {last}"));
+    Vec::from_iter(ranges).join(", ")
 }

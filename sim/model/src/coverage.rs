@@ -85,14 +85,13 @@ macro_rules! error_fields {
             Some(codes)
         }
 
-        /// The fields of a request; `None` if it is malformed, or its API is not served.
-        pub fn request_text(call: &Call) -> Option<String> {
-            let text = match call.api {
-                $(wire::$request::API => format!("{:?}", call.decode::<wire::$request>()?),)+
-                ApiKey::AddPartitionsToTxn => format!("{:?}", call.decode::<wire::AddPartitionsToTxnRequest>()?),
-                _ => return None,
-            };
-            Some(text)
+        /// Whether a request is well-formed, and its API is served.
+        pub fn is_decodable(call: &Call) -> bool {
+            match call.api {
+                $(wire::$request::API => call.decode::<wire::$request>().is_some(),)+
+                ApiKey::AddPartitionsToTxn => call.decode::<wire::AddPartitionsToTxnRequest>().is_some(),
+                _ => false,
+            }
         }
 
         #[cfg(test)]

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use trialog_core::wire::batch::{BatchHeader, crc32c};
 use trialog_sim_base::disk::Disk;
+use trialog_sim_base::text::plain;
 
 use crate::medium;
 
@@ -133,7 +134,8 @@ fn check_clean_shutdown(
     let point = medium::checkpoint(disk, (root, dir), file);
     if point != Some(end) {
         return Err(format!(
-            "the recovery point of {dir} is {point:?}, not {end}"
+            "the recovery point of {dir} is {}, not {end}",
+            plain(&point)
         ));
     }
     let snapshot = format!("{end:020}.snapshot");
@@ -204,15 +206,17 @@ fn times_agree(base: i64, batches: &[Batch], index: &[u8]) -> Result<(), String>
         let offset = base + i64::from(i32::from_be_bytes(number(entry, 8)));
         if greatest(offset) != Some(time) {
             return Err(format!(
-                "but its time index has {time} as the max timestamp up to offset {offset}; expected {:?}",
-                greatest(offset)
+                "but its time index has {time} as the max timestamp up to offset {offset}; expected {}",
+                plain(&greatest(offset))
             ));
         }
         last = Some(time);
     }
     match greatest(i64::MAX) {
         most if last.is_some() && most != last => Err(format!(
-            "but its time index ends with {last:?}; the max timestamp is {most:?}"
+            "but its time index ends with {}; the max timestamp is {}",
+            plain(&last),
+            plain(&most)
         )),
         _ => Ok(()),
     }
@@ -241,8 +245,10 @@ fn epochs_agree(batches: &[BatchHeader], checkpoint: &[u8], start: i64) -> Resul
     });
     if let Some((header, recorded)) = wrong {
         return Err(format!(
-            "but leader-epoch-checkpoint puts offset {} in epoch {recorded:?}; expected {}",
-            header.base_offset, header.leader_epoch
+            "but leader-epoch-checkpoint puts offset {} in epoch {}; expected {}",
+            header.base_offset,
+            plain(&recorded),
+            header.leader_epoch
         ));
     }
     // A follower that replicates this log learns the start of each epoch from its first batch.
@@ -305,8 +311,12 @@ fn producers_agree(
             Some(entry) => entry != last,
             None => *time > expired,
         });
-    wrong.map_or(Ok(()), |(producer, (last, _))| {
-        Err(format!("the last batch of producer {producer} before it has the offset and sequence {last:?}, not {:?}", recorded.get(producer)))
+    wrong.map_or(Ok(()), |(producer, ((offset, sequence), _))| {
+        let found = match recorded.get(producer) {
+            Some((offset, sequence)) => format!("has offset {offset} and sequence {sequence}"),
+            None => "lacks that producer".to_owned(),
+        };
+        Err(format!("the last batch of producer {producer} before it ends at offset {offset} with sequence {sequence}, but the snapshot {found}"))
     })
 }
 

@@ -2,6 +2,8 @@
 //!
 //! Reads the log from the simulated disk as a process would see it now, replays it with all mutants disabled, and compares. Owns no state.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use trialog_core::ids::Offset;
 use trialog_core::metadata::{Delta, Image};
@@ -11,9 +13,10 @@ use trialog_core::quorum::{Checkpoint, SnapshotId};
 use trialog_core::wire::{MetadataRecord, batch};
 use trialog_sim_base::Subject;
 use trialog_sim_base::disk::Disk;
+use trialog_sim_base::text::plain;
 
-use crate::Names;
 use crate::leadership::Leadership;
+use crate::{Names, describe};
 
 /// The directory of the metadata log.
 pub const METADATA_LOG: &str = "__cluster_metadata-0";
@@ -153,60 +156,44 @@ fn difference(replayed: &Image, image: &Image, names: &Names) -> (Subject, Strin
     let mut topics = replayed.topics.iter().chain(image.topics.iter());
     let topic =
         topics.find(|topic| replayed.topics.by_id(topic.id) != image.topics.by_id(topic.id));
-    if let Some(topic) = topic {
-        let of = |image: &Image| {
-            let topic = image.topics.by_id(topic.id);
-            topic.map_or("nothing".to_owned(), |topic| format!("{topic:?}"))
-        };
-        let number = names.topic_number(&topic.name);
-        let difference = first_difference(&of(replayed), &of(image));
-        return (
-            number.map_or(Subject::Node, Subject::Topic),
-            format!("{}: {difference}", topic.name),
-        );
-    }
-    let parts = [
-        (
-            "features",
-            format!("{:?}", replayed.features),
-            format!("{:?}", image.features),
-        ),
-        (
-            "brokers",
-            format!("{:?}", replayed.brokers),
-            format!("{:?}", image.brokers),
-        ),
-        (
-            "configs",
-            format!("{:?}", replayed.configs),
-            format!("{:?}", image.configs),
-        ),
-        (
-            "producer ids",
-            replayed.next_producer_id.to_string(),
-            image.next_producer_id.to_string(),
-        ),
-    ];
-    let differing = parts.iter().find(|(_, replayed, image)| replayed != image);
-    let difference = differing.map_or("in other parts".to_owned(), |(name, replayed, image)| {
-        format!("{name}: {}", first_difference(replayed, image))
+    let number = topic.and_then(|topic| names.topic_number(&topic.name));
+    let (replayed, image) = (parts(replayed), parts(image));
+    let mut all = replayed.keys().chain(image.keys());
+    let differing = all.find(|part| replayed.get(*part) != image.get(*part));
+    let difference = differing.map_or("in other parts".to_owned(), |part| {
+        format!(
+            "{part}: the log has {}, but the image has {}",
+            plain(&replayed.get(part)),
+            plain(&image.get(part))
+        )
     });
-    (Subject::Node, difference)
+    (number.map_or(Subject::Node, Subject::Topic), difference)
 }
 
-/// Quotes two descriptions around their first difference.
-fn first_difference(log: &str, image: &str) -> String {
-    const BEFORE: usize = 60;
-    const AFTER: usize = 80;
-    let same = log.chars().zip(image.chars());
-    let same = same.take_while(|(log, image)| log == image).count();
-    let part = |of: &str| {
-        let part = of.chars().skip(same.saturating_sub(BEFORE));
-        part.take(BEFORE + AFTER).collect::<String>()
-    };
-    format!(
-        "the log has {}, but the image has {}",
-        part(log),
-        part(image)
-    )
+/// The description of each part of an image, by the name of that part.
+fn parts(image: &Image) -> BTreeMap<String, String> {
+    let mut parts = BTreeMap::new();
+    for topic in image.topics.iter() {
+        parts.insert(topic.name.to_string(), format!("topic id {}", topic.id));
+        for (index, state) in &topic.partitions {
+            let name = format!("{}-{index}", topic.name);
+            parts.insert(name, describe::partition(Some(state)));
+        }
+    }
+    for (name, level) in &image.features {
+        parts.insert(format!("feature {name}"), format!("level {level}"));
+    }
+    for (id, broker) in &image.brokers {
+        parts.insert(format!("broker {id}"), describe::broker(Some(broker)));
+    }
+    for (resource, properties) in &image.configs {
+        for (name, value) in properties {
+            let (owner, kind) = (plain(&resource.name), resource.kind);
+            let name = format!("property {name} of {owner} (resource type {kind})");
+            parts.insert(name, value.clone());
+        }
+    }
+    let next = image.next_producer_id.to_string();
+    parts.insert("the next producer id".to_owned(), next);
+    parts
 }

@@ -37,13 +37,23 @@ impl Leadership {
 
     /// The first partition of `image` that differs from the records.
     pub fn difference(&self, image: &Image) -> Option<String> {
-        image.topics.partitions_after(None).find_map(|(topic, index, state)| {
-            let found = (state.leader.0, state.leader_epoch.0, state.isr.clone());
-            let expected = self.0.get(&(topic, index));
-            let name = &image.topics.by_id(topic)?.name;
-            (expected != Some(&found)).then(|| {
-                format!("leader, epoch and ISR of {name}-{index} are {found:?} in the image, and {expected:?} by the metadata log")
+        image
+            .topics
+            .partitions_after(None)
+            .find_map(|(topic, index, state)| {
+                let found = (state.leader.0, state.leader_epoch.0, state.isr.clone());
+                let expected = self.0.get(&(topic, index));
+                let name = &image.topics.by_id(topic)?.name;
+                (expected != Some(&found)).then(|| {
+                    let describe = |(leader, epoch, isr): &(i32, i32, Vec<i32>)| {
+                        format!("leader {leader} in epoch {epoch} with the ISR {isr:?}")
+                    };
+                    let expected = expected.map_or("no such partition".to_owned(), describe);
+                    format!(
+                        "{name}-{index} has {} in the image, but the metadata log gives {expected}",
+                        describe(&found)
+                    )
+                })
             })
-        })
     }
 }

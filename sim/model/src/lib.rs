@@ -4,6 +4,7 @@
 
 pub mod coverage;
 pub mod derived;
+pub mod describe;
 pub mod image;
 mod leadership;
 pub mod ledger;

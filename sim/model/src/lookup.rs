@@ -38,10 +38,13 @@ impl Lookup {
             None => "no record".to_owned(),
         };
         let complain = |what: String| {
+            let target = match self.target {
+                Target::AtLeast(timestamp) => format!("timestamp {timestamp}"),
+                Target::Greatest => "the greatest timestamp".to_owned(),
+            };
             Some(format!(
-                "{}: ListOffsets for {:?} returned {returned_text}, but {what}",
-                label(),
-                self.target
+                "{}: ListOffsets for {target} returned {returned_text}, but {what}",
+                label()
             ))
         };
         // As in Kafka the greatest timestamp may be that of a deleted record.

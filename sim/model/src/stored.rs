@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 use trialog_core::wire::batch;
+use trialog_core::wire::batch::BatchError;
 use trialog_sim_base::disk::Disk;
 
 /// Checks that the batches of the log in `dir` are intact and contiguous up to `committed_end`. The log may start anywhere up to `deletable`:
@@ -70,7 +71,7 @@ fn segment_end(
         if expected >= committed_end {
             break;
         }
-        let view = view.map_err(|error| (expected, format!("{error:?}")))?;
+        let view = view.map_err(|error| (expected, describe(error)))?;
         let header = view.header;
         if header.crc != batch::checksum(&view.bytes) {
             return Err((expected, "CRC mismatch".to_owned()));
@@ -89,6 +90,14 @@ fn segment_end(
         expected = header.next_offset().0;
     }
     Ok(expected)
+}
+
+fn describe(error: BatchError) -> String {
+    match error {
+        BatchError::Short { need } => format!("the file ends within its {need} bytes"),
+        BatchError::Length(length) => format!("its length of {length} bytes is below a header"),
+        BatchError::Magic(magic) => format!("it has the format version {magic}"),
+    }
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use trialog_core::wire::{
     DescribeGroupsRequest, DescribeGroupsResponse, ErrorCode, JoinGroupRequest, JoinGroupResponse,
     LeaveGroupRequest, LeaveGroupResponse, Str, SyncGroupRequest, SyncGroupResponse,
 };
+use trialog_sim_base::text::plain;
 
 use super::results::{distinct, one_each};
 use super::{Checked, Context, ensure};
@@ -42,7 +43,8 @@ pub(super) fn join_group(
             .protocols
             .iter()
             .any(|protocol| Some(&protocol.name) == name),
-        "selects the protocol {name:?}, which the member lacks"
+        "selects the protocol {}, which the member lacks",
+        plain(&name)
     );
     same_if_present(
         Some(&request.protocol_type),
@@ -56,7 +58,8 @@ pub(super) fn join_group(
         } else {
             members.is_empty()
         },
-        "gives `{member}` the leader `{leader}` and the members {members:?}"
+        "gives `{member}` the leader `{leader}` and the members {}",
+        plain(&members)
     );
     distinct("a member", members)
 }

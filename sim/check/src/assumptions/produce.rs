@@ -60,7 +60,9 @@ fn partition(result: &PartitionProduceResponse) -> Checked {
     let leader = &result.current_leader;
     ensure!(
         leader.leader_id < 0 || (error != ErrorCode::NONE && leader.leader_epoch >= 0),
-        "has {error} for partition {index}, with {leader:?}"
+        "has {error} for partition {index}, with the leader {} in epoch {}",
+        leader.leader_id,
+        leader.leader_epoch
     );
     Ok(())
 }

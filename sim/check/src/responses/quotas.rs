@@ -57,7 +57,10 @@ impl Responses {
     /// A node pauses a connection for `delay` on its own clock, which may be slow.
     pub fn connection_throttled(&mut self, conn: ConnId, delay: Duration, model: &mut Model) {
         if !self.quotas.are_used {
-            let message = format!("{conn:?} is throttled, although no quota was ever set");
+            let message = format!(
+                "connection {} is throttled, although no quota was ever set",
+                conn.0
+            );
             model.violate(Invariant::Late, message);
         }
         let end = model.now + (delay + delay / 10).as_nanos() as u64;

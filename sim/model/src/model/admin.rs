@@ -15,6 +15,7 @@ use trialog_core::wire::{
     ErrorCode, IncrementalAlterConfigsRequest, Parts, Reader, Str,
 };
 use trialog_sim_base::clock::SECOND;
+use trialog_sim_base::text::plain;
 
 use crate::NodeView;
 use crate::ledger::{Ledger, Obligation};
@@ -440,7 +441,9 @@ impl Topics {
                         .any(|change| change.may_set(key, |new| is_same(key, found, new)));
                 (!is_explained).then(|| {
                     format!(
-                        "{key} of {name} is {found:?} in the metadata image instead of {expected:?}"
+                        "{key} of {name} is {} in the metadata image instead of {}",
+                        plain(&found),
+                        plain(&expected)
                     )
                 })
             })

@@ -2,6 +2,7 @@
 
 use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::records::RecordId;
+use trialog_sim_base::text::plain;
 
 use crate::Model;
 
@@ -104,8 +105,9 @@ impl Model {
             return None;
         }
         Some(format!(
-            ", and {id} at {offset} is neither older than {:?} ms nor are more than {behind} of {:?} bytes behind it",
-            rules.retention_ms, rules.retention_bytes
+            ", and {id} at {offset} is not older than retention.ms ({}), and at most {behind} bytes follow it, which is below retention.bytes ({})",
+            plain(&rules.retention_ms),
+            plain(&rules.retention_bytes)
         ))
     }
 

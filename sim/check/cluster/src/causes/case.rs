@@ -10,8 +10,8 @@ use trialog_core::wire::{ApiKey, Request};
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::{MachineId, is_probe};
+use trialog_sim_base::text::plain;
 use trialog_sim_model::Model;
-use trialog_sim_model::coverage::request_text;
 use trialog_sim_model::ledger::Debtor;
 use trialog_sim_model::traffic::Call;
 
@@ -19,9 +19,6 @@ use super::connection::{Connection, Pending};
 use super::history::{Condition, ReplicaCondition};
 use super::targets::Target;
 use super::{Process, fetches};
-
-/// The most characters of a request in a message.
-const REQUEST_CHARS_MAX: usize = 600;
 
 /// The node that has made a step.
 #[derive(Clone, Copy)]
@@ -151,15 +148,24 @@ impl<'a> Case<'a> {
     pub fn facts(&self) -> String {
         let (cx, call) = (self.cx, self.call);
         let conditions = self.process.history.conditions_since(self.pending.since);
-        let conditions = Vec::from_iter(conditions.filter(|condition| match *condition {
-            Condition::Replica(id, index, _) => self.target.is_some_and(|target| {
-                let topic = target.topic(cx.node.image());
-                target.index == index && topic.is_none_or(|topic| topic.id == id)
-            }),
-            _ => true,
-        }));
+        let conditions = Vec::from_iter(
+            conditions
+                .filter(|condition| match *condition {
+                    Condition::Replica(id, index, _) => self.target.is_some_and(|target| {
+                        let topic = target.topic(cx.node.image());
+                        target.index == index && topic.is_none_or(|topic| topic.id == id)
+                    }),
+                    _ => true,
+                })
+                .map(Condition::describe),
+        );
+        let conditions = if conditions.is_empty() {
+            "in no special state".to_owned()
+        } else {
+            conditions.join(", ")
+        };
         let mut facts = vec![format!(
-            "Version {} arrived {} ms ago on connection {}{}, and the node has since been {conditions:?}",
+            "Version {} arrived {} ms ago on connection {}{}, and the node has since been {conditions}",
             call.version,
             (cx.now - call.at) / MILLISECOND,
             call.conn.0,
@@ -170,26 +176,19 @@ impl<'a> Case<'a> {
             },
         )];
         if cx.has_disk_faults {
-            let full_ms = self
-                .process
-                .history
-                .full_at
-                .map(|at| (cx.now - at) / MILLISECOND);
             let has_failed = cx.machine.has_disk_failure;
-            facts.push(format!(
-                "Disk failed: {has_failed}, ms since full: {full_ms:?}"
-            ));
+            let state = if has_failed { "has" } else { "has not" };
+            let space = match self.process.history.full_at {
+                Some(at) => format!("was full {} ms ago", (cx.now - at) / MILLISECOND),
+                None => "was never full".to_owned(),
+            };
+            facts.push(format!("Its disk {state} failed, and {space}"));
         }
         facts.extend(self.target.map(|target| self.partition_facts(target)));
         if self.connection.is_to_controller {
             facts.push(self.controller_facts());
         }
-        facts.extend(fetches::facts(self).or_else(|| {
-            // The text ends before the first payload, whose bytes explain nothing.
-            let text = request_text(call)?;
-            let head = text.split("b\"\\").next()?;
-            Some(head.chars().take(REQUEST_CHARS_MAX).collect())
-        }));
+        facts.extend(fetches::facts(self));
         facts.join(". ")
     }
 
@@ -212,8 +211,12 @@ impl<'a> Case<'a> {
         });
         format!(
             "{} has had [{}], and a minimum ISR of {}. Its log: {}",
-            self.partition_name()
-                .unwrap_or_else(|| format!("{target:?}")),
+            self.partition_name().unwrap_or_else(|| format!(
+                "Partition {} of the unknown topic {} with id {}",
+                target.index,
+                plain(&target.name),
+                target.id
+            )),
             states.join(", then "),
             self.configs()
                 .map(|config| config.min_insync_replicas)
@@ -226,11 +229,17 @@ impl<'a> Case<'a> {
     fn controller_facts(&self) -> String {
         let epochs = self.process.history.quorum_epochs.since(self.pending.since);
         let brokers = self.cx.node.controller().image().brokers.values();
-        let brokers = brokers.map(|broker| (broker.broker_id, broker.broker_epoch, broker.fenced));
+        let brokers = Vec::from_iter(brokers.map(|broker| {
+            let state = if broker.fenced { "fenced" } else { "unfenced" };
+            format!(
+                "{} is {state} in epoch {}",
+                broker.broker_id, broker.broker_epoch
+            )
+        }));
         format!(
-            "Quorum epochs: {:?}. Brokers (id, epoch, fenced): {:?}",
+            "The quorum has had the epochs {:?}. Brokers: {}",
             Vec::from_iter(epochs),
-            Vec::from_iter(brokers)
+            plain(&brokers)
         )
     }
 }

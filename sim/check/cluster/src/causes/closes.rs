@@ -6,7 +6,7 @@ use trialog_core::node::api_table;
 use trialog_core::wire::{ApiKey, ProduceRequest};
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::net::{ConnRole, conn_role, is_probe};
-use trialog_sim_model::coverage::request_text;
+use trialog_sim_model::coverage::is_decodable;
 
 use super::case::{Case, Context};
 use super::connection::Connection;
@@ -37,7 +37,7 @@ pub(super) fn check(
     Some(Unexplained {
         partition: None,
         message: format!(
-            "node {} closes a connection with {why:?}. This does not hold: {text}. Connection {} is one of {}, \
+            "node {} closes a connection for a cause that does not hold: {text}. Connection {} is one of {}, \
              was active {} ms ago, and has {} pending requests. {}",
             cx.id,
             conn.0,
@@ -65,7 +65,7 @@ fn cause(
     match why {
         CloseWhy::Malformed(_) => (
             "a request cannot be decoded",
-            connection.has_invalid_header || cases.any(|case| request_text(case.call).is_none()),
+            connection.has_invalid_header || cases.any(|case| !is_decodable(case.call)),
         ),
         CloseWhy::Unsupported { .. } => (
             "the listener does not advertise a request's version",

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use trialog_core::ids::{LeaderEpoch, NodeId};
 use trialog_core::node::Node;
 use trialog_core::wire::FetchRequest;
+use trialog_sim_base::text::plain;
 use trialog_sim_model::traffic::{Call, Reply};
 
 use super::case::Case;
@@ -220,14 +221,26 @@ pub(super) fn changes_topic_naming(case: &Case<'_>) -> bool {
 /// `None` unless the request is a Fetch on the broker listener.
 pub(super) fn facts(case: &Case<'_>) -> Option<String> {
     let fetch = case.pending.fetch.as_ref()?;
+    let position = position(case).map_or("no known position".to_owned(), |position| {
+        format!(
+            "offset {} after epoch {} in leader epoch {}, which {} in the log at its request",
+            position.offset,
+            position.last_epoch,
+            position.leader_epoch,
+            if position.was_in_range {
+                "was"
+            } else {
+                "was not"
+            }
+        )
+    });
     Some(format!(
-        "Replica {} in broker epoch {} fetches {:?} with epoch {} of session {}, whose last response had {:?}",
+        "Replica {} in broker epoch {} fetches {position}, with epoch {} of session {}, whose last response had epoch {}",
         fetch.replica_id,
         fetch.broker_epoch,
-        position(case),
         fetch.session_epoch,
         fetch.session_id,
-        session(case).map(|session| session.completed_epoch),
+        plain(&session(case).map(|session| session.completed_epoch)),
     ))
 }
 

@@ -70,6 +70,29 @@ pub(super) struct History {
 #[derive(Clone, Debug)]
 pub(super) struct Timeline<T>(Vec<(u64, T)>);
 
+impl Condition {
+    /// Continues "the node has been".
+    pub fn describe(self) -> String {
+        let text = match self {
+            Condition::NotReady => "not ready",
+            Condition::NotController => "not the active controller",
+            Condition::NotQuorumLeader => "not the quorum's leader",
+            Condition::InstallsSnapshot => "installing a snapshot",
+            Condition::Replica(.., condition) => match condition {
+                ReplicaCondition::Opening => "opening the replica",
+                ReplicaCondition::Offline => "with the replica offline",
+                ReplicaCondition::Truncating => "truncating the replica",
+                ReplicaCondition::Verifying => "verifying the replica",
+                ReplicaCondition::NewEpoch => "without a commit in the replica's leader epoch",
+                ReplicaCondition::Stalled => "stalled in the replica's directory",
+                ReplicaCondition::Loading => "loading the replica into its coordinator",
+                ReplicaCondition::ImportsAt(end) => return format!("importing at offset {end}"),
+            },
+        };
+        text.to_owned()
+    }
+}
+
 impl History {
     pub fn has_held(&self, condition: Condition, since: u64) -> bool {
         self.conditions

@@ -10,10 +10,11 @@ use trialog_core::wire::{
     CreateTopicsRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest, RegisterBrokerRecord,
     Request, Str, StreamsGroupHeartbeatRequest,
 };
+use trialog_sim_model::describe;
 use trialog_sim_model::moves::is_fully_cordoned;
 use trialog_sim_model::traffic::Call;
 
-use super::metadata::{Metadata, describe, is_same_set, is_subset, minus};
+use super::metadata::{Metadata, is_same_set, is_subset, minus};
 use super::{Checked, Context, PartitionId, defaults, ensure};
 
 /// The election types of ElectLeaders.
@@ -101,7 +102,7 @@ impl AdminRequests {
             new.isr == active && active.first() == Some(&new.leader.0),
             Assignment,
             "a new partition must start with its active replicas {active:?} in sync and the first as leader ({})",
-            describe(new)
+            describe::assignment(new)
         );
         if self.is_manual(&name, index, replicas) {
             return Ok(());

@@ -16,13 +16,15 @@ use trialog_core::wire::{
 };
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::machine::machine_of;
+use trialog_sim_base::text::plain;
+use trialog_sim_model::describe;
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::traffic::{Call, Reply};
 
 use super::assignments::{AdminRequests, PREFERRED, UNCLEAN, check_reassignment};
 use super::healing::HealingModel;
 use super::isr::Proposals;
-use super::metadata::{Metadata, changed, created, describe, min_isr, topic_config};
+use super::metadata::{Metadata, changed, created, min_isr, topic_config};
 use super::partitions::{self, Change};
 use super::sessions::Sessions;
 use super::{Checked, Context, PartitionId, cordons, defaults, ensure};
@@ -221,8 +223,9 @@ impl Term {
                 ensure!(
                     new.rack.as_deref() == configured.map(String::as_str),
                     Assignment,
-                    "broker {id} is in rack {configured:?} but was registered with {:?}",
-                    new.rack
+                    "broker {id} is in rack {} but was registered with {}",
+                    plain(&configured),
+                    plain(&new.rack)
                 );
                 let is_clean = sessions.registered(old, new);
                 self.broker_left(id, is_clean);
@@ -372,8 +375,8 @@ impl Term {
         checked.map_err(|mut alarm| {
             alarm.message += &format!(
                 " (before: {}; after: {})",
-                describe(before),
-                describe(after)
+                describe::assignment(before),
+                describe::assignment(after)
             );
             alarm.in_partition(&name, id.1)
         })
@@ -404,13 +407,13 @@ impl Term {
                 !self.evicted.contains(&(*broker, id)) || !self.metadata.is_online(*broker, state),
                 Isr,
                 "the controller removed the healthy broker {broker} as leader or from the ISR ({})",
-                describe(state)
+                describe::assignment(state)
             );
             ensure!(
                 !self.disqualified.contains(&(*broker, id)),
                 Isr,
                 "broker {broker} has all committed records but is not in the ELR ({})",
-                describe(state)
+                describe::assignment(state)
             );
         }
         ensure!(

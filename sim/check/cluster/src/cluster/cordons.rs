@@ -5,6 +5,7 @@ use trialog_core::ids::{NodeId, Uuid};
 use trialog_core::metadata::{Partition, Resource};
 use trialog_core::wire::BrokerHeartbeatRequest;
 use trialog_sim_base::machine::root_at;
+use trialog_sim_base::text::plain;
 use trialog_sim_model::moves::is_fully_cordoned;
 
 use super::metadata::Metadata;
@@ -31,8 +32,9 @@ pub(super) fn check_report(cx: Context<'_>, request: &BrokerHeartbeatRequest) ->
                     .directory_id(dir)
                     .is_none_or(|id| reported.contains(&id) == is_cordoned),
             Assignment,
-            "broker {} has cordoned {entries}, but its heartbeat reports {reported:?}",
-            cx.id
+            "broker {} has cordoned {entries}, but its heartbeat reports {}",
+            cx.id,
+            plain(reported)
         );
     }
     Ok(())
@@ -50,8 +52,10 @@ pub(super) fn check_recorded(metadata: &Metadata, request: &BrokerHeartbeatReque
     ensure!(
         broker.log_dirs.iter().all(agrees),
         Assignment,
-        "broker {} has reported the cordoned directories {reported:?}, but its registration has {recorded:?}",
-        broker.broker_id
+        "broker {} has reported the cordoned directories {}, but its registration has {}",
+        broker.broker_id,
+        plain(reported),
+        plain(recorded)
     );
     Ok(())
 }

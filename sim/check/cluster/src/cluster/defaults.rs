@@ -7,6 +7,7 @@ use trialog_core::metadata::{
     OFFSETS_TOPIC, Partition, Resource, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC,
 };
 use trialog_core::wire::ConfigRecord;
+use trialog_sim_base::text::plain;
 use trialog_sim_model::moves::is_fully_cordoned;
 
 use super::assignments::{is_reassigning, target_replicas};
@@ -23,8 +24,8 @@ pub(super) fn check_config(cx: Context<'_>, metadata: &Metadata, record: &Config
         ensure!(
             record.value.as_deref() == Some(&expected),
             Isr,
-            "the new cluster stores the minimum ISR {:?} instead of {expected}",
-            record.value
+            "the new cluster stores the minimum ISR {} instead of {expected}",
+            plain(&record.value)
         );
     }
     if record.name == key.name && record.value.as_deref() == Some(LOWERED_MIN_ISR) {

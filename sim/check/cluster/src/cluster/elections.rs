@@ -147,9 +147,9 @@ impl VoterModel {
         ensure!(
             !rejects_dynamic_sender(reply),
             Election,
-            "node {} rejected the {:?} of a dynamic quorum because its own log does not list the sender",
+            "node {} rejected the {} of a dynamic quorum because its own log does not list the sender",
             cx.id,
-            reply.call.api
+            reply.call.api.name()
         );
         // The node's state is that of its decision only if the response did not wait.
         match granted_vote(cx, reply) {

@@ -3,6 +3,7 @@
 use trialog_core::config::broker_key;
 use trialog_core::ids::{ConnId, NodeId};
 use trialog_core::wire::{BrokerHeartbeatRequest, ErrorCode};
+use trialog_sim_base::text::plain;
 use trialog_sim_model::traffic::{Call, Reply, Traffic};
 
 use super::{Checked, Context, ensure, ensure_in_time};
@@ -49,7 +50,17 @@ impl HeartbeatModel {
         ensure!(
             !gives_up || cx.may_step_down(),
             BrokerSession,
-            "the healthy broker {id} gave up its partitions: {request:?}"
+            "the healthy broker {id} gave up its partitions: its heartbeat {}",
+            if request.want_shut_down {
+                "requests a shutdown".to_owned()
+            } else if request.offline_log_dirs.is_empty() {
+                "requests to be fenced".to_owned()
+            } else {
+                format!(
+                    "reports the offline directories {}",
+                    plain(&request.offline_log_dirs)
+                )
+            }
         );
         Ok(())
     }

@@ -9,6 +9,7 @@ use trialog_core::wire::{
     BrokerRegistrationChangeRecord, MetadataRecord, PartitionChangeRecord, PartitionRecord,
     RegisterBrokerRecord, Str,
 };
+use trialog_sim_model::describe;
 
 use super::{Alarm, Checked, Context, PartitionId, ensure};
 
@@ -179,8 +180,10 @@ impl Metadata {
             ensure!(
                 actual == Some(expected),
                 Replay,
-                "the controller has {}-{index} as {actual:?}, but its records give {expected:?}",
-                self.name(*topic)
+                "the controller has {}-{index} with {}, but its records give {}",
+                self.name(*topic),
+                describe::partition(actual),
+                describe::partition(Some(expected))
             );
         }
         let state = |broker: &RegisterBrokerRecord| {
@@ -192,11 +195,13 @@ impl Metadata {
             )
         };
         for (id, broker) in &self.brokers {
-            let (actual, expected) = (image.brokers.get(id).map(state), Some(state(broker)));
+            let actual = image.brokers.get(id);
             ensure!(
-                actual == expected,
+                actual.map(state) == Some(state(broker)),
                 Replay,
-                "the controller has broker {id} as {actual:?}, but its records give {expected:?} (epoch, fenced, shutting down, directories)"
+                "the controller has broker {id} with {}, but its records give {}",
+                describe::broker(actual),
+                describe::broker(Some(broker))
             );
         }
         Ok(())
@@ -295,17 +300,4 @@ pub(super) fn is_subset(some: &[i32], all: &[i32]) -> bool {
 
 pub(super) fn is_same_set(left: &[i32], right: &[i32]) -> bool {
     is_subset(left, right) && is_subset(right, left)
-}
-
-/// A partition in an alarm.
-pub(super) fn describe(state: &Partition) -> String {
-    format!(
-        "leader {}, ISR {:?}, ELR {:?}, replicas {:?}, adding {:?}, removing {:?}",
-        state.leader,
-        state.isr,
-        state.elr,
-        state.replicas,
-        state.adding_replicas,
-        state.removing_replicas
-    )
 }

@@ -2,9 +2,10 @@
 
 use trialog_core::ids::NodeId;
 use trialog_core::metadata::Partition;
+use trialog_sim_model::describe;
 
 use super::assignments::is_reassigning;
-use super::metadata::{Metadata, describe, is_same_set, is_subset, minus};
+use super::metadata::{Metadata, is_same_set, is_subset, minus};
 use super::{Checked, ensure};
 
 /// One PartitionChangeRecord and its possible causes.
@@ -224,7 +225,7 @@ pub(super) fn check_idle(metadata: &Metadata, state: &Partition, draining: &[i32
                 metadata.is_usable(*id, state) || draining.contains(id),
                 Isr,
                 "broker {id} stays in the ISR while fenced, shutting down or offline ({})",
-                describe(state)
+                describe::assignment(state)
             );
         }
         return Ok(());
@@ -241,7 +242,7 @@ pub(super) fn check_idle(metadata: &Metadata, state: &Partition, draining: &[i32
             !metadata.is_usable(*id, state),
             Election,
             "there is no leader although broker {id} is electable ({})",
-            describe(state)
+            describe::assignment(state)
         );
     }
     Ok(())

@@ -129,7 +129,14 @@ impl NodeMemory {
             };
             if !has_cause {
                 let name = budget.name();
-                let problem = format!("has {used:?} in {name}, but no such request or response");
+                let used = match used {
+                    MemoryUse::Waiting => "a request that waits".to_owned(),
+                    MemoryUse::Reserved(bytes) => format!("{bytes} reserved bytes"),
+                    MemoryUse::Unsent { bytes, .. } => {
+                        format!("an unsent response of {bytes} bytes")
+                    }
+                };
+                let problem = format!("has {used} in {name}, but no such request or response");
                 violate(conn, &problem, model);
             }
         }

@@ -115,7 +115,8 @@ impl HealingModel {
         ensure!(
             is_reorder || published == Some(&step),
             SelfHealing,
-            "the controller starts a move to {to:?}, but publishes {published:?}"
+            "the controller starts a move to {to:?}, but publishes {}",
+            published.map_or("none".to_owned(), |step| describe(step, metadata))
         );
         situation.check_start(&step, before)?;
         if !is_reorder {
@@ -163,7 +164,8 @@ impl HealingModel {
             ensure!(
                 steps(&previous).chain(&started).any(|known| known == step),
                 SelfHealing,
-                "the controller publishes {step:?}, which it has not started"
+                "the controller publishes {}, which it has not started",
+                describe(step, metadata)
             );
             throttles::check_throttled(metadata, step)
                 .map_err(metadata.locate((step.topic_id, step.index)))?;
@@ -177,7 +179,8 @@ impl HealingModel {
             ensure!(
                 !continues || listed(&self.state, id).is_some(),
                 SelfHealing,
-                "the controller forgets {step:?}, which still runs"
+                "the controller forgets {}, which still runs",
+                describe(step, metadata)
             );
         }
         if self.state.running.is_empty() && !previous.running.is_empty() {
@@ -224,6 +227,17 @@ fn published_state(record: &MetadataRecord) -> Option<State> {
 
 fn steps(state: &State) -> impl Iterator<Item = &Move> {
     state.running.iter().map(|running| &running.step)
+}
+
+fn describe(step: &Move, metadata: &Metadata) -> String {
+    format!(
+        "the move of {}-{} from {:?} to {:?} for {}",
+        metadata.name(step.topic_id),
+        step.index,
+        step.from,
+        step.to,
+        step.reason.name()
+    )
 }
 
 fn listed(state: &State, id: PartitionId) -> Option<&Move> {

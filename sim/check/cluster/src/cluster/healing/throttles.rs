@@ -2,6 +2,7 @@
 
 use trialog_core::balance::Move;
 use trialog_core::metadata::Resource;
+use trialog_sim_base::text::plain;
 use trialog_sim_model::moves::{
     FOLLOWER, controller_throttle, is_throttle, lists, operator_entries,
 };
@@ -22,8 +23,10 @@ pub(super) fn check_change(
             && name.starts_with(FOLLOWER)
             && operator_entries(old) == operator_entries(new),
         SelfHealing,
-        "the controller changes an operator's {name} of {:?} from {old:?} to {new:?}",
-        resource.name
+        "the controller changes an operator's {name} of {} from {} to {}",
+        plain(&resource.name),
+        plain(&old),
+        plain(&new)
     );
     let is_override = resource.kind == Resource::BROKER
         && new.is_some()
