@@ -9,18 +9,15 @@ use bytes::Bytes;
 use trialog_core::collect::set_of;
 use trialog_core::ids::LogId;
 use trialog_core::log::LogView;
-use trialog_core::metadata::Image;
 use trialog_core::wire::batch::{self, BatchView};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::disk::Disk;
 use trialog_sim_base::ids::TopicPartition;
-use trialog_sim_base::machine::{Machine, machine_of};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::records::{self, Key, RecordId};
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::Check;
-use trialog_sim_model::replica_changes::ReplicaChange;
-use trialog_sim_model::{Model, Names};
+use trialog_sim_model::{Log, Model, Names};
 
 /// The checker of compacted replicas.
 #[derive(Clone, Debug, Default)]
@@ -33,10 +30,6 @@ pub struct Compaction {
 struct Cleaning {
     /// How far each replica has been copied.
     copied: BTreeMap<Instance, i64>,
-    /// The brokers of the current assignment.
-    replicas: Vec<i32>,
-    /// When each replica was last seen without records, or was added to the assignment.
-    new_at: BTreeMap<MachineId, u64>,
     /// When a replica first completed a pass over each tombstone. No replica can remove it earlier.
     cleaned_at: BTreeMap<i64, u64>,
     /// By replica, the delete horizon of each batch that it has cleaned.
@@ -75,6 +68,10 @@ pub struct Replica<'a> {
 }
 
 impl Replica<'_> {
+    fn log(&self) -> Log {
+        Log::of_view(&self.view)
+    }
+
     /// The committed data batches that end above `from`. Segments that a swap has replaced, but not yet removed, are skipped.
     fn batches(&self, from: i64, names: &Names) -> Vec<BatchView> {
         let (root, dir) = (self.view.dir, names.directory(self.tp));
@@ -106,40 +103,9 @@ fn records_of(batch: &BatchView) -> impl Iterator<Item = (i64, Option<RecordId>)
 }
 
 impl Check for Compaction {
-    fn on_metadata(&mut self, image: &Image, _: &[Machine], model: &mut Model) {
-        for topic in image.topics.iter() {
-            let Some(number) = model.topics.named(&topic.name) else {
-                continue;
-            };
-            for (&index, partition) in topic.partitions.iter() {
-                self.observe_assignment(
-                    TopicPartition {
-                        topic: number,
-                        index,
-                    },
-                    &partition.replicas,
-                    model,
-                );
-            }
-        }
-    }
-
-    fn on_replica_change(&mut self, change: &ReplicaChange<'_>, model: &mut Model) {
-        // A replica without records is new, or was wiped.
-        if change.after.written.0 == 0
-            && let Some(tp) = model
-                .leaders
-                .partition_of(change.replica.topic_id, change.replica.index.0)
-        {
-            let cleaning = self.cleaning.entry(tp).or_default();
-            cleaning.new_at.insert(change.machine, model.now);
-        }
-    }
-
-    fn on_repair(&mut self, machine: MachineId, tp: TopicPartition, model: &mut Model) {
+    fn on_repair(&mut self, machine: MachineId, tp: TopicPartition, _: &mut Model) {
         // The new replica has its leader's delete horizons.
         let cleaning = self.cleaning.entry(tp).or_default();
-        cleaning.new_at.insert(machine, model.now);
         cleaning.horizons.retain(|host, _| host.0 != machine);
     }
 }
@@ -151,7 +117,10 @@ impl Compaction {
         if !model.records_history(tp) {
             return;
         }
-        if model.corruption.is_corrupt_on(replica.host.0, tp) {
+        if model
+            .replicas()
+            .is_replica_corrupt(replica.host.0, replica.log())
+        {
             let history = model.compacted.entry(tp).or_default();
             history.complete_from = history.complete_from.max(replica.view.high_watermark.0);
             return;
@@ -175,20 +144,6 @@ impl Compaction {
         }
     }
 
-    /// Notes the replicas that are new in an assignment. One that was removed and added again keeps its old log if metadata snapshots hide
-    /// the removal, and may have missed tombstones. Kafka's `LogManager.isStrayReplica` considers only the current assignment.
-    fn observe_assignment(&mut self, tp: TopicPartition, replicas: &[i32], model: &Model) {
-        let cleaning = self.cleaning.entry(tp).or_default();
-        if cleaning.replicas == replicas {
-            return;
-        }
-        let added = replicas.iter().filter(|id| !cleaning.replicas.contains(id));
-        for machine in added.filter_map(|id| machine_of(*id)) {
-            cleaning.new_at.insert(machine, model.now);
-        }
-        cleaning.replicas = replicas.to_vec();
-    }
-
     /// Checks a replica's files. `cleaned` is the end of a cleaning pass that has just completed.
     pub fn check_compacted(
         &mut self,
@@ -198,7 +153,7 @@ impl Compaction {
     ) {
         let (tp, view) = (replica.tp, &replica.view);
         // No swap follows, so a corrupt replica leaves the history as complete as it is.
-        let is_corrupt = model.is_dir_corrupt(replica.host.0, &model.names().directory(tp));
+        let is_corrupt = model.replicas().is_faulty(replica.host.0, replica.log());
         if !is_corrupt {
             self.learn_committed(replica, model);
         }
@@ -261,6 +216,9 @@ impl Compaction {
     ) {
         let (tp, machine) = (replica.tp, replica.host.0);
         let (history, cleaning) = (&model.compacted[&tp], &self.cleaning[&tp]);
+        // One that was removed and added again keeps its old log if metadata snapshots hide the
+        // removal. Kafka's `LogManager.isStrayReplica` considers only the current assignment.
+        let renewed_at = model.replicas().renewed_at(machine, replica.log());
         let returned = present.iter().filter_map(|(key, offset)| {
             let latest = *history.latest.get(key)?;
             if latest < history.complete_from {
@@ -269,7 +227,7 @@ impl Compaction {
             // A replica that is added later may copy a value from one leader, and continue from another that has removed the tombstone.
             // Kafka's `Cleaner.shouldRetainRecord` has the same flaw, because it considers only the delete horizon.
             let is_newer = (cleaning.cleaned_at.get(&latest))
-                .is_some_and(|cleaned_at| cleaning.new_at.get(&machine) > Some(cleaned_at));
+                .is_some_and(|cleaned_at| renewed_at > Some(*cleaned_at));
             (*offset < latest && latest < end).then_some((*key, *offset, latest, is_newer))
         });
         for (key, offset, latest, is_newer) in Vec::from_iter(returned) {

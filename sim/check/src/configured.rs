@@ -12,6 +12,7 @@ use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_model::ledger::Debtor;
 use trialog_sim_model::observation::{Check, NodeAudit};
+use trialog_sim_model::replicas::ReplicaId;
 use trialog_sim_model::{Model, NodeView, medium};
 
 const SEGMENT_BYTES: &str = "internal.segment.bytes";
@@ -32,8 +33,7 @@ struct Limit {
 /// The checker of segment sizes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SegmentSizes {
-    /// By machine and partition directory name.
-    limits: BTreeMap<MachineId, BTreeMap<String, Limit>>,
+    limits: BTreeMap<MachineId, BTreeMap<ReplicaId, Limit>>,
 }
 
 impl Check for SegmentSizes {
@@ -55,6 +55,10 @@ impl SegmentSizes {
             let Some((segment_bytes, altered)) = self.segment_bytes(dir, node_view, model) else {
                 continue;
             };
+            let Some(log) = node_view.log_named(dir) else {
+                continue;
+            };
+            let replica = model.replicas().held_by(node_view.machine, log);
             let files = node_view.disk.durable_files(*root, dir);
             let Some((base, content)) = medium::segments(&files).pop_last() else {
                 continue;
@@ -67,7 +71,7 @@ impl SegmentSizes {
                 known_from: None,
             };
             let known = before
-                .remove(dir)
+                .remove(&replica)
                 .filter(|known| (known.segment_bytes, known.altered) == (segment_bytes, altered));
             let mut limit = known.unwrap_or(fresh);
             if limit.known_from.is_some_and(|from| from <= last)
@@ -85,7 +89,7 @@ impl SegmentSizes {
                 limit.known_from.get_or_insert(end);
             }
             let limits = self.limits.entry(node_view.machine).or_default();
-            limits.insert(dir.clone(), limit);
+            limits.insert(replica, limit);
         }
     }
 

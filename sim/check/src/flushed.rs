@@ -11,7 +11,7 @@ use trialog_sim_base::net::MachineId;
 use trialog_sim_model::ledger::Obligation;
 use trialog_sim_model::medium::Cursor;
 use trialog_sim_model::observation::{Check, NodeAudit};
-use trialog_sim_model::{Model, NodeView};
+use trialog_sim_model::{Log, Model, NodeView};
 
 /// The checker of delayed flushes.
 #[derive(Clone, Debug, Default)]
@@ -64,7 +64,9 @@ impl Flushes {
             let due = end.min(now.1) - i64::from(records);
             if let Some(overdue) = overdue.filter(|_| is_fault_free)
                 && let Some(view) = node.store().view(replica.log)
-                && !model.is_dir_corrupt(node_view.machine, &dir)
+                && !model
+                    .replicas()
+                    .is_faulty(node_view.machine, Log::of(replica))
                 && let Err(why) = match view.config.compact || model.topics.was_compacted(&dir) {
                     true => {
                         Cursor::default().reach_compacted(node_view.disk, (view.dir, &dir), due)

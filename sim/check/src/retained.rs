@@ -15,6 +15,7 @@ use trialog_sim_base::Invariant;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_model::ledger::{Backlog, Debtor, Obligation};
 use trialog_sim_model::observation::{Check, Checks, NodeAudit, Step};
+use trialog_sim_model::replicas::ReplicaId;
 use trialog_sim_model::{Model, NodeView, medium};
 
 /// A cleaning pass opens a segment to map it and to clean it. A second pass may begin before the
@@ -32,6 +33,7 @@ pub(crate) struct Retention {
 
 #[derive(Clone, Copy, Debug)]
 struct Expired {
+    replica: ReplicaId,
     base: i64,
     since: u64,
     /// Retention waits for a cleaning pass in its log, as in Kafka
@@ -139,7 +141,10 @@ impl Retention {
             else {
                 continue;
             };
-            if let Some(known) = before.get(dir).filter(|known| known.base == expired.base) {
+            if let Some(known) = before
+                .get(dir)
+                .filter(|known| (known.replica, known.base) == (expired.replica, expired.base))
+            {
                 expired.since = known.since;
                 expired.cleaning = known.cleaning;
                 expired.needs_space |= known.needs_space;
@@ -246,7 +251,7 @@ impl Retention {
         let (machine, file) = (node_view.machine, format!("{base:020}.log"));
         // A node believes a time index only if the segment's batches or its file time agree.
         let needs_old_file = (is_last_copy && counts_from_arrival)
-            || model.corruption.was_file_corrupted(machine, dir, &file);
+            || model.replicas().was_file_corrupted(machine, dir, &file);
         // `removals/arrivals` checks the node's time, which differs after its clock has gone back.
         let closed =
             log.and_then(|(node, replica)| node.store().closed_segment(replica.log, Offset(*base)));
@@ -260,7 +265,9 @@ impl Retention {
             let newest = newest(first).max(file_ms);
             age >= 0 && newest.is_some_and(|newest| checks.wall_ms - newest > age)
         }) && (is_leader || !is_last_copy);
+        let replica = model.replicas().held_by(machine, node_view.log_named(dir)?);
         (is_too_large || is_old).then(|| Expired {
+            replica,
             base: *base,
             since: model.now,
             cleaning: Backlog::new(CLEANER_OPENS_PER_SEGMENT * segments.len() as u64),

@@ -24,5 +24,4 @@ pub mod voters;
 pub use model::{Model, admin, exemptions, partition, producers, rollback, topics};
 pub use names::Names;
 pub use offsets::Offsets;
-pub use replicas as replica_changes;
 pub use view::{Log, NodeView};

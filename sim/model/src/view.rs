@@ -45,6 +45,15 @@ impl Log {
             index: replica.index.0,
         }
     }
+
+    /// The partition of a node's log.
+    #[must_use]
+    pub fn of_view(view: &LogView<'_>) -> Log {
+        Log {
+            topic: view.topic_id,
+            index: view.partition.0,
+        }
+    }
 }
 
 impl<'a> NodeView<'a> {
@@ -77,6 +86,15 @@ impl<'a> NodeView<'a> {
         let topic = self.image.topics.by_id(log.topic);
         let name = topic.map_or_else(|| log.topic.to_string(), |topic| topic.name.to_string());
         format!("{name}-{}", log.index)
+    }
+
+    /// The partition that has this directory name in the node's image.
+    pub fn log_named(&self, dir: &str) -> Option<Log> {
+        let (name, index) = dir.rsplit_once('-')?;
+        Some(Log {
+            topic: self.image.topics.id(name)?,
+            index: index.parse().ok()?,
+        })
     }
 
     /// The index of the log directory that holds a log, and the name of its partition directory.

@@ -106,9 +106,7 @@ impl World {
         } else {
             disk.corrupt(0, &[&log], &file, HEADER_LEN);
         }
-        let corruption = &mut self.env.host.model.corruption;
-        corruption.replica_corrupted(broker, tp);
-        corruption.file_corrupted(broker, &log, &file);
+        self.env.host.model.file_corrupted(broker, &log, &file);
         self.env.emit_fault(broker, || Injection::Corruption {
             fault: Fault::Rot.name(),
             path: format!("{log}/{file}"),

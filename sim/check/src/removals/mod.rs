@@ -51,15 +51,14 @@ use trialog_core::log::{Extent, LogView};
 use trialog_core::metadata::Image;
 use trialog_core::node::Node;
 use trialog_core::partition::Partition;
+use trialog_sim_base::Invariant;
 use trialog_sim_base::disk::Disk;
-use trialog_sim_base::ids::name_of;
 use trialog_sim_base::machine::{Machine, node_id};
 use trialog_sim_base::net::MachineId;
-use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::{Check, NodeAudit, Step};
-use trialog_sim_model::replica_changes::ReplicaChange;
-use trialog_sim_model::{Model, medium};
+use trialog_sim_model::replicas::ReplicaChange;
+use trialog_sim_model::{Log, Model, medium};
 
 use crate::retained::log_of;
 use arrivals::Arrivals;
@@ -419,15 +418,9 @@ impl<'a> Replica<'a> {
 
     /// Whether its files may differ from what the node has written.
     fn may_be_damaged(&self, model: &Model) -> bool {
-        let name = self.name();
-        // The model finds damage by name, and so not in a topic that is deleted or recreated.
-        let is_suspect = match model.topics.subject_of_dir(&name, None) {
-            Subject::Partition(tp, _) => {
-                name_of(tp.topic) != tp.topic || model.corruption.has_corrupt_time_index(tp)
-            }
-            _ => !name.starts_with("__"),
-        };
-        model.is_dir_corrupt(self.step.machine, &name) || (is_suspect && self.disk().was_faulty())
+        let (machine, replicas) = (self.step.machine, model.replicas());
+        replicas.is_faulty(machine, Log::of(self.partition))
+            || replicas.has_corrupt_time_index_in(machine, &self.name())
     }
 
     fn report(&self, result: Result<(), Unexplained>, model: &mut Model) {

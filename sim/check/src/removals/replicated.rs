@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use trialog_core::ids::NodeId;
 use trialog_sim_base::machine::node_id;
-use trialog_sim_model::replica_changes::ReplicaChange;
+use trialog_sim_model::replicas::ReplicaChange;
 
 use super::{Key, Replica, newest_image};
 

@@ -482,7 +482,7 @@ fn only_a_corrupt_segment_may_wait_until_its_file_is_old() {
     for (corrupt_base, alarm) in [(0, None), (2, Some(8))] {
         let corrupt = |checker: &mut Checker, _| {
             let file = format!("{corrupt_base:020}.log");
-            checker.corruption.file_corrupted(0, "topic-0-0", &file);
+            checker.file_corrupted(0, "topic-0-0", &file);
         };
         assert_eq!(retention_alarm("1000", corrupt), alarm);
     }

@@ -26,7 +26,7 @@ use trialog_core::work::{self, Job, JobResult};
 use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::objects::{Location, ObjectStore, creates_object};
-use trialog_sim_model::{Model, medium};
+use trialog_sim_model::{Log, Model, medium};
 
 use crate::removals::{describe_offsets, newest_image};
 use binding::{Binding, STAMP_TOPIC, is_of_segment};
@@ -286,8 +286,7 @@ impl TieredModel {
             {
                 // A fault may have removed a follower's oldest segment. Its start is checked again
                 // until the repair has ended.
-                let dir = format!("{}-{}", view.topic, view.partition);
-                if !replica.leads() && model.corruption.is_damaged(at, &dir) {
+                if !replica.leads() && model.replicas().is_replica_damaged(at, Log::of(replica)) {
                     self.replicas
                         .remove(&(at, machine.incarnation, replica.log));
                     continue;

@@ -12,7 +12,7 @@ use trialog_core::log::LogView;
 use trialog_core::wire::batch::BatchHeader;
 use trialog_sim_base::machine::Machine;
 use trialog_sim_base::objects::ObjectStore;
-use trialog_sim_model::{Model, medium};
+use trialog_sim_model::{Log, Model, medium};
 
 use super::{
     COPY_FINISHED, DELETE_STARTED, Segment, TieredModel, has_epoch, key_of, objects_of, replicas,
@@ -200,7 +200,7 @@ impl TieredModel {
             };
             view.start <= offset
                 && has_epoch(node, replica.log, header)
-                && !model.is_dir_corrupt(at, &format!("{}-{}", view.topic, view.partition))
+                && !model.replicas().is_faulty(at, Log::of(replica))
                 && !self.overlapping(segment).any(is_verified)
                 && expired_end(machine, &view, limit, model.now).is_some_and(|end| offset.0 < end)
         })

@@ -300,7 +300,7 @@ impl Consumer {
             (cx.checker.copied_end(*tp)..committed).contains(from)
                 && exists
                 && is_known
-                && !cx.checker.corruption.is_corrupt(*tp)
+                && !cx.checker.replicas().is_corrupt(*tp)
         });
         if let Some((tp, from, bounds)) = overdue {
             cx.checker.violate(

@@ -15,7 +15,7 @@ use crate::{Log, Model};
 impl Model {
     /// The table of damage has hit the log in the directory with this name.
     pub fn note_damage(&mut self, machine: MachineId, dir: &str, damage: &Damage) {
-        self.corruption.damaged(machine, dir, self.now);
+        self.replicas.damaged(machine, dir, self.now);
         self.exempt(Exemption::DamagedReplica);
         let Subject::Partition(tp, _) = self.topics.subject_of_dir(dir, None) else {
             return;
@@ -25,7 +25,7 @@ impl Model {
         let kind = damage.cell.kind;
         if kind.scope() == Scope::Partition && !kind.is_folder() {
             let file = damage.path.rsplit('/').next().unwrap_or_default();
-            self.corruption.file_corrupted(machine, dir, file);
+            self.replicas.file_corrupted(machine, dir, file);
         }
         match damage.outcome {
             Outcome::WrongLookups => self.time_index_corrupted(machine, dir),
@@ -38,20 +38,30 @@ impl Model {
         }
     }
 
+    /// A fault has corrupted this file of the log in the directory with this name.
+    pub fn file_corrupted(&mut self, machine: MachineId, dir: &str, file: &str) {
+        self.replicas.file_corrupted(machine, dir, file);
+    }
+
+    /// A machine that has rejected its damaged disks has got new ones.
+    pub fn damaged_disks_replaced(&mut self, machine: MachineId) {
+        self.replicas.damaged_disks_replaced(machine);
+    }
+
     /// A fault has corrupted a time index of the log in the directory with this name.
     pub fn time_index_corrupted(&mut self, machine: MachineId, dir: &str) {
-        self.corruption.time_index_corrupted_in(machine, dir);
+        self.replicas.time_index_corrupted(machine, dir);
     }
 
     /// A broker sets the files in the directory with this name aside, to replace them.
     pub fn repair_started(&mut self, machine: MachineId, dir: &str) {
-        self.corruption.set_aside(machine, dir);
+        self.replicas.set_aside(machine, dir);
     }
 
     /// The log that replaces them has caught up. Returns its partition if every rule applies again.
     pub fn complete_repair(&mut self, machine: MachineId, dir: &str) -> Option<TopicPartition> {
-        let log = self.corruption.repaired(machine, dir, self.now)?;
-        self.corruption.partition_of(log)
+        let log = self.replicas.repaired(machine, dir, self.now)?;
+        self.replicas.partition_of(log)
     }
 
     /// Ends the exemption of the damaged replicas that have caught up. Returns whether all have.
@@ -59,7 +69,7 @@ impl Model {
     /// Until then such a replica may lack committed records, although it is in the ISR or ELR.
     pub fn audit_damaged(&mut self, machines: &[Machine]) -> bool {
         let now = self.now;
-        self.corruption.end_damage(|machine, log| {
+        self.replicas.end_damage(|machine, log| {
             // A leader may still count on what the previous process had fetched.
             let has_settled =
                 machines[machine].serves() && machines[machine].ready_at + SECOND <= now;
@@ -69,14 +79,14 @@ impl Model {
 
     /// Reports the records that an audit skips because of corrupt files.
     pub fn exempt_corrupt_partitions(&mut self) {
-        for tp in self.corruption.faulted_partitions() {
-            if self.corruption.is_corrupt(tp) {
+        for tp in self.replicas.faulted_partitions() {
+            if self.replicas.is_corrupt(tp) {
                 self.exempt_partition(Exemption::DamagedReplica, tp);
             }
             if self.may_be_unavailable(tp) {
                 self.exempt_partition(Exemption::NoIntactReplica, tp);
             }
-            if self.corruption.has_corrupt_time_index(tp) {
+            if self.replicas.has_corrupt_time_index(tp) {
                 self.exempt_partition(Exemption::CorruptTimeIndex, tp);
             }
         }
@@ -87,15 +97,15 @@ impl Model {
     pub fn may_be_unavailable(&self, tp: TopicPartition) -> bool {
         let successors = self.leaders.successors.get(&tp).into_iter().flatten();
         let mut successors = successors.filter_map(|id| machine_of(*id));
-        self.corruption.is_corrupt(tp)
-            && successors.all(|machine| self.corruption.is_corrupt_on(machine, tp))
+        self.replicas.is_corrupt(tp)
+            && successors.all(|machine| self.replicas.is_corrupt_on(machine, tp))
     }
 
     /// Whether the files in the directory with this name may differ from what its node has written.
     /// A checker that knows the topic id asks [`is_faulty`](crate::replicas::ReplicaHistory::is_faulty).
     #[must_use]
     pub fn is_dir_corrupt(&self, machine: MachineId, dir: &str) -> bool {
-        self.corruption.is_dir_faulty(machine, dir)
+        self.replicas.is_dir_faulty(machine, dir)
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use trialog_core::coordinator::partition_for;
 use trialog_core::ids::Uuid;
 use trialog_core::metadata::{Image, OFFSETS_TOPIC, SHARE_STATE_TOPIC};
-use trialog_sim_base::ids::{Bounds, GroupNo, TopicNo, TopicPartition};
+use trialog_sim_base::ids::{Bounds, GroupNo, TopicPartition};
 
 use super::exemptions::Exemption;
 use crate::Model;
@@ -14,7 +14,6 @@ use crate::Model;
 #[derive(Clone, Debug, Default)]
 pub struct Leaders {
     partitions: BTreeMap<TopicPartition, i32>,
-    topics: BTreeMap<Uuid, TopicNo>,
     /// The eligible leader replicas, where there are any.
     eligible: BTreeMap<TopicPartition, Vec<i32>>,
     /// The ISR and ELR of each partition. Empty if a broker cannot report a corrupt replica, so that none of them would take over.
@@ -25,20 +24,11 @@ pub struct Leaders {
     share_coordinators: Vec<i32>,
 }
 
-impl Leaders {
-    /// The number of a partition, if a simulated client has created its topic and the topic still exists.
-    pub fn partition_of(&self, topic: Uuid, index: i32) -> Option<TopicPartition> {
-        self.topics
-            .get(&topic)
-            .map(|&topic| TopicPartition { topic, index })
-    }
-}
-
 impl Model {
     /// Updates the leaders from `image`, the newest metadata image that any node has.
     pub fn observe_metadata(&mut self, image: &Image) {
         let (mut partitions, mut eligible) = (BTreeMap::new(), BTreeMap::new());
-        let (mut topics, mut successors) = (BTreeMap::new(), BTreeMap::new());
+        let mut successors = BTreeMap::new();
         let mut undeleted = Vec::new();
         // Without directory ids (KIP-858), there is no way to report one.
         let can_report = image
@@ -49,7 +39,6 @@ impl Model {
             let Some(number) = self.topics.named(&topic.name) else {
                 continue;
             };
-            topics.insert(topic.id, number);
             partitions.extend(topic.partitions.iter().map(|(index, partition)| {
                 let tp = TopicPartition {
                     topic: number,
@@ -84,7 +73,6 @@ impl Model {
         self.leaders = Leaders {
             partitions,
             successors,
-            topics,
             eligible,
             coordinators: leaders_of(OFFSETS_TOPIC),
             share_coordinators: leaders_of(SHARE_STATE_TOPIC),

@@ -76,7 +76,7 @@ pub struct Model {
     /// Since when the replication throttle of each leader has had credit to spare.
     pub leader_credit_since: BTreeMap<MachineId, u64>,
     /// Every incarnation of every replica.
-    pub corruption: ReplicaHistory,
+    pub(crate) replicas: ReplicaHistory,
     /// The losses that the configuration has permitted.
     pub rollbacks: rollback::Rollbacks,
 }
@@ -153,12 +153,12 @@ impl Model {
 
     /// Every incarnation of every replica so far.
     pub fn replicas(&self) -> &ReplicaHistory {
-        &self.corruption
+        &self.replicas
     }
 
     /// Updates the history of the replicas, unless `image` is no newer than an earlier one.
     pub fn observe_assignments(&mut self, image: &Image) {
-        self.corruption
+        self.replicas
             .observe_metadata(image, &self.topics, self.now);
     }
 
@@ -168,11 +168,11 @@ impl Model {
         machine: MachineId,
         machines: &'a [Machine],
     ) -> Vec<ReplicaChange<'a>> {
-        self.corruption.observe_node(machine, machines, self.now)
+        self.replicas.observe_node(machine, machines, self.now)
     }
 
     /// The metadata log of a machine is lost or damaged, so its replicas may lack what they had synced.
     pub fn forget_syncs(&mut self, machine: MachineId) {
-        self.corruption.forget_syncs(machine);
+        self.replicas.forget_syncs(machine);
     }
 }

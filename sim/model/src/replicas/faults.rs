@@ -88,10 +88,10 @@ impl ReplicaHistory {
         self.is_replica_damaged(machine, log) || self.is_replica_corrupt(machine, log)
     }
 
-    /// Whether a fault has corrupted a time index of the replica.
+    /// Whether a fault has corrupted a time index of the log in the directory with this name.
     #[must_use]
-    pub fn has_corrupt_time_index_on(&self, machine: MachineId, log: Log) -> bool {
-        self.faults_on(machine, log)
+    pub fn has_corrupt_time_index_in(&self, machine: MachineId, dir: &str) -> bool {
+        self.faults_in(machine, dir)
             .any(|it| it.has_corrupt_time_index)
     }
 
@@ -180,7 +180,7 @@ impl ReplicaHistory {
 /// Faults and repairs.
 impl ReplicaHistory {
     /// A fault has corrupted this file of a log. Requests that need it may fail indefinitely.
-    pub fn file_corrupted(&mut self, machine: MachineId, dir: &str, file: &str) {
+    pub(crate) fn file_corrupted(&mut self, machine: MachineId, dir: &str, file: &str) {
         self.update_of_clients(machine, dir, |replica| {
             replica.faults.integrity = Integrity::Corrupt;
         });
@@ -192,7 +192,7 @@ impl ReplicaHistory {
     }
 
     /// A fault has corrupted a time index. The records must survive, but lookups trust the index.
-    pub(crate) fn time_index_corrupted_in(&mut self, machine: MachineId, dir: &str) {
+    pub(crate) fn time_index_corrupted(&mut self, machine: MachineId, dir: &str) {
         self.update_of_clients(machine, dir, |replica| {
             replica.faults.has_corrupt_time_index = true;
         });
@@ -231,7 +231,7 @@ impl ReplicaHistory {
     }
 
     /// A machine with damaged files has got new disks. Its partitions count as damaged until they have caught up.
-    pub fn damaged_disks_replaced(&mut self, machine: MachineId) {
+    pub(crate) fn damaged_disks_replaced(&mut self, machine: MachineId) {
         self.damaged_folders
             .remove(&(machine, METADATA_LOG.to_owned()));
         let replicas = self.partitions.values_mut().flat_map(|it| &mut it.replicas);
@@ -285,20 +285,5 @@ impl ReplicaHistory {
             self.faulted.insert(log);
             change(replica);
         }
-    }
-}
-
-/// The reports of faults that name a partition instead of a directory.
-impl ReplicaHistory {
-    /// A fault has corrupted a file of this replica.
-    pub fn replica_corrupted(&mut self, machine: MachineId, tp: TopicPartition) {
-        self.update_of_clients(machine, &self.dir_of(tp), |replica| {
-            replica.faults.integrity = Integrity::Corrupt;
-        });
-    }
-
-    fn dir_of(&self, tp: TopicPartition) -> String {
-        let history = self.partitions.values().find(|it| it.number == Some(tp));
-        history.map(|it| it.name.clone()).unwrap_or_default()
     }
 }

@@ -53,7 +53,7 @@ impl Cluster {
     }
 
     fn history(&mut self) -> &mut ReplicaHistory {
-        &mut self.model.corruption
+        &mut self.model.replicas
     }
 
     /// Publishes an image with only this partition, in this leader epoch and partition epoch.

@@ -77,7 +77,7 @@ fn audit_machine(env: &mut Env, machine: MachineId) {
     let differs = match env
         .host
         .checker
-        .corruption
+        .replicas()
         .is_damaged(machine, image::METADATA_LOG)
     {
         true => Ok(()),
@@ -147,10 +147,14 @@ fn audit_derived(env: &mut Env, machine: MachineId, stopped: bool) {
     // The space may return after a write of the stop has failed.
     let was_full = disk.is_short_of_space()
         || env.host.checker.ledger.full_until(machine) > env.machines[machine].started_at;
-    let healthy = partition_dirs(env, machine).filter(|(root, dir, tp)| {
+    let healthy = partition_dirs(env, machine).filter(|(root, dir, _)| {
         !disk.is_marked_failed(*root)
             && !env.host.checker.is_dir_corrupt(machine, dir)
-            && !env.host.checker.corruption.has_corrupt_time_index(*tp)
+            && !env
+                .host
+                .checker
+                .replicas()
+                .has_corrupt_time_index_in(machine, dir)
     });
     let mut differences = healthy.filter_map(|(root, dir, tp)| {
         // A stop on a full disk can leave no marker. The next start then recovers from the

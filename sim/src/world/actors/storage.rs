@@ -35,7 +35,7 @@ fn on_storage_event(env: &mut Env, machine: MachineId, event: &StorageEvent) {
         (StorageEvent::Moved { log, .. }, subject) => {
             // A fault may have changed the original after it was copied.
             let is_damaged = matches!(subject, Subject::Partition(tp, _)
-                if env.host.checker.corruption.is_corrupt_on(machine, tp) || env.host.checker.corruption.has_corrupt_time_index(tp));
+                if env.host.checker.replicas().is_corrupt_on(machine, tp) || env.host.checker.replicas().has_corrupt_time_index_in(machine, log));
             if let Some((invariant, message)) = check_move(env, machine, log, is_damaged) {
                 env.host.checker.violate_of(subject, invariant, message);
             }

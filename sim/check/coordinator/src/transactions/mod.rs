@@ -29,11 +29,11 @@ use trialog_core::wire::{
 use trialog_sim_base::Invariant;
 use trialog_sim_base::machine::{Machine, node_id};
 use trialog_sim_base::net::{ConnRole, MachineId, conn_role, is_probe};
-use trialog_sim_model::Model;
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::{Check, NodeAudit, Step};
-use trialog_sim_model::replica_changes::ReplicaChange;
+use trialog_sim_model::replicas::ReplicaChange;
 use trialog_sim_model::traffic::{LENGTH, body};
+use trialog_sim_model::{Log, Model};
 
 use coordinator::{Append, Context, Coordinator};
 use history::{Histories, PartitionName};
@@ -414,7 +414,7 @@ impl TransactionModel {
         model: &mut Model,
     ) {
         let log = open.name();
-        if open.needs_repair() || model.is_dir_corrupt(machine, &log) {
+        if open.needs_repair() || model.replicas().is_faulty(machine, Log::of(open.replica)) {
             model.exempt_in_log(Exemption::UnreadableBatches, &log, offsets);
         } else {
             let message = format!(

@@ -210,7 +210,7 @@ impl Workload for Topics {
         // An old metadata.version cannot record a corrupt replica as offline, so a deletion waits for it, perhaps beyond this client's
         // timeout. Kafka's `Partition.lowWatermarkIfLeader` waits for every replica on a live broker.
         if self.attempts > 0
-            && matches!(self.tasks.front(), Some(Task::DeleteRecords(tp, _)) if cx.checker.corruption.is_corrupt(*tp))
+            && matches!(self.tasks.front(), Some(Task::DeleteRecords(tp, _)) if cx.checker.replicas().is_corrupt(*tp))
         {
             self.tasks.pop_front();
             self.attempts = 0;

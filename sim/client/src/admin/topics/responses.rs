@@ -167,7 +167,7 @@ impl Topics {
                         self.done(cx);
                     }
                     Some(_)
-                        if cx.checker.corruption.is_corrupt(*tp)
+                        if cx.checker.replicas().is_corrupt(*tp)
                             || cx.checker.partitions.is_void(*tp, *offset - 1) =>
                     {
                         self.done(cx)

@@ -23,7 +23,7 @@ pub(super) fn of_segment(env: &mut Env, mut fault: Active) {
     }
     let disk = &mut env.machines[fault.machine].disk;
     if let [Some(from), Some(to)] = [(); 2].map(|()| draw_byte(disk, &mut fault, &files))
-        && disk.misdirect(&from.0, &to.0)
+        && disk.misdirect(&from, &to)
     {
         record(env, &fault, &[from, to]);
     }
@@ -121,7 +121,7 @@ fn crash_after(env: &mut Env, fault: &mut Active, path: String, byte: Option<usi
 
 fn damage(env: &mut Env, mut fault: Active, files: &[LogFile]) {
     let disk = &mut env.machines[fault.machine].disk;
-    let Some((byte, tp)) = draw_byte(disk, &mut fault, files) else {
+    let Some(byte) = draw_byte(disk, &mut fault, files) else {
         return;
     };
     match fault.planned.kind {
@@ -133,37 +133,32 @@ fn damage(env: &mut Env, mut fault: Active, files: &[LogFile]) {
         }
         _ => disk.make_unreadable(byte.root, &[byte.dir], byte.name, byte.at),
     }
-    record(env, &fault, &[(byte, tp)]);
+    record(env, &fault, &[byte]);
 }
 
 fn draw_byte<'a>(
     disk: &Disk,
     fault: &mut Active,
     files: &'a [LogFile],
-) -> Option<(FilePosition<'a>, TopicPartition)> {
-    let (root, dir, name, tp) = fault.draws.choose(files)?;
+) -> Option<FilePosition<'a>> {
+    let (root, dir, name, _) = fault.draws.choose(files)?;
     let at = fault.draws.index(disk.content(*root, &[dir], name)?.len());
-    Some((
-        FilePosition {
-            root: *root,
-            dir,
-            name,
-            at,
-        },
-        *tp,
-    ))
+    Some(FilePosition {
+        root: *root,
+        dir,
+        name,
+        at,
+    })
 }
 
-fn record(env: &mut Env, fault: &Active, damaged: &[(FilePosition<'_>, TopicPartition)]) {
-    for (FilePosition { dir, name, at, .. }, tp) in damaged {
+fn record(env: &mut Env, fault: &Active, damaged: &[FilePosition<'_>]) {
+    for FilePosition { dir, name, at, .. } in damaged {
         env.emit_fault(fault.machine, || Injection::Corruption {
             fault: fault.name(),
             path: format!("{dir}/{name}"),
             byte: Some(*at),
         });
-        let corruption = &mut env.host.checker.corruption;
-        corruption.replica_corrupted(fault.machine, *tp);
-        corruption.file_corrupted(fault.machine, dir, name);
+        env.host.checker.file_corrupted(fault.machine, dir, name);
     }
     env.count(fault.name());
 }

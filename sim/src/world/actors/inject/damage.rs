@@ -333,7 +333,7 @@ impl FileDamage {
         if let Some(fault) = self.fault.as_mut().filter(|_| is_due) {
             env.emit_fault(machine, || Injection::DisksReplaced);
             replace_disks(env, fault, machine);
-            env.host.checker.corruption.damaged_disks_replaced(machine);
+            env.host.checker.damaged_disks_replaced(machine);
             env.count("rejected-disk");
             self.may_reject_disk = false;
             self.needs_new_disks = false;
@@ -372,7 +372,7 @@ fn others_are_intact(env: &Env, victim: MachineId) -> bool {
             && !machine.has_disk_failure
             && machine.paused_until <= env.now + SECOND
             && (machine.serves() || !may_register_unclean)
-            && !env.host.checker.corruption.has_corrupt_replica(at)
+            && !env.host.checker.replicas().has_corrupt_replica(at)
     }) && !env.actor::<TargetedFaults>().replaces_disks()
 }
 
@@ -442,7 +442,7 @@ fn can_spare_unprotected(env: &Env, machine: MachineId, now: &Snapshot) -> bool 
     logs(now)
         .iter()
         .all(|log| match checker.topics.subject_of_dir(log, None) {
-            Subject::Partition(tp, _) if checker.corruption.is_corrupt_on(machine, tp) => {
+            Subject::Partition(tp, _) if checker.replicas().is_corrupt_on(machine, tp) => {
                 checker.is_protected(machine, log)
             }
             _ => true,

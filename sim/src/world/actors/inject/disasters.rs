@@ -11,16 +11,17 @@ use trialog_core::config::broker_key;
 use trialog_core::ids::{Offset, PartitionIndex, Uuid};
 use trialog_core::io::Name;
 use trialog_core::log::LogView;
-use trialog_core::metadata::Image;
 use trialog_core::partition::follower::TAIL_FILE_PREFIX;
 use trialog_core::wire::batch;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::disk::Disk;
 use trialog_sim_base::faults::Fault;
-use trialog_sim_base::machine::{Machine, node_id};
+use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_env::{Actor, Stage, newest};
+use trialog_sim_model::Log;
+use trialog_sim_model::replicas::{Phase, ReplicaHistory, ReplicaId};
 use trialog_sim_trace::Injection;
 
 use super::lost_metadata::LostMetadata;
@@ -213,7 +214,7 @@ pub(super) fn committed_if_healthy(env: &Env) -> Option<BTreeMap<Key, Offset>> {
             .host
             .checker.topics.subject_of_dir(&format!("{name}-{index}"), None);
         let is_corrupt =
-            matches!(subject, Subject::Partition(tp, _) if env.host.checker.corruption.is_corrupt(tp));
+            matches!(subject, Subject::Partition(tp, _) if env.host.checker.replicas().is_corrupt(tp));
         (!is_corrupt && state.isr.len() == state.replicas.len()).then_some(())?;
         let key = (topic, PartitionIndex(index));
         let rules = env.host.checker.topics.rules_in(image, topic);
@@ -234,7 +235,6 @@ fn recover(
     let mut watch = Watch {
         victim,
         committed,
-        metadata_offset: env.host.newest_metadata,
         kept: BTreeMap::new(),
     };
     for absent in [late, None] {
@@ -283,7 +283,6 @@ pub(super) fn run_nodes_until(env: &mut Env, done: impl Fn(&Env) -> bool) {
     let mut watch = Watch {
         victim: 0,
         committed: &BTreeMap::new(),
-        metadata_offset: env.host.newest_metadata,
         kept: BTreeMap::new(),
     };
     run_nodes(env, &mut watch, done);
@@ -312,7 +311,7 @@ fn run_nodes(env: &mut Env, watch: &mut Watch<'_>, done: impl Fn(&Env) -> bool) 
                 .checker
                 .retain_violation(&[Invariant::NodeInvariant, Invariant::Boundary]);
         }
-        if let Err(message) = watch.check(&env.machines) {
+        if let Err(message) = watch.check(&env.machines, env.host.checker.replicas()) {
             env.host
                 .checker
                 .violate(Invariant::HighWatermarkRegressed, message);
@@ -324,28 +323,12 @@ fn run_nodes(env: &mut Env, watch: &mut Watch<'_>, done: impl Fn(&Env) -> bool) 
 struct Watch<'a> {
     victim: MachineId,
     committed: &'a BTreeMap<Key, Offset>,
-    /// The newest metadata before the disaster.
-    metadata_offset: Offset,
     /// From each replica's local start to its last high watermark, or to 0 if it may lose records.
-    kept: BTreeMap<(MachineId, Key), Range<Offset>>,
+    kept: BTreeMap<ReplicaId, Range<Offset>>,
 }
 
 impl Watch<'_> {
-    /// Self-healing may replace the broker that returns late, and then give it the same partition
-    /// again. That replica starts empty.
-    fn forget_moved(&mut self, image: &Image) {
-        self.kept.retain(|&(at, (topic, index)), _| {
-            let id = node_id(at);
-            image.topics.partition(topic, index.0).is_none_or(|state| {
-                state.replicas.contains(&id) && !state.adding_replicas.contains(&id)
-            })
-        });
-    }
-
-    fn check(&mut self, machines: &[Machine]) -> Result<(), String> {
-        if let Some(image) = newest(machines).filter(|image| image.offset > self.metadata_offset) {
-            self.forget_moved(image);
-        }
+    fn check(&mut self, machines: &[Machine], history: &ReplicaHistory) -> Result<(), String> {
         let intact = machines
             .iter()
             .enumerate()
@@ -360,13 +343,19 @@ impl Watch<'_> {
                 else {
                     continue;
                 };
+                // Self-healing may replace the broker that returns late, and then give it the same
+                // partition again. That replica starts empty.
+                let id = history.held_by(at, Log::of(replica));
+                let assigned = history.assigned_to(at, id.log);
+                if !assigned.is_some_and(|it| it.id == id && it.phase == Phase::Assigned) {
+                    continue;
+                }
                 let committed = self
                     .committed
                     .get(&key)
                     .filter(|_| view.log_start < view.end);
                 let kept = committed.map_or(Offset(0), |committed| now.min(*committed));
-                if let Some(Range { start, end: before }) =
-                    self.kept.insert((at, key), view.start..kept)
+                if let Some(Range { start, end: before }) = self.kept.insert(id, view.start..kept)
                     && now < before
                     && !is_set_aside(&machines[at].disk, &view, now.max(start)..before)
                 {

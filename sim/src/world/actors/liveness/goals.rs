@@ -141,7 +141,7 @@ fn is_pending(
     // A corrupt replica must return by itself if it can. The end of the run checks the other demands on its partition.
     let is_exempt = |tp| match (state.goal, state.outage) {
         (Goal::Converge, None) => is_beyond_repair(image, partition, tp, &env.host.checker),
-        _ => env.host.checker.corruption.is_corrupt(tp),
+        _ => env.host.checker.replicas().is_corrupt(tp),
     };
     // Probes commit offsets of the first topic.
     let exists =
