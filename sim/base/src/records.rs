@@ -275,8 +275,18 @@ pub fn uncompressed(header: &BatchHeader, records: &Bytes) -> Result<Bytes, Stri
     let mut out = Vec::with_capacity(4 * records.len());
     codec::decoder(codec, records)
         .and_then(|mut decoder| decoder.read_to_end(&mut out))
-        .map_err(|error| format!("{codec:?}: {error}"))?;
+        .map_err(|error| format!("its records cannot be decompressed: {error}"))?;
     Ok(Bytes::from(out))
+}
+
+/// Says why bytes are no batch.
+#[must_use]
+pub fn invalid_batch(error: batch::BatchError) -> String {
+    match error {
+        batch::BatchError::Short { need } => format!("a batch has fewer than its {need} bytes"),
+        batch::BatchError::Length(length) => format!("a batch has the invalid length {length}"),
+        batch::BatchError::Magic(magic) => format!("a batch has the format {magic} instead of 2"),
+    }
 }
 
 /// The records of a Fetch response at or after offset `from`. A truncated last batch is ignored, as in real clients.
@@ -289,7 +299,7 @@ pub fn read(block: &Bytes, from: i64) -> Result<Vec<Polled>, String> {
         let view = match view {
             Ok(view) => view,
             Err(batch::BatchError::Short { .. }) => break,
-            Err(error) => return Err(format!("invalid batch: {error:?}")),
+            Err(error) => return Err(invalid_batch(error)),
         };
         let header = view.header;
         let at = header.base_offset.0;

@@ -50,7 +50,7 @@ impl User {
 pub type Right = (Operation, ResourceType, &'static str);
 
 /// A condition that the ACLs must satisfy if a request succeeds.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub enum Condition {
     /// The user has one right of each list.
     Has(User, Vec<Vec<Right>>),
@@ -83,20 +83,28 @@ impl Condition {
     }
 }
 
-impl fmt::Debug for Condition {
+impl fmt::Display for Condition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (state, list) = match self {
             Condition::Has(user, lists) => {
-                return write!(f, "{lists:?} for {} at {}", user.name, user.address);
+                let right = |(operation, kind, name): &Right| {
+                    format!("{} on {} {name:?}", operation.name(), kind.name())
+                };
+                let any_of =
+                    |list: &Vec<Right>| Vec::from_iter(list.iter().map(right)).join(" or ");
+                let rights = Vec::from_iter(lists.iter().map(any_of)).join(", and ");
+                let rights = if lists.is_empty() {
+                    "no right"
+                } else {
+                    &rights
+                };
+                return write!(f, "{rights} for {} at {}", user.name, user.address);
             }
             Condition::Exists(list) => ("created", list),
             Condition::Absent(list) => ("deleted", list),
         };
-        write!(
-            f,
-            "{:?} {state}",
-            Vec::from_iter(list.iter().map(acls::fields))
-        )
+        let list = list.iter().map(|acl| acls::describe(&acls::fields(acl)));
+        write!(f, "these ACLs {state}: {}", Vec::from_iter(list).join("; "))
     }
 }
 
@@ -164,7 +172,7 @@ impl Rights<'_> {
             .find(|topic| !self.has(Describe, ResourceType::Topic, topic))
         {
             Some(topic) => Err(format!(
-                "subscribed a group to {topic:?}, which the member may not describe"
+                "subscribed a group to \"{topic}\", which the member may not describe"
             )),
             None => Ok(()),
         }

@@ -114,7 +114,7 @@ impl Value {
     }
 }
 
-impl fmt::Debug for Value {
+impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Value::Null => f.write_str("null"),
@@ -123,15 +123,21 @@ impl fmt::Debug for Value {
             Value::Text(text) => write!(f, "\"{:.40}\"", text.as_str()),
             Value::Bytes(bytes) => write!(f, "{} bytes", bytes.len()),
             Value::Id(id) => write!(f, "{id}"),
-            Value::List(items) => f.debug_list().entries(items).finish(),
+            Value::List(items) => {
+                let items = Vec::from_iter(items.iter().map(Value::to_string));
+                write!(f, "[{}]", items.join(", "))
+            }
             Value::Struct(fields) => {
-                let mut map = f.debug_map();
-                for (name, value) in fields {
-                    map.entry(&format_args!("{name}"), value);
-                }
-                map.finish()
+                let fields = fields.iter().map(|(name, value)| format!("{name}={value}"));
+                write!(f, "({})", Vec::from_iter(fields).join(" "))
             }
         }
+    }
+}
+
+impl fmt::Debug for Value {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
     }
 }
 

@@ -30,6 +30,14 @@ pub(super) fn fields(acl: &Acl) -> Fields<'_> {
     )
 }
 
+/// The codes are those of the protocol, because a response may have invalid ones.
+pub(super) fn describe(acl: &Fields) -> String {
+    let ([resource, pattern, operation, permission], [name, principal, host]) = acl;
+    format!(
+        "of {principal} at {host} for {name:?} (resource type {resource}, pattern type {pattern}, operation {operation}, permission type {permission})"
+    )
+}
+
 pub(super) fn check(case: &Case, response: &Value) -> Result<(), String> {
     match case.api {
         ApiKey::DescribeAcls if succeeded(response) => {
@@ -84,10 +92,12 @@ fn compare<'a>(
     let expected: BTreeSet<Fields> = set_of(selected.map(fields));
     match expected.symmetric_difference(&actual).next() {
         Some(acl) if expected.contains(acl) => Err(format!(
-            "left out the ACL {acl:?}, which the filter selects"
+            "left out the ACL {}, which the filter selects",
+            describe(acl)
         )),
         Some(acl) => Err(format!(
-            "returned the ACL {acl:?}, which the filter does not select"
+            "returned the ACL {}, which the filter does not select",
+            describe(acl)
         )),
         None => Ok(()),
     }

@@ -38,6 +38,12 @@ pub fn is_filtered(api: ApiKey, version: i16, request: &Value) -> bool {
     }
 }
 
+fn describe(entry: &Entry) -> String {
+    let resources = entry.iter().rev();
+    let resources = resources.map(|(kind, name)| format!("{} {name:?}", kind.name()));
+    Vec::from_iter(resources).join(" of ")
+}
+
 pub(super) fn check(case: &Case, response: &Value) -> Result<(), String> {
     let sees_all = case.api == ApiKey::ListGroups && case.rights.has_on_cluster(Describe);
     let is_visible = |entry: &&Entry| {
@@ -49,13 +55,14 @@ pub(super) fn check(case: &Case, response: &Value) -> Result<(), String> {
     let listed = entries(case, response);
     if let Some(entry) = listed.iter().find(|entry| !is_visible(entry)) {
         return Err(format!(
-            "listed {entry:?}, which the client may not describe"
+            "listed {}, which the client may not describe",
+            describe(entry)
         ));
     }
     let next = response.get("next_cursor").get("topic_name").text();
     if let Some(topic) = next.filter(|topic| !case.rights.has(Describe, Topic, topic)) {
         return Err(format!(
-            "returned a cursor at {topic:?}, which the client may not describe"
+            "returned a cursor at \"{topic}\", which the client may not describe"
         ));
     }
     if let Some(unfiltered) = case.unfiltered.filter(|_| next.is_none())
@@ -63,7 +70,10 @@ pub(super) fn check(case: &Case, response: &Value) -> Result<(), String> {
             .difference(&listed)
             .find(is_visible)
     {
-        return Err(format!("left out {entry:?}, which the client may describe"));
+        return Err(format!(
+            "left out {}, which the client may describe",
+            describe(entry)
+        ));
     }
     check_new_topics(case, response)?;
     check_operations(case, response)
@@ -171,7 +181,8 @@ fn check_operations(case: &Case, response: &Value) -> Result<(), String> {
         match actual == expected {
             true => Ok(()),
             false => Err(format!(
-                "reported the operations {actual:#b} on {kind:?} {name:?}, not {expected:#b}"
+                "reported the operations {actual:#b} on {} {name:?}, not {expected:#b}",
+                kind.name()
             )),
         }
     };

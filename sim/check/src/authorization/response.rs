@@ -128,9 +128,7 @@ impl<'a> Expected<'a> {
                     ));
                 }
                 match self.revealed(request, result) {
-                    Some(value) => {
-                        Err(format!("revealed {value:?} when it rejected {}", subject()))
-                    }
+                    Some(value) => Err(format!("revealed {value} when it rejected {}", subject())),
                     None => Ok(()),
                 }
             }
@@ -154,7 +152,7 @@ impl<'a> Expected<'a> {
             match checked.reduce(Result::or) {
                 Some(checked) => checked?,
                 None if entry.any(&is_denial) => {
-                    return Err(format!("denied {entry:?}, which was not requested"));
+                    return Err(format!("denied {entry}, which was not requested"));
                 }
                 None => {}
             }
@@ -165,7 +163,7 @@ impl<'a> Expected<'a> {
                 && !entries.iter().any(|entry| part.is_subject_of(entry))
         };
         match self.parts.iter().find(is_missing).filter(|_| is_exact) {
-            Some(part) => Err(format!("returned no denial for {:?}", part.subject)),
+            Some(part) => Err(format!("returned no denial for {}", part.subject)),
             None => Ok(()),
         }
     }

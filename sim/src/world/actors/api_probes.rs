@@ -152,7 +152,7 @@ impl ApiProbes {
             self.connections.get_mut(&conn)?.is_finished = true;
             return None;
         };
-        env.emit_io(Some(machine), |_| format!("probe: {probe:?}"));
+        env.emit_io(Some(machine), |_| format!("probe: {probe}"));
         let frame = probe.frame.clone();
         self.connections.get_mut(&conn)?.probe = Some(probe);
         env.step_for(self, machine, Input::Frame { conn, frame });
@@ -250,5 +250,5 @@ fn is_idle(env: &Env, machine: MachineId) -> bool {
 }
 
 fn failure(machine: MachineId, probe: &Probe, why: &str) -> String {
-    format!("node {} mishandled {probe:?}: {why}", machine + 1)
+    format!("node {} mishandled {probe}: {why}", machine + 1)
 }

@@ -188,7 +188,7 @@ impl Guests {
         };
         env.emit_io(Some(machine), |_| {
             format!(
-                "guest: {:?} that needs {:?}",
+                "guest: {:?} that needs {}",
                 pending.call.api, pending.call.condition
             )
         });
@@ -284,7 +284,7 @@ impl Guests {
             let (node, Call { api, condition, .. }) = (pending.machine + 1, &pending.call);
             env.host.checker.violate(
                 Invariant::Authorization,
-                format!("node {node} {why}: {api:?} that needs {condition:?}"),
+                format!("node {node} {why}: {api:?} that needs {condition}"),
             );
         }
         self.pending.insert(*conn, pending);

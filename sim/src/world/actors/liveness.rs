@@ -23,6 +23,7 @@ use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_base::text::plain;
 use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_client::admin::Admin;
 use trialog_sim_client::admin::replication::Replication;
@@ -362,7 +363,7 @@ impl PhaseState {
     fn situation(&self) -> String {
         let nodes: Vec<usize> = self.victims.iter().map(|machine| machine + 1).collect();
         match self.outage {
-            Some(outage) => format!("with {} on nodes {nodes:?}", outage.name()),
+            Some(outage) => format!("with {} on nodes {}", outage.name(), plain(&nodes)),
             None => "without faults".to_owned(),
         }
     }

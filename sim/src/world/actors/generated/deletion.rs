@@ -83,7 +83,7 @@ pub(super) fn check(series: &mut Series) -> Result<(), Stop> {
     };
     let message = || {
         format!(
-            "moved a log's start from {start} to {new_start} at the high watermark {high_watermark}: {call}; response {response:?}"
+            "moved a log's start from {start} to {new_start} at the high watermark {high_watermark}: {call}; response {response}"
         )
     };
     is_right

@@ -291,17 +291,21 @@ impl Series<'_, '_> {
 impl std::fmt::Display for Call {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (Schema { api, version, .. }, User { name, address, .. }) = (self.schema, self.user);
+        let path = match self.path {
+            Path::BrokerListener => "on the broker listener",
+            Path::ControllerListener => "on the controller listener",
+            Path::Envelope => "in an Envelope",
+        };
         write!(
             f,
-            "{api:?} v{version} from {name} at {address} by {:?} {}",
-            self.path,
+            "{api:?} v{version} from {name} at {address} {path} {}",
             shortened(&self.request)
         )
     }
 }
 
 fn shortened(value: &Value) -> String {
-    format!("{:.500}", format!("{value:?}"))
+    format!("{:.500}", value.to_string())
 }
 
 /// An API has more cases if its rights depend on the request, if it has many versions, and if its response is filtered.
