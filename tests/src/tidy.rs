@@ -1,7 +1,7 @@
 //! The tidy rules: conventions of the source tree that the compiler does not check.
 //!
 //! Each rule is a pure function from text to complaints, so a unit test can show that it fails on a small bad sample. No rule
-//! reads a file: `tests/tests/repository/tidy.rs` walks the tree. Rules for code ignore comments and literals.
+//! reads a file: `tests/tests/repository/tidy.rs` walks the tree. Rules for code ignore comments, and most ignore literals.
 
 mod closed_enums;
 mod code;
@@ -12,6 +12,7 @@ mod mutants;
 mod packages;
 mod portable;
 mod restrictions;
+mod violations;
 
 pub use closed_enums::closed_enums;
 pub use finished::{finished, used};
@@ -21,6 +22,7 @@ pub use mutants::mutants_apart;
 pub use packages::{TOP_LEVEL, layout, package_direction};
 pub use portable::portable;
 pub use restrictions::{deterministic_crate, restricted_words};
+pub use violations::violations_in_words;
 
 /// A violation of a rule.
 #[derive(Debug, Clone, PartialEq, Eq)]

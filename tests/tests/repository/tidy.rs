@@ -49,6 +49,11 @@ fn modules_import_downwards_only() {
 }
 
 #[test]
+fn violations_are_in_words() {
+    each_source("violations", tidy::violations_in_words);
+}
+
+#[test]
 fn packages_depend_downwards_only() {
     let mut manifests = tree();
     manifests.retain(|path| path.ends_with("Cargo.toml"));
