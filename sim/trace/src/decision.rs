@@ -6,9 +6,10 @@ use serde::Serialize;
 use serde_json::Value;
 use trialog_core::decision::{self as reported, Subject};
 
-use crate::digest::{Entry, Relevance};
+use crate::digest::Entry;
 use crate::event::{Event, Kind, METADATA_LOG, as_map};
 use crate::phrases::{field, offsets};
+use crate::suspects::Rating;
 
 /// A node commits, rejects, deletes, truncates, skips or elects.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -71,11 +72,12 @@ impl Decision {
     }
 
     /// Decisions of different nodes, or about different logs or followers, are no repetitions.
-    pub fn entry(&self, event: &Event, relevance: Relevance, text: String) -> Entry {
+    pub fn entry(&self, event: &Event, rating: Rating, text: String) -> Entry {
         let subject = [&event.partition, &event.group, &event.transactional_id];
         let parties = (event.node, self.broker, self.number("follower"));
         Entry {
-            relevance,
+            relevance: rating.relevance,
+            count: rating.count,
             actor: format!("{parties:?} {subject:?}"),
             kind: format!("{}, {}", self.action, self.reason),
             text,

@@ -50,6 +50,8 @@ pub enum Relevance {
 #[derive(Clone, Debug)]
 pub struct Entry {
     pub relevance: Relevance,
+    /// How many events of the run are like it, if that is known. A rare one comes first.
+    pub count: usize,
     /// An entry repeats another if both have the same actor and kind.
     pub actor: String,
     pub kind: String,
@@ -62,6 +64,7 @@ impl Entry {
     pub fn essential(text: String) -> Entry {
         Entry {
             relevance: Relevance::Essential,
+            count: 1,
             actor: String::new(),
             kind: text.clone(),
             text,
@@ -75,8 +78,8 @@ impl Relevance {
         match self {
             Relevance::Essential | Relevance::Suspect => 0,
             Relevance::Dialogue => 1,
-            Relevance::Offset | Relevance::History => 2,
-            Relevance::Named | Relevance::Decision | Relevance::Change => 3,
+            Relevance::Offset | Relevance::History | Relevance::Decision => 2,
+            Relevance::Named | Relevance::Change => 3,
             Relevance::Fault => 4,
             Relevance::Context | Relevance::Folded => 5,
             Relevance::Routine => 8,
@@ -186,6 +189,7 @@ fn by_priority(entries: &[Entry]) -> Vec<usize> {
 
 /// Orders the entries of one relevance by their distance from the violation. That counts the kinds
 /// in between instead of the entries, and grows with each repetition, most with the actor's own.
+/// It also grows with the logarithm of an entry's `count`.
 fn queue(entries: &[Entry], relevance: Relevance) -> Vec<usize> {
     let indexes = (0..entries.len())
         .rev()
@@ -201,7 +205,9 @@ fn queue(entries: &[Entry], relevance: Relevance) -> Vec<usize> {
         if repeats < relevance.repeats_max() {
             let of_kind = count(&mut kinds, kind);
             if of_kind < relevance.kind_max() {
-                ranked.push((kinds.len() + 2 * of_kind + 4 * repeats, Reverse(index)));
+                let frequency = entries[index].count.max(1).ilog2() as usize;
+                let distance = kinds.len() + 2 * of_kind + 4 * repeats + 4 * frequency;
+                ranked.push((distance, Reverse(index)));
             }
         }
     }
@@ -233,6 +239,7 @@ mod tests {
     fn entry(relevance: Relevance, text: &str) -> Entry {
         Entry {
             relevance,
+            count: 1,
             actor: "node 1".to_owned(),
             kind: kind_of(text),
             text: text.to_owned(),

@@ -13,7 +13,7 @@ use crate::clues::{Clues, names_in, numbers_after};
 use crate::decision::Decision;
 use crate::digest::{Entry, Relevance, digest, kind_of};
 use crate::event::{Event, METADATA_LOG};
-use crate::suspects::Suspects;
+use crate::suspects::{Rating, Suspects};
 use crate::waits::last_decision;
 
 /// One line of a trace.
@@ -79,7 +79,7 @@ impl Note {
         }
     }
 
-    fn entry(&self, subjects: &Subjects, rate: impl Fn(&Decision) -> Relevance) -> Entry {
+    fn entry(&self, subjects: &Subjects, rate: impl Fn(&Decision) -> Rating) -> Entry {
         let line = self.line(subjects);
         let text = match &self.content {
             Content::Text(text) => text,
@@ -98,6 +98,7 @@ impl Note {
         let nodes = numbers_after(text, "node");
         Entry {
             relevance,
+            count: 1,
             actor: format!("{nodes:?} {:?}", subjects.named_in(text)),
             kind: kind_of(text),
             text: line,
@@ -123,9 +124,7 @@ impl Subjects {
         let decisions = (related.iter()).filter_map(|(index, note)| Some((*index, note.event()?)));
         let suspects = Suspects::among(decisions, &clues, |_, _| true);
         let mut entries = Vec::from_iter(related.iter().map(|(index, note)| {
-            note.entry(self, |decision| {
-                suspects.relevance(*index, decision, &clues)
-            })
+            note.entry(self, |decision| suspects.rate(*index, decision, &clues))
         }));
         entries.extend(wait_of(violation, events).map(Entry::essential));
         let subject = match self {

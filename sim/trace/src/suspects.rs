@@ -1,7 +1,8 @@
 //! Rates the decisions of a run: the few that bear most on its violation, and the routine ones.
 //!
 //! No rule knows a particular decision. A suspect shares words, numbers or its moment with the
-//! violation, and a routine decision is one that the run takes all the time.
+//! violation, and a routine decision is one that the run takes all the time. Of the others, the
+//! rarer come first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,23 +11,36 @@ use crate::decision::Decision;
 use crate::digest::Relevance;
 use crate::event::Event;
 
-const SUSPECTS_MAX: usize = 6;
+const SUSPECTS_MAX: usize = 5;
+/// A suspect has at least this percentage of the best score.
+const SCORE_PERCENT_MIN: usize = 65;
 /// Of one action and reason, from different nodes or about different followers.
 const SUSPECTS_OF_KIND_MAX: usize = 2;
 /// A routine action has at least so many decisions, and at least this percentage of all.
 const ROUTINE_MIN: usize = 12;
 const ROUTINE_PERCENT_MIN: usize = 4;
 
+/// How a decision competes for the lines of an explanation.
+#[derive(Clone, Copy, Debug)]
+pub struct Rating {
+    pub relevance: Relevance,
+    /// How often the run has taken its action.
+    pub count: usize,
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct Suspects {
     /// Their indexes in the trace.
     pub indexes: BTreeSet<usize>,
-    routine: BTreeSet<&'static str>,
+    /// How often the run has taken each action.
+    counts: BTreeMap<&'static str, usize>,
+    /// A routine action has at least this count.
+    routine_min: usize,
 }
 
 impl Suspects {
-    /// `events` are in order of time, with their indexes. Only those that are `related` to the
-    /// violation's subject, or that have its error code or its moment, can be suspects.
+    /// `events` are in order of time, with their indexes. A suspect has two of three things in
+    /// common with the violation: its subject (`is_related`), its moment, and a word or error code.
     pub fn among<'a>(
         events: impl Iterator<Item = (usize, &'a Event)>,
         clues: &Clues,
@@ -47,12 +61,14 @@ impl Suspects {
             }
         }
         let total: usize = counts.values().sum();
-        counts.retain(|_, count| *count >= ROUTINE_MIN.max(total * ROUTINE_PERCENT_MIN / 100));
+        let routine_min = ROUTINE_MIN.max(total * ROUTINE_PERCENT_MIN / 100);
         let mut ranked = Vec::from_iter(best.into_iter().map(|((kind, _), (score, index))| {
-            let rarity = usize::from(!counts.contains_key(kind.0));
+            let rarity = usize::from(counts[kind.0] < routine_min);
             (score + rarity, index, kind)
         }));
         ranked.sort_unstable();
+        let best_score = ranked.last().map_or(0, |(score, ..)| *score);
+        ranked.retain(|(score, ..)| score * 100 >= best_score * SCORE_PERCENT_MIN);
         let mut taken = BTreeMap::new();
         let suspects = ranked.into_iter().rev().filter(|(.., kind)| {
             let count = taken.entry(*kind).or_insert(0);
@@ -61,19 +77,22 @@ impl Suspects {
         });
         Suspects {
             indexes: (suspects.take(SUSPECTS_MAX).map(|(_, index, _)| index)).collect(),
-            routine: counts.into_keys().collect(),
+            counts,
+            routine_min,
         }
     }
 
-    /// For the decision at `index`, which concerns the violation's subject.
-    pub fn relevance(&self, index: usize, decision: &Decision, clues: &Clues) -> Relevance {
-        match clues.relevance(decision) {
+    /// Rates the decision at `index`, which concerns the violation's subject.
+    pub fn rate(&self, index: usize, decision: &Decision, clues: &Clues) -> Rating {
+        let count = self.counts.get(decision.action).copied().unwrap_or(0);
+        let relevance = match clues.relevance(decision) {
             _ if self.indexes.contains(&index) => Relevance::Suspect,
-            Relevance::Named | Relevance::Decision if self.routine.contains(decision.action) => {
+            Relevance::Named | Relevance::Decision if count >= self.routine_min => {
                 Relevance::Routine
             }
             relevance => relevance,
-        }
+        };
+        Rating { relevance, count }
     }
 }
 
@@ -81,7 +100,13 @@ impl Suspects {
 fn score(event: &Event, decision: &Decision, clues: &Clues, is_related: bool) -> Option<usize> {
     let (has_error, is_last) = (clues.names_error(decision), clues.is_at_violation(event));
     let words = clues.shared_words(decision.action);
-    if !(has_error || is_last || (is_related && words > 0)) {
+    let has_words = words > 0 || has_error;
+    if [is_related, is_last, has_words]
+        .into_iter()
+        .filter(|holds| *holds)
+        .count()
+        < 2
+    {
         return None;
     }
     let follower = decision.number("follower");

@@ -30,7 +30,7 @@ impl Selection<'_> {
     pub(super) fn decisions(&mut self, violation: &Violation, clues: &Clues) {
         let focus = self.focus;
         let in_log = |event: &Event| focus.is_in_log(event);
-        self.last_decisions(24, &|event, _| concerns_subject(focus, event));
+        self.last_decisions(32, &|event, _| concerns_subject(focus, event));
         self.last_decisions(4, &|_, decision| clues.names(decision, "connection"));
         if focus.group.is_some() {
             self.last_decisions(8, &|event, _| in_log(event));

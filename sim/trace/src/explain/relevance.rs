@@ -16,14 +16,19 @@ impl Failure {
             let is_selected = self.selected.contains(&index);
             entries.extend(self.waits_before(event).map(Entry::essential));
             entries.push(match &event.kind {
-                Kind::Decision(decision) if is_selected => {
-                    decision.entry(event, self.relevance(index, event), self.line(event))
-                }
-                Kind::Decision(decision) if self.focus.includes(event) => {
-                    decision.entry(event, Relevance::Folded, String::new())
+                Kind::Decision(decision) if is_selected || self.focus.includes(event) => {
+                    let mut rating = self.suspects.rate(index, decision, &self.clues);
+                    if is_selected {
+                        rating.relevance = self.relevance(index, event);
+                        decision.entry(event, rating, self.line(event))
+                    } else {
+                        rating.relevance = Relevance::Folded;
+                        decision.entry(event, rating, String::new())
+                    }
                 }
                 _ if is_selected => Entry {
                     relevance: self.relevance(index, event),
+                    count: 1,
                     actor: format!("{} {:?}", event.actor(), event.partition),
                     kind: kind_of(&event.description()),
                     text: self.line(event),
@@ -53,14 +58,15 @@ impl Failure {
             _ if self.acknowledgement == Some(index) => Relevance::Essential,
             // It concerns a deleted topic of the same name.
             _ if index < focus.created && focus.is_in_log(event) => Relevance::Context,
-            Kind::Decision(decision) => match self.suspects.relevance(index, decision, &self.clues)
-            {
-                // A group shares its log with others.
-                Relevance::Decision if focus.group.is_some() && event.group.is_none() => {
-                    Relevance::Context
+            Kind::Decision(decision) => {
+                match self.suspects.rate(index, decision, &self.clues).relevance {
+                    // A group shares its log with others.
+                    Relevance::Decision if focus.group.is_some() && event.group.is_none() => {
+                        Relevance::Context
+                    }
+                    relevance => relevance,
                 }
-                relevance => relevance,
-            },
+            }
             Kind::Transaction(_)
             | Kind::Batch(_)
             | Kind::Cleaning(_)
