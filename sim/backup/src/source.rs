@@ -10,6 +10,7 @@ use trialog_core::wire::batch::{
     self, BatchHeader, BatchOptions, HEADER_LEN, NO_SEQUENCE, RecordToWrite,
 };
 use trialog_sim_base::choice::Draws;
+use trialog_sim_base::text::plain;
 use trialog_sim_harness::Detail;
 use trialog_transfer_core::backup::{self, Access, Bound};
 use trialog_transfer_core::groups::{Commit, Group, Groups, Kind, Metadata};
@@ -281,10 +282,15 @@ impl Source {
 impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (compacted, _) = &self.topics[NAMES[2]];
+        let overrides = compacted.overrides.iter();
+        let overrides = Vec::from_iter(overrides.map(|(name, value)| format!("{name}={value}")));
         write!(
             f,
-            "topic ids: {}, an epoch for each transaction: {:?}, {}: {:?}",
-            self.has_ids, self.bumps_epoch, NAMES[2], compacted.overrides
+            "topic ids: {}, an epoch for each transaction: {}, {}: {}",
+            self.has_ids,
+            plain(&self.bumps_epoch[..]),
+            NAMES[2],
+            plain(&overrides)
         )
     }
 }

@@ -1,6 +1,7 @@
 //! How plans and violations spell values. The modules are for `#[serde(with)]`.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serializer};
@@ -157,6 +158,12 @@ pub fn printable(text: String) -> String {
 #[must_use]
 pub fn plain(value: &(impl ToValue + ?Sized)) -> String {
     spell(&value.to_value())
+}
+
+/// A duration with its unit, such as `1.5ms`, for the message of a violation.
+#[must_use]
+pub fn span(duration: &Duration) -> String {
+    format!("{duration:?}")
 }
 
 fn spell(value: &decision::Value) -> String {

@@ -30,6 +30,7 @@ use trialog_sim_base::disk::PowerLoss;
 use trialog_sim_base::hash::RollingHash;
 use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::{MachineId, Net};
+use trialog_sim_base::text::plain;
 use trialog_sim_trace::Tracer;
 
 use actor::Actors;
@@ -189,7 +190,8 @@ impl<H: Host> Env<H> {
             });
             let due: Vec<usize> = due.collect();
             let message = format!(
-                "livelock: simulated time does not advance, and the nodes {due:?} have a timer that is due"
+                "livelock: simulated time does not advance, and the nodes {} have a timer that is due",
+                plain(&due)
             );
             return self.host.violate(Invariant::Progress, message);
         }

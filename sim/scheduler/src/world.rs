@@ -5,6 +5,7 @@ use std::time::Duration;
 use trialog_core::io::DiskPriority;
 use trialog_core::scheduler::{Direction, Scheduler, UrgentSync, Wait};
 use trialog_core::time::Instant;
+use trialog_sim_base::text::span;
 use trialog_sim_harness::{Checked, Runtime, require};
 
 use crate::device::Device;
@@ -141,7 +142,8 @@ impl World {
                 require!(
                     wait <= SHORT_WAIT_MAX,
                     Progress,
-                    "{name} has to wait {wait:?} for the turn of a small operation"
+                    "{name} has to wait {} for the turn of a small operation",
+                    span(&wait)
                 );
                 if self.is_syncing(UrgentSync::Commit) {
                     let last = self.last_paced.replace(turn);
@@ -243,7 +245,8 @@ impl World {
         require!(
             window <= bytes_max.max(WINDOW_BYTES_MIN),
             Late,
-            "after a write of {name}, the window has {window} bytes, so a commit can wait more than {WINDOW_TIME_MAX:?} for the device"
+            "after a write of {name}, the window has {window} bytes, so a commit can wait more than {} for the device",
+            span(&WINDOW_TIME_MAX)
         );
         Ok(())
     }
@@ -298,7 +301,8 @@ impl World {
         require!(
             waited <= wait_max,
             Progress,
-            "{name} starves: after {waited:?} its transfer still waits for {}",
+            "{name} starves: after {} its transfer still waits for {}",
+            span(&waited),
             cause_of(request.wait)
         );
         Ok(())

@@ -1,8 +1,7 @@
 //! Describes the raw inputs, effects and events of a node, without payload bytes.
 
 use trialog_core::event::{BalanceEvent, CleanerEvent, Event as NodeEvent, GroupEvent, Level};
-use trialog_core::io::{DiskDone, Effect, Input, Token};
-use trialog_sim_base::disk::Disk;
+use trialog_core::io::{DiskDone, DiskOp, Effect, Input, Token};
 use trialog_sim_base::members::short_id;
 
 use crate::cleaning::Cleaning;
@@ -46,7 +45,7 @@ pub fn input(input: &Input) -> String {
 pub fn effect(effect: &Effect) -> String {
     match effect {
         Effect::Send { conn, parts } => format!("{conn:?} send {} bytes", parts.len()),
-        Effect::Disk { token, op, .. } => format!("{} {}", name(*token), Disk::brief(op)),
+        Effect::Disk { token, op, .. } => format!("{} {}", name(*token), disk_op(op)),
         Effect::Work { token, .. } => format!("{} work", name(*token)),
         Effect::Connect { .. }
         | Effect::Object { .. }
@@ -132,4 +131,36 @@ pub fn reported(at: u64, node: i32, event: &NodeEvent) -> Option<Event> {
         },
         _ => return None,
     })
+}
+
+/// One line about an operation, without payload bytes.
+fn disk_op(op: &DiskOp) -> String {
+    match op {
+        DiskOp::Write { file, at, data } => {
+            format!("Write {{ file: {file}, at: {at}, len: {} }}", data.len())
+        }
+        DiskOp::WriteSynced { file, at, data } => {
+            format!(
+                "WriteSynced {{ file: {file}, at: {at}, len: {} }}",
+                data.len()
+            )
+        }
+        DiskOp::MakeDir { .. }
+        | DiskOp::OpenDir { .. }
+        | DiskOp::CloseDir { .. }
+        | DiskOp::RemoveDir { .. }
+        | DiskOp::List { .. }
+        | DiskOp::Create { .. }
+        | DiskOp::Open { .. }
+        | DiskOp::Close { .. }
+        | DiskOp::Rename { .. }
+        | DiskOp::Unlink { .. }
+        | DiskOp::SyncDir { .. }
+        | DiskOp::SyncFileSystem { .. }
+        | DiskOp::Read { .. }
+        | DiskOp::Truncate { .. }
+        | DiskOp::Allocate { .. }
+        | DiskOp::SetModified { .. }
+        | DiskOp::Sync { .. } => format!("{op:?}"),
+    }
 }

@@ -13,7 +13,9 @@ const PLAIN: &[&str] = &[
     "elr",
     "error_code",
     "isr",
+    "last_known_elr",
     "name",
+    "rack",
     "removing_replicas",
     "replicas",
 ];
@@ -27,6 +29,7 @@ const OTHER_CALLS: &[&str] = &[
     "note",
     "note_io",
     "panic",
+    "trace",
     "unreachable",
 ];
 
@@ -40,7 +43,11 @@ const OTHER_PATHS: &[&str] = &[
     "sim/env/src/plan/",
     "sim/harness/src/coordinator/brief.rs",
     "sim/model/src/coverage.rs",
+    "sim/replication/src/setup.rs",
+    "sim/scheduler/src/device.rs",
+    "sim/scheduler/src/flow.rs",
     "sim/src/plan/",
+    "sim/src/world/scenario/",
     "sim/trace/",
 ];
 

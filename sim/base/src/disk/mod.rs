@@ -427,39 +427,6 @@ impl Disk {
         Ok(id)
     }
 
-    /// One line about an operation, without payload bytes.
-    #[must_use]
-    pub fn brief(op: &DiskOp) -> String {
-        match op {
-            DiskOp::Write { file, at, data } => {
-                format!("Write {{ file: {file}, at: {at}, len: {} }}", data.len())
-            }
-            DiskOp::WriteSynced { file, at, data } => {
-                format!(
-                    "WriteSynced {{ file: {file}, at: {at}, len: {} }}",
-                    data.len()
-                )
-            }
-            DiskOp::MakeDir { .. }
-            | DiskOp::OpenDir { .. }
-            | DiskOp::CloseDir { .. }
-            | DiskOp::RemoveDir { .. }
-            | DiskOp::List { .. }
-            | DiskOp::Create { .. }
-            | DiskOp::Open { .. }
-            | DiskOp::Close { .. }
-            | DiskOp::Rename { .. }
-            | DiskOp::Unlink { .. }
-            | DiskOp::SyncDir { .. }
-            | DiskOp::SyncFileSystem { .. }
-            | DiskOp::Read { .. }
-            | DiskOp::Truncate { .. }
-            | DiskOp::Allocate { .. }
-            | DiskOp::SetModified { .. }
-            | DiskOp::Sync { .. } => format!("{op:?}"),
-        }
-    }
-
     /// The kind, file role and size of an operation in flight.
     #[must_use]
     pub fn subject(&self, id: OpId) -> OpSubject {

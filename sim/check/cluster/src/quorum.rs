@@ -19,6 +19,7 @@ use trialog_sim_base::Invariant;
 use trialog_sim_base::disk::Disk;
 use trialog_sim_base::machine::{Machine, machine_of};
 use trialog_sim_base::net::MachineId;
+use trialog_sim_base::text::plain;
 use trialog_sim_model::Model;
 use trialog_sim_model::image::{METADATA_LOG, segments};
 use trialog_sim_model::observation::{Check, PeerRequest};
@@ -282,7 +283,8 @@ impl Quorum {
                 Vec::from_iter(having.iter().map(|at| at + 1)),
             );
             let message = format!(
-                "the metadata up to offset {last} was committed, but only the nodes {nodes:?} have it, which are no majority of the voters"
+                "the metadata up to offset {last} was committed, but only the nodes {} have it, which are no majority of the voters",
+                plain(&nodes)
             );
             model.violate(Invariant::Lost, message);
         }

@@ -15,6 +15,7 @@ use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::machine::{machine_of, node_id};
 use trialog_sim_base::net::MachineId;
+use trialog_sim_base::text::plain;
 use trialog_sim_model::Model;
 use trialog_sim_model::observation::{Check, PeerRequest, Step};
 use trialog_sim_model::traffic::body;
@@ -95,11 +96,11 @@ impl Check for RestartedVoters {
             && !machine.disk.was_faulty()
         {
             let message = format!(
-                "node {id} votes for node {} in epoch {}, {} ms after its restart. It had to compare its metadata log with those of {needed} other voters first, but has reached only {:?}",
+                "node {id} votes for node {} in epoch {}, {} ms after its restart. It had to compare its metadata log with those of {needed} other voters first, but has reached only {}",
                 status.vote,
                 status.epoch,
                 waited / MILLISECOND,
-                Vec::from_iter(reached)
+                plain(&Vec::from_iter(reached))
             );
             model.violate(Invariant::Election, message);
         }

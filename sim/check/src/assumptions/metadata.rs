@@ -7,6 +7,7 @@ use trialog_core::wire::metadata_response::MetadataResponseTopic;
 use trialog_core::wire::{
     ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse, MetadataRequest, MetadataResponse,
 };
+use trialog_sim_base::text::plain;
 
 use super::results::{distinct, one_each};
 use super::{Checked, Context, ensure};
@@ -34,7 +35,8 @@ pub(super) fn metadata(
     let controller = response.controller_id;
     ensure!(
         controller == -1 || brokers.contains(&controller),
-        "names the controller {controller}, but lists only the brokers {brokers:?}"
+        "names the controller {controller}, but lists only the brokers {}",
+        plain(&brokers)
     );
     requested_topics(request, response, cx)?;
     for topic in response
@@ -83,7 +85,8 @@ fn partitions(topic: &MetadataResponseTopic, brokers: &BTreeSet<i32>, cx: Contex
     );
     ensure!(
         count > 0 && indexes.iter().copied().eq((0..).take(count)),
-        "has {count} partitions with the indexes {indexes:?}"
+        "has {count} partitions with the indexes {}",
+        plain(&indexes)
     );
     // Clients detect a recreated topic by its id, and send it in Fetch and Produce.
     ensure!(
@@ -102,7 +105,8 @@ fn partitions(topic: &MetadataResponseTopic, brokers: &BTreeSet<i32>, cx: Contex
         );
         ensure!(
             if has_leader { is_listed } else { leader == -1 },
-            "lists the brokers {brokers:?}, and has {} with the leader {leader} for partition {index}",
+            "lists the brokers {}, and has {} with the leader {leader} for partition {index}",
+            plain(&brokers),
             partition.error_code
         );
         // Without it, clients accept outdated metadata and detect no truncation (KIP-320).

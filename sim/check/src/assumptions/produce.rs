@@ -2,6 +2,7 @@
 
 use trialog_core::wire::produce_response::PartitionProduceResponse;
 use trialog_core::wire::{ErrorCode, ProduceRequest, ProduceResponse};
+use trialog_sim_base::text::plain;
 
 use super::metadata::address;
 use super::results::{Topic, distinct, one_per_partition};
@@ -54,7 +55,8 @@ fn partition(result: &PartitionProduceResponse) -> Checked {
     ensure!(
         invalid.is_empty()
             || (error != ErrorCode::NONE && invalid[0] >= 0 && invalid.is_sorted_by(|a, b| a < b)),
-        "has {error} for partition {index}, with errors for the records {invalid:?}"
+        "has {error} for partition {index}, with errors for the records {}",
+        plain(&invalid)
     );
     // Clients keep the leader with the highest epoch.
     let leader = &result.current_leader;

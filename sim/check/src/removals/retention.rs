@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use trialog_core::log::LogConfig;
+use trialog_sim_base::text::plain;
 
 use super::Replica;
 use super::arrivals::Arrivals;
@@ -91,7 +92,8 @@ impl Limits {
         let Some((&first, _)) = first.filter(|_| segments.contains_key(&removed.end)) else {
             let bases = Vec::from_iter(segments.keys());
             return Err(format!(
-                "retention removes only entire segments, which begin at {bases:?}"
+                "retention removes only entire segments, which begin at {}",
+                plain(&bases)
             ));
         };
         if (0..=kept_bytes.cast_signed()).contains(&self.bytes) {

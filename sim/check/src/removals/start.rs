@@ -14,6 +14,7 @@ use trialog_core::wire::{ApiKey, DeleteRecordsRequest};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::net::{ConnRole, MachineId, conn_role};
 use trialog_sim_base::records;
+use trialog_sim_base::text::plain;
 use trialog_sim_model::Model;
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::Step;
@@ -150,8 +151,9 @@ impl Starts {
             invariant: Invariant::Lost,
             offset: removed.end - 1,
             what: format!(
-                "{action} {}, but no other replica has, its unused DeleteRecords requests name {requested:?}, and {why}",
-                describe_offsets(&removed)
+                "{action} {}, but no other replica has, its unused DeleteRecords requests name {}, and {why}",
+                describe_offsets(&removed),
+                plain(requested)
             ),
         })
     }

@@ -8,6 +8,7 @@ use trialog_sim_base::clock::{EPOCH_MS, MILLISECOND, SECOND};
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::machine::{machine_of, node_id};
 use trialog_sim_base::net::MachineId;
+use trialog_sim_base::text::plain;
 use trialog_sim_model::moves::{FOLLOWER, LEADER};
 
 use crate::actions::{Action, FAULT_MAX};
@@ -152,7 +153,9 @@ impl World {
             let after = self.assignments()?;
             if must_stay && after != before {
                 let message = format!(
-                    "a rolling restart has changed the replicas from {before:?} to {after:?}"
+                    "a rolling restart has changed the replicas from {} to {}",
+                    plain(&before),
+                    plain(&after)
                 );
                 self.env.host.model.violate(Invariant::SelfHealing, message);
                 return None;

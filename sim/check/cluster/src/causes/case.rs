@@ -237,8 +237,8 @@ impl<'a> Case<'a> {
             )
         }));
         format!(
-            "The quorum has had the epochs {:?}. Brokers: {}",
-            Vec::from_iter(epochs),
+            "The quorum has had the epochs {}. Brokers: {}",
+            plain(&Vec::from_iter(epochs)),
             plain(&brokers)
         )
     }

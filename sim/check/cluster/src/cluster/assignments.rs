@@ -10,6 +10,7 @@ use trialog_core::wire::{
     CreateTopicsRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest, RegisterBrokerRecord,
     Request, Str, StreamsGroupHeartbeatRequest,
 };
+use trialog_sim_base::text::plain;
 use trialog_sim_model::describe;
 use trialog_sim_model::moves::is_fully_cordoned;
 use trialog_sim_model::traffic::Call;
@@ -101,7 +102,8 @@ impl AdminRequests {
         ensure!(
             new.isr == active && active.first() == Some(&new.leader.0),
             Assignment,
-            "a new partition must start with its active replicas {active:?} in sync and the first as leader ({})",
+            "a new partition must start with its active replicas {} in sync and the first as leader ({})",
+            plain(&active),
             describe::assignment(new)
         );
         if self.is_manual(&name, index, replicas) {
@@ -114,7 +116,8 @@ impl AdminRequests {
         ensure!(
             factors.contains(&replicas.len()),
             Assignment,
-            "the replicas are {replicas:?}, but the requested replication factor is {factors:?}"
+            "the replicas are {replicas:?}, but the requested replication factor is {}",
+            plain(&factors)
         );
         let open = (metadata.brokers.values()).filter(|broker| !is_fully_cordoned(broker));
         let stays =
@@ -252,7 +255,8 @@ pub(super) fn check_reassignment(
     ensure!(
         relocated.len() <= usize::from(is_overdue),
         Assignment,
-        "the reassignment changed the log directories of the brokers {relocated:?}"
+        "the reassignment changed the log directories of the brokers {}",
+        plain(&relocated)
     );
     if requested.contains(&None) && !is_reassigning(after) && after.replicas == original {
         return Ok(());
@@ -260,14 +264,16 @@ pub(super) fn check_reassignment(
     ensure!(
         goal == target_replicas(before) || requested.iter().flatten().any(|target| *target == goal),
         Assignment,
-        "no operator requested the replicas {goal:?}"
+        "no operator requested the replicas {}",
+        plain(&goal)
     );
     if is_reassigning(after) {
         ensure!(
             is_subset(&original, &original_replicas(after))
                 && is_subset(&original_replicas(after), &before.replicas),
             Assignment,
-            "the reassignment lost track of the original replicas {original:?}"
+            "the reassignment lost track of the original replicas {}",
+            plain(&original)
         );
         // Only a new target turns an added replica into an original one, to keep the sole copy of committed records.
         ensure!(

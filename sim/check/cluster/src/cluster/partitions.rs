@@ -2,6 +2,7 @@
 
 use trialog_core::ids::NodeId;
 use trialog_core::metadata::Partition;
+use trialog_sim_base::text::plain;
 use trialog_sim_model::describe;
 
 use super::assignments::is_reassigning;
@@ -45,7 +46,8 @@ impl Change<'_> {
         ensure!(
             is_subset(&after.elr, &expected),
             Isr,
-            "only {expected:?} may be in the ELR with a min ISR of {}",
+            "only {} may be in the ELR with a min ISR of {}",
+            plain(&expected),
             self.min_isr
         );
         if self.metadata.has_elr && before.leader != NodeId::NONE && after.leader == NodeId::NONE {

@@ -15,6 +15,7 @@ use trialog_core::partition::Partition;
 use trialog_core::wire::fetch_request::{FetchPartition, ReplicaState};
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::machine::{machine_of, node_id};
+use trialog_sim_base::text::plain;
 use trialog_sim_model::observation::Step;
 use trialog_sim_model::{Log, NodeView};
 
@@ -204,7 +205,10 @@ impl Wait {
             return Ok(());
         } else if self.witnesses.keys().any(|id| self.is_awaited(*id, leader)) {
             let ids = Vec::from_iter(self.witnesses.keys().copied());
-            format!("to reach the log of one of the electable replicas {ids:?}")
+            format!(
+                "to reach the log of one of the electable replicas {}",
+                plain(&ids)
+            )
         } else if self.may_lead_without_witness(leader) {
             return Ok(());
         } else {

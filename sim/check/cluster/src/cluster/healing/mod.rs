@@ -26,6 +26,7 @@ use trialog_core::balance::{Move, Reason, State};
 use trialog_core::config::{Dynamic, broker_key};
 use trialog_core::metadata::{Partition, Resource};
 use trialog_core::wire::{ConfigRecord, MetadataRecord};
+use trialog_sim_base::text::plain;
 use trialog_sim_model::moves::is_throttle;
 
 use super::assignments::{AdminRequests, is_reassigning, original_replicas, target_replicas};
@@ -115,7 +116,8 @@ impl HealingModel {
         ensure!(
             is_reorder || published == Some(&step),
             SelfHealing,
-            "the controller starts a move to {to:?}, but publishes {}",
+            "the controller starts a move to {}, but publishes {}",
+            plain(&to),
             published.map_or("none".to_owned(), |step| describe(step, metadata))
         );
         situation.check_start(&step, before)?;
@@ -231,11 +233,11 @@ fn steps(state: &State) -> impl Iterator<Item = &Move> {
 
 fn describe(step: &Move, metadata: &Metadata) -> String {
     format!(
-        "the move of {}-{} from {:?} to {:?} for {}",
+        "the move of {}-{} from {} to {} for {}",
         metadata.name(step.topic_id),
         step.index,
-        step.from,
-        step.to,
+        plain(&step.from),
+        plain(&step.to),
         step.reason.name()
     )
 }

@@ -7,6 +7,7 @@ use trialog_core::balance::{Move, Reason};
 use trialog_core::ids::{NodeId, Uuid};
 use trialog_core::metadata::Partition;
 use trialog_core::time::Instant;
+use trialog_sim_base::text::plain;
 use trialog_sim_model::moves::{count_racks, is_fully_cordoned, is_outage};
 
 use crate::cluster::assignments::is_reassigning;
@@ -117,7 +118,8 @@ impl Situation<'_> {
             ensure!(
                 holds,
                 SelfHealing,
-                "the controller moves the replicas to {to:?} for {}, although {objection}",
+                "the controller moves the replicas to {} for {}, although {objection}",
+                plain(&to),
                 reason.name()
             );
         }

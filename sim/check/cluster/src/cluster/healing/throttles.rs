@@ -50,8 +50,8 @@ pub(super) fn check_throttled(metadata: &Metadata, step: &Move) -> Checked {
             list.is_some_and(|list| lists(list, step.index, id))
                 && (has_rate(Resource::broker(id)) || has_rate(Resource::all_brokers())),
             SelfHealing,
-            "the controller's move to {:?} has no throttle on broker {id}",
-            step.to
+            "the controller's move to {} has no throttle on broker {id}",
+            plain(&step.to)
         );
     }
     Ok(())
