@@ -66,6 +66,8 @@ pub enum State {
 pub struct VoterHistory {
     /// The voters that the cluster was formatted or configured with.
     initial: VoterSet,
+    /// The epoch of the snapshot that the cluster starts from; 0 without one.
+    initial_epoch: i32,
     /// In the order of their appends, which is also their order in any one log.
     records: Vec<Record>,
     /// The offset of each epoch's leader change record.
@@ -105,13 +107,22 @@ impl VoterHistory {
     /// Takes the first voter set from the machines of a new cluster.
     pub fn new(machines: &[Machine]) -> VoterHistory {
         let sets = machines.iter().map(Machine::initial_voters);
+        let disks = machines.iter().map(|machine| &machine.disk);
+        let files = disks.flat_map(|disk| disk.list(0, &[METADATA_LOG]).unwrap_or_default());
+        let snapshots = files.filter_map(|name| SnapshotId::from_file_name(&name));
         VoterHistory {
+            initial_epoch: snapshots.map(|id| id.epoch.0).max().unwrap_or(0),
             initial: sets
                 .max_by_key(|set| set.len())
                 .cloned()
                 .unwrap_or_default(),
             ..VoterHistory::default()
         }
+    }
+
+    /// The last epoch of the quorum before the run.
+    pub fn initial_epoch(&self) -> i32 {
+        self.initial_epoch
     }
 
     /// An operator has requested this change.

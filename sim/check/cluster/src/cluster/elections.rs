@@ -169,6 +169,7 @@ impl VoterModel {
         if is_alone || !cx.machine.roles().controller {
             return Ok(());
         }
+        *highest_epoch = history.initial_epoch().max(*highest_epoch);
         let checked = self.check_step(cx, history, highest_epoch);
         if self.voters != *voters {
             self.voters = voters.clone();
