@@ -7,6 +7,7 @@ trialog_base::mutants! {
     PutBeforeIntent,
     SearchOneTransactionIndex,
     LookUpLocalTierOnly,
+    TrustRemoteMaxTimestamp,
     KeepObjectsOfDeletedTopic,
     TrustUnknownPut,
     CountBothTiersTwice,

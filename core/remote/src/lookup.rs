@@ -27,6 +27,10 @@ pub struct TimeLookup {
     cursor: Offset,
     /// A remote record needs this timestamp to be better than `found`.
     threshold: i64,
+    /// No record is known to reach `threshold`, which is from the remote metadata. For a segment
+    /// without timestamps, such as one with only the empty batches of an import, that has the time
+    /// of the upload.
+    is_threshold_unproven: bool,
 }
 
 impl TimeLookup {
@@ -46,6 +50,7 @@ impl TimeLookup {
             found: None,
             cursor: Offset(0),
             threshold: 0,
+            is_threshold_unproven: false,
         }
     }
 
@@ -88,6 +93,13 @@ impl TimeLookup {
             };
             self.cursor = self.cursor.max(view.log_start);
             if self.cursor >= view.start {
+                let must_repeat = std::mem::take(&mut self.is_threshold_unproven);
+                mutate!(ctx.cx.mutants, Mutant::TrustRemoteMaxTimestamp => let must_repeat = false);
+                if must_repeat {
+                    self.threshold = self.found.map_or(0, |local| local.timestamp);
+                    self.cursor = Offset(0);
+                    continue;
+                }
                 return Some(Ok(self.found));
             }
             mutate!(ctx.cx.mutants, Mutant::LookUpLocalTierOnly => return Some(Ok(self.found)));
@@ -144,10 +156,12 @@ impl TimeLookup {
                 self.found = local;
                 self.threshold = match self.query.target {
                     TimestampTarget::AtLeast(timestamp) => timestamp,
-                    TimestampTarget::Max => local
-                        .map(|local| local.timestamp)
-                        .max(self.remote_max(ctx, catalog))
-                        .unwrap_or(0),
+                    TimestampTarget::Max => {
+                        let local = local.map(|local| local.timestamp);
+                        let remote = self.remote_max(ctx, catalog);
+                        self.is_threshold_unproven = remote > local;
+                        local.max(remote).unwrap_or(0)
+                    }
                 };
                 None
             }
@@ -159,6 +173,7 @@ impl TimeLookup {
                     epoch: ctx.logs.store.epoch_at(self.log, offset),
                 });
                 self.threshold = timestamp.saturating_add(1);
+                self.is_threshold_unproven = false;
                 (self.query.target != TimestampTarget::Max).then_some(Ok(self.found))
             }
             Completion::Found(Err(error)) => Some(Err(error)),

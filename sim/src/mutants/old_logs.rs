@@ -10,6 +10,9 @@ bank! {
     /// A follower's Fetch has only the lower 32 bits of its broker epoch.
     TruncateBrokerEpoch: on replication [Progress, Isr],
 
+    /// A lookup of the greatest timestamp looks only for the upload time of a segment that has no timestamps.
+    TrustRemoteMaxTimestamp: on 1 [TimestampLookup],
+
     /// A new leader skips its segment in which the uploads of its predecessor end.
     SkipPartlyUploadedSegment: on 3 [Progress, Tiered, Retained],
 
