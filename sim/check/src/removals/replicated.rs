@@ -17,7 +17,8 @@ use trialog_sim_model::replicas::ReplicaChange;
 
 use super::{Key, Replica, newest_image};
 
-/// The greatest offset up to which each replica's log has acknowledged records.
+/// The greatest offset up to which each replica's log has acknowledged records. It spans the
+/// incarnations of a replica, because the leader cannot know that a new one lacks them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Ends(BTreeMap<(Key, NodeId), i64>);
 
