@@ -185,6 +185,12 @@ impl Replicas {
                     released.insert(partition.log, Wakeups::default());
                 }
                 let log = partition.log;
+                mutate!(cx.mutants, Mutant::ConfigureRetentionAtNextChange
+                if partition.assignment().leader == NodeId::NONE
+                => let topic = trialog_log::LogConfig {
+                    retention_ms: store_config(config).default_config.retention_ms,
+                    ..topic.clone()
+                });
                 store.configure(log, topic);
                 if partition.is_verifying() {
                     partitions.review(log);
@@ -392,11 +398,6 @@ impl Replicas {
             preferred.filter(|dir| store.directory_online(*dir) && !config.is_cordoned(*dir));
         let log = match source {
             Source::Found(log) => {
-                mutate!(cx.mutants, Mutant::ConfigureRetentionAtNextChange
-                => let properties = trialog_log::LogConfig {
-                    retention_ms: store_config(config).default_config.retention_ms,
-                    ..properties.clone()
-                });
                 store.configure(log, properties);
                 store.resume_move(cx, log);
                 log

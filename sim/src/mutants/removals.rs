@@ -45,8 +45,8 @@ bank! {
     /// earlier incarnation. It sets aside the logs of newer topics.
     CompareLogsWithOutdatedMetadata: on 3 [Assignment],
 
-    /// After a restart, a log has the broker's `retention.ms` instead of its topic's, until its
-    /// leader or ISR changes.
+    /// A log that is configured without a leader, as after a restart, has the broker's
+    /// `retention.ms` instead of its topic's until the election.
     ConfigureRetentionAtNextChange: on 1 [Configured],
 
     /// A diverged follower also truncates the uncommitted records that it shares with its leader.
