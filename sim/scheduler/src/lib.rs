@@ -11,7 +11,7 @@
 //! | A transfer leaves the queue before its timeout | No earlier one still waits, and it is alone or fits into the window. |
 //! | Time passes | No transfer waits that is first in its queue and fits. |
 //! | An urgent sync runs | A transfer that leaves the queue first yields to it, unless its priority is high enough. |
-//! | A commit runs | Reads are limited, and paced operations are at least 1 ms apart. |
+//! | A commit runs | Reads are limited to 1 MiB in flight, and paced operations are at least 1 ms apart. |
 //! | A write completes on a device without bursts | The window is at its minimum, or at most what the device takes in 32 ms. |
 //!
 //! The world has no page cache, and checks neither that writes are spread over time nor that they

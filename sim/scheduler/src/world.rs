@@ -20,6 +20,7 @@ const READ_TIMEOUT: Duration = Duration::from_millis(20);
 const PACE_INTERVAL_MIN: Duration = Duration::from_millis(1);
 const WINDOW_TIME_MAX: Duration = Duration::from_millis(32);
 const WINDOW_BYTES_MIN: u64 = 2 << 20;
+const READ_BYTES_MAX: u64 = 1 << 20;
 /// The size of a sync or a paced operation.
 const SMALL_BYTES: u64 = 4096;
 
@@ -185,6 +186,12 @@ impl World {
             );
             return Ok(self.submit(bytes, None));
         };
+        // The admission is judged by this figure. A write checks the window when it completes.
+        require!(
+            direction == Direction::Write || bytes_max <= READ_BYTES_MAX,
+            Late,
+            "the reads of {name} may have {bytes_max} bytes in flight beside a commit, instead of at most {READ_BYTES_MAX}"
+        );
         let request = Request {
             transfer: self.scheduler.request(now, priority, direction, bytes),
             priority,
