@@ -349,6 +349,10 @@ impl World {
             ..
         } = self.partitions[index];
         let to = self.offset_between(start, high_watermark);
+        self.delete_records_below(index, id, to)
+    }
+
+    pub fn delete_records_below(&mut self, index: usize, id: LogId, to: Offset) -> Checked {
         self.note(index, format_args!("delete the records below {to}"));
         self.partitions[index].start = to;
         let result = self

@@ -19,7 +19,7 @@
 //! | Invalid and repeated batches and offsets out of range, then a crash | The same. Each request got its error, or the offset of the original batch. |
 //! | All logs are truncated at once, then a crash | The same. Every truncation has ended. |
 //! | A change of `index.interval.bytes`, then a crash | The same. Recovery uses the stored interval. |
-//! | A crash, then an idle store | In each of two passes, the scrubber reads every batch of the topics from the medium. |
+//! | A crash, then an idle store | In each of two passes, the scrubber reads every batch of the topics from the medium. It then finds a flipped bit, which stays reported across a restart and until its batch is deleted. |
 //! | A crash, then a shifted base offset between two adjoining batches | A read that starts in that batch fails or returns the original, and reports no hole. |
 //! | An open, listing or read fails, in recovery or in service: an I/O error, no permission or no file descriptor | The same, at the next start |
 //! | The journal is ignored while `meta.properties` has `version=1` | The same |
