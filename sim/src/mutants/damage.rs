@@ -9,8 +9,7 @@ bank! {
         missed "one seed in thousands damages that segment while a truncation is pending; a unit test does it",
 
     /// The evidence that a log exists is discarded before a manifest lists the log. The next start misses the removal of its directory.
-    ForgetUnlistedLog: on storage [Lost]
-        missed "needs a crash before a slow write of the manifest, and then a removed directory; unit tests do it",
+    ForgetUnlistedLog: on storage [Boundary, Lost],
 
     /// Recovery takes a corrupt batch in a closed segment for a torn write.
     TruncateClosedSegmentAsTorn: on storage [Lost]

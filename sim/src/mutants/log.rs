@@ -28,12 +28,10 @@ bank! {
     TrustRecoverySnapshotBeyondSynced: on 3 [Damaged, Derived, Lost, Unsynced],
 
     /// Index entries leave memory before their batches are synced. After a rollback, the files keep those of the removed batches.
-    FlushIndexOfUnsyncedBatches: on storage [Derived, TimestampLookup]
-        missed "the write of a batch must outlast an index flush and then find the disk full; a unit test does that",
+    FlushIndexOfUnsyncedBatches: on storage [Boundary, Derived, TimestampLookup],
 
     /// Index entries leave memory without a sync. After a power loss, a recovery snapshot relies on files that have holes.
-    OmitUnsyncedIndexEntries: on storage [Derived, TimestampLookup]
-        missed "a power loss must keep the snapshot and the last entries, and lose earlier ones; a unit test does that",
+    OmitUnsyncedIndexEntries: on storage [Boundary, Derived, TimestampLookup],
 
     /// A write to an index file keeps what follows it. The sealed index ends with entries of truncated batches.
     KeepOutdatedIndexEntries: on storage [Derived, TimestampLookup]
@@ -60,8 +58,7 @@ bank! {
 
     /// The recovery point falls back to the base offset of a segment that is being sealed. Recovery takes corruption for a torn tail or for the
     /// log end.
-    LowerRecoveryPoint: on storage [Lost, InconsistentOffset, HighWatermarkRegressed]
-        missed "corruption must hit the one segment that was being sealed at the last checkpoint before a crash",
+    LowerRecoveryPoint: on storage [Boundary, Lost, InconsistentOffset, HighWatermarkRegressed],
 
     /// `partition.metadata` gets its name before its content is durable, and the next incarnation trusts it. After a power loss the log belongs
     /// to no topic.
@@ -95,8 +92,7 @@ bank! {
 
     /// A checkpoint repeats the old recovery point of an offline log, while the journal files that prove a later one are retired. Recovery
     /// silently truncates corruption as a torn tail.
-    ForgetSyncedWhenOffline: on storage [Lost, InconsistentOffset, HighWatermarkRegressed]
-        missed "a log must go offline, a checkpoint follow, and the damage lie above the checkpoint before",
+    ForgetSyncedWhenOffline: on storage [Boundary, Lost, InconsistentOffset, HighWatermarkRegressed],
 
     /// A segment is sealed before its roll is on disk, and again afterwards. The two seals collide, or
     /// the first one outlives a rollback.
@@ -193,13 +189,11 @@ bank! {
 
     /// Startup removes the clean shutdown marker before it has a journal file. After a crash in
     /// between, an intact broker leaves the ELR.
-    RemoveCleanMarkerBeforeJournal: on 3 [Isr]
-        missed "a crash must fall between two file operations of a start; a unit test does it",
+    RemoveCleanMarkerBeforeJournal: on storage [Boundary, Isr],
 
     /// A stop removes the journal before the clean shutdown marker is durable. After a power loss
     /// in between, an intact broker leaves the ELR.
-    RemoveJournalBeforeCleanMarker: on 3 [Isr]
-        missed "a power loss must fall between two file operations of a stop; a unit test does it",
+    RemoveJournalBeforeCleanMarker: on storage [Boundary, Isr],
 
     /// A clean shutdown does not sync the directory entries of the files that it writes. After a later power loss a log has no producer
     /// snapshot, which means that it had no producers: a retry is appended twice.

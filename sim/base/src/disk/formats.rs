@@ -24,6 +24,7 @@ pub(super) struct Position {
 
 #[derive(Clone, Copy)]
 pub(super) struct Batch {
+    pub base: i64,
     pub end: Position,
     pub epoch: i32,
     pub has_producer: bool,
@@ -108,6 +109,7 @@ pub(super) fn batches(segment: &[u8], mut from: usize) -> impl Iterator<Item = B
             offset: base.saturating_add(i64::from(last_offset_delta) + 1),
         };
         (magic == 2 && from <= segment.len()).then(|| Batch {
+            base,
             end,
             epoch,
             has_producer: header.get_i64() >= 0,

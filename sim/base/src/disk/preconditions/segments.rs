@@ -93,9 +93,10 @@ pub(super) fn check_swap(log: Folder<'_>, name: &str, output: &File) -> Checked 
     check_lacks_length_markers(log, base..end)?;
     let limit = log.contents("trialog-gaps").map(formats::gap_limit).min();
     let limit = limit.unwrap_or(0);
+    let gap_end = last_new_gap_end(log, base..end, output);
     require!(
-        limit >= end,
-        "it ends at offset {end}, and the synced trialog-gaps permits gaps only below {limit}"
+        limit >= gap_end,
+        "it has a gap below offset {gap_end}, and the synced trialog-gaps permits gaps only below {limit}"
     );
     // An entry has a position in the old file. A mark is no protection, because the last records of
     // a journal can be lost unnoticed.
@@ -129,6 +130,20 @@ pub(super) fn check_end_of_swap(log: Folder<'_>, name: &str) -> Checked {
         )),
         None => Ok(()),
     }
+}
+
+/// The end of the last gap in `output` at which the old segments with these `bases` have a batch, or 0.
+fn last_new_gap_end(log: Folder<'_>, bases: Range<i64>, output: &File) -> i64 {
+    let kept = Vec::from_iter(formats::batches(&output.durable, 0));
+    let is_gap_end = |offset: &i64| {
+        let index = kept.binary_search_by_key(offset, |batch| batch.base);
+        index.is_ok_and(|index| index == 0 || kept[index - 1].end.offset < *offset)
+    };
+    let old = log.segments().filter(|(base, _)| bases.contains(base));
+    let old = old.filter_map(|(_, name)| log.file(name));
+    let batches = old.flat_map(|file| formats::batches(&file.durable, 0));
+    let ends = batches.map(|batch| batch.end.offset);
+    ends.filter(is_gap_end).max().unwrap_or(0)
 }
 
 /// Whether every recovery would remove the batch that ends at `end`.

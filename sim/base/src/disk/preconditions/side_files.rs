@@ -17,9 +17,18 @@ pub(super) fn check_unlink(log: Folder<'_>, name: &str) -> Checked {
     };
     let segment = file_name(base, ".log");
     let is_empty = log.contents(&segment).all(<[u8]>::is_empty);
-    let is_swapping = log.keeps_from(0, ".swap");
     let is_truncating = log.truncations().all(|file| file.pending.is_some());
-    if is_empty || is_swapping || is_truncating {
+    if is_empty || is_truncating {
+        return Ok(());
+    }
+    // A swap drops only the entries of transactions whose records an earlier pass has removed, and
+    // the snapshots that a later one replaces.
+    if log.names().any(|name| name.ends_with(".swap")) {
+        let is_last = !log.names().any(|it| it > name && it.ends_with(".snapshot"));
+        require!(
+            suffix == ".txnindex" || is_last || log.keeps_from(base + 1, ".snapshot"),
+            "no later snapshot is synced"
+        );
         return Ok(());
     }
     let next = log.segments().find(|(other, _)| *other > base);
@@ -27,7 +36,7 @@ pub(super) fn check_unlink(log: Folder<'_>, name: &str) -> Checked {
         && next.is_none_or(|(next, _)| next >= checkpoints::recovery_point(log));
     require!(
         is_rebuilt,
-        "a power loss may leave {segment}, and no swap or truncation of it is synced"
+        "a power loss may leave {segment}, which is neither being compacted nor truncated"
     );
     Ok(())
 }
