@@ -167,10 +167,11 @@ fn may_have_joined(id: i32, previous: Option<&Partition>, state: &Partition) -> 
         return (has_leader && state.isr.contains(&id))
             || (has_hidden_states && (has_leader || !is_same_epoch));
     }
-    // The ISR change that completes a reassignment can remove the leader that has requested it.
+    // The ISR change that completes a reassignment can remove the leader that has requested it. An
+    // election from the ELR leaves its winner alone in the ISR.
     let completes_move = previous.leader != NodeId::NONE
         && !state.replicas.contains(&previous.leader.0)
-        && !previous.elr.contains(&id);
+        && (state.isr.len() > 1 || !previous.elr.contains(&id));
     completes_move || (has_hidden_states && !is_same_epoch)
 }
 
