@@ -1,6 +1,8 @@
 //! The actions in which all nodes lose power, and the files of one broker are damaged. They keep within
 //! the guarantee for one damaged broker, so no fault follows until that broker has caught up.
 
+use std::ops::Range;
+
 use trialog_core::wire::batch::Compression;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{EPOCH_MS, MILLISECOND, SECOND};
@@ -149,7 +151,8 @@ impl World {
         self.recover()?;
         let (victim, tp) = (self.leader()?, topic_partition(self.partition));
         self.protected_logs(victim)?;
-        let (log, end) = (self.env.host.model.label(tp), self.log(victim)?.end);
+        let log = self.env.host.model.label(tp);
+        let offsets = self.log(victim).map(|log| log.log_start.0..log.end.0)?;
         // The segments are written back by then, so the journal does not restore the removed one.
         self.run_for(SECOND);
         let lateness = self.draws.pick(&[FAULT_MAX, FAULT_MAX, LATENESS]);
@@ -180,15 +183,16 @@ impl World {
         self.await_catch_up()?;
         self.env.host.model.repair_started(victim, &log);
         self.env.host.model.complete_repair(victim, &log);
-        self.check_segments(&log, end.0)
+        self.check_segments(&log, offsets)
     }
 
-    /// Each replica must have all records below `end` that no request has deleted.
-    fn check_segments(&mut self, log: &str, end: i64) -> Option<()> {
+    /// Each replica must have all records at `offsets` that no request has deleted.
+    fn check_segments(&mut self, log: &str, offsets: Range<i64>) -> Option<()> {
         let kept_from = self.env.host.records.kept_from(self.partition);
+        let (start, end) = (kept_from.max(offsets.start), offsets.end);
         for broker in self.followers().into_iter().chain([self.leader()?]) {
             let disk = &self.env.machines[broker].disk;
-            if let Err(problem) = stored::is_intact(disk, 0, log, kept_from, end, false) {
+            if let Err(problem) = stored::is_intact(disk, 0, log, start, end, false) {
                 let message = format!(
                     "only one replica had lost a segment, but broker {} is in the ISR without its records: {problem}",
                     node_id(broker)

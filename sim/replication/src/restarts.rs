@@ -18,16 +18,22 @@ impl World {
     pub fn restart_before_witnesses(&mut self, _: MachineId) -> Option<()> {
         let (leader, follower) = self.prepare_outage()?;
         let previous = self.min_isr(newest(&self.env.machines)?);
-        let min_isr = self.draws.pick(&[1, 2, 3]);
+        let min_isr = self.draws.pick(&[1, 2, 3, 3]);
         self.set_min_isr(min_isr)?;
         match self.draws.below(4) {
             0 => self.shrink_isr(leader, follower)?,
             1 => self.reduce_to_pair(leader, follower)?,
             _ => self.commit_batch()?,
         }
-        self.crash_all(Fault::ProcessCrash, |world, node| {
+        let are_all_late = self.draws.one_in(2);
+        let kind = self
+            .draws
+            .pick(&[Fault::ProcessCrash, Fault::PowerCut, Fault::PowerCut]);
+        self.crash_all(kind, |world, node| {
             if node == leader {
                 MILLISECOND
+            } else if are_all_late {
+                LATENESS
             } else {
                 world.draws.pick(&[SECOND / 10, FAULT_MAX, LATENESS])
             }
