@@ -7,6 +7,7 @@
 pub mod choice;
 pub mod clock;
 pub mod damage;
+pub mod difference;
 pub mod disk;
 pub mod faults;
 pub mod hardware;

@@ -21,6 +21,7 @@ use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::ids::{Bounds, TopicNo, TopicPartition, name_of};
 use trialog_sim_base::names::topic_name;
 use trialog_sim_base::net::ToClient;
+use trialog_sim_base::text::plain;
 use trialog_sim_check::Checker;
 use trialog_sim_model::lookup::Target;
 
@@ -642,9 +643,12 @@ impl Client for Consumer {
             .into_iter()
             .map(|(tp, position)| {
                 format!(
-                    "{tp} {:?} of {:?}{}",
-                    position.offset,
-                    position.high_watermark,
+                    "{tp} at offset {} of {}{}",
+                    match position.offset {
+                        FetchOffset::At(offset) => offset.to_string(),
+                        FetchOffset::Unknown => "unknown".to_owned(),
+                    },
+                    plain(&position.high_watermark),
                     if position.has_response {
                         ""
                     } else {

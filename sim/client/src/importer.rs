@@ -20,6 +20,7 @@ use trialog_sim_base::clock::{EPOCH_MS, MILLISECOND, SECOND};
 use trialog_sim_base::net::{ClientId, ToClient};
 use trialog_sim_base::records::{self, Outgoing, ProducerSequence, RecordId};
 use trialog_sim_base::text::Nanos;
+use trialog_sim_base::text::plain;
 use trialog_sim_base::{Invariant, message};
 use trialog_sim_check::Checker;
 
@@ -402,7 +403,17 @@ impl Client for Importer {
     }
 
     fn describe_wait(&self) -> String {
-        let (end, next, result) = (self.end, self.next, self.last_error);
-        format!("acknowledged up to {end}, next request {next:?}, last result {result:?}")
+        let next = match self.next {
+            None => "nothing".to_owned(),
+            Some(Step::Mark) => "mark its topic for the import".to_owned(),
+            Some(Step::Create) => "create its topic".to_owned(),
+            Some(Step::FindLeader) => "find the leader".to_owned(),
+            Some(Step::FindEnd) => "find the committed end".to_owned(),
+            Some(Step::Append(end)) => format!("import up to offset {end}"),
+            Some(Step::Read(offset)) => format!("fetch offset {offset}"),
+            Some(Step::Promote) => "promote its topic".to_owned(),
+        };
+        let (end, error) = (self.end, plain(&self.last_error));
+        format!("acknowledged up to {end}, next step: {next}, last error: {error}")
     }
 }

@@ -27,7 +27,7 @@ pub mod streams;
 pub mod voters;
 
 use std::any::Any;
-use std::fmt::{Debug, Display};
+use std::fmt::Debug;
 
 use bytes::Bytes;
 use trialog_sim_base::choice::{Choices, Subsystem};
@@ -111,11 +111,6 @@ fn idle_pause(empty_polls: u64) -> u64 {
 /// `DefaultRecordBatch.incrementSequence`.
 fn sequence_after(first: i32, count: usize) -> i32 {
     first.wrapping_add(count as i32) & i32::MAX
-}
-
-/// An optional value in a message.
-fn or_none(value: Option<impl Display>) -> String {
-    value.map_or_else(|| "none".to_owned(), |value| value.to_string())
 }
 
 /// A simulated client process. The defaults suit a client that need not make progress.

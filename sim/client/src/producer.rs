@@ -27,13 +27,14 @@ use trialog_sim_base::ids::{TopicNo, TopicPartition};
 use trialog_sim_base::names::topic_name;
 use trialog_sim_base::net::ToClient;
 use trialog_sim_base::records::{self, Outgoing, ProducerSequence, RecordId};
+use trialog_sim_base::text::plain;
 use trialog_sim_check::Checker;
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::topics::TopicState;
 
 use crate::lookup::{self, Leaders};
 use crate::session::{Profile, Session, SessionEvent};
-use crate::{Client, Cx, or_none, sequence_after};
+use crate::{Client, Cx, sequence_after};
 
 /// The behaviour of a producer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -582,7 +583,7 @@ impl Producer {
                 format!(
                     "{} had a new producer epoch acknowledged in {tp}, but a late batch of the previous epoch returned {}",
                     self.name(),
-                    or_none(error)
+                    error.map_or("no result".to_owned(), |error| error.to_string())
                 ),
             );
         }
@@ -733,8 +734,8 @@ impl Client for Producer {
         format!(
             "connected: {}, producer id: {}, last error: {}, waits for {}",
             self.session.is_up(),
-            or_none(self.id.map(|(id, epoch)| format!("{id} in epoch {epoch}"))),
-            or_none(self.error),
+            plain(&self.id.map(|(id, epoch)| format!("{id} in epoch {epoch}"))),
+            plain(&self.error),
             pending.join(", ")
         )
     }

@@ -14,6 +14,7 @@ use trialog_core::wire::{
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::net::ToClient;
+use trialog_sim_base::text::plain;
 
 use crate::{Cx, Line, NetAction};
 
@@ -203,7 +204,7 @@ impl<T> Session<T> {
         let Some(version) = self.version(R::API) else {
             cx.checker.violate(
                 Invariant::Protocol,
-                format!("the broker does not offer {:?}", R::API),
+                format!("the broker does not offer {}", R::API.name()),
             );
             return false;
         };
@@ -280,8 +281,8 @@ impl<T> Session<T> {
                 cx.checker.violate(
                     Invariant::Protocol,
                     format!(
-                        "the response to {:?} v{version} cannot be decoded: {error:?}",
-                        R::API
+                        "the response to {} v{version} cannot be decoded: {error}",
+                        R::API.name()
                     ),
                 );
                 None
@@ -399,8 +400,9 @@ impl<T> Session<T> {
             cx.checker.violate(
                 Invariant::Protocol,
                 format!(
-                    "client {} got a response without a request: {correlation:?}",
-                    cx.me
+                    "client {} got a response without a request, with the correlation id {}",
+                    cx.me,
+                    plain(&correlation)
                 ),
             );
             return;
@@ -409,8 +411,10 @@ impl<T> Session<T> {
             cx.checker.violate(
                 Invariant::Protocol,
                 format!(
-                    "client {} got the response to {correlation:?} before the one to {}",
-                    cx.me, first.correlation
+                    "client {} got the response to request {} before the one to {}",
+                    cx.me,
+                    plain(&correlation),
+                    first.correlation
                 ),
             );
             return;

@@ -206,7 +206,14 @@ impl Checker {
         let mut found = BTreeSet::new();
         for letter in letters.records.values() {
             let (name, offset) = letter.origin(id).ok_or_else(|| {
-                format!("a dead letter of {id} has the headers {:?}", letter.headers)
+                let headers = letter.headers.iter();
+                let headers = headers.map(|(name, value)| {
+                    format!("{}={}", name.escape_ascii(), describe_bytes(value.as_ref()))
+                });
+                let headers = Vec::from_iter(headers).join(", ");
+                format!(
+                    "a dead letter of {id} lacks a valid header of its origin; it has [{headers}]"
+                )
             })?;
             let subject = format!(
                 "the dead letter of {id} for offset {offset} of {}-{}",
@@ -227,7 +234,10 @@ impl Checker {
                         .clone()
                         .filter(|_| group.rules.copies_records)
             }) {
-                return Err(format!("{subject} has the wrong value {:?}", letter.value));
+                return Err(format!(
+                    "{subject} has the wrong value {}",
+                    describe_bytes(letter.value.as_ref())
+                ));
             }
             found.insert((name, offset));
         }
@@ -251,4 +261,10 @@ impl Checker {
         }
         Ok(())
     }
+}
+
+fn describe_bytes(bytes: Option<&Bytes>) -> String {
+    bytes.map_or("null".to_owned(), |bytes| {
+        format!("\"{}\"", bytes.escape_ascii())
+    })
 }

@@ -169,7 +169,11 @@ impl Workload for Quotas {
             }
         };
         if let Some(error) = error {
-            let message = format!("a valid request to {tag:?} quotas returned {error}");
+            let verb = match tag {
+                Tag::Alter => "alter",
+                Tag::Describe => "describe",
+            };
+            let message = format!("a valid request to {verb} quotas returned {error}");
             cx.checker.violate(Invariant::Protocol, message);
         }
     }

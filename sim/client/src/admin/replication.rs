@@ -12,6 +12,7 @@ use trialog_core::wire::{ErrorCode, IncrementalAlterConfigsRequest};
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::net::ClientId;
 use trialog_sim_base::text::Nanos;
+use trialog_sim_base::text::plain;
 use trialog_sim_base::{Invariant, message};
 
 use super::{Sender, Workload};
@@ -154,9 +155,9 @@ impl Workload for Replication {
             return;
         };
         if !failed.error_code.is_retriable() {
-            let (error, reason) = (failed.error_code, &failed.error_message);
+            let (error, reason) = (failed.error_code, plain(&failed.error_message));
             let message =
-                format!("a valid change of throttles or cordons returned {error}: {reason:?}");
+                format!("a valid change of throttles or cordons returned {error}: {reason}");
             cx.checker.violate(Invariant::Protocol, message);
         }
     }

@@ -21,6 +21,7 @@ use trialog_core::metadata::{Image, Partition, Topic};
 use trialog_core::node::Node;
 use trialog_core::wire::{ApiKey, ErrorCode, Request, decode_response, request_frame};
 use trialog_sim_base::choice::{Choices, Subsystem};
+use trialog_sim_base::difference::first_difference;
 use trialog_sim_model::coverage::error_codes;
 
 /// Set in the id of a probe's connection, and in the subject of its random choices.
@@ -123,7 +124,8 @@ impl Probe {
             .ok_or("the response is malformed")?;
         let code = codes.first().copied().unwrap_or(ErrorCode::NONE);
         if !self.codes.is_empty() && !self.codes.contains(&code) {
-            return Err(format!("expected {:?}, got {code}", self.codes));
+            let expected = Vec::from_iter(self.codes.iter().map(ErrorCode::to_string));
+            return Err(format!("expected {}, got {code}", expected.join(" or ")));
         }
         self.content.as_ref().map_or(Ok(()), |check| check(frame))
     }
@@ -158,7 +160,7 @@ impl Probe {
             let response = decode_response::<R>(frame.clone(), R::API.latest_stable_version());
             compare(
                 &expected,
-                &extract(response.map_err(|error| format!("{error:?}"))?.1),
+                &extract(response.map_err(|error| error.to_string())?.1),
             )
         };
         Probe {
@@ -235,6 +237,6 @@ impl<'a> Target<'a> {
 fn compare<T: PartialEq + fmt::Debug>(expected: &T, actual: &T) -> Result<(), String> {
     match expected == actual {
         true => Ok(()),
-        false => Err(format!("expected {expected:?}, got {actual:?}")),
+        false => Err(first_difference(expected, actual)),
     }
 }

@@ -73,6 +73,28 @@ impl Step {
     }
 }
 
+impl std::fmt::Display for Step {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Step::Init => f.write_str("InitProducerId"),
+            Step::PlainCommit => f.write_str("OffsetCommit"),
+            Step::FetchOffsets => f.write_str("OffsetFetch"),
+            Step::FetchInput(stream) => write!(f, "a Fetch of {stream}"),
+            Step::AddPartition(stream) => write!(f, "AddPartitionsToTxn for {stream}"),
+            Step::Produce(stream, records) => {
+                write!(f, "a Produce of {} records to {stream}", records.len())
+            }
+            Step::AddOffsets => f.write_str("AddOffsetsToTxn"),
+            Step::CommitOffset(stream, offset, _) => {
+                write!(f, "a TxnOffsetCommit of offset {offset} of {stream}")
+            }
+            Step::Describe => f.write_str("DescribeTransactions"),
+            Step::End { commit: true } => f.write_str("an EndTxn that commits"),
+            Step::End { commit: false } => f.write_str("an EndTxn that aborts"),
+        }
+    }
+}
+
 impl Sender<'_> {
     /// Sends `request` in one of the versions of the old or of the new protocol.
     fn send<R: Request>(&mut self, cx: &mut Cx<'_>, old: &[i16], new: &[i16], request: &R) {

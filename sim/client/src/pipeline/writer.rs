@@ -19,6 +19,7 @@ use trialog_core::wire::{
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::net::ToClient;
+use trialog_sim_base::text::plain;
 use trialog_sim_check::{Checker, Consumed, Stream, TxnNo, TxnRecord};
 
 use super::requests::{Sender, Step, error_of};
@@ -375,7 +376,7 @@ impl Writer {
             Step::Init | Step::End { .. } if is_fenced => self.on_fenced(cx, error),
             _ if step.is_transactional() && (is_fenced || lacks_state) => self.abort(),
             _ => {
-                let message = format!("{} got {error} for {step:?}", self.name());
+                let message = format!("{} got {error} for {step}", self.name());
                 cx.checker.violate(Invariant::Protocol, message);
             }
         }
@@ -604,8 +605,8 @@ impl Client for Writer {
         let positions = positions.iter().flatten();
         let positions = positions.map(|(stream, position)| format!(", {stream} at {position}"));
         format!(
-            "next request: {:?}{}",
-            steps.front(),
+            "next request: {}{}",
+            plain(&steps.front().map(Step::to_string)),
             String::from_iter(positions)
         )
     }

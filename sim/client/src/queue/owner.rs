@@ -58,14 +58,22 @@ pub(super) struct Owner {
 
 impl Owner {
     pub fn outstanding(&self, queue: &Queue) -> Option<String> {
-        (self.stage != Stage::Done).then(|| {
-            format!(
-                "{} is at the stage {:?}{}",
-                queue.group(),
-                self.stage,
-                self.behind
-            )
-        })
+        let stage = match self.stage {
+            Stage::Configuring => "configuring the group",
+            Stage::CreatingTopic => "creating the topic",
+            Stage::Writing => "writing",
+            Stage::CreatingDeadLetterTopic => "creating the dead letter topic",
+            Stage::AddingPartition => "adding a partition",
+            Stage::Reading => "reading the topic",
+            Stage::AwaitingGroup => "waiting for the group",
+            Stage::ReadingLetters => "reading the dead letters",
+            Stage::Done => return None,
+        };
+        Some(format!(
+            "the owner of {} is {stage}{}",
+            queue.group(),
+            self.behind
+        ))
     }
 
     pub fn send(&mut self, cx: &mut Cx<'_>, common: &Common, link: &mut Link) {

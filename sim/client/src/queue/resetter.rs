@@ -241,8 +241,7 @@ fn check_error(cx: &mut Cx<'_>, group: &Str, error: ErrorCode) -> Option<()> {
         error,
         ErrorCode::NON_EMPTY_GROUP | ErrorCode::INVALID_GROUP_ID
     ) {
-        let message =
-            format!("a valid request for {group}, which never had a member, got {error:?}");
+        let message = format!("a valid request for {group}, which never had a member, got {error}");
         cx.checker.violate(Invariant::ShareDelivery, message);
     }
     ok(error)

@@ -52,6 +52,40 @@ fn api_of(operation: &Operation) -> (Sender, Decoder) {
     }
 }
 
+fn describe_operation(operation: &Operation) -> String {
+    match operation {
+        Operation::Initialize { state_epoch, start } => {
+            format!("an initialization with state epoch {state_epoch} and start {start}")
+        }
+        Operation::Read(leader_epoch) => format!("a read in leader epoch {leader_epoch}"),
+        Operation::Write(change) => format!(
+            "a write in leader epoch {} of {}",
+            change.leader_epoch,
+            describe_state(change)
+        ),
+        Operation::Delete => "a deletion".to_owned(),
+        Operation::Summarize => "a read of the summary".to_owned(),
+    }
+}
+
+fn describe_state(state: &State) -> String {
+    describe_offsets(state.state_epoch, state.start, expand(&state.ranges))
+}
+
+fn describe_offsets(
+    epoch: i32,
+    start: i64,
+    offsets: impl Iterator<Item = (i64, (i16, i8))>,
+) -> String {
+    let offsets = offsets.map(|(offset, (count, state))| {
+        format!(", offset {offset} in state {state} after {count} deliveries")
+    });
+    format!(
+        "state epoch {epoch}, start {start}{}",
+        String::from_iter(offsets)
+    )
+}
+
 impl StateFuzzer {
     fn group(&self, common: &Common) -> Str {
         format!("state-{}-{}", common.settings.id, self.generation).into()
@@ -165,9 +199,21 @@ impl StateFuzzer {
             _ => outcome.as_ref().err() == expected.as_ref().err(),
         };
         if !is_right {
+            let found =
+                outcome.map_or_else(|error| error.to_string(), |state| describe_state(&state));
+            let expected = expected.map_or_else(
+                |error| error.to_string(),
+                |()| {
+                    describe_offsets(
+                        self.state_epoch,
+                        self.start,
+                        self.offsets.clone().into_iter(),
+                    )
+                },
+            );
             let message = format!(
-                "the share coordinator of {group} returned {outcome:?} for {operation:?}; the model gives {expected:?} with start {} and {:?}",
-                self.start, self.offsets
+                "the share coordinator of {group} returned {found} for {}, but the model gives {expected}",
+                describe_operation(&operation)
             );
             model.violate(Invariant::ShareState, message);
         }

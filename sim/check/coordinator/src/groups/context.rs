@@ -175,8 +175,14 @@ impl<'a> Context<'a> {
                 _ => continue,
             };
             if stored_ms != now_ms {
+                let subject = match key {
+                    GroupRecordKey::OffsetCommit(key) => {
+                        format!("the offset of {}-{}", key.topic, key.partition)
+                    }
+                    _ => "the empty group".to_owned(),
+                };
                 return Err(format!(
-                    "the record of {key:?} has the time {stored_ms}, not {now_ms}"
+                    "the record of {subject} has the time {stored_ms}, not {now_ms}"
                 ));
             }
         }

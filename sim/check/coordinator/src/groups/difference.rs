@@ -5,6 +5,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use trialog_core::wire::{ErrorCode, Str};
+use trialog_sim_base::difference::first_difference;
 use trialog_sim_base::members::{assigned_partitions, short_id};
 
 use super::outcome::{MemberDescription, Outcome, Partitions};
@@ -66,7 +67,7 @@ impl Outcome {
         let differences: Vec<String> = differences.collect();
         Some(match differences.is_empty() {
             // The difference is in a detail that `fields` leaves out.
-            true => format!("expected {self:?}, found {actual:?}"),
+            true => first_difference(self, actual),
             false => differences.join("; "),
         })
     }

@@ -37,6 +37,7 @@ use trialog_core::node::Node;
 use trialog_core::time::{ExpiryTime, Instant, Now};
 use trialog_core::wire::{ApiKey, ErrorCode, Str};
 use trialog_sim_base::net::MachineId;
+use trialog_sim_base::text::plain;
 use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_model::Model;
 use trialog_sim_model::exemptions::Exemption;
@@ -408,7 +409,10 @@ impl NodeModel {
                 let open = open.ok_or_else(|| {
                     Failure::wrong(
                         None,
-                        format!("a request got a second response: {response:?}"),
+                        format!(
+                            "a request got a second response: {}",
+                            Outcome::of(&response)
+                        ),
                     )
                 })?;
                 let result = open.check_response(
@@ -649,7 +653,10 @@ impl NodeModel {
             if shard.phase == Phase::Serving && !shard.deleted_topics.is_empty() {
                 return Err(Failure::wrong(
                     None,
-                    format!("the deletion of {:?} was ignored", shard.deleted_topics),
+                    format!(
+                        "the deletion of {} was ignored",
+                        plain(&shard.deleted_topics)
+                    ),
                 ));
             }
         }

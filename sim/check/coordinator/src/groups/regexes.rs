@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::time::Instant;
 use trialog_core::wire::Str;
+use trialog_sim_base::text::plain;
 
 use super::context::Context;
 
@@ -38,7 +39,8 @@ impl Regexes {
         for (regex, topics) in cx.resolved_regexes() {
             if topics != matching(cx, &regex) {
                 cx.invalid_choice = Some(format!(
-                    "the regular expression {regex} was resolved to {topics:?}"
+                    "the regular expression {regex} was resolved to {}",
+                    plain(&topics)
                 ));
             }
             let before = self.resolved.insert(regex, (topics.clone(), cx.now.wall.0));

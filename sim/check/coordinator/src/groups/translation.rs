@@ -15,6 +15,7 @@ use trialog_core::wire::{
     self, ApiKey, DeleteGroupsRequest, ErrorCode, ListGroupsRequest, OffsetFetchRequest, Reader,
     RequestHeader, Str, TxnOffsetCommitRequest, decode_response, response_correlation_id,
 };
+use trialog_sim_base::difference::first_difference;
 use trialog_sim_base::net::is_probe;
 use trialog_sim_model::traffic::LENGTH;
 
@@ -391,7 +392,10 @@ impl Exchange {
 fn same<T: PartialEq + Debug>(what: &str, expected: T, found: T) -> Result<(), String> {
     match expected == found {
         true => Ok(()),
-        false => Err(format!("{what} should be {expected:?} but is {found:?}")),
+        false => Err(format!(
+            "in {what}, {}",
+            first_difference(&expected, &found)
+        )),
     }
 }
 

@@ -207,7 +207,7 @@ fn check_markers(
         })
     });
     unmarked.map_or(Ok(()), |(topic, index)| {
-        Err(format!("before {topic}-{index} has committed its marker, with a coordinator epoch in {epochs:?}"))
+        Err(format!("before {topic}-{index} has committed its marker, with a coordinator epoch from {} to {}", epochs.start(), epochs.end()))
     })
 }
 

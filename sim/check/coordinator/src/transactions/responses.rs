@@ -17,11 +17,12 @@ use trialog_core::wire::{
     WriteTxnMarkersRequest, decode_response,
 };
 use trialog_sim_base::net::MachineId;
+use trialog_sim_base::text::plain;
 
 use super::coordinator::{Coordinator, Entry};
 use super::history::{Histories, PartitionName};
 use super::replay::{Marker, Producer};
-use super::state::{LAST_EPOCH, Shown, State, Status};
+use super::state::{LAST_EPOCH, Shown, State, Status, shown_producer};
 
 pub(super) const APIS: [ApiKey; 7] = [
     ApiKey::InitProducerId,
@@ -366,14 +367,18 @@ impl Exchange<'_> {
             let explains =
                 |state: Option<&State>, error| explains_init_error(state, expected, error);
             return self.require(&id, response.error_code, explains, || {
-                format!("producer {expected:?}")
+                shown_producer(expected)
             });
         }
         let is_written = explains_grant(&self.states(&id), expected, granted, timeout_ms);
         (!is_written).then(|| {
             self.contradiction(
                 &id,
-                &format!("producer {granted:?} for {expected:?} and a timeout of {timeout_ms} ms"),
+                &format!(
+                    "{} for {} and a timeout of {timeout_ms} ms",
+                    shown_producer(granted),
+                    shown_producer(expected)
+                ),
             )
         })
     }
@@ -388,7 +393,12 @@ impl Exchange<'_> {
         let explains =
             |state: Option<&State>, error| explains_add(state, producer, partition, error);
         self.require(id, error, explains, || {
-            format!("producer {producer:?} and {}-{}", partition.0, partition.1)
+            format!(
+                "{} and {}-{}",
+                shown_producer(producer),
+                partition.0,
+                partition.1
+            )
         })
     }
 
@@ -462,7 +472,13 @@ impl Exchange<'_> {
             &request.transactional_id,
             response.error_code,
             explains,
-            || format!("{kind} by producer {producer:?}, with the next producer {granted:?}"),
+            || {
+                format!(
+                    "{kind} by {}, which continues as {}",
+                    shown_producer(producer),
+                    shown_producer(granted)
+                )
+            },
         )
     }
 
@@ -493,7 +509,17 @@ impl Exchange<'_> {
                 &described.transactional_id,
                 described.error_code,
                 explains,
-                || format!("{described:?}"),
+                || {
+                    let names = partitions.iter().map(|(topic, index)| format!("{topic}-{index}"));
+                    format!(
+                        "the state {} of {}, with a timeout of {} ms, the start {} and the partitions {}",
+                        described.transaction_state,
+                        shown_producer((described.producer_id, described.producer_epoch)),
+                        described.transaction_timeout_ms,
+                        described.transaction_start_time_ms,
+                        plain(&Vec::from_iter(names))
+                    )
+                },
             )
         })
     }
@@ -505,7 +531,7 @@ impl Exchange<'_> {
             (states.is_empty() || states.iter().any(|name| *name == state.status.name()))
                 && (producer_ids.is_empty() || producer_ids.contains(&state.producer.0))
         };
-        let filters = || format!("the filters {states:?} and {producer_ids:?}");
+        let filters = || format!("the filters {} and {producer_ids:?}", plain(states));
         let listed = &response.transaction_states;
         let wrong = listed.iter().find_map(|listed| {
             let is_listed = |state: &State| {
@@ -515,7 +541,12 @@ impl Exchange<'_> {
             };
             let explains = |state: Option<&State>, _| state.is_some_and(is_listed);
             self.require(&listed.transactional_id, ErrorCode::NONE, explains, || {
-                format!("{} with {listed:?}", filters())
+                format!(
+                    "{} with the state {} of producer {}",
+                    filters(),
+                    listed.transaction_state,
+                    listed.producer_id
+                )
             })
         });
         let has_other_filter =
@@ -558,19 +589,34 @@ impl Exchange<'_> {
 
     fn markers(&self) -> Option<String> {
         let (request, response) = self.decode::<WriteTxnMarkersRequest>()?;
-        request.markers.iter().zip(&response.markers).find_map(|(sent, result)| {
-            let producer = (sent.producer_id, sent.producer_epoch);
-            let marker = Marker { commit: sent.transaction_result, coordinator_epoch: sent.coordinator_epoch };
-            let mut succeeded = result.topics.iter().flat_map(|topic| {
-                let succeeded = topic.partitions.iter().filter(|result| result.error_code == ErrorCode::NONE);
-                succeeded.map(|result| (topic.name.clone(), result.partition_index))
-            });
-            let (topic, index) = succeeded.find(|partition| {
-                self.histories.get(partition).is_some_and(|history| {
-                    history.markers_since(self.request.arrived, producer).all(|committed| committed != marker)
-                })
-            })?;
-            Some(format!("success for producer {producer:?}, before {topic}-{index} has committed its marker"))
-        })
+        request
+            .markers
+            .iter()
+            .zip(&response.markers)
+            .find_map(|(sent, result)| {
+                let producer = (sent.producer_id, sent.producer_epoch);
+                let marker = Marker {
+                    commit: sent.transaction_result,
+                    coordinator_epoch: sent.coordinator_epoch,
+                };
+                let mut succeeded = result.topics.iter().flat_map(|topic| {
+                    let succeeded = topic
+                        .partitions
+                        .iter()
+                        .filter(|result| result.error_code == ErrorCode::NONE);
+                    succeeded.map(|result| (topic.name.clone(), result.partition_index))
+                });
+                let (topic, index) = succeeded.find(|partition| {
+                    self.histories.get(partition).is_some_and(|history| {
+                        history
+                            .markers_since(self.request.arrived, producer)
+                            .all(|committed| committed != marker)
+                    })
+                })?;
+                Some(format!(
+                    "success for {}, before {topic}-{index} has committed its marker",
+                    shown_producer(producer)
+                ))
+            })
     }
 }

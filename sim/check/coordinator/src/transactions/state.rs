@@ -193,6 +193,14 @@ pub(super) fn is_legal(before: Option<&State>, next: Option<&State>) -> bool {
         && (!next.status.is_idle() || next.partitions.is_empty())
 }
 
+/// A producer as violation messages show it.
+pub(super) fn shown_producer(producer: impl Into<Option<Producer>>) -> String {
+    match producer.into() {
+        Some((id, epoch)) => format!("producer {id} in epoch {epoch}"),
+        None => "a new producer".to_owned(),
+    }
+}
+
 /// A state as violation messages show it.
 pub(super) struct Shown<'a>(pub Option<&'a State>);
 

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use trialog_core::wire::Str;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::ids::{TopicNo, TopicPartition, next_of_name};
+use trialog_sim_base::text::plain;
 use trialog_sim_model::admin::FORWARDED;
 
 use super::{Admin, Sender, Workload};
@@ -64,6 +65,50 @@ impl Task {
             Task::Move(..) => TaskKind::Reassign,
             Task::Wrong(_) => TaskKind::InvalidRequests,
         })
+    }
+}
+
+impl std::fmt::Display for Task {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let name = |topic: &TopicNo| trialog_sim_base::names::topic_name(*topic);
+        match self {
+            Task::Create(topic) | Task::Wrong(topic) => {
+                let configs = topic.configs.iter();
+                let configs =
+                    Vec::from_iter(configs.map(|(name, value)| format!("{name}={value}")));
+                write!(
+                    f,
+                    "the creation of {} with {} partitions, {} replicas and the properties {}",
+                    name(&topic.id),
+                    topic.partitions,
+                    topic.replication_factor,
+                    plain(&configs)
+                )
+            }
+            Task::Grow(topic, count) => {
+                write!(f, "the growth of {} to {count} partitions", name(topic))
+            }
+            Task::Delete(topic) => write!(f, "the deletion of {}", name(topic)),
+            Task::DeleteRecords(tp, end) => write!(f, "the deletion of {tp} below offset {end}"),
+            Task::Configure(topic, property, value) => {
+                write!(
+                    f,
+                    "the change of {property} of {} to {}",
+                    name(topic),
+                    plain(value)
+                )
+            }
+            Task::ShrinkOffsets => f.write_str("the change of the internal topics' segment size"),
+            Task::Move("", topic, index, replicas) => {
+                write!(f, "the move of {}-{index} to {replicas:?}", name(topic))
+            }
+            Task::Move(topic, _, index, replicas) => {
+                write!(f, "the move of {topic}-{index} to {replicas:?}")
+            }
+            Task::Elect(topic, index) => write!(f, "the unclean election for {topic}-{index}"),
+            Task::ElectPreferred => f.write_str("the election of the preferred leaders"),
+            Task::List => f.write_str("the listing of topics"),
+        }
     }
 }
 
@@ -299,6 +344,7 @@ impl Workload for Topics {
     }
 
     fn outstanding(&self) -> Option<String> {
-        (self.has_requests() || !self.has_final_listing).then(|| format!("{:?}", self.tasks))
+        (self.has_requests() || !self.has_final_listing)
+            .then(|| plain(&Vec::from_iter(self.tasks.iter().map(Task::to_string))))
     }
 }

@@ -65,7 +65,7 @@ impl Topics {
                 match error {
                     Some(ErrorCode::NONE) => cx.checker.violate(
                         Invariant::Protocol,
-                        format!("{:?} was not rejected", sent.task),
+                        format!("{} was not rejected", sent.task),
                     ),
                     Some(_) => self.done(cx),
                     None => self.on_missing_result(cx, &sent.task),
@@ -274,7 +274,7 @@ impl Topics {
     fn on_missing_result(&mut self, cx: &mut Cx<'_>, task: &Task) {
         cx.checker.violate(
             Invariant::Protocol,
-            format!("the response to {task:?} has no result for it"),
+            format!("the response to {task} has no result for it"),
         );
     }
 
@@ -299,6 +299,6 @@ impl Topics {
             return;
         }
         cx.checker
-            .violate(Invariant::Replay, format!("{task:?} returned {error}"));
+            .violate(Invariant::Replay, format!("{task} returned {error}"));
     }
 }

@@ -22,6 +22,7 @@ use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::ids::{GroupNo, TopicNo};
 use trialog_sim_base::names::{group_name, topic_number};
 use trialog_sim_base::net::ToClient;
+use trialog_sim_base::text::plain;
 
 use crate::lookup::{Coordinator, coordinator_node};
 use crate::session::{Profile, Session, SessionEvent};
@@ -234,7 +235,13 @@ impl GroupFuzzer {
                 self.coordinator = coordinator_node(&response).ok();
                 let text = response.error_message.as_deref();
                 if self.coordinator.is_some() && (1..4).contains(&version) && text != Some("NONE") {
-                    cx.checker.violate(Invariant::Protocol, format!("FindCoordinator v{version} succeeded with the message {text:?}, not NONE"));
+                    cx.checker.violate(
+                        Invariant::Protocol,
+                        format!(
+                            "FindCoordinator v{version} succeeded with the message {}, not NONE",
+                            plain(&text)
+                        ),
+                    );
                 }
                 None
             }

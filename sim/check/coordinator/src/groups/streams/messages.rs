@@ -7,12 +7,13 @@ use trialog_core::group::streams::HeartbeatResult;
 use trialog_core::wire::streams_group_describe_response::{Assignment, DescribedGroup};
 use trialog_core::wire::{Str, StreamsGroupHeartbeatRequest};
 use trialog_sim_base::members::task_name;
+use trialog_sim_base::text::plain;
 
 use super::STREAMS;
 use crate::groups::outcome::{Description, MemberDescription};
 
 /// An active or a standby task.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Task {
     /// The subtopology and the partition.
     pub id: (Str, i32),
@@ -57,7 +58,24 @@ impl Task {
     }
 }
 
-impl fmt::Debug for Task {
+fn task_list(tasks: &Tasks) -> String {
+    plain(&Vec::from_iter(tasks.iter().map(Task::to_string)))
+}
+
+fn endpoint_list(endpoints: &Endpoints) -> String {
+    let endpoints = endpoints.iter().map(|((host, port), partitions)| {
+        let partitions = partitions.iter().map(|(topic, index, is_active)| {
+            format!(
+                "{topic}-{index}{}",
+                if *is_active { "" } else { " (standby)" }
+            )
+        });
+        format!("{host}:{port} with {}", plain(&Vec::from_iter(partitions)))
+    });
+    plain(&Vec::from_iter(endpoints))
+}
+
+impl fmt::Display for Task {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&task_name(&self.id.0, self.id.1, self.is_active))
     }
@@ -133,17 +151,26 @@ impl Reply {
 
     /// The names and values for a violation message.
     pub fn fields(&self) -> [(&'static str, String); 5] {
-        fn optional(value: Option<impl fmt::Debug>) -> String {
-            value.map_or("unchanged".to_owned(), |value| format!("{value:?}"))
-        }
+        let unchanged = || "unchanged".to_owned();
+        let missing_topics = self.missing_topics.iter();
+        let missing_topics =
+            missing_topics.map(|(name, count)| format!("{name} with {count} partitions"));
         [
             ("member epoch", self.epoch.to_string()),
-            ("set of status codes", format!("{:?}", self.statuses)),
-            ("assignment", optional(self.tasks.as_ref())),
-            ("map of endpoints", optional(self.endpoints.as_ref())),
+            ("set of status codes", plain(&self.statuses)),
+            (
+                "assignment",
+                self.tasks.as_ref().map_or_else(unchanged, task_list),
+            ),
+            (
+                "map of endpoints",
+                self.endpoints
+                    .as_ref()
+                    .map_or_else(unchanged, endpoint_list),
+            ),
             (
                 "list of topics to create",
-                format!("{:?}", self.missing_topics),
+                plain(&Vec::from_iter(missing_topics)),
             ),
         ]
     }
@@ -162,8 +189,10 @@ impl fmt::Display for DescribedMember {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "a member in epoch {} with {:?} and target {:?}",
-            self.epoch, self.assigned, self.target
+            "a member in epoch {} with {} and target {}",
+            self.epoch,
+            task_list(&self.assigned),
+            task_list(&self.target)
         )
     }
 }

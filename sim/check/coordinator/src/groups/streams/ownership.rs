@@ -52,7 +52,7 @@ impl Streams {
             .iter()
             .try_for_each(|task| match self.rival(id, task) {
                 Some((rival, role)) => Err(format!(
-                    "{id} has the task {task:?} while {rival} owns {role:?}"
+                    "{id} has the task {task} while {rival} owns {role}"
                 )),
                 None => Ok(()),
             })
@@ -66,7 +66,7 @@ impl Streams {
             .find(|task| !task.continues_in(&member.target))
         {
             return Err(format!(
-                "{id} keeps the task {task:?}, which is not in its target"
+                "{id} keeps the task {task}, which is not in its target"
             ));
         }
         let is_due = |task: &&Task| {
@@ -74,7 +74,7 @@ impl Streams {
         };
         match member.target.difference(&member.assigned).find(is_due) {
             Some(task) => Err(format!(
-                "{id} does not get the task {task:?}, although it is free"
+                "{id} does not get the task {task}, although it is free"
             )),
             None => Ok(()),
         }

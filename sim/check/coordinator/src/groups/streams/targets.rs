@@ -80,10 +80,7 @@ impl Streams {
             for task in &member.target {
                 found.entry(&task.id).or_default()[usize::from(!task.is_active)] += 1;
                 if !in_process.insert((&task.id, &member.process)) {
-                    return Err(format!(
-                        "the target has {task:?} twice in {}",
-                        member.process
-                    ));
+                    return Err(format!("the target has {task} twice in {}", member.process));
                 }
             }
             let active = member.target.iter().filter(|task| task.is_active).count();
@@ -101,11 +98,15 @@ impl Streams {
                 .iter()
                 .map(|(id, has_state)| (id, [1, standbys * usize::from(*has_state)])),
         );
-        match found == expected {
-            true => Ok(()),
-            false => Err(format!(
-                "the numbers of active and standby owners should be {expected:?} but are {found:?}"
-            )),
-        }
+        let mut ids = expected.keys().chain(found.keys());
+        let Some(id) = ids.find(|id| expected.get(*id) != found.get(*id)) else {
+            return Ok(());
+        };
+        let [active, standby] = expected.get(id).copied().unwrap_or_default();
+        let [found_active, found_standby] = found.get(id).copied().unwrap_or_default();
+        Err(format!(
+            "the task {}_{} should have {active} active and {standby} standby owners, but has {found_active} and {found_standby}",
+            id.0, id.1
+        ))
     }
 }

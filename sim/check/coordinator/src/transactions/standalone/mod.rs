@@ -4,6 +4,7 @@
 //! each decision, and there are no delays, so its causes and deadlines are exact.
 
 mod request;
+mod words;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -184,7 +185,10 @@ impl Standalone {
 
     fn check_response(&mut self, call: &Call<'_>, waiter: Waiter, response: &Response) -> Checked {
         let Some(open) = self.requests.remove(&waiter) else {
-            return mismatch(format!("no request waits for the response {response:?}"));
+            return mismatch(format!(
+                "no request waits for the response {}",
+                words::response(response)
+            ));
         };
         let request = &open.request;
         let states = match request.transactional_id() {
@@ -210,7 +214,9 @@ impl Standalone {
         }
         let states = shown(states);
         mismatch(format!(
-            "the response to {request:?} is {response:?}, but the records give {states}"
+            "the response to {} is {}, but the records give {states}",
+            words::request(request),
+            words::response(response)
         ))
     }
 
@@ -228,7 +234,8 @@ impl Standalone {
             return Ok(());
         }
         let states = shown(states);
-        let message = format!("the coordinator has {described:?}, but its records give {states}");
+        let described = words::list(described.iter().map(words::response));
+        let message = format!("the coordinator has {described}, but its records give {states}");
         Err((Invariant::Replay, message))
     }
 
@@ -256,7 +263,8 @@ impl Standalone {
         }
         let decided = shown(decided.into_iter().map(|(_, state)| Some(state)));
         mismatch(format!(
-            "the coordinator requests the markers {endings:?} for the decisions {decided}"
+            "the coordinator requests the markers {} for the decisions {decided}",
+            words::list(endings.iter().map(words::ending))
         ))
     }
 
@@ -270,7 +278,11 @@ impl Standalone {
                 .transactional_id()
                 .and_then(|id| self.states.get(id));
             if !state.is_some_and(|state| state.status.is_ending()) {
-                let message = format!("there is no response to {request:?} in {}", Shown(state));
+                let message = format!(
+                    "there is no response to {} in {}",
+                    words::request(request),
+                    Shown(state)
+                );
                 return Err((Invariant::Progress, message));
             }
         }
