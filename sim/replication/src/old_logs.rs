@@ -50,7 +50,7 @@ impl fmt::Display for OldLogs {
         if self.has_uneven_segments {
             f.write_str(" segments=uneven")?;
         }
-        if let Some(OldMetadata { offset, epoch }) = self.metadata {
+        if let Some(OldMetadata { offset, epoch, .. }) = self.metadata {
             write!(f, " metadata_offset={offset} quorum_epoch={epoch}")?;
         }
         Ok(())

@@ -34,12 +34,22 @@ impl OldLogs {
     }
 
     pub(super) fn validate(&self, field: &Field<'_>, plan: &Plan) -> Result<(), PlanError> {
-        if let Some(OldMetadata { offset, epoch }) = self.metadata {
+        if let Some(OldMetadata {
+            offset,
+            epoch,
+            next_producer_id,
+        }) = self.metadata
+        {
             let is_static = plan.cluster.dynamic_quorum.is_none();
             field.require("metadata", is_static, "expected a static quorum")?;
             let field = field.get("metadata");
             field.within("offset", offset, 1..=METADATA_OFFSET_MAX)?;
             field.within("epoch", epoch, 1..=METADATA_EPOCH_MAX)?;
+            field.within(
+                "next_producer_id",
+                next_producer_id.unwrap_or(0),
+                0..=1 << 39,
+            )?;
         }
         for (index, topic) in self.topics.iter().enumerate() {
             let field = field.get("topics").at(index);

@@ -26,6 +26,8 @@ use crate::{Client, Cx, sequence_after};
 
 /// The producers that write at the start: enough for several chunks of packed producers.
 const FIRST_PRODUCERS: usize = 200;
+/// No run allocates an id this high.
+const FIRST_ID: i64 = 1 << 40;
 /// So many of their requests are in flight together.
 const BURST: usize = 25;
 /// The expiring producers of a burst reach the age of the plan within this time.
@@ -120,7 +122,7 @@ impl Fleet {
         let backdate_ms = self.settings.backdate_ms.filter(|_| !is_live);
         let spread_ms = cx.below(EXPIRY_SPREAD_MS, 4) as i64;
         self.producers.push(Producer {
-            id: ((index as i64 + 1) << 32) + self.settings.id as i64,
+            id: FIRST_ID + ((index as i64) << 32) + self.settings.id as i64,
             epoch: [0, i16::MAX - 1, i16::MAX][cx.below(3, 5) as usize],
             next_sequence: [0, i32::MAX - 2, i32::MAX - 1, i32::MAX][cx.below(4, 6) as usize],
             backdate_ms: backdate_ms.map_or(0, |ms| (ms - spread_ms).max(0)),

@@ -1,7 +1,8 @@
 //! A metadata log with a long past, whose offsets, and so the brokers' epochs, exceed 32 bits.
 //!
 //! The controllers of a static quorum start from a snapshot, and have deleted the log below it. All
-//! brokers and topics of that past are gone, so the snapshot has only what Kafka begins a cluster with.
+//! brokers and topics of that past are gone, so the snapshot has only what Kafka begins a cluster with,
+//! and the end of the allocated producer ids.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -27,6 +28,9 @@ pub struct OldMetadata {
     pub offset: i64,
     /// The last epoch of the quorum.
     pub epoch: i32,
+    /// The first producer id that is not allocated yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_producer_id: Option<i64>,
 }
 
 impl OldMetadata {
@@ -36,6 +40,7 @@ impl OldMetadata {
         OldMetadata {
             offset: draw_first_offset(draws, lead_max),
             epoch: draws.pick(&[1 << 15, 1 << 16, 1 << 30]) - draws.between(1, 3) as i32,
+            next_producer_id: Some(draws.pick(&[1 << 31, 1 << 32]) - draws.between(1, 5) as i64),
         }
     }
 
@@ -52,9 +57,17 @@ impl OldMetadata {
 
     fn files(self, machine: &Machine) -> Vec<(String, Bytes)> {
         let (end, epoch) = (Offset(self.offset), LeaderEpoch(self.epoch));
+        let mut records = first_records(machine);
+        records.extend(self.next_producer_id.map(|next_producer_id| {
+            MetadataRecord::from(message!(ProducerIdsRecord {
+                broker_id: -1,
+                broker_epoch: -1,
+                next_producer_id
+            }))
+        }));
         let snapshot = Checkpoint {
             last_timestamp: EPOCH_MS,
-            records: first_records(machine),
+            records,
             ..Checkpoint::default()
         };
         let state = QuorumState {
