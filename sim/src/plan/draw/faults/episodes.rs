@@ -39,10 +39,13 @@ const LENGTHS_MS: [u64; 10] = [300, 300, 700, 700, 1500, 1500, 2500, 4000, 4000,
 const ONSET_MS_MAX: u64 = 2000;
 const FAULT_COUNTS: [u64; 6] = [1, 2, 3, 3, 4, 5];
 
-/// Whether the kind belongs into episodes. A disaster takes effect only after the final read.
+/// Whether the kind belongs into episodes. A disaster takes effect only after the final read, and a
+/// load during a compaction only at the next cleaning pass.
 pub(super) fn is_disruptive(kind: Fault) -> bool {
     let mut steps = kind.spec().involves.iter().chain([&kind]);
-    !DISASTERS.contains(&kind) && steps.any(|step| DISRUPTIONS.contains(step))
+    !DISASTERS.contains(&kind)
+        && kind != Fault::LoadDuringCompaction
+        && steps.any(|step| DISRUPTIONS.contains(step))
 }
 
 /// Fits a fault into the `remaining` time of its episode. A kind that needs more to have its effect
