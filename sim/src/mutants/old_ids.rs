@@ -3,7 +3,7 @@
 bank! {
     /// A log that has rejected the first batches of a producer takes the one with the lowest sequence for the earliest. If the sequence
     /// wraps between them, the retry of the first gets OUT_OF_ORDER_SEQUENCE_NUMBER.
-    CompareSequencesWithoutWrap: on 1 [Order],
+    CompareSequencesWithoutWrap: on storage [Order],
 
     /// Sequence 0 does not follow the greatest one, so a producer fails after two billion records.
     RejectWrappedSequence: on 1 [Order, Protocol],

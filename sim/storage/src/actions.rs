@@ -25,6 +25,8 @@ use crate::{Checked, require};
 const TRANSACTIONAL: [ProducerId; 2] = [ProducerId(3), ProducerId(4)];
 /// Its sequence wraps within a few batches, and the low 32 bits of its id are those of another.
 pub const OLD_PRODUCER: ProducerId = ProducerId((1 << 32) + 1);
+/// The first sequence of that producer.
+pub const OLD_SEQUENCE: i32 = i32::MAX - 2;
 pub const PRODUCERS: [ProducerId; 4] = [
     ProducerId(1),
     OLD_PRODUCER,
@@ -220,6 +222,13 @@ impl World {
         let (append, content) =
             draw_batch(draws, partition, timestamp, self.setup.has_transactions);
         let (mut header, body) = (append.batch.header, append.batch.body.clone());
+        if header.base_sequence == OLD_SEQUENCE {
+            // The broker has rejected a later batch of this producer, before it became the leader.
+            let mut later = header;
+            later.base_sequence = 0;
+            self.process
+                .call(|store, _| store.note_rejected(id, &later))?;
+        }
 
         match self
             .process

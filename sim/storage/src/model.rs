@@ -130,7 +130,7 @@ impl Partition {
 
     pub fn next_sequence(&self, producer: ProducerId) -> i32 {
         match self.last_sequence(producer) {
-            -1 if producer == crate::actions::OLD_PRODUCER => i32::MAX - 2,
+            -1 if producer == crate::actions::OLD_PRODUCER => crate::actions::OLD_SEQUENCE,
             last => last.checked_add(1).unwrap_or(0),
         }
     }

@@ -3,7 +3,8 @@
 //! All of them write a batch within the first seconds. About half use timestamps that make them
 //! expire during the run, since Kafka's `ProducerStateManager` dates a producer by its last batch.
 //! The others are *live*, and must stay known between expiring neighbours. Later, single producers
-//! continue or repeat their last batch, and new ones arrive with two batches in flight.
+//! continue or repeat their last batch, and new ones arrive with two batches in flight, between
+//! which their sequence wraps.
 //!
 //! They look like producers of an old cluster: their ids differ only above the low 32 bits, and many
 //! have one of the last epochs and sequences. They do not request these ids. A partition of Kafka
@@ -113,6 +114,7 @@ impl Fleet {
             Some(_) | None => self.add_batch(cx, known),
         }
         let new = self.add_producer(cx, true);
+        self.producers[new].next_sequence = i32::MAX;
         self.add_batch(cx, new);
         self.add_batch(cx, new);
     }
