@@ -218,8 +218,8 @@ impl Quorum {
             Subject::Quorum,
             "changes the voters",
             "its epoch and the previous change are committed",
-            voters = self.voters().to_string(),
-            new_voters = voters.to_string(),
+            voters = self.voters().ids(),
+            new_voters = voters.ids(),
             previous_change = self.voters_offset(),
             high_watermark = self.log.high_watermark(),
             epoch_committed = self.role.has_committed_epoch(&self.log)

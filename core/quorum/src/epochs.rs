@@ -169,7 +169,7 @@ impl Quorum {
             sender,
             sent_epoch,
             epoch = self.state.epoch(),
-            voters = self.voters().to_string()
+            voters = self.voters().ids()
         );
     }
 

@@ -346,7 +346,8 @@ impl Partition {
         lag_max: Duration,
         may_join: impl Fn(NodeId, i64) -> bool,
     ) {
-        let Some(followers) = self.followers().filter(|_| cx.out.decisions.is_enabled()) else {
+        let is_reported = cx.out.decisions.is_enabled() && self.usable(None).is_ok();
+        let Some(followers) = self.followers().filter(|_| is_reported) else {
             return;
         };
         for &follower in (self.assignment.replicas.iter()).filter(|id| **id != self.node) {
@@ -370,7 +371,6 @@ impl Partition {
                 match followers.proposed() {
                     Some(_) => "an earlier proposal is undecided",
                     None if self.successor().is_some() => "it hands over its leadership",
-                    None if self.usable(None).is_err() => "its log is not usable",
                     None => reason,
                 },
                 follower,

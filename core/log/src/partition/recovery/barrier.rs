@@ -156,7 +156,7 @@ impl Barrier {
                 => let must_sync = data.offsets.synced < data.offsets.end);
             mutate!(cx.mutants, Mutant::TrustReplayedPageCache if evidence.durable() > Offset(0)
                 => let must_sync = data.offsets.synced < data.offsets.end);
-            if !must_sync && !evidence.is_clean() {
+            if !must_sync && !evidence.is_clean() && evidence.truncation().is_none() {
                 decision!(
                     cx.out,
                     data.identity.subject(),
@@ -169,8 +169,7 @@ impl Barrier {
                     synced = data.offsets.synced,
                     end = data.offsets.end,
                     removed_bytes = found.removed_bytes,
-                    known_durable = evidence.durable(),
-                    truncating = evidence.truncation().is_some()
+                    known_durable = evidence.durable()
                 );
             }
             if must_sync {

@@ -630,11 +630,10 @@ impl Recovery {
             known_durable = self.evidence.durable(),
             producer_snapshots = data.snapshots,
             producers = data.producers.len(),
-            last_epoch = data.epochs.entries().last().map(|(epoch, _)| *epoch),
-            transaction_indexes = Vec::from_iter(
-                (data.segments.iter()).filter_map(|it| it.has_aborted.then_some(it.base))
-            ),
-            aborted_transactions = data.aborted.within(Offset(0), Offset(i64::MAX)).count()
+            leader_epochs = (data.epochs.entries().iter())
+                .filter(|(_, start)| *start < end)
+                .count(),
+            aborted_in_each_index = aborted_in_each_index(data)
         );
         io.signal(Signal::Scanned(data.id()));
         self.phase = Phase::Barrier(Barrier::start(
@@ -709,6 +708,18 @@ impl Recovery {
             recovered: !self.evidence.is_clean(),
         });
     }
+}
+
+/// How many aborted transactions the log knows of in each segment that has a transaction index.
+fn aborted_in_each_index(data: &Contents) -> Option<Vec<usize>> {
+    let indexed = data.segments.iter().filter(|segment| segment.has_aborted);
+    let counts = Vec::from_iter(indexed.map(|segment| {
+        let offsets = segment.base..data.next_base(segment.base).unwrap_or(Offset(i64::MAX));
+        let all = data.aborted.within(Offset(0), Offset(i64::MAX));
+        all.filter(|aborted| offsets.contains(&aborted.last))
+            .count()
+    }));
+    (!counts.is_empty()).then_some(counts)
 }
 
 /// The journal's offsets for a log that has had so many `truncations`.
