@@ -8,7 +8,7 @@ use trialog_wire::ids::{LeaderEpoch, NodeId, Offset};
 use super::{Quorum, Role};
 
 /// This node's view of the metadata quorum.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuorumStatus {
     /// Kafka's name for the node's role.
     pub state: &'static str,

@@ -72,7 +72,7 @@ impl World {
         let other = self.other_than(node);
         let (id, sender) = (node_id(node), self.disks[other].key());
         self.runtime.note(format_args!("node {id} receives {name}"));
-        let state = |quorum: &Quorum| format!("{:?}, voters {}", quorum.status(), quorum.voters());
+        let state = |quorum: &Quorum| (quorum.status(), quorum.voters().to_string());
         let mut is_accepted = false;
         let mut has_changed = false;
         self.call(node, |process, cx, log| {
