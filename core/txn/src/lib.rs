@@ -319,7 +319,7 @@ impl Transactions {
             action,
             match error {
                 ErrorCode::INVALID_PRODUCER_ID_MAPPING => "the id has another producer, or none",
-                ErrorCode::PRODUCER_FENCED => "the sender's epoch is fenced",
+                ErrorCode::PRODUCER_FENCED => "the sender's epoch is not the current one",
                 ErrorCode::CONCURRENT_TRANSACTIONS => "the previous transaction is still ending",
                 ErrorCode::COORDINATOR_LOAD_IN_PROGRESS => "it has no spare producer id",
                 _ => "the state does not permit it",
