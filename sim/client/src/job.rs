@@ -170,10 +170,12 @@ impl Jobs {
             uses(IdKind::Transactional).then_some(Step::InitTransactions),
         ];
         self.started_jobs += 1;
+        let role = match self.role {
+            Role::Bystander => "bystander",
+            Role::Churner => "churner",
+        };
         Job {
-            name: format!("{:?}-{}-{}", self.role, self.settings.id, self.started_jobs)
-                .to_lowercase()
-                .into(),
+            name: format!("{role}-{}-{}", self.settings.id, self.started_jobs).into(),
             started: now,
             deadline: match (self.role, self.started_jobs) {
                 (Role::Churner, _) => u64::MAX,

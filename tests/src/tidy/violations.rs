@@ -33,8 +33,9 @@ const OTHER_CALLS: &[&str] = &[
     "unreachable",
 ];
 
-/// These report no violation.
+/// These report no violation, or turn the `Debug` text into words.
 const OTHER_PATHS: &[&str] = &[
+    "sim/base/src/difference.rs",
     "sim/base/src/disk/conformance",
     "sim/base/src/hash.rs",
     "sim/base/src/objects.rs",

@@ -14,6 +14,7 @@ use trialog_core::wire::{
     UpdateFeaturesRequest,
 };
 use trialog_sim_base::records;
+use trialog_sim_base::text::plain;
 
 use super::{Call, Caller};
 use crate::Cx;
@@ -208,7 +209,7 @@ impl Caller {
                 let response = S::decode::<ShareGroupHeartbeatRequest>(cx, version, frame)?;
                 let topics = response.assignment.unwrap_or_default().topic_partitions;
                 let partitions = topics.into_iter().flat_map(|topic| topic.partitions);
-                let good = format!("assigned {:?}", Vec::from_iter(partitions));
+                let good = format!("assigned {}", plain(&Vec::from_iter(partitions)));
                 or(response.error_code, good)
             }
             Call::ShareFetch { group, tp } => {
@@ -291,7 +292,7 @@ pub fn values(block: &Bytes, from: i64) -> Vec<String> {
             }
             Ok(view) => lines.push(format!("a damaged batch at {}", view.header.base_offset)),
             Err(batch::BatchError::Short { .. }) => {}
-            Err(error) => lines.push(format!("no batch: {error:?}")),
+            Err(error) => lines.push(records::invalid_batch(error)),
         }
     }
     lines

@@ -11,6 +11,7 @@ use trialog_core::wire::{
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::message;
 use trialog_sim_base::net::ToClient;
+use trialog_sim_base::text::plain;
 use trialog_sim_check::Checker;
 
 use super::thread::Thread;
@@ -269,7 +270,8 @@ impl Client for Instance {
     fn describe_wait(&self) -> String {
         let epochs = Vec::from_iter(self.threads.iter().map(|thread| thread.epoch));
         format!(
-            "waits for a stable group, with the member epochs {epochs:?} and the last result {}",
+            "waits for a stable group, with the member epochs {} and the last result {}",
+            plain(&epochs),
             self.error
         )
     }

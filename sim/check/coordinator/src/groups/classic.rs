@@ -29,6 +29,17 @@ pub(super) enum State {
     Stable,
 }
 
+impl State {
+    fn name(self) -> &'static str {
+        match self {
+            State::Empty => "Empty",
+            State::PreparingRebalance => "PreparingRebalance",
+            State::CompletingRebalance => "CompletingRebalance",
+            State::Stable => "Stable",
+        }
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 pub(super) struct Member {
     pub instance: Option<Str>,
@@ -706,7 +717,7 @@ impl Classic {
             (id.clone(), description)
         });
         Description {
-            state: format!("{:?}", self.state).into(),
+            state: self.state.name().into(),
             protocol_type: self.protocol_type.clone(),
             members: members.collect(),
             protocol,

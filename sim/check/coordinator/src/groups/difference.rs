@@ -28,7 +28,8 @@ fn members<'a>(ids: impl Iterator<Item = &'a Str>) -> String {
 }
 
 fn assignment(bytes: &Bytes) -> String {
-    assigned_partitions(bytes).map_or_else(|| format!("{bytes:?}"), list)
+    assigned_partitions(bytes)
+        .map_or_else(|| format!("the bytes \"{}\"", bytes.escape_ascii()), list)
 }
 
 fn result(code: ErrorCode) -> String {

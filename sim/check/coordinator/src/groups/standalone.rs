@@ -86,7 +86,10 @@ impl Standalone {
             .apply_all(&step, &mut self.histories, &BTreeSet::new(), events);
         result.map_err(|failure| {
             let group = failure.group.unwrap_or_default();
-            (failure.invariant, format!("{group:?}: {}", failure.message))
+            (
+                failure.invariant,
+                format!("\"{group}\": {}", failure.message),
+            )
         })
     }
 

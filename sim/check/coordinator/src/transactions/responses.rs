@@ -531,7 +531,7 @@ impl Exchange<'_> {
             (states.is_empty() || states.iter().any(|name| *name == state.status.name()))
                 && (producer_ids.is_empty() || producer_ids.contains(&state.producer.0))
         };
-        let filters = || format!("the filters {} and {producer_ids:?}", plain(states));
+        let filters = || format!("the filters {} and {}", plain(states), plain(&producer_ids));
         let listed = &response.transaction_states;
         let wrong = listed.iter().find_map(|listed| {
             let is_listed = |state: &State| {
