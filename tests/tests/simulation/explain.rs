@@ -334,7 +334,11 @@ fn a_lack_of_progress_names_what_waits_and_the_last_decision() {
         (
             "replication",
             "DetectLateFetchByOffset",
-            ["WAIT: node ", " to add it to the ISR", " accepts a fetch"],
+            [
+                "WAIT: node ",
+                " to add it to the ISR",
+                " keeps a follower out of the ISR",
+            ],
         ),
         (
             "quorum",

@@ -354,7 +354,7 @@ impl Partition {
             let (follower_end, lag_ms) = followers.lag_of(follower, cx.now.mono);
             let (action, reason) = if !self.assignment.isr.contains(&follower) {
                 let reason = if may_join(follower, -1) {
-                    "it has not caught up"
+                    "it has not caught up, or it fetched in another broker epoch"
                 } else {
                     "its broker or its replica is not eligible"
                 };
