@@ -249,8 +249,10 @@ impl Retention {
         let all: usize = segments.values().map(|segment| segment.len()).sum();
         let is_too_large = size.is_some_and(|size| size >= 0 && (all - first.len()) as i64 >= size);
         let (machine, file) = (node_view.machine, format!("{base:020}.log"));
-        // A node believes a time index only if the segment's batches or its file time agree.
+        // A node believes a time index only if the segment's batches or its file time agree. Without
+        // timestamps, a segment is as old as its file (Kafka's `LogSegment.largestTimestamp`).
         let needs_old_file = (is_last_copy && counts_from_arrival)
+            || newest(first).is_some_and(|newest| newest < 0)
             || model.replicas().was_file_corrupted(machine, dir, &file);
         // `removals/arrivals` checks the node's time, which differs after its clock has gone back.
         let closed =
