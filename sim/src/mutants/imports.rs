@@ -11,7 +11,7 @@ bank! {
     ImportAfterPromotion: on replication [InconsistentOffset],
 
     /// A leader checks for the promotion when an import arrives, and not when it appends it.
-    CheckPromotionOnArrival: on replication [InconsistentOffset],
+    CheckPromotionOnArrival: on replication [InconsistentOffset, Unexplained],
 
     /// The progress that a late mirror saves turns a promoted topic into an imported one again.
     ResumePromotedImport: on replication [Fencing],

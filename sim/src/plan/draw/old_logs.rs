@@ -7,9 +7,9 @@ use trialog_sim_client::admin::NewTopic;
 use trialog_sim_client::gap_importer::OldTopic;
 use trialog_sim_env::plan::OldMetadata;
 
-use super::Context;
 use super::themes::Theme;
-use super::topics::LOOSE;
+use super::topics::{LOOSE, TRIMMED};
+use super::{Context, Scale};
 use crate::plan::{ADMIN, OldLogs, Plan, PlanError};
 
 /// The features that depend most on how a log is divided into segments.
@@ -47,12 +47,14 @@ fn draw(cx: &Context<'_>, plan: &Plan) -> OldLogs {
     for (index, (name, creator)) in (0..).zip(plan.lasting_topics()) {
         let mut draws = cx.draws("old topic", index);
         let lead_max = draws.pick(&[5, cx.scale.choose(20, 200)]);
+        // A deletion waits for the followers' next fetch, and a tiny seed has no time for several.
+        let is_slow = cx.nodes > 1 && cx.scale == Scale::Tiny && name != topic_name(TRIMMED[0]);
         // A power loss would take the gap, and leave no offset to check.
         if name != topic_name(LOOSE) {
             old_logs.topics.push(OldTopic {
                 name,
                 first_offset: draw_first_offset(&mut draws, lead_max),
-                deletes_gap: creator == ADMIN && !draws.one_in(3),
+                deletes_gap: creator == ADMIN && !is_slow && !draws.one_in(3),
             });
         }
     }
