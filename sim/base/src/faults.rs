@@ -293,7 +293,7 @@ catalogue! {
     /// All nodes are killed within 600 ms of a preferred election, while producers change to the new leaders.
     CrashAfterElection "crash-after-election": Targeted, on Any, nodes 2, seeds 15 every 20, involves [CleanRestart, ProcessCrash];
     /// A coordinator stops while its successor compacts their partition, so that segments are replaced between two reads of the load.
-    LoadDuringCompaction "load-during-compaction": Targeted, on Any, nodes 1, seeds 75 every 6, lasts 1000 to 3000, involves [SlowWork, ProcessCrash, CleanRestart];
+    LoadDuringCompaction "load-during-compaction": Targeted, on Any, nodes 1, seeds 75 every 6, lasts 2000 to 3000, involves [SlowWork, ProcessCrash, CleanRestart];
 }
 
 impl Fault {

@@ -15,11 +15,15 @@ use super::themes::Theme;
 use super::{Context, connection};
 use crate::plan::{CLIENT_IDS, Plan};
 
-const LOAD_BUFFER_SIZES: [&str; 3] = [
-    "offsets.load.buffer.size",
-    "transaction.state.log.load.buffer.size",
-    "share.coordinator.load.buffer.size",
+/// Each property, with its values if the internal topics are compacted during the run. A slowed load
+/// then outlasts a cleaning pass.
+const LOAD_BUFFER_SIZES: [(&str, [&str; 2]); 3] = [
+    ("offsets.load.buffer.size", ["200", "400"]),
+    ("transaction.state.log.load.buffer.size", ["400", "1000"]),
+    ("share.coordinator.load.buffer.size", LONG_LOG_BUFFER_SIZES),
 ];
+/// The values for a log that grows throughout the run.
+const LONG_LOG_BUFFER_SIZES: [&str; 2] = ["1000", "2000"];
 
 /// Call it once the plan has its clients and its final clocks.
 pub(in crate::plan) fn start_old_ids(cx: &Context<'_>, plan: &mut Plan, config: &Config) {
@@ -107,10 +111,21 @@ fn lengthen_loads(cx: &Context<'_>, plan: &mut Plan) {
     {
         tasks.insert(TaskKind::RollOffsets);
     }
-    if tasks.contains(&TaskKind::RollOffsets) || cx.has_variation("small load buffers", 4) {
-        for name in LOAD_BUFFER_SIZES {
-            let bytes = cx.draws(name, 0).pick(&["1000", "2000"]);
-            plan.properties.insert(name.to_owned(), bytes.to_owned());
-        }
+    let is_compacted = tasks.contains(&TaskKind::RollOffsets);
+    if !is_compacted && !cx.has_variation("small load buffers", 4) {
+        return;
+    }
+    for (name, sizes) in LOAD_BUFFER_SIZES {
+        let sizes = if is_compacted {
+            sizes
+        } else {
+            LONG_LOG_BUFFER_SIZES
+        };
+        let bytes = cx.draws(name, 0).pick(&sizes);
+        plan.properties.insert(name.to_owned(), bytes.to_owned());
+    }
+    // A small chunk takes little time, so a load as a whole still fits the deadlines.
+    for machine in &mut plan.cluster.machines {
+        machine.pace.chunk = machine.pace.chunk.min(MILLISECOND / 2);
     }
 }
