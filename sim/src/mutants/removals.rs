@@ -25,7 +25,8 @@ bank! {
 
     /// A transaction marker is removed while a replica that lacks it is away. On that replica, the
     /// transaction stays open, or the producer's next marker decides it.
-    RemoveUnreplicatedMarker: on 3 [Atomicity],
+    RemoveUnreplicatedMarker: on 3 [Atomicity]
+        missed "a replica of a compacted pipeline must be away until a marker expires; a plan with such a pipeline and `--faults long-absence` finds it",
 
     /// A transaction marker is removed while an empty batch of its transaction stays. A new replica
     /// takes that transaction for open.
@@ -36,14 +37,15 @@ bank! {
     CountHorizonFromMarker: on 1 [Compaction],
 
     /// `retention.bytes` counts records that are not synced, so a power loss leaves too few.
-    ExpireByUnsyncedSize: on 1 [Lost, Tiered],
+    ExpireByUnsyncedSize: on 1 [Lost, Tiered]
+        missed "the unsynced bytes must decide; `-X log.retention.bytes=2000 -X log.flush.interval.ms=2000` finds it",
 
     /// The metadata log is deleted up to a snapshot whose name a power loss can still remove.
     TrustRenameOfSnapshot: on 1 [Unsynced],
 
     /// A broker that starts compares its logs with metadata that has only the registration of an
     /// earlier incarnation. It sets aside the logs of newer topics.
-    CompareLogsWithOutdatedMetadata: on 3 [Assignment],
+    CompareLogsWithOutdatedMetadata: on 3 [Assignment, Election],
 
     /// A log that is configured without a leader, as after a restart, has the broker's
     /// `retention.ms` instead of its topic's until the election.
