@@ -9,7 +9,7 @@ bank! {
     ObserveDeadLeader: on 5 [Progress],
 
     /// A broker with a full disk keeps leading, and rejects every write.
-    LeadOnFullDisk: on replication [Progress],
+    LeadOnFullDisk: on 3 [Progress],
 
     /// A full disk rejects the metadata of the uploads that would free it.
     RejectRemoteMetadataOnFullDisk: on 3 [Progress]
@@ -100,7 +100,8 @@ bank! {
     LeadUnverifiedAtMinimumOfOne: on replication [Election],
 
     /// No other replica was electable, and an empty one counts as present. So such a replica leads without the intact ones.
-    CountIncompleteReplica: on replication [Election, Lost],
+    CountIncompleteReplica: on replication [Election, Lost]
+        missed "few seeds have every broker register as unclean during a move; two scenarios do it",
 
     /// A replica that has lost its log confirms that of a restarted leader, because it was electable.
     TrustEmptiedWitness: on replication [Election, Lost],
@@ -138,7 +139,8 @@ bank! {
     IgnoreLateWitness: on replication [Lost],
 
     /// The leader of a pair takes a write while it hands over to a late witness, and then makes that witness truncate.
-    TruncateSuccessorAfterWrite: on replication [Lost],
+    TruncateSuccessorAfterWrite: on replication [Lost]
+        missed "few seeds write to the damaged leader of a pair during its handover; a scenario covers it",
 
     /// A leader admits no follower for as long as it hands over to a late witness, although the controller never elects that witness.
     HandOverWithoutDeadline: on 3 [Progress]
@@ -149,20 +151,23 @@ bank! {
         missed "the log directory of a late witness must fail during the handover: see cluster_handover_deadline.txt",
 
     /// The deadline of a handover passes while no controller is reachable, so the late witness gives up committed records.
-    GiveUpHandoverWithoutController: on replication [Lost],
+    GiveUpHandoverWithoutController: on replication [Lost]
+        missed "few seeds have a long outage of the controller during a handover: see cluster_handover_deadline.txt",
 
     /// The last known leader leads without a comparison.
     TrustLastKnownLeader: on replication [Election, Lost],
 
     /// After a power loss, a replica with relaxed flushing stays electable.
-    KeepRelaxedReplicasElectable: on replication [Lost, Isr],
+    KeepRelaxedReplicasElectable: on replication [Lost, Isr]
+        missed "few seeds lose acknowledged records of a replica that is in the ELR; a scenario covers it",
 
     /// After a power loss, a broker reports a relaxed replica as lost although it never had its log, and then does not create it.
     WithdrawReplicaWithoutLog: on 3 [Progress]
         missed "a relaxed topic must get a partition just as its last leader loses power; a scenario covers it",
 
     /// A restarted replica leads after the timeout although it knows a longer log, because it could not write the difference.
-    LeadWhileBlocked: on replication [Election, Lost],
+    LeadWhileBlocked: on replication [Election, Lost]
+        missed "few seeds fill the disk that has lost a tail for the whole timeout; a scenario does it",
 
     /// Such a replica leads although another electable replica has a longer log.
     IgnoreLongerLog: on replication [Election, Lost],
