@@ -277,7 +277,6 @@ impl<H: Host> Env<H> {
         self.signal(machine, Signal::DiskRequest(&op));
         let host = &mut self.machines[machine];
         host.disk.set_time(host.clock.now(self.now).wall);
-        host.disk.skips_preconditions = !(9_000_000..9_100_000).contains(&self.seed);
         let id = match host.disk.submit(op) {
             Ok(id) => id,
             Err(breach) => {

@@ -47,19 +47,19 @@ bank! {
     ReplicateGapUnrecorded: on 3 [Derived, Lost, Progress, Isr],
 
     /// A pass leaves gaps without recording them. After a crash, recovery may take one for damage.
-    CleanBeforeGapsRecorded: on 1 [Derived, Lost, Progress],
+    CleanBeforeGapsRecorded: on 1 [Boundary, Derived, Lost, Progress],
 
     /// A pass does not wait for a checkpoint of the high watermark. After a crash, a leader's high watermark lies in a gap.
     CleanAboveCheckpoint: on storage [Late, Lost],
 
     /// The new segment replaces the old ones before its contents are synced.
-    SwapUnsyncedSegment: on 1 [Derived, Damaged, Lost, Unsynced, Progress],
+    SwapUnsyncedSegment: on 1 [Boundary, Derived, Damaged, Lost, Unsynced, Progress],
 
     /// The merged segments are removed before the rename of the new one is durable.
     RemoveSegmentsBeforeSwap: on storage [Boundary, Damaged, Lost],
 
     /// Recovery keeps the segments that an interrupted swap had already replaced.
-    KeepSegmentsOfInterruptedSwap: on 1 [InconsistentOffset, Damaged, Lost, Progress],
+    KeepSegmentsOfInterruptedSwap: on 1 [Boundary, InconsistentOffset, Damaged, Lost, Progress],
 
     /// Reads use the cached index and positions of the old segment in the new file.
     KeepCacheAfterSwap: on 1 [Lost, Progress, Late, Protocol, TimestampLookup],

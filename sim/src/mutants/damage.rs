@@ -63,7 +63,7 @@ bank! {
         missed "a flip must lower the offsets of a compacted log's batch that is then read twice; a unit test does it",
 
     /// Retention deletes a segment before the removal of its length marker is durable, so a power loss makes the log look corrupt.
-    DeleteSegmentBeforeItsMarker: on storage [Damaged],
+    DeleteSegmentBeforeItsMarker: on storage [Boundary, Damaged],
 
     /// A log whose `leader-epoch-checkpoint` is missing or unreadable opens without its epochs.
     OpenWithoutEpochs: on storage [Derived],

@@ -15,16 +15,16 @@ bank! {
     SwapBeforeAssignment: on 1 [Assignment],
 
     /// A moved log's files are not synced.
-    MoveWithoutSync: on 1 [Unsynced],
+    MoveWithoutSync: on 1 [Boundary, Unsynced],
 
     /// A log moves before the destination's checkpoint files have its start offset and recovery point.
     MoveWithoutCheckpoints: on 1 [Unsynced],
 
     /// A moved log accepts writes before the new name of its directory is durable.
-    TrustNameOfMovedLog: on 1 [Unsynced],
+    TrustNameOfMovedLog: on 1 [Boundary, Unsynced],
 
     /// A move keeps the records that it copied before a truncation.
-    MoveTruncatedRecords: on storage [Unsynced, Damaged],
+    MoveTruncatedRecords: on storage [Boundary, Unsynced, Damaged],
 
 
     /// The cleaner replaces segments that a move has already copied.

@@ -5,10 +5,10 @@ bank! {
     ReuseJournalBeforeSync: on storage [Lost, Damaged, Progress, Boundary],
 
     /// The recovery point includes batches that only the journal has, so the replay skips them.
-    CheckpointDurableOffset: on storage [Lost, Damaged, Progress],
+    CheckpointDurableOffset: on storage [Boundary, Lost, Damaged, Progress],
 
     /// A truncation voids a log's journal entries before the segments are synced. A power loss takes records below the truncation offset.
-    TruncateBeforeDrain: on storage [Lost, Unsynced],
+    TruncateBeforeDrain: on storage [Boundary, Lost, Unsynced],
 
     /// Entries from before a truncation are replayed, over the batches that have replaced them.
     ReplayTruncatedEntries: on storage [Lost, Damaged, Undeleted],
@@ -20,14 +20,14 @@ bank! {
     ReplayOverCleanedSegment: on storage [Lost, Damaged],
 
     /// Compaction does not record that the segments which it replaces were synced, with the same result.
-    CleanWithoutSyncedOffset: on storage [Lost, Damaged]
+    CleanWithoutSyncedOffset: on storage [Boundary, Lost, Damaged]
         missed "a whole cleaning pass must end before any mark or recovery point covers the entry",
 
     /// A replica that is deleted and created again gets the journal entries of its predecessor.
     ReplayIntoReturnedLog: on storage [Lost, Damaged, Progress],
 
     /// A log moves to another directory while the journal that it leaves has the only durable copy of its newest batches.
-    MoveBeforeDrain: on storage [Unsynced, Lost],
+    MoveBeforeDrain: on storage [Boundary, Unsynced, Lost],
 
     /// A journaled batch whose segment finds the disk full is rolled back, although it was acknowledged.
     RollBackJournaledBatch: on storage [Lost, NodeInvariant],
@@ -39,34 +39,34 @@ bank! {
     StopAtJournalDamage: on storage [Lost],
 
     /// The journal takes batches while `meta.properties` lets Apache Kafka open the directory, which would ignore them.
-    JournalWithoutLock: on storage [Lost],
+    JournalWithoutLock: on storage [Boundary, Lost],
 
     /// A log opens although its journal is damaged or missing, and is served without its newest records.
     TrustDamagedJournal: on storage [Lost],
 
     /// The journal takes a log's batches before its marker is durable. Nothing then shows that the log needed a journal that is lost.
-    JournalWithoutMarker: on storage [Lost],
+    JournalWithoutMarker: on storage [Boundary, Lost],
 
 
     /// A start forgets that a checkpoint still has the log start of a deleted log. After another crash, a new log of that name inherits it.
-    ForgetEntriesOfVanishedLog: on storage [Damaged]
+    ForgetEntriesOfVanishedLog: on storage [Boundary, Damaged]
         missed "a crash must fall between two checkpoints of a deletion, and another follow the creation: one seed in hundreds; a unit test does it",
 
     /// A log's marker is removed while only the journal has some of its batches, with the same result.
-    UnmarkJournaledLog: on storage [Lost],
+    UnmarkJournaledLog: on storage [Boundary, Lost],
 
     /// A clean stop removes the journal, but leaves its markers. The logs stay offline after the next start.
-    KeepMarkerAtStop: on storage [Damaged],
+    KeepMarkerAtStop: on storage [Boundary, Damaged],
 
     /// A start that finds the volume of `trialog.journal.dir` full reports the log directory as full.
     BlameLogDirectoryForJournal: on storage [Progress]
         missed "no invariant covers the text of a message; a unit test does it",
 
     /// Recovery retires a journal before the removal of its markers is durable. After a power loss, intact logs stay offline.
-    RetireJournalBeforeMarker: on storage [Damaged],
+    RetireJournalBeforeMarker: on storage [Boundary, Damaged],
 
     /// A journal file is removed while the manifest lists it. After a crash, intact logs stay offline.
-    RemoveListedJournalFile: on storage [Damaged],
+    RemoveListedJournalFile: on storage [Boundary, Damaged],
 
     /// The node continues to commit to a journal file that another process has deleted.
     WriteToDeletedJournal: on storage [Damaged, Lost],
@@ -79,7 +79,7 @@ bank! {
         missed "the rollback must reach across a clean stop, and a log must have been replaced since; a unit test does it",
 
     /// Nothing in a log directory shows that its journal is on another volume, so an earlier release opens it after a crash.
-    JournalWithoutLink: on storage [Lost, Progress],
+    JournalWithoutLink: on storage [Boundary, Lost, Progress],
 
     /// The journal's folder on its volume is not synced. A power loss takes it.
     ForgetJournalFolderSync: on storage [NodeInvariant],

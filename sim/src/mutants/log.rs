@@ -38,7 +38,7 @@ bank! {
         missed "a truncated segment must roll with fewer entries than it had flushed; a unit test does that",
 
     /// A seal does not wait for the index flush in progress, which then removes the last entries from the files.
-    SealDuringIndexFlush: on storage [Derived, TimestampLookup]
+    SealDuringIndexFlush: on storage [Boundary, Derived, TimestampLookup]
         missed "the seal must overtake the flush; a unit test does that",
 
     /// Recovery does not check that the index files have the entries which its snapshot omits.
@@ -121,12 +121,12 @@ bank! {
 
     /// A checkpoint omits a log start offset that equals a segment's base offset, although the removal of the previous segment is not durable
     /// yet.
-    ForgetStartWhileRemoving: on storage [Undeleted]
+    ForgetStartWhileRemoving: on storage [Boundary, Undeleted]
         missed "a checkpoint and then a power cut must both fall before the sync of one segment's removal",
 
     /// A log is created while a checkpoint still has the offsets of an earlier log with its name. After a crash, recovery checks it against
     /// those offsets and takes it offline.
-    MakeBeforeNamesakeIsForgotten: on 1 [Progress, Lost],
+    MakeBeforeNamesakeIsForgotten: on 1 [Boundary, Progress, Lost],
 
     /// A log whose creation has failed is deleted by its name. On a file system that ignores case,
     /// that deletes the log of another topic.
@@ -138,7 +138,7 @@ bank! {
 
     /// A journal file is reused before the recovery points that replace its marks are durable. Recovery silently truncates corruption as a
     /// torn tail.
-    RetireFrontierTooSoon: on storage [Lost, InconsistentOffset, HighWatermarkRegressed],
+    RetireFrontierTooSoon: on storage [Boundary, Lost, InconsistentOffset, HighWatermarkRegressed],
 
     /// A full disk rolls back the start of a leader epoch, and appends resume while `leader-epoch-checkpoint` still lists it. After a crash,
     /// recovery rejects them.
@@ -157,7 +157,7 @@ bank! {
 
     /// Recovery assumes that a sync will persist the data that it reads, although an earlier sync failed and left it only in the page cache. A
     /// power loss removes it.
-    TrustPageCache: on 1 [Lost, InconsistentOffset, HighWatermarkRegressed, Replay, Order, NodeInvariant, Unsynced],
+    TrustPageCache: on 1 [Boundary, Lost, InconsistentOffset, HighWatermarkRegressed, Replay, Order, NodeInvariant, Unsynced],
 
     /// A new segment's directory entry counts as durable as soon as the file is created. A power loss removes the segment with its acknowledged
     /// records.
@@ -169,23 +169,23 @@ bank! {
 
     /// `quorum-state` and metadata snapshots are renamed before their content is durable. After a power loss one is empty or torn, and the node
     /// cannot start.
-    RenameMetadataFileBeforeSync: on 1 [NodeInvariant],
+    RenameMetadataFileBeforeSync: on 1 [Boundary, NodeInvariant],
 
     /// `leader-epoch-checkpoint` is renamed before its content is durable. A power loss erases the leader epochs of old records, and
     /// OffsetForLeaderEpoch finds no end offset.
-    RenameEpochsBeforeSync: on 1 [Derived],
+    RenameEpochsBeforeSync: on 1 [Boundary, Derived],
 
     /// A log directory's checkpoints are renamed before their content is durable. After a power loss one is empty, the log start offsets are
     /// lost, and deleted records return.
-    RenameCheckpointBeforeSync: on 1 [Unsynced],
+    RenameCheckpointBeforeSync: on 1 [Boundary, Unsynced],
 
     /// The journal marks a sync round as complete while it is in flight. After a power loss, recovery takes a torn tail for corruption,
     /// and a partition that has lost nothing goes offline.
-    ClaimRoundUnderWay: on 1 [Progress, NodeInvariant],
+    ClaimRoundUnderWay: on 1 [Boundary, Progress, NodeInvariant],
 
     /// Startup does not remove the clean shutdown marker. After a crash the next start skips recovery, a torn tail looks like corruption, and a
     /// partition goes offline.
-    KeepCleanMarker: on 1 [Unsynced, Progress],
+    KeepCleanMarker: on 1 [Boundary, Unsynced, Progress],
 
     /// Startup removes the clean shutdown marker before it has a journal file. After a crash in
     /// between, an intact broker leaves the ELR.
@@ -197,11 +197,11 @@ bank! {
 
     /// A clean shutdown does not sync the directory entries of the files that it writes. After a later power loss a log has no producer
     /// snapshot, which means that it had no producers: a retry is appended twice.
-    TrustNamesAtStop: on 1 [Derived],
+    TrustNamesAtStop: on 1 [Boundary, Derived],
 
     /// A clean shutdown writes its marker while checkpoints are still being written. The next start trusts the older checkpoints, and deleted
     /// records return.
-    MarkBeforeCheckpoints: on 1 [Derived],
+    MarkBeforeCheckpoints: on 1 [Boundary, Derived],
 
     /// A log rolls before its segment is synced, and a sync then covers only the newest one. A power
     /// loss removes acknowledged records from the end of the older one.
@@ -270,13 +270,13 @@ bank! {
 
     /// A truncation shortens the files before its intent is durable. After a power loss the log ends below its synced offset, and the partition
     /// goes offline.
-    CutBeforeNoted: on 3 [Progress, Isr],
+    CutBeforeNoted: on 3 [Boundary, Progress, Isr],
 
     /// Marks in the journal from before a truncation still count. After a crash the truncated records seem lost, and the log goes offline.
     BelieveProofOfCut: on 3 [Progress],
 
     /// A sync that began before a truncation marks the records appended since as durable. A power loss removes them.
-    VouchForLaterAppends: on storage [Damaged],
+    VouchForLaterAppends: on storage [Boundary, Damaged],
 
     /// A truncation does not roll back the producer state. The retry of a truncated batch is taken for a duplicate.
     KeepProducersOfCut: on 3 [Derived, Order],

@@ -19,7 +19,7 @@ bank! {
 
     /// After a snapshot, the metadata log is deleted up to the high watermark instead of the snapshot's end. After a restart the topics created
     /// in between are missing, or the node cannot start.
-    DeleteBehindSnapshot: on quorum [NodeInvariant, Replay],
+    DeleteBehindSnapshot: on quorum [Boundary, NodeInvariant, Replay],
 
     /// A snapshot whose write has failed counts as stored, so older snapshots and records are
     /// deleted. After a restart the node has no complete metadata.

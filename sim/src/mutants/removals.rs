@@ -41,7 +41,7 @@ bank! {
         missed "the unsynced bytes must decide; `-X log.retention.bytes=2000 -X log.flush.interval.ms=2000` finds it",
 
     /// The metadata log is deleted up to a snapshot whose name a power loss can still remove.
-    TrustRenameOfSnapshot: on 1 [Unsynced],
+    TrustRenameOfSnapshot: on 1 [Boundary, Unsynced],
 
     /// A broker that starts compares its logs with metadata that has only the registration of an
     /// earlier incarnation. It sets aside the logs of newer topics.

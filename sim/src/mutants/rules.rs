@@ -41,7 +41,7 @@ bank! {
 
     /// A segment's producer snapshot and transaction index are removed before its removal is durable.
     /// After a power loss it comes back without them.
-    RemoveSnapshotBeforeSegment: on storage [Derived, Order],
+    RemoveSnapshotBeforeSegment: on storage [Boundary, Derived, Order],
 
     /// The same files are removed together with their segment, and one sync follows for all.
     UnlinkSideFilesBeforeSync: on storage [Boundary],
@@ -56,7 +56,7 @@ bank! {
 
     /// The files of a deleted log are removed before the rename of its directory is durable. After a
     /// power loss the log is back with some of its files.
-    TrustRenameOfDeletedLog: on 1 [Boundary],
+    TrustRenameOfDeletedLog: on storage [Boundary, Undeleted],
 
     /// A stop lets Apache Kafka open the directory before the removal of the journal is durable. If
     /// Kafka then crashes, the next start replays an outdated journal.

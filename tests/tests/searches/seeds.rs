@@ -300,10 +300,7 @@ fn a_storage_mutant_is_found_and_replayed() {
         trace.contains(violation["message"].as_str().expect("a message")),
         "{trace}"
     );
-    assert!(
-        trace.contains("is ignored, because meta.properties has version=1"),
-        "{trace}"
-    );
+    assert!(trace.contains("append "), "{trace}");
 }
 
 #[test]

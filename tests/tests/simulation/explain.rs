@@ -225,27 +225,19 @@ fn an_explanation_shows_a_timeout_without_a_decision() {
 }
 
 #[test]
-fn an_explanation_follows_an_interrupted_swap_through_its_recovery() {
+fn an_explanation_ends_where_recovery_gives_up_an_interrupted_swap() {
     let mutant = const { mutant::named("KeepSegmentsOfInterruptedSwap") };
-    let text = explanation_with(&interrupted_cleaning("process-crash"), mutant, "OVERLAPS");
-    assert_in_order(
-        &text,
-        &[
-            "starts to swap in",
-            "INTERRUPTED",
-            "completes the interrupted swap",
-            "removes no segment",
-            "OVERLAPS",
-        ],
-    );
-    assert!(!text.contains("UNSYNCED"), "{text}");
+    let plan = interrupted_cleaning("process-crash");
+    let text = explanation_with(&plan, mutant, "VIOLATED boundary…index.swap");
+    assert_in_order(&text, &["VIOLATED boundary", "unlinks", "replaced"]);
 }
 
 #[test]
-fn an_explanation_shows_an_unsynced_swap_before_the_power_loss() {
+fn an_explanation_shows_an_unsynced_swap_without_a_power_loss() {
     let mutant = const { mutant::named("SwapUnsyncedSegment") };
-    let text = explanation_with(&interrupted_cleaning("power-cut"), mutant, "UNSYNCED");
-    assert_in_order(&text, &["UNSYNCED", "power loss", "recovery "]);
+    let plan = interrupted_cleaning("process-crash");
+    let text = explanation_with(&plan, mutant, "VIOLATED boundary….log.cleaned");
+    assert_in_order(&text, &["VIOLATED boundary", "renames", "content"]);
 }
 
 #[test]

@@ -131,8 +131,6 @@ pub struct Disk {
     was_damaged: bool,
     /// A fault other than a full disk has failed an operation.
     has_failed_operation: bool,
-    /// Turns off the checks of the preconditions.
-    pub skips_preconditions: bool,
     /// The sectors that were written to a wrong position.
     misdirected: Vec<Vec<u8>>,
     /// The modification time that a changed file gets. Without one, the disk keeps no times.
@@ -171,7 +169,6 @@ impl Disk {
             to_repair: Vec::new(),
             was_damaged: false,
             has_failed_operation: false,
-            skips_preconditions: false,
             misdirected: Vec::new(),
             time: None,
             capacity: capacity::Capacity::default(),

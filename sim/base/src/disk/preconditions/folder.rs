@@ -43,6 +43,11 @@ impl<'a> Folder<'a> {
         entries.find_map(|(name, entry)| (*entry == inode).then_some(name))
     }
 
+    pub fn synced_name_of(self, inode: InodeId) -> Option<&'a Name> {
+        let mut entries = self.dir.durable.iter();
+        entries.find_map(|(name, entry)| (*entry == inode).then_some(name))
+    }
+
     pub fn is_log(self) -> bool {
         is_log(self.name())
     }
@@ -169,7 +174,8 @@ impl<'a> Folder<'a> {
         std::iter::once(durable).chain(changes.map(|(_, inode)| *inode))
     }
 
-    fn is_being_removed(self, name: &str) -> bool {
+    /// Whether an unlink or a rename of `name` is in flight.
+    pub fn is_being_removed(self, name: &str) -> bool {
         let mut queued = (self.dir.queue.iter()).filter_map(|id| self.disk.flight.get(id));
         queued.any(|flight| {
             matches!(&flight.op, DiskOp::Unlink { name: from, .. } | DiskOp::Rename { from, .. }

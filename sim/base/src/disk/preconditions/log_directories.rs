@@ -71,16 +71,30 @@ pub(super) fn check_rename(folder: Folder<'_>, from: &str, to: &str) -> Checked 
         let first = results.next().unwrap_or(Ok(()));
         return results.find(Result::is_ok).unwrap_or(first);
     }
-    if is_log(from) && to.ends_with("-delete") {
-        let is_promoting = |root: Folder<'_>| {
-            let copy = Name::new(from).and_then(|name| root.dir.now.get(&name));
-            (root.dir.durable.iter())
-                .any(|(name, inode)| Some(inode) == copy && name.as_str().ends_with("-future"))
+    Ok(())
+}
+
+/// A sync of `root` makes the original of a move a deleted log. The rename itself is too early to
+/// tell: if the replica is deleted during the switch, the rename of its copy follows at once.
+pub(super) fn check_retirements(root: Folder<'_>) -> Checked {
+    let changes = root.dir.changes.iter();
+    for (_, inode) in changes.filter(|(name, _)| name.as_str().ends_with("-delete")) {
+        let Some(log) = inode.and_then(|inode| root.synced_name_of(inode)) else {
+            continue;
         };
-        let mut others = folder.roots().filter(|it| it.inode != folder.root().inode);
+        let is_promoting = |other: Folder<'_>| {
+            let copy = other.dir.now.get(log);
+            let former = copy.and_then(|copy| other.synced_name_of(*copy));
+            let index = other.disk.root_of_inode(other.inode);
+            // The node cannot delete the copy in a failed directory.
+            former.is_some_and(|former| former != log && former.as_str().ends_with("-future"))
+                && !other.is_being_removed(log.as_str())
+                && !other.disk.is_marked_failed(index)
+        };
+        let mut others = root.roots().filter(|other| other.inode != root.inode);
         require!(
             !others.any(is_promoting),
-            "the name of its copy in another log directory is not synced"
+            "that deletes {log}, and the name of its copy in another log directory is not synced"
         );
     }
     Ok(())
@@ -88,10 +102,8 @@ pub(super) fn check_rename(folder: Folder<'_>, from: &str, to: &str) -> Checked 
 
 /// The file `name` of a deleted log, a stray or the copy of a move goes.
 pub(super) fn check_retired_unlink(folder: Folder<'_>, name: &str) -> Checked {
-    let root = folder.root();
-    let mut entries = root.dir.durable.iter();
-    let former = entries.find(|(_, inode)| **inode == folder.inode);
-    if let Some((former, _)) = former.filter(|(former, _)| is_log(former.as_str())) {
+    let former = folder.root().synced_name_of(folder.inode);
+    if let Some(former) = former.filter(|former| is_log(former.as_str())) {
         // The directory of an interrupted creation is only discarded again.
         let mut segments = folder.segments().filter_map(|(_, name)| folder.file(name));
         require!(

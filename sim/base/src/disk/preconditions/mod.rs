@@ -26,7 +26,7 @@
 //! | writes a journal record or a segment | The removal of that marker |
 //! | unlocks `meta.properties` | The removal of the journal |
 //! | renames a `-future` directory to its log | All its files, with every batch of the original |
-//! | renames the original to `-delete` | That rename |
+//! | syncs the rename of the original to `-delete` | That rename |
 //! | unlinks the files of a deleted log | The rename of its directory |
 //! | unlinks a segment of a stray | Its tail files |
 //!
@@ -87,7 +87,7 @@ impl Disk {
         op: &DiskOp,
         journaled: &[InodeId],
     ) -> Result<(), Breach> {
-        if self.was_damaged || self.skips_preconditions {
+        if self.was_damaged {
             return Ok(());
         }
         match op {
@@ -129,6 +129,10 @@ impl Disk {
                 let path = self.path(*file);
                 format!("the node truncates {path} to {len} bytes, but {unmet}")
             }),
+            DiskOp::SyncDir { dir } => {
+                log_directories::check_retirements(Folder::of(self, self.dirs[dir]))
+                    .map_err(|unmet| format!("the node syncs a log directory, but {unmet}"))
+            }
             DiskOp::Close { file } => {
                 (self.preconditions.index_writers).retain(|_, writer| writer != file);
                 Ok(())
@@ -139,7 +143,6 @@ impl Disk {
             | DiskOp::RemoveDir { .. }
             | DiskOp::List { .. }
             | DiskOp::Open { .. }
-            | DiskOp::SyncDir { .. }
             | DiskOp::SyncFileSystem { .. }
             | DiskOp::Read { .. }
             | DiskOp::Allocate { .. }

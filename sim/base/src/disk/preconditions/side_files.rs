@@ -32,8 +32,12 @@ pub(super) fn check_unlink(log: Folder<'_>, name: &str) -> Checked {
         return Ok(());
     }
     let next = log.segments().find(|(other, _)| *other > base);
+    // Recovery scans the segments from the recovery point on, and from the first without an index.
+    let lacks_index =
+        |(other, _): (i64, &str)| other <= base && !log.may_exist(&file_name(other, ".index"));
     let is_rebuilt = suffix == ".txnindex"
-        && next.is_none_or(|(next, _)| next >= checkpoints::recovery_point(log));
+        && (next.is_none_or(|(next, _)| next >= checkpoints::recovery_point(log))
+            || log.segments().any(lacks_index));
     require!(
         is_rebuilt,
         "a power loss may leave {segment}, which is neither being compacted nor truncated"
