@@ -56,7 +56,7 @@ impl World {
     }
 
     /// A mirror keeps its progress in the property that marks the topic, after the name of its source.
-    fn save_progress(&mut self) -> Option<()> {
+    pub(super) fn save_progress(&mut self) -> Option<()> {
         let name = import::property(&self.topic);
         self.configure(Resource::all_brokers(), &name, Some("source copied"))
     }

@@ -115,6 +115,7 @@ impl World {
             world.take_steps();
             world.import_at_log_end()
         })?;
+        self.save_progress();
         self.take_steps();
         Some(())
     }
