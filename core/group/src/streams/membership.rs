@@ -49,6 +49,17 @@ impl StreamsGroup {
             .map(|(task, owner)| (task, &self.members[owner]))
     }
 
+    /// Replaces the metadata of a member, which is added if it is new.
+    ///
+    /// Only this takes an instance id from another member. A load during a compaction can miss
+    /// that the former holder has left, and then replay other records of it.
+    pub(super) fn set_metadata(&mut self, id: &Str, metadata: StreamsGroupMemberMetadataValue) {
+        if let Some(instance) = &metadata.instance_id {
+            self.static_members.remove(instance);
+        }
+        self.update_member(id, |member| member.metadata = metadata);
+    }
+
     /// Changes a member, which is added if it is new.
     pub(super) fn update_member(&mut self, id: &Str, update: impl FnOnce(&mut Member)) {
         let (id, mut member) = self
@@ -61,11 +72,10 @@ impl StreamsGroup {
                 .owned()
                 .map(|task| (task.clone(), id.clone())),
         );
-        self.static_members.extend(
-            member
-                .instance()
-                .map(|instance| (instance.clone(), id.clone())),
-        );
+        if let Some(instance) = member.instance() {
+            let holder = self.static_members.entry(instance.clone());
+            holder.or_insert_with(|| id.clone());
+        }
         if member.metadata.user_endpoint.is_some() {
             self.invalidate_endpoints();
         }

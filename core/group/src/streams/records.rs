@@ -161,7 +161,7 @@ impl StreamsGroup {
                 self.assignment = value
             }
             (Key::Member(id), Some(Value::StreamsGroupMemberMetadata(value))) => {
-                self.update_member(id, |member| member.metadata = value)
+                self.set_metadata(id, value)
             }
             (Key::Current(id), Some(Value::StreamsGroupCurrentMemberAssignment(value))) => {
                 self.update_member(id, |member| member.current = current_of(&value))

@@ -82,3 +82,17 @@ fn a_static_member_can_rejoin_with_its_old_id() {
     fleet.round();
     assert_eq!(fleet.all_owned(), ["t:0,1", "t:2,3"]);
 }
+
+#[test]
+fn a_later_record_of_a_former_holder_leaves_the_instance_id_to_its_successor() {
+    let mut group = two_static_members().group().clone();
+    let with_instance = |instance: &'static str| crate::consumer::member::Subscription {
+        instance: Some(instance.into()),
+        ..Default::default()
+    };
+    // A compaction during the load has removed the tombstones of `a1` before these records.
+    group.subscribe(&"a2".into(), with_instance("a"));
+    group.subscribe(&"a1".into(), with_instance("c"));
+    let holders = group.roster().static_members;
+    assert_eq!(holders[&Str::from("a")], Str::from("a2"));
+}

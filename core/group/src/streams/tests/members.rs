@@ -194,3 +194,19 @@ fn a_list_of_offsets_has_each_task_once() {
         assert_eq!(error, expected);
     }
 }
+
+#[test]
+fn the_tombstones_of_a_former_holder_leave_the_instance_id_to_its_successor() {
+    let mut group = crate::streams::StreamsGroup::default();
+    let (former, successor, instance) = (Str::from("a"), Str::from("b"), Str::from("host"));
+    let metadata = trialog_wire::StreamsGroupMemberMetadataValue {
+        instance_id: Some(instance.clone()),
+        ..Default::default()
+    };
+    // A compaction during the load has removed the tombstones between these two records.
+    group.set_metadata(&former, metadata.clone());
+    group.set_metadata(&successor, metadata);
+    group.update_member(&former, |_| {});
+    group.remove_member(&former);
+    assert_eq!(group.roster().static_members[&instance], successor);
+}
