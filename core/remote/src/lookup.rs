@@ -93,11 +93,10 @@ impl TimeLookup {
             };
             self.cursor = self.cursor.max(view.log_start);
             if self.cursor >= view.start {
-                let must_repeat = std::mem::take(&mut self.is_threshold_unproven);
+                let must_repeat = self.is_threshold_unproven;
                 mutate!(ctx.cx.mutants, Mutant::TrustRemoteMaxTimestamp => let must_repeat = false);
                 if must_repeat {
-                    self.threshold = self.found.map_or(0, |local| local.timestamp);
-                    self.cursor = Offset(0);
+                    self.aim_at_greatest(ctx, catalog, self.threshold.saturating_sub(1));
                     continue;
                 }
                 return Some(Ok(self.found));
@@ -154,15 +153,10 @@ impl TimeLookup {
         match result {
             Completion::Found(Ok(local)) => {
                 self.found = local;
-                self.threshold = match self.query.target {
-                    TimestampTarget::AtLeast(timestamp) => timestamp,
-                    TimestampTarget::Max => {
-                        let local = local.map(|local| local.timestamp);
-                        let remote = self.remote_max(ctx, catalog);
-                        self.is_threshold_unproven = remote > local;
-                        local.max(remote).unwrap_or(0)
-                    }
-                };
+                match self.query.target {
+                    TimestampTarget::AtLeast(timestamp) => self.threshold = timestamp,
+                    TimestampTarget::Max => self.aim_at_greatest(ctx, catalog, i64::MAX),
+                }
                 None
             }
             Completion::Worked(JobResult::Found(Ok(found))) => {
@@ -181,8 +175,18 @@ impl TimeLookup {
         }
     }
 
-    /// The greatest timestamp of the segments that belong to the log entirely. Those with less need not be read.
-    fn remote_max(&self, ctx: &Context, catalog: &Catalog) -> Option<i64> {
+    /// Starts a pass over the remote segments, for the greatest timestamp that is at most `limit`.
+    fn aim_at_greatest(&mut self, ctx: &Context, catalog: &Catalog, limit: i64) {
+        let local = self.found.map(|local| local.timestamp);
+        let remote = self.remote_max(ctx, catalog, limit);
+        self.is_threshold_unproven = remote > local;
+        self.threshold = local.max(remote).unwrap_or(0);
+        self.cursor = Offset(0);
+    }
+
+    /// The greatest timestamp, up to `limit`, of the segments that belong to the log entirely. Those
+    /// with less need not be read.
+    fn remote_max(&self, ctx: &Context, catalog: &Catalog, limit: i64) -> Option<i64> {
         let view = ctx.view(self.log)?;
         let chain = catalog
             .of(&view)?
@@ -190,6 +194,7 @@ impl TimeLookup {
         chain
             .filter(|(segment, offsets)| *offsets == (segment.start..segment.end))
             .map(|(segment, _)| segment.max_timestamp)
+            .filter(|timestamp| (0..=limit).contains(timestamp))
             .max()
     }
 }
