@@ -27,9 +27,16 @@ impl LogStore {
         if let Err(shortage @ (DiskError::Full | DiskError::TooManyOpen)) = *result
             && self.defer_step(cx, id, step, shortage)
         {
-            return self
-                .io
+            let purpose = self.io.plan(id).map(|plan| plan.purpose);
+            self.io
                 .update_plan(cx, id, |plan, _, ops| plan.defer_step(ops));
+            // A deletion that waits for this write may free the space that the write needs.
+            if let Some(Purpose::Log(log, LogPlan::EpochsSynced(_))) = purpose
+                && let Some(log) = self.logs.get_mut(log)
+            {
+                log.apply_retention(cx, &mut self.io);
+            }
+            return;
         }
         if result.is_ok()
             && let Some(log) = self.io.plan(id).and_then(|plan| plan.purpose.named_log())
