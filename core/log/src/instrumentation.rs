@@ -144,6 +144,7 @@ trialog_base::mutants! {
     EndSwapBeforeSync,
     TrustRenameOfDeletedLog,
     UnlockBeforeJournalRemoval,
+    TrustUnlinkOfInheritedFile,
     UnlinkMetadataFileBeforeRename,
     ScrubOneBlockAgain,
     ScrubOnlyFirstBlock,

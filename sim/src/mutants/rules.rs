@@ -62,6 +62,10 @@ bank! {
     /// Kafka then crashes, the next start replays an outdated journal.
     UnlockBeforeJournalRemoval: on storage [Boundary],
 
+    /// A node forgets the journal file of an earlier incarnation although its unlink has failed. A
+    /// clean stop then lets Apache Kafka open the directory with that file in it.
+    TrustUnlinkOfInheritedFile: on storage [Boundary],
+
     /// `quorum-state` is unlinked before its replacement is written. A crash in between loses the vote.
     UnlinkMetadataFileBeforeRename: on 1 [Boundary],
 

@@ -31,6 +31,8 @@ pub struct Checkpoints {
     retired: Vec<Name>,
     /// Inherited files that the checkpoint in progress supersedes.
     retiring: Vec<Name>,
+    /// Inherited files whose unlink is issued. It may fail unnoticed, so a clean stop repeats it.
+    unlinked: Vec<Name>,
     /// The deadline of [`Timer::HighWatermarks`], while that is set.
     pub(super) high_watermarks_due: Option<Instant>,
 }
@@ -83,6 +85,7 @@ impl Checkpoints {
             vanished: BTreeMap::new(),
             retired: Vec::new(),
             retiring: Vec::new(),
+            unlinked: Vec::new(),
             high_watermarks_due: None,
         }
     }
@@ -261,6 +264,7 @@ impl Checkpoints {
         self.retired
             .drain(..)
             .chain(self.retiring.drain(..))
+            .chain(self.unlinked.drain(..))
             .collect()
     }
 
@@ -351,8 +355,10 @@ impl Checkpoints {
     ) -> BTreeSet<LogId> {
         if kind == CheckpointKind::RecoveryPoints {
             for file in self.retiring.drain(..) {
-                let unlink = io.volumes[self.root.dir].unlink_inherited(file);
+                let unlink = io.volumes[self.root.dir].unlink_inherited(file.clone());
                 io.ops.detach(cx, unlink.op);
+                mutate!(cx.mutants, Mutant::TrustUnlinkOfInheritedFile => continue);
+                self.unlinked.push(file);
             }
         }
         let checkpoint = &mut self.files[kind as usize];

@@ -194,8 +194,7 @@ pub(super) fn has_entries(log: Folder<'_>, bases: Range<i64>) -> bool {
 /// Apache Kafka may open the log directory again, and would leave old journal files in place.
 pub(super) fn check_unlock(root: Folder<'_>) -> Checked {
     let mut names = root.possible_names();
-    // Not checked: the node leaves an inherited file in place if its unlink has failed.
-    match names.find(|name| name.starts_with(JOURNAL_PREFIX) && root.file(name).is_none()) {
+    match names.find(|name| name.starts_with(JOURNAL_PREFIX)) {
         Some(name) => Err(format!("the removal of {name} is not synced")),
         None => Ok(()),
     }
