@@ -166,6 +166,7 @@ trialog_base::mutants! {
     IgnoreReaderRate,
     ReadDiskWithoutReservation,
     RespondToQueryWithoutMemory,
+    PostponeClockReport,
     KeepUnreadResponseInMemory,
     LendReserveToAnyClient,
 }

@@ -200,17 +200,19 @@ api_table! {
 
         // Configuration
         DescribeConfigs(Both, Local, admin::DESCRIBE_CONFIGS):
-            match store_report::handle(&request, node.config.node_id(), node.remote.as_deref())
+            if let Some(report) = clock_report::handle(&request, node.config.node_id(), || node.clock.report(cx.now.mono)) {
+                node.conns.respond_at_once(cx, &ctx, &report);
+            } else if let Some(report) = store_report::handle(&request, node.config.node_id(), node.remote.as_deref())
                 .or_else(|| memory_report::handle(&request, node.config.node_id(), || (node.budget_reports(), node.limit_reports(cx.now.mono))))
                 .or_else(|| disk_report::handle(&request, node.config.node_id(), &node.store, cx.now.mono))
                 .or_else(|| replica_report::handle(&request, node.config.node_id(), &node.store, &node.partitions))
                 .or_else(|| stray_report::handle(&request, (&node.config, node.image.broker_epoch(node.id)), &node.store, &node.followers, &node.partitions.repairs))
-                .or_else(|| clock_report::handle(&request, node.config.node_id(), || node.clock.report(cx.now.mono)))
                 .or_else(|| import_support::handle(&request, node.config.node_id()))
                 .or_else(|| software_report::handle(&request, node.config.node_id()))
             {
-                Some(response) => node.conns.respond(cx, &ctx, &response),
-                None => node.api.listings.describe_configs(cx, &mut node.conns, ctx, request),
+                node.conns.respond(cx, &ctx, &report);
+            } else {
+                node.api.listings.describe_configs(cx, &mut node.conns, ctx, request);
             };
         ListConfigResources(Broker, Local, Cluster(DescribeConfigs)): list_resources::handle(&request, ctx.version, &node.image) => respond;
         AlterConfigs(Both, ForwardWrite, admin::ALTER_CONFIGS, alter::check(cx, ctx, &request, receiver!(node, ctx))):

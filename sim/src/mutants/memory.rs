@@ -76,4 +76,7 @@ bank! {
 
     /// A request that only reads, such as Metadata, responds although its budget is spent.
     RespondToQueryWithoutMemory: on 1 [Memory],
+
+    /// The report with which brokers compare their clocks waits for memory behind slow clients.
+    PostponeClockReport: on 3 [Memory],
 }

@@ -104,6 +104,19 @@ impl Connections {
         self.complete(cx, ctx, response);
     }
 
+    /// Completes a query that brokers send to each other, and that must therefore not wait for the
+    /// memory of clients. `message` must be small, whatever the request.
+    pub fn respond_at_once<M: Message + 'static>(
+        &mut self,
+        cx: &mut Cx,
+        ctx: &RequestContext,
+        message: &M,
+    ) {
+        mutate!(cx.mutants, Mutant::PostponeClockReport => return self.respond(cx, ctx, message));
+        let response = Response::encode(cx, ctx, message);
+        self.complete_charged(cx, ctx, response, None);
+    }
+
     /// Completes a request. Must be called exactly once for each, even if its client has disconnected.
     pub fn complete(&mut self, cx: &mut Cx, ctx: &RequestContext, response: Response) {
         let Response::Frame(frame, _) = &response else {
