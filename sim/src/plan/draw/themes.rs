@@ -113,7 +113,7 @@ impl Theme {
             Segments => &[RotBeside, RotOfNumber, LatentErrorBeside, DeathInTruncation],
             Compaction => &[FileWriteFails, LongAbsence],
             Groups | Queues | Streams => &[InternalWriteFails],
-            Transactions => &[InternalWriteFails, LateVerification],
+            Transactions => &[InternalWriteFails, LateVerification, LongAbsence],
             Admin => &[UnreadableLeftover],
             Disks => &[
                 DiskError,

@@ -27,7 +27,8 @@ pub(in crate::plan) fn topics(
 ) -> Result<Vec<NewTopic>, PlanError> {
     let field = cx.root.get("topics");
     let is_protected = cx.is_protected(cluster);
-    let has_loose = !cx.is_custom() && !is_protected && cx.draws("loose topic", 0).one_in(4);
+    let odds = cx.by_emphasis(&[Theme::Segments], 2, 4, 4);
+    let has_loose = !cx.is_custom() && !is_protected && cx.draws("loose topic", 0).one_in(odds);
     let items = field.items(LOOSE as usize + usize::from(has_loose))?;
     let mut ids = Ids::new(&items)?;
     let fixed = |key: BrokerKey<i64>| cx.fixed.contains_key(key.name).then(|| config.get(key));
@@ -119,6 +120,10 @@ fn configure(cx: &Context<'_>, topic: &mut NewTopic) {
             true => set(100, "flush.ms", &["100", "2000"]),
             false => set(100, "flush.messages", &["5", "1000"]),
         }
+        // Retention by size must not count the bytes that a power loss would remove.
+        let percent = cx.by_emphasis(&[Theme::Segments], 80, 0, 20);
+        set(percent, "retention.bytes", &["2000"]);
+        set(percent, "internal.segment.bytes", &["3000"]);
         // The stricter setting wins.
         if topic.configs.contains_key("flush.ms")
             && !is_set_in(&cx.fixed, "flush.messages")

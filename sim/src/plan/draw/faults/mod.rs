@@ -215,6 +215,7 @@ impl Schedule<'_> {
         let disaster = self
             .draws("disaster", 0)
             .choose(DISASTERS.into_iter().filter(|kind| self.allows(*kind)));
+        let pipelines = &self.plan.clients.pipelines;
         let (mut enabled, mut others) = (Kinds::new(), Vec::new());
         for kind in Fault::ALL.into_iter().filter(|kind| {
             self.allows(*kind) && (!DISASTERS.contains(kind) || disaster == Some(*kind))
@@ -232,6 +233,8 @@ impl Schedule<'_> {
                 // The node returns to a metadata log that starts after its own ends.
                 Fault::LongAbsence if trims_metadata(&self.plan.properties) => 75,
                 Fault::LongAbsence if self.themes.includes(Theme::Healing) => 100,
+                // The cleaner must keep the markers that the absent replica lacks.
+                Fault::LongAbsence if pipelines.iter().any(|it| it.compacted) => 100,
                 Fault::FilesDamaged if self.is_protected => 100,
                 // A corrupt replica on a second broker would rule that fault out.
                 Fault::Rot
