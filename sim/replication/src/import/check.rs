@@ -9,11 +9,12 @@ use std::ops::Range;
 use bytes::Bytes;
 use trialog_core::coordinator::TraceEvent;
 use trialog_core::group::Groups;
-use trialog_core::ids::ConnId;
+use trialog_core::ids::{ConnId, PartitionIndex, Uuid};
 use trialog_core::io::{Effect, Input};
 use trialog_core::metadata::Image;
 use trialog_core::metadata::import::{ACKS, PRODUCER_ID_MIN};
 use trialog_core::node::Node;
+use trialog_core::partition::Partition;
 use trialog_core::wire::batch::{self, BatchView, HEADER_LEN, header_and_body};
 use trialog_core::wire::fetch_response::PartitionData;
 use trialog_core::wire::{ErrorCode, FetchRequest, ProduceRequest};
@@ -94,8 +95,7 @@ impl Check for Imports {
             && self.slow_import_at == Some(step.machine)
             && node.image().is_importing(&topic_name(0))
         {
-            let mut logs = node.partitions().iter().filter(|replica| replica.leads());
-            self.is_slow_import_timely |= logs.any(|replica| {
+            self.is_slow_import_timely |= imported_leader(node).is_some_and(|replica| {
                 (node.store().view(replica.log)).is_some_and(|log| log.end.0 > self.source.end)
             });
         }
@@ -162,7 +162,8 @@ impl Imports {
             return Ok(());
         };
         let result = &response.responses[0].partition_responses[0];
-        if result.error_code != ErrorCode::NONE {
+        let is_imported = Some(request.topic_data[0].topic_id) == imported_topic(node);
+        if !is_imported || result.error_code != ErrorCode::NONE {
             return Ok(());
         }
         let base = result.base_offset;
@@ -186,7 +187,7 @@ impl Imports {
             model.acknowledged();
         }
         let end = records::next_offset(&block, base);
-        for leader in node.partitions().iter().filter(|replica| replica.leads()) {
+        if let Some(leader) = imported_leader(node) {
             let committed = leader.high_watermark().0;
             require!(
                 end <= committed,
@@ -200,8 +201,7 @@ impl Imports {
     fn on_fetch_response(&mut self, reply: &Reply, node: &Node, model: &Model) -> Checked {
         let response = reply.decode::<FetchRequest>().unwrap_or_default();
         let mut topics = response.responses.iter();
-        // The image does not list the metadata log.
-        let topic = topics.find(|topic| node.image().topics.by_id(topic.topic_id).is_some());
+        let topic = topics.find(|topic| Some(topic.topic_id) == imported_topic(node));
         let Some(data) = topic.and_then(|topic| topic.partitions.first()) else {
             return Ok(());
         };
@@ -297,6 +297,19 @@ impl Imports {
         }
         Ok(())
     }
+}
+
+/// The id of the imported topic. After the promotion, an action may create another topic.
+fn imported_topic(node: &Node) -> Option<Uuid> {
+    node.image().topics.id(&topic_name(0))
+}
+
+/// The node's replica of the imported partition, if it leads.
+fn imported_leader(node: &Node) -> Option<&Partition> {
+    let replica = node
+        .partitions()
+        .find(imported_topic(node)?, PartitionIndex(0));
+    replica.filter(|replica| replica.leads())
 }
 
 /// Whether `batch` has the producer of `original`, and exactly its records from a later offset on.
