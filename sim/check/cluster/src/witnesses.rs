@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use trialog_core::coordinator::TraceEvent;
 use trialog_core::group::Groups;
-use trialog_core::ids::{NodeId, PartitionIndex, Uuid};
+use trialog_core::ids::{NodeId, Offset, PartitionIndex, Uuid};
 use trialog_core::io::{Effect, Input};
 use trialog_core::metadata::{Image, Partition};
 use trialog_core::node::Node;
@@ -32,6 +32,8 @@ const UNCLEAN: i8 = 1;
 /// The checker of restarted leaders.
 #[derive(Clone, Debug, Default)]
 pub struct Witnesses {
+    /// The offset of the newest metadata.
+    metadata_offset: Option<Offset>,
     /// The partitions in the newest metadata.
     partitions: BTreeMap<Log, Known>,
     /// The elected replicas that have not led yet.
@@ -47,6 +49,10 @@ struct Known {
 
 impl Check for Witnesses {
     fn on_metadata(&mut self, image: &Image, _: &[Machine], model: &mut Model) {
+        if self.metadata_offset >= Some(image.offset) {
+            return;
+        }
+        self.metadata_offset = Some(image.offset);
         let exists = |log: &Log| image.topics.by_id(log.topic).is_some();
         self.partitions.retain(|log, _| exists(log));
         for (machine, waits) in &mut self.waits {
@@ -83,8 +89,19 @@ impl Check for Witnesses {
         _: &mut Vec<TraceEvent<Groups>>,
         model: &mut Model,
     ) {
-        let waits = self.waits.get_mut(&step.machine);
-        let Some((waits, node)) = waits.zip(step.machines[step.machine].node()) else {
+        let Some(node) = step.machines[step.machine].node() else {
+            return;
+        };
+        // The checkers get a new image only after the step that has applied it, but the replica can
+        // begin to lead in that step: for example, because its last witness has left the ELR.
+        if self
+            .waits
+            .get(&step.machine)
+            .is_some_and(|waits| !waits.is_empty())
+        {
+            self.on_metadata(node.image(), step.machines, model);
+        }
+        let Some(waits) = self.waits.get_mut(&step.machine) else {
             return;
         };
         waits.retain(|log, wait| {
