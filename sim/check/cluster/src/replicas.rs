@@ -367,8 +367,14 @@ impl Replicas {
             after,
         } = *change;
         let (id, high_watermark, epoch) = (machine + 1, after.high_watermark, after.epoch);
-        let history = self.histories.get_mut(&incarnation.log);
-        let (Some(history), Some(view)) = (history, log(node, replica)) else {
+        let Some(history) = self.histories.get_mut(&incarnation.log) else {
+            return;
+        };
+        if after.is_truncating {
+            history.truncating.insert(incarnation);
+            return;
+        }
+        let Some(view) = log(node, replica) else {
             return;
         };
         history.end_max = history.end_max.max(view.end.0);
@@ -378,9 +384,6 @@ impl Replicas {
         }
         let was_truncating = history.truncating.remove(&incarnation);
         let is_emptied = was_truncating && view.config.tiering.is_some() && view.start == view.end;
-        if after.is_truncating {
-            history.truncating.insert(incarnation);
-        }
         if history.has_emptied_winner(incarnation, is_emptied, replica.leads()) {
             history.roll_back(Cause::UncleanElection, &[machine], model);
         }
