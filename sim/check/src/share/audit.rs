@@ -1,4 +1,7 @@
 //! Compares what a share group has received with the contents of its partitions and of its dead-letter topic.
+//!
+//! In a compacted partition, a record outside a transaction may vanish before or after its delivery.
+//! Transactional writers use unique keys, so a record of theirs is absent only if it was aborted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +12,7 @@ use trialog_sim_base::Invariant;
 use trialog_sim_base::records::uncompressed;
 
 use super::ShareRules;
-use super::partition::Record;
+use super::partition::{Record, SharePartition};
 use crate::checker::Checker;
 
 /// The partitions of a group, by topic name and index.
@@ -24,6 +27,7 @@ pub struct LogContents {
 
 #[derive(Clone, Debug)]
 struct Content {
+    is_transactional: bool,
     value: Option<Bytes>,
     headers: BTreeMap<Bytes, Option<Bytes>>,
 }
@@ -51,12 +55,28 @@ impl LogContents {
                 None if !header.is_control() => {
                     let mut bytes = uncompressed(&header, &view.records()).unwrap_or_default();
                     self.records.extend(std::iter::from_fn(|| {
-                        next_record(&mut bytes, header.base_offset.0)
+                        next_record(&mut bytes, header.base_offset.0, header.is_transactional())
                     }));
                 }
                 _ => {}
             }
         }
+    }
+
+    /// Drops the records that the cleaner has removed before the `later` read of this partition.
+    pub fn drop_compacted(&mut self, later: &LogContents) {
+        self.records.retain(|offset, content| {
+            content.is_transactional || *offset >= later.end || later.records.contains_key(offset)
+        });
+    }
+
+    /// The first delivered record that the log lacks, although compaction cannot have removed it.
+    fn first_missing<'a>(&self, partition: &'a SharePartition) -> Option<(&'a i64, &'a Record)> {
+        let mut delivered = partition.records.range(..self.end);
+        delivered.find(|(offset, record)| {
+            !self.records.contains_key(offset)
+                && (record.is_transactional || !partition.is_compacted)
+        })
     }
 }
 
@@ -86,7 +106,11 @@ impl Content {
     }
 }
 
-fn next_record(bytes: &mut Bytes, base_offset: i64) -> Option<(i64, Content)> {
+fn next_record(
+    bytes: &mut Bytes,
+    base_offset: i64,
+    is_transactional: bool,
+) -> Option<(i64, Content)> {
     fn number(bytes: &mut Bytes) -> Option<i64> {
         let (value, len) = batch::varlong(bytes)?;
         bytes.advance(len);
@@ -103,6 +127,7 @@ fn next_record(bytes: &mut Bytes, base_offset: i64) -> Option<(i64, Content)> {
     Some((
         base_offset + delta,
         Content {
+            is_transactional,
             value,
             headers: headers.collect(),
         },
@@ -138,6 +163,18 @@ impl Checker {
         if let Some(group) = self.shares.groups.get_mut(id) {
             group.added.insert(partition);
         }
+    }
+
+    /// Whether the cleaner may have removed a record of `log` before the group has reached it.
+    #[must_use]
+    pub fn share_log_may_shrink(&self, id: &Str, name: &(Str, i32), log: &LogContents) -> bool {
+        let group = self.shares.groups.get(id);
+        let partition = group.and_then(|group| group.partitions.get(name));
+        partition.is_some_and(|partition| partition.is_compacted)
+            && log
+                .records
+                .values()
+                .any(|content| !content.is_transactional)
     }
 
     /// The start offsets of a group have passed all of `logs`.
@@ -176,12 +213,16 @@ impl Checker {
                 );
                 self.model.violate(Invariant::ShareDelivery, message);
             }
-            let mut delivered = partition.records.range(..log.end).map(|(offset, _)| offset);
-            if let Some(offset) = delivered
-                .find(|offset| group.rules.read_committed && !log.records.contains_key(offset))
+            if group.rules.read_committed
+                && let Some((offset, record)) = log.first_missing(partition)
             {
+                let kind = if record.is_transactional {
+                    "aborted"
+                } else {
+                    "missing"
+                };
                 let message = format!(
-                    "{id} reads committed records, but has received the aborted offset {offset} of {topic}-{index}"
+                    "{id} reads committed records, but has received the {kind} offset {offset} of {topic}-{index}"
                 );
                 self.model.violate(Invariant::ShareDelivery, message);
             }
@@ -267,4 +308,50 @@ fn describe_bytes(bytes: Option<&Bytes>) -> String {
     bytes.map_or("null".to_owned(), |bytes| {
         format!("\"{}\"", bytes.escape_ascii())
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A read up to `end`. Each record has its offset, and whether it is transactional.
+    fn log(records: &[(i64, bool)], end: i64) -> LogContents {
+        let records = records.iter().map(|&(offset, is_transactional)| {
+            let content = Content {
+                is_transactional,
+                value: None,
+                headers: BTreeMap::new(),
+            };
+            (offset, content)
+        });
+        LogContents {
+            records: records.collect(),
+            end,
+        }
+    }
+
+    #[test]
+    fn compaction_explains_only_a_missing_record_outside_a_transaction() {
+        let log = log(&[(0, true)], 3);
+        let mut partition = SharePartition::default();
+        for (offset, is_transactional) in [(0, true), (1, false), (2, true)] {
+            partition
+                .records
+                .entry(offset)
+                .or_default()
+                .is_transactional = is_transactional;
+        }
+        let missing =
+            |partition: &SharePartition| log.first_missing(partition).map(|(offset, _)| *offset);
+        assert_eq!(missing(&partition), Some(1));
+        partition.is_compacted = true;
+        assert_eq!(missing(&partition), Some(2));
+    }
+
+    #[test]
+    fn a_later_read_drops_only_what_compaction_can_have_removed() {
+        let mut first = log(&[(0, false), (1, true), (2, false), (3, false)], 4);
+        first.drop_compacted(&log(&[(2, false)], 3));
+        assert_eq!(Vec::from_iter(first.records.into_keys()), [1, 2, 3]);
+    }
 }

@@ -233,6 +233,7 @@ impl Group {
                 continue;
             };
             let partition = self.partitions.entry(name.clone()).or_default();
+            partition.is_compacted |= leader.is_compacted;
             let located = |why| format!("in {}-{}, {why}", name.0, name.1);
             if let Some(attempt) = exchange.attempts.get(&id) {
                 partition

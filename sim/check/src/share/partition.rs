@@ -80,6 +80,8 @@ pub struct Record {
     pub rejects: i32,
     /// Whether it has had its last attempt.
     pub is_exhausted: bool,
+    /// Whether it was delivered in a transactional batch.
+    pub is_transactional: bool,
     /// The lowest leader epoch in which an accept or a reject was confirmed.
     confirmed_in: Option<i32>,
     /// The highest delivery count under any leader.
@@ -132,6 +134,8 @@ pub struct SharePartition {
     pub records: BTreeMap<i64, Record>,
     /// The log end at the first successful fetch. The start offset is not above it.
     pub first_end: Option<i64>,
+    /// Whether a leader's log has been configured for compaction.
+    pub is_compacted: bool,
     /// The last lock of each incomplete offset, by machine and leader epoch.
     locks: BTreeMap<(MachineId, i32), BTreeMap<i64, Lock>>,
     /// The most offsets in a delivered batch.
@@ -350,14 +354,13 @@ impl SharePartition {
         let headers = batch::batches(&fetched.records.to_bytes())
             .flatten()
             .map(|view| view.header);
-        let batches = Vec::from_iter(
-            headers
-                .filter(|header| !header.is_control())
-                .map(|header| header.base_offset.0..header.next_offset().0),
-        );
+        let batches = Vec::from_iter(headers.filter(|header| !header.is_control()).map(|header| {
+            let offsets = header.base_offset.0..header.next_offset().0;
+            (offsets, header.is_transactional())
+        }));
         self.batch_len_max = batches
             .iter()
-            .map(|batch| batch.end - batch.start)
+            .map(|(offsets, _)| offsets.end - offsets.start)
             .fold(self.batch_len_max, i64::max);
         let ranges = fetched.acquired_records.iter();
         let acquired = Vec::from_iter(ranges.flat_map(|range| {
@@ -366,7 +369,10 @@ impl SharePartition {
         let limit = leader.setting(broker_key::GROUP_SHARE_DELIVERY_COUNT_LIMIT) as i16;
         let limit_min = leader.config.group_share_delivery_count_limit() as i16;
         for &(offset, count) in &acquired {
-            let checked = if !batches.iter().any(|batch| batch.contains(&offset)) {
+            let batch = batches
+                .iter()
+                .find(|(offsets, _)| offsets.contains(&offset));
+            let checked = if batch.is_none() {
                 Err("is not in the response".to_owned())
             } else if count > limit.max(raised.deliveries as i16) {
                 Err(format!("exceeds the limit of {limit}"))
@@ -376,7 +382,9 @@ impl SharePartition {
                 self.deliver(leader, member, offset, count)
             };
             checked.map_err(|why| format!("delivery {count} of offset {offset} {why}"))?;
-            self.records.entry(offset).or_default().is_exhausted |= count >= limit_min;
+            let record = self.records.entry(offset).or_default();
+            record.is_exhausted |= count >= limit_min;
+            record.is_transactional |= batch.is_some_and(|(_, is_transactional)| *is_transactional);
         }
         let locks = self
             .locks

@@ -1,5 +1,8 @@
 //! Sets a queue up and writes its records. Once the faults have ended, it reads them with a plain Fetch, waits until the group's start
 //! offsets have passed them, reads the dead letters, and gives all that to the checker.
+//!
+//! It reads a compacted partition again after the group, which cannot receive the records that the
+//! cleaner has removed since the first read.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -36,6 +39,7 @@ enum Stage {
     AddingPartition,
     Reading,
     AwaitingGroup,
+    Rereading,
     ReadingLetters,
     Done,
 }
@@ -48,8 +52,12 @@ pub(super) struct Owner {
     writes: usize,
     /// Counts the writes too, and chooses their partition.
     position: usize,
+    /// The partitions of the audit.
+    partitions: Vec<(Str, Partition)>,
     unread: VecDeque<(Str, Partition)>,
     logs: BTreeMap<(Str, i32), LogContents>,
+    /// The second read of the first partition in `unread`.
+    reread: LogContents,
     letters: LogContents,
     letter_reads: u32,
     /// Describes a partition in which the group was behind at the last check.
@@ -66,6 +74,7 @@ impl Owner {
             Stage::AddingPartition => "adding a partition",
             Stage::Reading => "reading the topic",
             Stage::AwaitingGroup => "waiting for the group",
+            Stage::Rereading => "reading a compacted partition again",
             Stage::ReadingLetters => "reading the dead letters",
             Stage::Done => return None,
         };
@@ -117,6 +126,10 @@ impl Owner {
                     link.send(cx, &describe_offsets(queue.group()));
                 }
             }
+            Stage::Rereading => {
+                let (topic, partition) = self.unread[0].clone();
+                read(cx, link, topic, partition, self.reread.end());
+            }
             Stage::ReadingLetters => match link.partitions(&queue.dead_letter_topic()).pop() {
                 Some(partition) => read(
                     cx,
@@ -145,12 +158,13 @@ impl Owner {
             self.stage = Stage::CreatingDeadLetterTopic;
         } else if common.is_winding_down {
             for topic in queue.subscription() {
-                self.unread.extend(
+                self.partitions.extend(
                     link.partitions(&topic)
                         .into_iter()
                         .map(|partition| (topic.clone(), partition)),
                 );
             }
+            self.unread = self.partitions.clone().into();
             self.stage = Stage::Reading;
         } else if !queue.from_earliest
             && !self.has_added_partition
@@ -250,12 +264,23 @@ impl Owner {
             }
             Stage::AwaitingGroup => {
                 self.check_start_offsets(cx, reply)?;
-                cx.checker.share_group_finished(&queue.group(), &self.logs);
-                self.stage = if queue.dead_letters {
-                    Stage::ReadingLetters
-                } else {
-                    Stage::Done
+                let may_shrink = |(topic, (_, index)): &(Str, Partition)| {
+                    let name = (topic.clone(), *index);
+                    cx.checker
+                        .share_log_may_shrink(&queue.group(), &name, &self.logs[&name])
                 };
+                let shrinking = self.partitions.iter().filter(|&entry| may_shrink(entry));
+                self.unread = shrinking.cloned().collect();
+                self.reread_or_audit(cx, queue);
+            }
+            Stage::Rereading => {
+                let (topic, (_, index)) = self.unread.front()?.clone();
+                if append(cx, queue, &mut self.reread, reply)? {
+                    let reread = std::mem::take(&mut self.reread);
+                    self.logs.get_mut(&(topic, index))?.drop_compacted(&reread);
+                    self.unread.pop_front();
+                    self.reread_or_audit(cx, queue);
+                }
             }
             Stage::ReadingLetters => {
                 if append(cx, queue, &mut self.letters, reply)? {
@@ -273,6 +298,19 @@ impl Owner {
             Stage::Done => {}
         }
         Some(())
+    }
+
+    fn reread_or_audit(&mut self, cx: &mut Cx<'_>, queue: &Queue) {
+        if !self.unread.is_empty() {
+            self.stage = Stage::Rereading;
+            return;
+        }
+        cx.checker.share_group_finished(&queue.group(), &self.logs);
+        self.stage = if queue.dead_letters {
+            Stage::ReadingLetters
+        } else {
+            Stage::Done
+        };
     }
 
     /// `Some` if the group has completed everything that was read.
