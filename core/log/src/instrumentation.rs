@@ -145,6 +145,7 @@ trialog_base::mutants! {
     TrustRenameOfDeletedLog,
     UnlockBeforeJournalRemoval,
     TrustUnlinkOfInheritedFile,
+    TrustSnapshotOfKilledRoll,
     UnlinkMetadataFileBeforeRename,
     ScrubOneBlockAgain,
     ScrubOnlyFirstBlock,

@@ -66,6 +66,10 @@ bank! {
     /// clean stop then lets Apache Kafka open the directory with that file in it.
     TrustUnlinkOfInheritedFile: on storage [Boundary],
 
+    /// Recovery keeps the producer snapshot of a killed roll without a sync, and a clean stop
+    /// relies on it.
+    TrustSnapshotOfKilledRoll: on 1 [Boundary],
+
     /// `quorum-state` is unlinked before its replacement is written. A crash in between loses the vote.
     UnlinkMetadataFileBeforeRename: on 1 [Boundary],
 

@@ -34,6 +34,12 @@ pub fn write_chunks(file: FileId, position: u64, content: Bytes) -> impl Iterato
     })
 }
 
+/// Opens an existing file until the plan ends.
+pub fn open(io: &mut Io, folder: Folder, name: Name) -> (FileId, Step) {
+    let file = io.ops.new_file();
+    (file, Step::new(folder.open(name, file)).scoped())
+}
+
 /// The two stages that open a file until the plan ends, and create it if it is missing.
 pub fn open_or_create(io: &mut Io, folder: Folder, name: Name) -> (FileId, [Step; 2]) {
     let create = folder.create(name.clone(), io.ops.new_file()).if_exists();

@@ -21,7 +21,7 @@ use trialog_wire::ids::{LeaderEpoch, Offset};
 
 use super::lengths::Lengths;
 use super::scanner::Findings;
-use crate::disk::{Io, LogPlan, Stage};
+use crate::disk::{Io, LogPlan, Stage, files};
 use crate::format::names::{PRODUCER_SNAPSHOT, file_name, name};
 use crate::format::truncation::Target;
 use crate::format::{compacted, frontier, recovery_snapshot};
@@ -117,6 +117,13 @@ impl Barrier {
                 .file
                 .filter(|_| evidence.truncation().is_some());
             sync.extend(truncated.map(|file| folder.sync_files(vec![file])));
+            let must_sync_snapshot = has_snapshot_of_killed_process(data, evidence);
+            mutate!(cx.mutants, Mutant::TrustSnapshotOfKilledRoll => let must_sync_snapshot = false);
+            if must_sync_snapshot {
+                let (file, open) = files::open(io, folder, file_name(end, PRODUCER_SNAPSHOT));
+                unlink.push(open);
+                sync.push(folder.sync_files(vec![file]));
+            }
             data.run(cx, io, [unlink, sync], LogPlan::DirectorySynced);
         }
         seal_rebuilt_segments(cx, io, data, found);
@@ -227,6 +234,13 @@ fn is_complete(data: &Contents, evidence: &Evidence) -> bool {
         && evidence.truncation().is_none()
         && evidence.recovery_point() == data.offsets.end
         && older_segments.all(|segment| segment.file.is_none())
+}
+
+/// A roll or a stop writes a producer snapshot at the log end, and a kill can precede its sync.
+fn has_snapshot_of_killed_process(data: &Contents, evidence: &Evidence) -> bool {
+    let end = data.offsets.end;
+    let follows_crash = !evidence.is_clean() && evidence.truncation().is_none();
+    follows_crash && data.segment(end).is_none() && data.snapshots.contains(&end)
 }
 
 fn needs_round(data: &Contents, evidence: &Evidence) -> bool {
