@@ -7,6 +7,9 @@ use trialog_base::work::TimestampType;
 use trialog_wire::batch::Compression;
 use trialog_wire::ids::NodeId;
 
+/// The size of the smallest block that is read from a segment.
+pub const BLOCK_BYTES_MIN: u64 = 256 << 10;
+
 /// The size limit of a batch in bytes, whatever `max.message.bytes` says. Reads from disk hold a whole batch in memory.
 pub(super) const BATCH_MAX: u32 = 128 << 20;
 
@@ -350,7 +353,7 @@ impl Default for StoreConfig {
             producer_check_interval_ms: 600_000,
             stall_check_interval_ms: 1_000,
             scrub_period_ms: 0,
-            scrub_block_bytes: crate::types::BLOCK_BYTES_MIN,
+            scrub_block_bytes: BLOCK_BYTES_MIN,
             cleaner: CleanerConfig::default(),
         }
     }

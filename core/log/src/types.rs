@@ -8,7 +8,7 @@ use trialog_wire::Parts;
 use trialog_wire::batch::BatchHeader;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, ProducerId, Uuid};
 
-use super::config::LogConfig;
+use super::config::{BLOCK_BYTES_MIN, LogConfig};
 
 /// The error message for a log that no longer exists.
 pub(super) const DELETED: &str = "the log was deleted";
@@ -208,7 +208,6 @@ pub struct Read {
     pub component: Component,
 }
 
-pub const BLOCK_BYTES_MIN: u64 = 256 << 10;
 /// The size of the largest block, unless a single batch is larger.
 pub const BLOCK_BYTES_MAX: u64 = 1 << 20;
 /// An unread response may keep this many times its size in memory. A read from disk fetches as much, so full responses need no copy.

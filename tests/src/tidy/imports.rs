@@ -61,12 +61,13 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         "sim/base/src/",
         &[
             &["machine", "faults", "invariant", "names"],
-            &["disk", "hardware", "subject"],
+            &["disk", "hardware", "old_offsets", "subject"],
             &["hash", "damage"],
             &["net"],
             &[
                 "choice",
                 "clock",
+                "difference",
                 "ids",
                 "limits",
                 "members",

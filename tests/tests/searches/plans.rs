@@ -524,7 +524,7 @@ fn a_move_discards_the_records_that_its_log_truncates() {
     let run = format!("run --plan sim/examples/truncation-during-move.json --seeds 1..{last}");
     home.json(0, &run);
     let broken = home.json(1, &format!("{run} --mutant MoveTruncatedRecords"));
-    let is_caught = |seed: &Value| seed["violation"]["invariant"] == "unsynced";
+    let is_caught = |seed: &Value| seed["violation"]["invariant"] == "boundary";
     assert!(broken.iter().any(is_caught));
 }
 

@@ -91,12 +91,18 @@ impl Disk {
             | DiskOp::Read { file, .. }
             | DiskOp::Truncate { file, .. }
             | DiskOp::SetModified { file, .. }
-            | DiskOp::Allocate { file, .. }
-                if self.files.contains_key(file) =>
-            {
-                format!("{kind} {}", self.path(*file))
+            | DiskOp::Allocate { file, .. } => {
+                if self.files.contains_key(file) {
+                    format!("{kind} {}", self.path(*file))
+                } else {
+                    kind.to_owned()
+                }
             }
-            _ => kind.to_owned(),
+            DiskOp::CloseDir { .. }
+            | DiskOp::List { .. }
+            | DiskOp::SyncDir { .. }
+            | DiskOp::Sync { .. }
+            | DiskOp::SyncFileSystem { .. } => kind.to_owned(),
         }
     }
 

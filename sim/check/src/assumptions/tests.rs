@@ -122,7 +122,7 @@ fn metadata_lists_every_partition_and_its_leader() {
             ("has 0 partitions", |response| {
                 response.topics[0].partitions.clear()
             }),
-            ("the indexes {1}", |response| {
+            ("the indexes [1]", |response| {
                 partition(response).partition_index = 1
             }),
             ("the leader 1", |response| partition(response).leader_id = 1),

@@ -86,6 +86,7 @@ impl Node {
         };
         let partition = PartitionRecord {
             topic_id: id(),
+            partition_id: 0,
             replicas: vec![1],
             isr: vec![1],
             leader: 1,

@@ -65,6 +65,7 @@ impl Cluster {
         };
         let partition = PartitionRecord {
             topic_id: log.topic,
+            partition_id: log.index,
             replicas: [isr, adding].concat(),
             isr: isr.to_vec(),
             adding_replicas: adding.to_vec(),

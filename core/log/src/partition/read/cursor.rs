@@ -15,13 +15,14 @@ use super::offset_check::{LastBatch, OffsetCheck};
 use crate::batch_list::{BlockBatch, part_of};
 use crate::cache::Block;
 use crate::config::BATCH_MAX;
+use crate::config::BLOCK_BYTES_MIN;
 use crate::disk::{FileUse, Io, LogOp, Waiter};
 use crate::format::index::{EntryCounts, IndexFiles, IndexKey, SegmentIndex};
 use crate::format::names::{LOG, file_name};
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::contents::Contents;
 use crate::partition::segment::Scrub;
-use crate::types::{BLOCK_BYTES_MIN, FoundTimestamp, Read, ReadError, ReadId, Records};
+use crate::types::{FoundTimestamp, Read, ReadError, ReadId, Records};
 
 /// Where a cursor stands after a step.
 pub(super) enum Status {
