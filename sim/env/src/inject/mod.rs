@@ -22,6 +22,11 @@ use network::isolate;
 
 /// A host whose environment has an [`Injector`]. It may add faults to the basic ones.
 pub trait FaultHost: Host {
+    /// Whether the scheduled faults must wait, because the run is still building its starting state.
+    fn postpones_faults(_env: &Env<Self>) -> bool {
+        false
+    }
+
     /// Whether a scheduled fault must be skipped.
     fn rules_out(_env: &Env<Self>, _fault: &PlannedFault) -> bool {
         false
@@ -32,6 +37,9 @@ pub trait FaultHost: Host {
         apply_basic(env, fault);
     }
 }
+
+/// A postponed fault is tried again after so many nanoseconds.
+const POSTPONEMENT: u64 = 100 * MILLISECOND;
 
 /// Injects each fault at its time, until the first phase ends.
 #[derive(Clone, Debug, Default)]
@@ -51,7 +59,13 @@ impl Injector {
 impl<H: FaultHost> Actor<H> for Injector {
     fn on_timer(&mut self, env: &mut Env<H>) {
         let (_, fault) = self.scheduled.pop_front().expect("each timer has a fault");
-        if env.stage == Stage::Safety && !H::rules_out(env, &fault) {
+        if env.stage != Stage::Safety {
+            return;
+        }
+        if H::postpones_faults(env) {
+            let later = env.now + POSTPONEMENT;
+            self.schedule(env, later, fault);
+        } else if !H::rules_out(env, &fault) {
             env.lend(self, |env| inject(env, &fault));
         }
     }

@@ -33,8 +33,12 @@ pub use targeted::TargetedFaults;
 pub use targeted::trigger::FileChanges;
 
 impl FaultHost for Simulation {
+    fn postpones_faults(env: &Env) -> bool {
+        !env.host.clients.held.is_empty()
+    }
+
     fn rules_out(env: &Env, fault: &PlannedFault) -> bool {
-        !env.host.clients.held.is_empty() || env.actor::<FileDamage>().rules_out(fault)
+        env.actor::<FileDamage>().rules_out(fault)
     }
 
     fn apply(env: &mut Env, fault: Active) {
