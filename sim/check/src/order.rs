@@ -43,8 +43,8 @@ fn order_violation(
         // A plain producer with several requests in flight keeps the order only of records acknowledged at their first attempt.
         let settled = matches!(send.state, SendState::Acked { acks, .. } if acks != 0);
         let in_order = producer.ordered || (settled && send.attempts == 1);
-        let is_unfenced = producer.has_changed_id && send.state == SendState::Unknown;
-        if !in_order || is_unfenced || send.to != tp || send.first_offset != Some(offset) {
+        let is_unfenced = id.nth < producer.sends_of_former_ids && send.state == SendState::Unknown;
+        if !in_order || send.to != tp || send.first_offset != Some(offset) {
             continue;
         }
         // Compaction, a deletion or a rollback may hide part of a plain producer's batch before anyone reads it. Those records first appear in its
@@ -60,6 +60,9 @@ fn order_violation(
         match last.insert(id.producer, (id.nth, offset)) {
             Some((nth, _)) if nth > id.nth && is_retry_of(nth) => {
                 exempt.push((Exemption::PartialBatch, tp, offset))
+            }
+            Some((nth, _)) if nth > id.nth && is_unfenced => {
+                exempt.push((Exemption::FormerProducerId, tp, offset))
             }
             Some((nth, before))
                 if nth > id.nth && model.may_have_deleted_original(tp, id, before) =>

@@ -37,8 +37,7 @@ bank! {
     CountHorizonFromMarker: on 1 [Compaction],
 
     /// `retention.bytes` counts records that are not synced, so a power loss leaves too few.
-    ExpireByUnsyncedSize: on 1 [Lost, Tiered]
-        missed "the unsynced bytes must decide; `-X log.retention.bytes=2000 -X log.flush.interval.ms=2000` finds it",
+    ExpireByUnsyncedSize: on 1 [Lost, Tiered],
 
     /// The metadata log is deleted up to a snapshot whose name a power loss can still remove.
     TrustRenameOfSnapshot: on 1 [Boundary, Unsynced],

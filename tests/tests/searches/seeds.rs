@@ -300,7 +300,10 @@ fn a_storage_mutant_is_found_and_replayed() {
         trace.contains(violation["message"].as_str().expect("a message")),
         "{trace}"
     );
-    assert!(trace.contains("append "), "{trace}");
+    assert!(
+        trace.contains("meta.properties lets Apache Kafka ignore them"),
+        "{trace}"
+    );
 }
 
 #[test]

@@ -6,7 +6,9 @@ use trialog_core::node::Node;
 use trialog_sim_base::machine::node_id;
 use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_model::Model;
+use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::Step;
+use trialog_sim_model::rollback::Cause;
 
 use super::{LogState, describe_offsets, newest_image};
 
@@ -26,8 +28,12 @@ pub(super) fn check_in_sync(
     let name = format!("{}-{index}", topic.name);
     let subject = model.topics.subject_of_dir(&name, None);
     // An unclean election can choose a broker that has yet to learn of an earlier removal.
-    let is_unclean = matches!(subject, Subject::Partition(tp, _) if model.rollbacks.includes(tp));
-    if state.isr.contains(&id) && !offsets.is_empty() && !is_unclean {
+    let is_unclean = matches!(subject, Subject::Partition(tp, _)
+        if model.rollbacks.cause(tp) == Some(Cause::UncleanElection));
+    let is_needed = state.isr.contains(&id) && !offsets.is_empty();
+    if is_needed && is_unclean {
+        model.exempt_in_log(Exemption::Rollback, &name, offsets);
+    } else if is_needed {
         let message = format!(
             "{name}: node {id} gives up its log with {} by its metadata at offset {}, although the metadata at offset {} has it in the ISR {:?}",
             describe_offsets(&offsets),

@@ -52,6 +52,8 @@ exemptions! {
     DeposedLeader = "deposed-leader",
     /// A leader may have lost a producer's state to expiry, deletion or compaction.
     ForgottenProducer = "forgotten-producer",
+    /// A producer has given up a batch, and has taken a new id because its epochs have run out.
+    FormerProducerId = "former-producer-id",
     /// A late batch is rejected for its contents before its epoch is checked.
     InvalidLateBatch = "invalid-late-batch",
     /// A plain producer retries a batch of which readers have seen only a part.

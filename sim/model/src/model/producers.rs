@@ -51,9 +51,9 @@ pub struct ProducerModel {
     pub idempotent: bool,
     /// Its records must be stored in the order in which it created them.
     pub ordered: bool,
-    /// It has replaced its producer id. That does not fence the batches that it had abandoned, as a
-    /// new epoch would: Kafka's `ProducerStateManager` keeps a separate state for each id.
-    pub has_changed_id: bool,
+    /// How many sends precede its latest producer id. A new id does not fence abandoned batches, as
+    /// a new epoch would: Kafka's `ProducerStateManager` keeps a separate state for each id.
+    pub sends_of_former_ids: u32,
     /// The codec of its batches.
     pub codec: Compression,
     /// Its records, in order.
@@ -74,7 +74,7 @@ impl Producers {
         self.by_number.push(ProducerModel {
             idempotent,
             ordered,
-            has_changed_id: false,
+            sends_of_former_ids: 0,
             codec,
             sends: Vec::new(),
         });
@@ -119,7 +119,8 @@ impl Producers {
 
     /// The producer has used up the epochs of its id, and requests another.
     pub fn exhausted_epochs(&mut self, producer: u32) {
-        self.by_number[producer as usize].has_changed_id = true;
+        let producer = &mut self.by_number[producer as usize];
+        producer.sends_of_former_ids = producer.sends.len() as u32;
     }
 
     /// When the producer created the record.

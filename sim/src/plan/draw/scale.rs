@@ -2,8 +2,8 @@
 //!
 //! Most bugs need one feature and a fault or two, so a cheap seed finds them sooner than a rich one.
 //! A seed with themes is *tiny* if its faults last 10 s or less. It has the clients of one feature,
-//! few partitions, and periods and timeouts that expire within its run. It has the same ending as
-//! any other seed, because many bugs show only there.
+//! few partitions, and periods and timeouts that expire within its run. It keeps the recovery, the
+//! restart and the final read, because many bugs show only there, but it seldom has a lasting fault.
 
 use trialog_sim_base::clock::SECOND;
 
