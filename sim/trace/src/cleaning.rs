@@ -208,3 +208,20 @@ impl fmt::Display for Cleaning {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_swap_shows_the_bytes_that_are_not_synced() {
+        let started = |synced_bytes| Cleaning::SwapStarted {
+            segment: 0,
+            end: 9,
+            bytes: 100,
+            synced_bytes,
+        };
+        assert!(started(100).to_string().ends_with("100 bytes, synced"));
+        assert!(started(60).to_string().ends_with("40 of them UNSYNCED"));
+    }
+}

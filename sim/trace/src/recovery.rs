@@ -230,3 +230,20 @@ impl fmt::Display for Recovery {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_completed_swap_shows_a_segment_that_overlaps_it() {
+        let completed = |next| Recovery::SwapCompleted {
+            segment: 0,
+            end: 9,
+            removed: Vec::new(),
+            segments: vec![0, next],
+        };
+        assert!(completed(9).to_string().ends_with("the next segment is 9"));
+        assert!(completed(5).to_string().ends_with("segment 5 OVERLAPS it"));
+    }
+}
