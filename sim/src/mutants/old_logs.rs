@@ -17,5 +17,6 @@ bank! {
     SkipPartlyUploadedSegment: on 3 [Progress, Tiered, Retained],
 
     /// The uploaded part of a log ends before a copy that overlaps the previous one.
-    IgnoreOverlappingCopy: on 3 [Progress, Tiered, Retained],
+    IgnoreOverlappingCopy: on 3 [Progress, Tiered, Retained]
+        missed "two leaders must upload overlapping segments, and local retention must then depend on them",
 }
