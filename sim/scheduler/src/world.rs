@@ -186,7 +186,7 @@ impl World {
             );
             return Ok(self.submit(bytes, None));
         };
-        // The admission is judged by this figure. A write checks the window when it completes.
+        // The check of admissions uses this figure. A write checks the window when it completes.
         require!(
             direction == Direction::Write || bytes_max <= READ_BYTES_MAX,
             Late,
