@@ -100,17 +100,17 @@ pub(super) fn check_retirements(root: Folder<'_>) -> Checked {
     Ok(())
 }
 
+/// The log that `folder` may become again, because its rename is not synced.
+pub(super) fn name_after_power_loss(folder: Folder<'_>) -> Option<&Name> {
+    let former = folder.root().synced_name_of(folder.inode)?;
+    // The directory of an interrupted creation is only discarded again.
+    let mut segments = folder.segments().filter_map(|(_, name)| folder.file(name));
+    let is_renamed_log = is_log(former.as_str()) && !folder.is_log();
+    (is_renamed_log && segments.any(|segment| !segment.durable.is_empty())).then_some(former)
+}
+
 /// The file `name` of a deleted log, a stray or the copy of a move goes.
 pub(super) fn check_retired_unlink(folder: Folder<'_>, name: &str) -> Checked {
-    let former = folder.root().synced_name_of(folder.inode);
-    if let Some(former) = former.filter(|former| is_log(former.as_str())) {
-        // The directory of an interrupted creation is only discarded again.
-        let mut segments = folder.segments().filter_map(|(_, name)| folder.file(name));
-        require!(
-            segments.all(|segment| segment.durable.is_empty()),
-            "a power loss may give the directory back its name {former}"
-        );
-    }
     if is_segment(name) && folder.name().ends_with("-stray") {
         let is_tail = |name: &&str| name.starts_with("trialog-tail-") && !name.ends_with(".tmp");
         for tail in folder.names().filter(is_tail) {

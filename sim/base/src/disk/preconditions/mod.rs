@@ -27,7 +27,7 @@
 //! | unlocks `meta.properties` | The removal of the journal |
 //! | renames a `-future` directory to its log | All its files, with every batch of the original |
 //! | syncs the rename of the original to `-delete` | That rename |
-//! | unlinks the files of a deleted log | The rename of its directory |
+//! | unlinks a file of a deleted log | The rename of its directory, or else what the same unlink needs in a log |
 //! | unlinks a segment of a stray | Its tail files |
 //!
 //! Checkpoints and other files that the node replaces atomically are never unlinked. Damage can take
@@ -207,10 +207,20 @@ fn check_unlink(folder: Folder<'_>, name: &Name) -> Checked {
     let Some(inode) = folder.dir.now.get(name).copied() else {
         return Ok(());
     };
-    let Some(kind) = folder.kind_of(name) else {
-        return Ok(());
-    };
-    let name = name.as_str();
+    // A cleaner may still be at work in a directory that has just been renamed.
+    if let Some(log) = log_directories::name_after_power_loss(folder)
+        && let Some(kind) = Kind::of(&format!("{log}/{name}"))
+    {
+        check_unlink_of(kind, folder, name.as_str(), inode).map_err(|unmet| {
+            format!("a power loss may give the directory back its name {log}, and {unmet}")
+        })?;
+    }
+    (folder.kind_of(name)).map_or(Ok(()), |kind| {
+        check_unlink_of(kind, folder, name.as_str(), inode)
+    })
+}
+
+fn check_unlink_of(kind: Kind, folder: Folder<'_>, name: &str, inode: InodeId) -> Checked {
     match kind {
         Kind::Segment | Kind::MetadataSegment => segments::check_unlink(folder, name),
         Kind::Swap => segments::check_end_of_swap(folder, name),
