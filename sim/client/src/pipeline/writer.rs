@@ -141,9 +141,18 @@ impl Writer {
         } else if process.positions.is_none() {
             self.plan_offset_fetch(cx);
         } else {
-            let input = self.pipeline.stream(false, cx.below(1 << 16, 3));
-            process.steps.push_back(Step::FetchInput(input));
+            let input = self.choose_input(cx);
+            self.process.steps.push_back(Step::FetchInput(input));
         }
+    }
+
+    /// At the end, a copier fetches only from the partitions that still have records for it.
+    fn choose_input(&self, cx: &mut Cx<'_>) -> Stream {
+        let mut inputs = Vec::from_iter(self.pipeline.streams(false));
+        if self.phase == Phase::WindingDown {
+            inputs.retain(|input| !cx.checker.is_input_copied([*input]));
+        }
+        inputs[cx.below(1 << 16, 3) as usize % inputs.len()]
     }
 
     fn plan_offset_fetch(&mut self, cx: &mut Cx<'_>) {
@@ -157,7 +166,7 @@ impl Writer {
     fn begin(&mut self, cx: &mut Cx<'_>, count: usize, consumed: Option<Consumed>) {
         let transaction = cx.checker.begin_transaction(cx.me, consumed.clone());
         let written = (0..count as u32).map(|nth| TxnRecord { transaction, nth });
-        let batch_size = count.div_ceil(1 + cx.below(3, 4) as usize).min(30);
+        let batch_size = count.div_ceil(1 + cx.below(3, 4) as usize).clamp(1, 30);
         let (mut steps, mut added) = (VecDeque::new(), Vec::new());
         for batch in Vec::from_iter(written).chunks(batch_size) {
             let stream = self
@@ -490,8 +499,13 @@ impl Writer {
         Some(ErrorCode::NONE)
     }
 
+    /// A copier skips aborted records and those of a fleet. At the end, it commits its position even
+    /// if it has nothing to copy. Otherwise its idle transactional id could expire during a long run
+    /// of such records, and it would start before them again and again.
     fn on_input(&mut self, cx: &mut Cx<'_>, input: Stream, fetched: records::Fetched) {
-        if fetched.records.is_empty() {
+        let commits_position =
+            self.phase == Phase::WindingDown && fetched.next > self.process.position(input);
+        if fetched.records.is_empty() && !commits_position {
             let positions = self.process.positions.get_or_insert_default();
             // At the end, a broker that returns nothing may have lost the leadership.
             if positions.insert(input, fetched.next) == Some(fetched.next) {
