@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use indicatif::ProgressBar;
+use rustix::time::{ClockId, clock_gettime};
 use trialog_core::mutant::Mutant;
 
 use super::source::unwritable;
@@ -152,9 +153,10 @@ impl Soak<'_> {
 
     fn run_seeds(&self) -> Result<(), Failure> {
         while let Some((world, seed)) = self.next_seed() {
-            let start = Instant::now();
+            let start = thread_cpu_time();
             let outcome = world.run(seed, self.args.mutant)?;
-            let new_cause = self.tally().add(world, seed, &outcome, start.elapsed());
+            let cpu_time = thread_cpu_time().saturating_sub(start);
+            let new_cause = self.tally().add(world, seed, &outcome, cpu_time);
             let (Some(cause), Outcome::Failed(failed)) = (new_cause, outcome) else {
                 continue;
             };
@@ -202,4 +204,10 @@ impl Soak<'_> {
     fn tally(&self) -> MutexGuard<'_, Tally> {
         self.tally.lock().expect("a panic exits")
     }
+}
+
+/// The worlds share CPU time, not real time. On a busy machine one seed can wait for minutes, and
+/// its world would get no other for hours.
+fn thread_cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }

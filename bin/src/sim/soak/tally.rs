@@ -36,7 +36,7 @@ struct Counts {
     inconclusive: u64,
     violated: u64,
     /// Of the finished seeds, without shrinking.
-    thread_time: Duration,
+    cpu_time: Duration,
 }
 
 #[derive(Default, Serialize)]
@@ -78,11 +78,11 @@ impl Tally {
         self.causes.len()
     }
 
-    /// The next seed of the world that is furthest below its share of the time.
+    /// The next seed of the world that is furthest below its share of the CPU time.
     pub fn start_seed(&mut self) -> (World, u64) {
         let next = self.worlds.iter_mut().min_by_key(|(world, counts)| {
             // A running seed counts with the world's mean time.
-            let mean = counts.thread_time.as_micros() / u128::from(counts.finished().max(1));
+            let mean = counts.cpu_time.as_micros() / u128::from(counts.finished().max(1));
             (
                 mean * u128::from(counts.started) / world.weight(),
                 counts.started,
@@ -118,7 +118,7 @@ impl Tally {
     ) -> Option<Cause> {
         self.running.remove(&(world, seed));
         let counts = self.worlds.entry(world).or_default();
-        counts.thread_time += time;
+        counts.cpu_time += time;
         match outcome {
             Outcome::Passed(exemptions) => {
                 counts.passed += 1;
@@ -185,11 +185,11 @@ impl Tally {
                 counts.passed.to_string(),
                 counts.inconclusive.to_string(),
                 counts.violated.to_string(),
-                counts.thread_time.as_secs().to_string(),
+                counts.cpu_time.as_secs().to_string(),
             ]
         });
         let mut parts = vec![table(
-            ["WORLD", "PASSED", "INCONCLUSIVE", "VIOLATED", "THREAD S"],
+            ["WORLD", "PASSED", "INCONCLUSIVE", "VIOLATED", "CPU S"],
             rows,
         )];
         if !self.exemptions.is_empty() {
@@ -233,7 +233,7 @@ impl Tally {
                 "passed": counts.passed,
                 "inconclusive": counts.inconclusive,
                 "violated": counts.violated,
-                "thread_ms": counts.thread_time.as_millis() as u64,
+                "thread_ms": counts.cpu_time.as_millis() as u64,
             })
         });
         let running = self
