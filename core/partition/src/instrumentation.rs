@@ -103,6 +103,7 @@ trialog_base::mutants! {
     LeadUnverifiedAtMinimumOfOne,
     RestartRetentionOfCopies,
     BackdateCopiedBackfill,
+    KeepFormerEpochStart,
 }
 
 trialog_base::marks! {

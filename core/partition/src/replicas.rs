@@ -367,6 +367,9 @@ impl Replicas {
             mutate!(cx.mutants, Mutant::CommitByNewMinimum
                 if led && !partition.has_enough_replicas()
                 => partition.configure(min_isr));
+            mutate!(cx.mutants, Mutant::KeepFormerEpochStart
+                if is_new_epoch && assignment.leader == self.node
+                => let end = partition.epoch_start());
             let begins_epoch =
                 partition.assign(assignment, min_isr, end, cx.now.mono) && partition.is_open();
             mutate!(cx.mutants, Mutant::ForgetEmptyEpochs => let begins_epoch = false);

@@ -194,7 +194,13 @@ impl RemoteLog {
             let is_within = segment.end <= log_end;
             let is_candidate = is_within && segment.is_finished();
             mutate!(mutants, Mutant::CountUnfinishedCopy => let is_candidate = is_within);
-            is_candidate && segment.agrees_until(epochs, from.max(segment.start)) == segment.end
+            if !is_candidate {
+                return false;
+            }
+            let start = from.max(segment.start);
+            let agreed = segment.agrees_until(epochs, start);
+            mutate!(mutants, Mutant::CountForkedCopy if agreed > start => let agreed = segment.end);
+            agreed == segment.end
         })
     }
 

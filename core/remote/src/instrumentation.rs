@@ -29,6 +29,7 @@ trialog_base::mutants! {
     TrustNewLeadersHighWatermark,
     FloodRemoteMetadata,
     ExpireRemoteBackfillByTimestamp,
+    CountForkedCopy,
 }
 
 trialog_base::marks! {

@@ -121,7 +121,7 @@ impl Node {
     fn poll_markers(&mut self, cx: &mut Cx) -> bool {
         let (coordinators, outbound) = (&mut self.coordinators, &mut self.outbound);
         while let Some((decided_in, ending)) = coordinators.transactions.next_action() {
-            outbound.markers.start(decided_in, ending);
+            outbound.markers.start(cx, decided_in, ending);
         }
         self.phase == Phase::Ready
             && outbound.markers.poll(

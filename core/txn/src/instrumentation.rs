@@ -24,4 +24,5 @@ trialog_base::mutants! {
     KeepExhaustedProducerId,
     RejectEndRetryAfterNewId,
     TruncateNextProducerId,
+    KeepMarkersOfFormerEpoch,
 }

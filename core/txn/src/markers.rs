@@ -84,10 +84,18 @@ impl Job {
 
 impl MarkerSender {
     /// Starts on a committed decision. A reload repeats the decisions of its partition, and their jobs then just continue.
-    pub fn start(&mut self, coordinator: (PartitionIndex, LeaderEpoch), ending: Ending) {
+    pub fn start(
+        &mut self,
+        cx: &mut Cx,
+        coordinator: (PartitionIndex, LeaderEpoch),
+        ending: Ending,
+    ) {
         if let Some(&id) = self.by_transactional_id.get(&ending.transactional_id) {
             let job = &self.jobs[&id];
-            if job.coordinator == coordinator && job.ending.marker == ending.marker {
+            let is_same_marker = job.ending.marker == ending.marker;
+            let is_repeated = is_same_marker && job.coordinator == coordinator;
+            mutate!(cx.mutants, Mutant::KeepMarkersOfFormerEpoch => let is_repeated = is_same_marker);
+            if is_repeated {
                 return;
             }
             self.remove(id);

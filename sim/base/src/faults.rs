@@ -294,6 +294,10 @@ catalogue! {
     CrashAfterElection "crash-after-election": Targeted, on Any, nodes 2, seeds 15 every 20, involves [CleanRestart, ProcessCrash];
     /// A coordinator stops while its successor compacts their partition, so that segments are replaced between two reads of the load.
     LoadDuringCompaction "load-during-compaction": Targeted, on Any, nodes 1, seeds 75 every 6, lasts 2000 to 3000, involves [SlowWork, ProcessCrash, CleanRestart];
+    /// In a tiered topic without clients, a replica that has only the start of an uploaded segment wins an unclean election.
+    ForkedUpload "forked-upload": Targeted, on Any, nodes 3, seeds 75 every 60, involves [LinkClog, CleanRestart];
+    /// A coordinator loses its partitions and regains them while the responses to its transaction markers are delayed.
+    CoordinatorReturns "coordinator-returns": Targeted, on Any, nodes 3, seeds 20 every 8, lasts 800 to 1800;
 }
 
 impl Fault {
@@ -338,6 +342,7 @@ impl Fault {
             Fault::StoreOutage
                 | Fault::StoreErrors
                 | Fault::DivergedUploads
+                | Fault::ForkedUpload
                 | Fault::LateCopyFinish
                 | Fault::ObjectsLost
                 | Fault::ObjectsCorrupted

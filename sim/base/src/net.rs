@@ -613,6 +613,15 @@ impl Net {
         }
     }
 
+    /// The node that has accepted `conn`.
+    #[must_use]
+    pub fn listener_of(&self, conn: ConnId) -> Option<MachineId> {
+        let Endpoint::Node(machine) = self.conns.get(&find(conn).0)?.listener.endpoint else {
+            return None;
+        };
+        Some(machine)
+    }
+
     /// Nothing arrives before `until` at the node that calls the connection `conn`.
     pub fn delay_incoming(&mut self, conn: ConnId, until: u64) {
         let (conn, side) = find(conn);

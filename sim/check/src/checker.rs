@@ -16,8 +16,8 @@ use trialog_sim_base::disk::Disk;
 use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_check_cluster::{
-    causes, cluster, commits, expansions, fencing, protection, quorum, registrations, replicas,
-    restarted_voters, synced_logs, voter_changes, witnesses,
+    causes, cluster, commits, epoch_starts, expansions, fencing, protection, quorum, registrations,
+    replicas, restarted_voters, synced_logs, voter_changes, witnesses,
 };
 use trialog_sim_check_coordinator::{groups::Coordinators, transactions::TransactionModel};
 use trialog_sim_model::observation::{Check, Checks, NodeAudit, PeerRequest, Poll, Step};
@@ -60,6 +60,7 @@ checkers! {
     commits: commits::Commits,
     fencing: fencing::Fencing,
     expansions: expansions::Expansions,
+    epoch_starts: epoch_starts::EpochStarts,
     voter_changes: voter_changes::VoterChanges,
     witnesses: witnesses::Witnesses,
     restarted_voters: restarted_voters::RestartedVoters,

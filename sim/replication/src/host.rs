@@ -12,8 +12,8 @@ use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::net::{ClientId, ConnRole, MachineId, ToClient, conn_role};
 use trialog_sim_check_cluster::{
-    causes, cluster, expansions, fencing, protection, registrations, replicas, restarted_voters,
-    synced_logs, witnesses,
+    causes, cluster, epoch_starts, expansions, fencing, protection, registrations, replicas,
+    restarted_voters, synced_logs, witnesses,
 };
 use trialog_sim_env::inject::FaultHost;
 use trialog_sim_env::{Host, Speed};
@@ -47,6 +47,7 @@ pub struct Observer {
     registrations: registrations::Registrations,
     fencing: fencing::Fencing,
     expansions: expansions::Expansions,
+    epoch_starts: epoch_starts::EpochStarts,
     witnesses: witnesses::Witnesses,
     restarted_voters: restarted_voters::RestartedVoters,
     synced_logs: synced_logs::SyncedLogs,
@@ -62,6 +63,7 @@ macro_rules! notify {
         $host.replicas.$method($($argument,)* &mut $host.model);
         $host.fencing.$method($($argument,)* &mut $host.model);
         $host.expansions.$method($($argument,)* &mut $host.model);
+        $host.epoch_starts.$method($($argument,)* &mut $host.model);
         $host.witnesses.$method($($argument,)* &mut $host.model);
         $host.restarted_voters.$method($($argument,)* &mut $host.model);
         $host.synced_logs.$method($($argument,)* &mut $host.model);

@@ -61,6 +61,10 @@ bank! {
     /// for committed.
     KeepFormerHighWatermark: on replication [Lost, InconsistentOffset, AboveHighWatermark, HighWatermarkRegressed],
 
+    /// A promoted follower takes an earlier log end for the start of its epoch. Its latest offset
+    /// goes back (KIP-207), and it admits followers that lack committed records.
+    KeepFormerEpochStart: on replication [HighWatermarkRegressed],
+
     /// A follower omits the last fetched epoch, so the leader cannot detect divergence. (KAFKA-15510.)
     ForgetLastEpoch: on replication [InconsistentOffset, Lost, Progress],
 

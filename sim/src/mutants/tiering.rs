@@ -17,6 +17,9 @@ bank! {
     RetryMovedOffset: on 3 [Progress],
     /// A local segment is deleted although its copy is not finished.
     CountUnfinishedCopy: on 1 [Tiered],
+    /// After an unclean election, a remote segment counts as a copy although only its start is in
+    /// the log's history.
+    CountForkedCopy: on 3 [Tiered],
     /// A segment is uploaded above the last stable offset.
     UploadUnstableRecords: on 1 [Tiered],
     /// An object is written before COPY_SEGMENT_STARTED is committed.

@@ -48,6 +48,10 @@ bank! {
     /// A new coordinator does not send the markers of the decided transactions that it loads.
     ForgetMarkersAtLoad: on transactions [TransactionModel],
 
+    /// A coordinator that loads a decision again leaves its markers to the job of an earlier epoch,
+    /// which is then dropped. The transaction never ends.
+    KeepMarkersOfFormerEpoch: on 3 [Progress],
+
     /// The coordinator takes a partition without a leader for deleted, and skips its marker.
     SkipMarkerWithoutLeader: on 3 [Atomicity, ExactlyOnce, Progress, TransactionModel],
 

@@ -5,6 +5,7 @@ pub mod causes;
 pub mod cluster;
 pub mod commits;
 mod committed_epochs;
+pub mod epoch_starts;
 pub mod expansions;
 pub mod fencing;
 mod log_ends;

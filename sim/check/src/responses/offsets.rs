@@ -74,6 +74,7 @@ impl Responses {
                 if requested.timestamp == LATEST && body.isolation_level == 0 {
                     self.check_high_watermark(request, log, result.offset, node_view, model);
                     self.check_end_is_fresh(request, log, result.offset, node_view, model);
+                    self.check_end_is_known(request, log, result.offset, node_view, model);
                 }
             }
         }
@@ -151,6 +152,30 @@ impl Responses {
                 "{api} used a stale end offset of at most {end}: the sole replica had acknowledged offsets below {acknowledged}"
             );
             self.violate_at(log, end, Invariant::Late, &message, node_view, model);
+        }
+    }
+
+    /// The previous leader may have reported any offset up to the start of this leader's epoch, so
+    /// Kafka's `Partition.fetchOffsetForTimestamp` returns no lower one (KIP-207).
+    fn check_end_is_known(
+        &mut self,
+        request: &InFlight,
+        log: Log,
+        end: i64,
+        node_view: &NodeView<'_>,
+        model: &mut Model,
+    ) {
+        // A response that has waited may be older than the leader's state.
+        if request.arrived == model.now
+            && let Some(leader) = node_view.replica(log).filter(|replica| replica.leads())
+            && end < leader.epoch_start().0
+        {
+            let message = format!(
+                "ListOffsets reports the latest offset {end} instead of OFFSET_NOT_AVAILABLE, although the leader's epoch starts at {}",
+                leader.epoch_start()
+            );
+            let invariant = Invariant::HighWatermarkRegressed;
+            self.violate_at(log, end, invariant, &message, node_view, model);
         }
     }
 

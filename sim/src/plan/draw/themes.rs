@@ -113,7 +113,12 @@ impl Theme {
             Segments => &[RotBeside, RotOfNumber, LatentErrorBeside, DeathInTruncation],
             Compaction => &[FileWriteFails, LongAbsence],
             Groups | Queues | Streams => &[InternalWriteFails],
-            Transactions => &[InternalWriteFails, LateVerification, LongAbsence],
+            Transactions => &[
+                InternalWriteFails,
+                LateVerification,
+                LongAbsence,
+                CoordinatorReturns,
+            ],
             Admin => &[UnreadableLeftover],
             Disks => &[
                 DiskError,

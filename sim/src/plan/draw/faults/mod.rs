@@ -181,6 +181,7 @@ impl Schedule<'_> {
                 .admin
                 .tasks
                 .contains(&TaskKind::RollOffsets),
+            Fault::CoordinatorReturns => !self.plan.clients.pipelines.is_empty(),
             Fault::MemberDies => !self.plan.clients.groups.is_empty(),
             Fault::UpgradeQuorum => self
                 .plan
@@ -267,7 +268,13 @@ impl Schedule<'_> {
     fn first_phase(&mut self) {
         let storm_odds = if self.plan.nodes == 1 { 5 } else { 8 };
         let is_storm = self.selected.is_some() || self.draws("storm", 0).one_in(storm_odds);
-        let (episodic, independent): (Kinds, Kinds) = (self.enabled_kinds().into_iter())
+        let mut kinds = self.enabled_kinds();
+        // It needs most of a tiny seed.
+        if kinds.remove(&Fault::ForkedUpload) {
+            self.push(self.draw(Fault::ForkedUpload, 1, When::At(WARM_UP)).0);
+        }
+        let (episodic, independent): (Kinds, Kinds) = kinds
+            .into_iter()
             .partition(|kind| !is_storm && episodes::is_disruptive(*kind));
         self.episodes(&episodic);
         self.independent_faults(&independent);

@@ -114,6 +114,8 @@ fn apply(env: &mut Env, fault: Active) {
         BlankVoter => targeted::blank_voter::arm,
         UnsafeCancellation => targeted::unsafe_cancellation::arm,
         DivergedUploads => targeted::diverged_uploads::arm,
+        ForkedUpload => targeted::forked_upload::arm,
+        CoordinatorReturns => targeted::returning_coordinator::arm,
         LateCopyFinish => targeted::late_copy_finish::arm,
         WrongSuspicion => targeted::wrong_suspicion::arm,
         LongAbsence => targeted::long_absence::arm,

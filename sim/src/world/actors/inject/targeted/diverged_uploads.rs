@@ -50,7 +50,7 @@ struct DivergedUploads {
 
 pub fn arm(env: &mut Env, fault: Active) {
     if env.machines[0].config().remote_log_storage_system_enable()
-        && create_topic(env) == Some(true)
+        && create_topic(env, TOPIC) == Some(true)
     {
         super::arm(
             env,
@@ -63,11 +63,12 @@ pub fn arm(env: &mut Env, fault: Active) {
     }
 }
 
-fn create_topic(env: &mut Env) -> Option<bool> {
+/// Requests a tiered topic with two replicas, tiny segments and unclean elections.
+pub(super) fn create_topic(env: &mut Env, topic: &'static str) -> Option<bool> {
     // The blocked link must not keep the metadata from a replica.
     let (controller, _) = env
         .active_controller()
-        .filter(|(_, node)| node.image().topics.id(TOPIC).is_none())?;
+        .filter(|(_, node)| node.image().topics.id(topic).is_none())?;
     let mut brokers = (0..env.brokers).filter(|at| *at != controller);
     let replicas = [brokers.next()?, brokers.next()?];
     let configs = [
@@ -90,7 +91,7 @@ fn create_topic(env: &mut Env) -> Option<bool> {
         }
     )];
     let topics = vec![message!(create_topics_request::CreatableTopic {
-        name: TOPIC.into(),
+        name: topic.into(),
         num_partitions: -1,
         replication_factor: -1,
         assignments,
@@ -121,13 +122,13 @@ impl Targeted for DivergedUploads {
         match self.stage {
             Stage::Replicating => {
                 let follower = machine_of(*state.isr.iter().find(|id| **id != state.leader.0)?)?;
-                let start = view(env, follower)
+                let start = view(env, TOPIC, follower)
                     .filter(|view| view.log_start < view.start)?
                     .start;
                 env.emit_fault(follower, || Injection::Begin {
                     fault: fault.name(),
                 });
-                stop(env, fault, follower);
+                stop(env, fault, follower, DOWNTIME);
                 block(
                     env,
                     leader,
@@ -148,7 +149,7 @@ impl Targeted for DivergedUploads {
                 self.stage = Stage::Replicating
             }
             Stage::Diverging { .. } => {
-                stop(env, fault, leader);
+                stop(env, fault, leader, DOWNTIME);
                 env.count(fault.name());
                 self.stage = Stage::Overwriting {
                     until: env.now + 3 * DOWNTIME,
@@ -192,20 +193,20 @@ pub(super) fn produce(
     )
 }
 
-fn view(env: &Env, machine: MachineId) -> Option<LogView<'_>> {
+pub(super) fn view<'a>(env: &'a Env, topic: &str, machine: MachineId) -> Option<LogView<'a>> {
     let node = env.machines[machine].node()?;
     node.store().view(
         node.store()
-            .find(node.image().topics.id(TOPIC)?, PartitionIndex(0))?,
+            .find(node.image().topics.id(topic)?, PartitionIndex(0))?,
     )
 }
 
-fn stop(env: &mut Env, fault: &mut Active, machine: MachineId) {
+pub(super) fn stop(env: &mut Env, fault: &mut Active, machine: MachineId, downtime: u64) {
     inject_after(
         env,
         0,
         PlannedFault {
-            duration: Some(Nanos(DOWNTIME)),
+            duration: Some(Nanos(downtime)),
             ..fault.step(Fault::CleanRestart, machine)
         },
     );
@@ -222,6 +223,6 @@ fn delete_records(env: &mut Env, leader: MachineId, Offset(offset): Offset) {
     send(env, leader, &message!(DeleteRecordsRequest { topics }));
 }
 
-fn send(env: &mut Env, machine: MachineId, request: &impl Request) -> bool {
+pub(super) fn send(env: &mut Env, machine: MachineId, request: &impl Request) -> bool {
     env.with(|probes: &mut ApiProbes, env| probes.send_unchecked(env, machine, request))
 }
