@@ -68,8 +68,7 @@ bank! {
 
     /// Recovery keeps the producer snapshot of a killed roll without a sync, and a clean stop
     /// relies on it.
-    TrustSnapshotOfKilledRoll: on 1 [Boundary]
-        missed "a kill must precede the sync of a roll's snapshot, and a clean stop follow before the next roll",
+    TrustSnapshotOfKilledRoll: on storage [Boundary],
 
     /// `quorum-state` is unlinked before its replacement is written. A crash in between loses the vote.
     UnlinkMetadataFileBeforeRename: on 1 [Boundary],

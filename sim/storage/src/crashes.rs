@@ -169,12 +169,16 @@ impl World {
         self.check_small_files()
     }
 
-    /// What a restart finds in the page cache and then serves must be durable.
+    /// What a restart finds in the page cache must be durable before it is served, and before a
+    /// clean stop vouches for it.
     fn kill_then_lose_power(&mut self) -> Checked {
         self.crash(Crash::Kill);
         self.start()?;
         let steps = self.process.draws.pick(&[0, 10, 200]);
         self.steps(steps)?;
+        if self.phase == Phase::Running && self.process.draws.one_in(3) {
+            self.stop()?;
+        }
         self.lose_power()
     }
 
