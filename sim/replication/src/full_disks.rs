@@ -16,24 +16,31 @@ use crate::world::{World, topic_partition};
 
 /// It exceeds what remains of any earlier fault, and the timeout of a request.
 const REPORT_TIMEOUT: u64 = 10 * SECOND;
+/// A broker notices a full disk only when it needs another block.
+const WRITES_MAX: u64 = 10;
 
 impl World {
     /// The disk of the leader fills up, or that of a follower inside or outside the ISR.
     pub fn fill_replica_disk(&mut self, _: MachineId) -> Option<()> {
         (self.setup.cluster.controllers == 1 && !self.setup.heals).then_some(())?;
         let (leader, follower) = self.prepare_outage()?;
-        let broker = self.draws.pick(&[leader, follower, follower]);
-        if broker == follower && self.draws.one_in(2) {
+        let broker = self.draws.pick(&[leader, follower, follower, follower]);
+        if broker == follower && !self.draws.one_in(3) {
             self.shrink_isr(leader, follower)?;
+            // A small batch may fit into space that the follower has, and let it rejoin.
+            self.commit_large_batch();
             repair(&mut self.env, false);
         }
         self.env.machines[broker].disk.set_full(true);
         self.env.emit_fault(broker, || Injection::DiskFull {
             duration_ns: REPORT_TIMEOUT,
         });
-        for _ in 0..3 {
+        for _ in 0..WRITES_MAX {
             self.produce();
             self.run_for(SECOND / 10);
+            if self.is_disk_full(broker) {
+                break;
+            }
         }
         let is_settled = |world: &World| world.must_report_full_disk(broker) != Some(true);
         if self.run_until(REPORT_TIMEOUT, is_settled).is_none() {
@@ -49,12 +56,17 @@ impl World {
         self.recover()
     }
 
+    fn is_disk_full(&self, broker: MachineId) -> bool {
+        let node = self.env.machines[broker].node();
+        node.is_some_and(|node| node.store().is_full(0))
+    }
+
     fn must_report_full_disk(&self, broker: MachineId) -> Option<bool> {
         let (id, state) = (node_id(broker), self.state()?);
         let image = newest(&self.env.machines)?;
         let others = state.isr.iter().filter(|other| **other != id);
         Some(
-            self.env.machines[broker].node()?.store().is_full(0)
+            self.is_disk_full(broker)
                 && image.is_active(id)
                 && state.directory(NodeId(id))? != Uuid::LOST
                 && others.count() >= self.min_isr(image),

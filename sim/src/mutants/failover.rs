@@ -20,8 +20,7 @@ bank! {
 
     /// A follower whose disk fills after it has caught up, but before it is in the ISR, reports nothing. Writes wait for it for
     /// `replica.lag.time.max.ms`.
-    JoinOnFullDisk: on replication [Progress]
-        missed "the disk must fill for good while the follower is joining; the scenario cluster_full_disk covers it",
+    JoinOnFullDisk: on replication [Progress],
 
     /// A reserve that the file system cannot allocate counts as held. A full disk seems to have space after each second.
     TrustUnallocatedReserve: on 3 [Progress]
