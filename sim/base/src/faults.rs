@@ -295,9 +295,11 @@ catalogue! {
     /// A coordinator stops while its successor compacts their partition, so that segments are replaced between two reads of the load.
     LoadDuringCompaction "load-during-compaction": Targeted, on Any, nodes 1, seeds 75 every 6, lasts 2000 to 3000, involves [SlowWork, ProcessCrash, CleanRestart];
     /// In a tiered topic without clients, a replica that has only the start of an uploaded segment wins an unclean election.
-    ForkedUpload "forked-upload": Targeted, on Any, nodes 3, seeds 75 every 60, involves [LinkClog, CleanRestart];
+    ForkedUpload "forked-upload": Targeted, on Any, nodes 3, seeds 90 every 20, involves [LinkClog, CleanRestart];
     /// A coordinator loses its partitions and regains them while the responses to its transaction markers are delayed.
     CoordinatorReturns "coordinator-returns": Targeted, on Any, nodes 3, seeds 20 every 8, lasts 800 to 1800;
+    /// In a tiered topic without clients, two replicas that roll at different offsets take turns to lead and upload.
+    OverlappingUploads "overlapping-uploads": Targeted, on Any, nodes 3, seeds 90 every 20;
 }
 
 impl Fault {
@@ -343,6 +345,7 @@ impl Fault {
                 | Fault::StoreErrors
                 | Fault::DivergedUploads
                 | Fault::ForkedUpload
+                | Fault::OverlappingUploads
                 | Fault::LateCopyFinish
                 | Fault::ObjectsLost
                 | Fault::ObjectsCorrupted

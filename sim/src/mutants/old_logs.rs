@@ -17,6 +17,5 @@ bank! {
     SkipPartlyUploadedSegment: on 3 [Progress, Tiered, Retained],
 
     /// The uploaded part of a log ends before a copy that overlaps the previous one.
-    IgnoreOverlappingCopy: on 3 [Progress, Tiered, Retained]
-        missed "two leaders must upload overlapping segments, and local retention must then depend on them",
+    IgnoreOverlappingCopy: on 3 [Progress, Tiered, Retained],
 }

@@ -25,8 +25,7 @@ bank! {
 
     /// A transaction marker is removed while a replica that lacks it is away. On that replica, the
     /// transaction stays open, or the producer's next marker decides it.
-    RemoveUnreplicatedMarker: on 3 [Atomicity]
-        missed "a replica of a compacted pipeline must be away until a marker expires; a plan with such a pipeline and `--faults long-absence` finds it",
+    RemoveUnreplicatedMarker: on 3 [Atomicity],
 
     /// A transaction marker is removed while an empty batch of its transaction stays. A new replica
     /// takes that transaction for open.

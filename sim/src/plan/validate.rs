@@ -330,6 +330,9 @@ fn pipeline(field: &Field<'_>, pipeline: &Pipeline, plan: &Plan, config: &Config
         pipeline.replication_factor,
         1..=brokers as i16,
     )?;
+    if let Some(ms) = pipeline.segment_ms {
+        field.within("segment_ms", ms, 100..=u32::MAX)?;
+    }
     let properties = top("properties");
     for (key, most) in [
         (

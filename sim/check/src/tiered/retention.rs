@@ -15,7 +15,8 @@ use trialog_sim_model::{Model, NodeView, medium};
 
 use super::repairs::Condition;
 use super::{
-    COPY_STARTED, DELETE_FINISHED, DELETE_STARTED, Segment, TieredModel, exists, key_of, replicas,
+    COPY_STARTED, DELETE_FINISHED, DELETE_STARTED, Segment, TieredModel, covered_end, exists,
+    key_of, replicas,
 };
 
 #[derive(Clone, Debug, Default)]
@@ -193,16 +194,22 @@ impl TieredModel {
         })
     }
 
-    /// The number of local segments of tiered logs, and that of the copies whose deletion is due.
-    pub fn backlogs(&self, machines: &[Machine]) -> [u64; 2] {
+    /// The local segments of tiered logs, their offsets without a copy, and the copies whose
+    /// deletion is due.
+    pub fn backlogs(&self, machines: &[Machine]) -> [u64; 3] {
         let views = machines.iter().flat_map(replicas).map(|(.., view)| view);
-        let tiered = views.filter(|view| view.config.tiering.is_some());
+        let tiered = Vec::from_iter(views.filter(|view| view.config.tiering.is_some()));
+        let without_copy = tiered.iter().map(|view| {
+            let copied_end = covered_end(self.finished(key_of(view)), view.start.0, |_| true);
+            u64::try_from(view.end.0 - copied_end).unwrap_or(0)
+        });
         let obsolete = self.segments.values().filter(|segment| {
             segment.state != DELETE_FINISHED
                 && (segment.was_obsolete || !exists(machines, segment.partition.0))
         });
         [
-            tiered.map(|view| view.segments as u64).sum(),
+            tiered.iter().map(|view| view.segments as u64).sum(),
+            without_copy.sum(),
             obsolete.count() as u64,
         ]
     }
@@ -239,11 +246,8 @@ impl TieredModel {
                 };
                 let dir = format!("{}-{}", view.topic, view.partition);
                 let files = machine.disk.durable_files(view.dir, &dir);
-                let later: usize = medium::segments(&files)
-                    .values()
-                    .skip(1)
-                    .map(|segment| segment.len())
-                    .sum();
+                let segments = medium::segments(&files);
+                let later: usize = segments.values().skip(1).map(|segment| segment.len()).sum();
                 let is_stable = node
                     .store()
                     .last_stable_offset(replica.log, replica.high_watermark())
@@ -252,6 +256,15 @@ impl TieredModel {
                 let is_due = is_stable && !view.health.is_corrupt();
                 if is_due && (0..later as i64).contains(&tiering.local_retention_bytes) {
                     return Some(format!("the local retention of {dir}"));
+                }
+                // No local retention may depend on this upload.
+                let active = segments.keys().next_back().copied().unwrap_or(0);
+                let closed = view.start.max(view.log_start).0..active;
+                if is_due
+                    && (tiering.copy_lag_ms == 0 || tiering.copy_lag_bytes == 0)
+                    && let Some(offset) = self.first_missing(key_of(&view), closed, |_| true)
+                {
+                    return Some(format!("the upload of offset {offset} of {dir}"));
                 }
                 if let Some(offset) =
                     self.first_missing(key_of(&view), view.log_start.0..view.start.0, |_| true)

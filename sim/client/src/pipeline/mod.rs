@@ -37,6 +37,12 @@ pub struct Pipeline {
     pub replication_factor: i16,
     /// The topics are compacted. The cleaner removes only aborted records, markers, and the records of a fleet.
     pub compacted: bool,
+    /// The `segment.ms` of the topics, instead of the broker's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub segment_ms: Option<u32>,
+    /// Their `delete.retention.ms`, instead of 2 s.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delete_retention_ms: Option<u32>,
     /// The topics are tiered.
     pub tiered: bool,
     /// Its clients.

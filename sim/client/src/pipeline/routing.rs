@@ -133,6 +133,8 @@ impl Link {
         } else {
             "1"
         };
+        let delete_retention_ms = pipeline.delete_retention_ms.unwrap_or(2000).to_string();
+        let segment_ms = pipeline.segment_ms.map(|ms| ms.to_string());
         let configs = [
             (
                 "cleanup.policy",
@@ -142,7 +144,7 @@ impl Link {
                     "delete"
                 },
             ),
-            ("delete.retention.ms", "2000"),
+            ("delete.retention.ms", delete_retention_ms.as_str()),
             ("min.cleanable.dirty.ratio", "0.1"),
             ("retention.ms", "-1"),
             ("retention.bytes", "-1"),
@@ -151,10 +153,12 @@ impl Link {
             ("unclean.leader.election.enable", "false"),
         ];
         let tiered = pipeline.tiered.then_some(("remote.storage.enable", "true"));
-        let configs = configs.into_iter().chain(tiered).map(|(name, value)| {
+        let rolled = segment_ms.as_deref().map(|ms| ("segment.ms", ms));
+        let configs = configs.into_iter().chain(tiered).chain(rolled);
+        let configs = configs.map(|(name, value)| {
             message!(create_topics_request::CreatableTopicConfig {
                 name: name.into(),
-                value: Some(value.into())
+                value: Some(value.to_owned().into())
             })
         });
         let topics = self.routing.missing.drain(..).map(|name| {

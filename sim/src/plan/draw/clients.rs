@@ -121,6 +121,9 @@ pub(in crate::plan) fn clients(
     let counts = cx.by_emphasis(&related, &[0, 0, 1][..], &[0], counts);
     let counts = if cx.themes.includes(Theme::Transactions) {
         &[1]
+    } else if cx.nodes > 1 && cx.themes.includes(Theme::Compaction) {
+        // Only markers and tombstones make a cleaner depend on the other replicas.
+        &[0, 1, 1]
     } else {
         counts
     };

@@ -6,6 +6,7 @@ use trialog_sim_base::text::Nanos;
 use trialog_sim_client::pipeline::{Member, Pipeline, Role};
 use trialog_sim_env::plan::document::Field;
 
+use super::themes::Theme;
 use super::{Context, Ids, connection};
 use crate::plan::{Cluster, PlanError};
 
@@ -38,11 +39,23 @@ pub(super) fn pipeline(
         false => config.transaction_state_log_replication_factor() as i16,
     };
     let tiered = config.remote_log_storage_system_enable() && !item.is_written();
+    let partitions = draws.pick(&[1, 2, 3]);
+    let is_about_compaction = cx.nodes > 1 && cx.themes.includes(Theme::Compaction);
+    let compacted = (draws.one_in(2) || is_about_compaction) && !tiered;
+    // A marker goes in the third pass after its transaction, and each pass needs a new segment. With
+    // short periods, all three fit into a replica's absence.
+    let is_eager = compacted
+        && replication_factor > 1
+        && !cx.is_custom()
+        && cx.may_vary()
+        && !cx.draws("eager compaction", id).one_in(4);
     let drawn = Pipeline {
         id: id as u32,
-        partitions: draws.pick(&[1, 2, 3]),
+        partitions,
         replication_factor,
-        compacted: draws.one_in(2) && !tiered,
+        compacted,
+        segment_ms: is_eager.then_some(300),
+        delete_retention_ms: is_eager.then(|| cx.draws("marker retention", id).pick(&[0, 500])),
         tiered,
         members: Vec::new(),
     };

@@ -40,7 +40,7 @@ pub struct Ending {
     operations_min: u64,
     expect: Option<Expect>,
     /// The uploads and deletions of tiered storage that remain in this phase.
-    tiering: Option<[Backlog; 2]>,
+    tiering: Option<[Backlog; 3]>,
 }
 
 impl Actor<Simulation> for Ending {

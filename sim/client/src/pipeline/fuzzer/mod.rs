@@ -136,6 +136,8 @@ impl Fuzzer {
             partitions: 1,
             replication_factor,
             compacted: pipeline.compacted,
+            segment_ms: pipeline.segment_ms,
+            delete_retention_ms: pipeline.delete_retention_ms,
             tiered: pipeline.tiered,
             members: Vec::new(),
         };

@@ -1,10 +1,12 @@
 //! Draws the fault schedule. Each seed enables a subset of the kinds and draws their rates (swarm testing).
 //!
 //! The disruptive kinds mostly come in [`episodes`]. In a *storm*, and if the user selects the kinds,
-//! each draws its times without regard to the others, as the mild kinds always do.
+//! each draws its times without regard to the others, as the mild kinds always do. A few
+//! slow kinds form the [`opening`] of a seed.
 
 mod companions;
 mod episodes;
+mod opening;
 
 use std::collections::BTreeSet;
 
@@ -268,16 +270,14 @@ impl Schedule<'_> {
     fn first_phase(&mut self) {
         let storm_odds = if self.plan.nodes == 1 { 5 } else { 8 };
         let is_storm = self.selected.is_some() || self.draws("storm", 0).one_in(storm_odds);
-        let mut kinds = self.enabled_kinds();
-        // It needs most of a tiny seed.
-        if kinds.remove(&Fault::ForkedUpload) {
-            self.push(self.draw(Fault::ForkedUpload, 1, When::At(WARM_UP)).0);
-        }
+        let kinds = self.enabled_kinds();
+        let opening = self.opening_faults(&kinds);
         let (episodic, independent): (Kinds, Kinds) = kinds
             .into_iter()
             .partition(|kind| !is_storm && episodes::is_disruptive(*kind));
         self.episodes(&episodic);
         self.independent_faults(&independent);
+        self.open_with(opening);
     }
 
     fn independent_faults(&mut self, kinds: &Kinds) {

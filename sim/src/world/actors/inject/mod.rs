@@ -115,6 +115,7 @@ fn apply(env: &mut Env, fault: Active) {
         UnsafeCancellation => targeted::unsafe_cancellation::arm,
         DivergedUploads => targeted::diverged_uploads::arm,
         ForkedUpload => targeted::forked_upload::arm,
+        OverlappingUploads => targeted::overlapping_uploads::arm,
         CoordinatorReturns => targeted::returning_coordinator::arm,
         LateCopyFinish => targeted::late_copy_finish::arm,
         WrongSuspicion => targeted::wrong_suspicion::arm,

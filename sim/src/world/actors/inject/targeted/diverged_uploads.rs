@@ -27,6 +27,13 @@ use crate::world::host::Env;
 const TOPIC: &str = "diverged-uploads";
 const WRITE_INTERVAL: u64 = 400 * MILLISECOND;
 const DOWNTIME: u64 = 4 * SECOND;
+/// The properties of a topic whose replicas can diverge, and then depend on the remote tier.
+pub(super) const DIVERGING: &[Property] = &[
+    ("local.retention.bytes", "1"),
+    ("unclean.leader.election.enable", "true"),
+];
+
+pub(super) type Property = (&'static str, &'static str);
 
 #[derive(Clone, Copy, Debug)]
 enum Stage {
@@ -50,7 +57,7 @@ struct DivergedUploads {
 
 pub fn arm(env: &mut Env, fault: Active) {
     if env.machines[0].config().remote_log_storage_system_enable()
-        && create_topic(env, TOPIC) == Some(true)
+        && create_topic(env, TOPIC, DIVERGING) == Some(true)
     {
         super::arm(
             env,
@@ -63,8 +70,12 @@ pub fn arm(env: &mut Env, fault: Active) {
     }
 }
 
-/// Requests a tiered topic with two replicas, tiny segments and unclean elections.
-pub(super) fn create_topic(env: &mut Env, topic: &'static str) -> Option<bool> {
+/// Requests a tiered topic with two replicas, tiny segments and these further `properties`.
+pub(super) fn create_topic(
+    env: &mut Env,
+    topic: &'static str,
+    properties: &[Property],
+) -> Option<bool> {
     // The blocked link must not keep the metadata from a replica.
     let (controller, _) = env
         .active_controller()
@@ -75,11 +86,9 @@ pub(super) fn create_topic(env: &mut Env, topic: &'static str) -> Option<bool> {
         ("remote.storage.enable", "true"),
         ("cleanup.policy", "delete"),
         ("internal.segment.bytes", "1200"),
-        ("local.retention.bytes", "1"),
         ("min.insync.replicas", "1"),
-        ("unclean.leader.election.enable", "true"),
     ];
-    let configs = configs.map(|(name, value)| {
+    let configs = configs.iter().chain(properties).map(|&(name, value)| {
         message!(create_topics_request::CreatableTopicConfig {
             name: name.into(),
             value: Some(value.into())
@@ -95,7 +104,7 @@ pub(super) fn create_topic(env: &mut Env, topic: &'static str) -> Option<bool> {
         num_partitions: -1,
         replication_factor: -1,
         assignments,
-        configs: configs.into()
+        configs: configs.collect()
     })];
     Some(send(
         env,

@@ -13,7 +13,7 @@ use trialog_sim_env::inject::network::block;
 use trialog_sim_env::{Signal, newest};
 use trialog_sim_trace::{Direction, Injection};
 
-use super::diverged_uploads::{create_topic, produce, stop, view};
+use super::diverged_uploads::{DIVERGING, create_topic, produce, stop, view};
 use super::{Active, Done, Targeted};
 use crate::world::host::Env;
 
@@ -73,7 +73,7 @@ impl Targeted for ForkedUpload {
         let image = newest(&env.machines)?;
         let Some(topic) = image.topics.by_name(TOPIC) else {
             self.next_request = env.now + CREATION_INTERVAL;
-            create_topic(env, TOPIC);
+            create_topic(env, TOPIC, DIVERGING);
             return None;
         };
         self.next_request = env.now + WRITE_INTERVAL;

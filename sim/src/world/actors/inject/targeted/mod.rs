@@ -18,6 +18,8 @@ pub mod load_during_compaction;
 pub mod long_absence;
 pub mod lost_isr_response;
 pub mod new_disks;
+pub mod overlapping_uploads;
+mod preferred_leader;
 pub mod rename;
 pub mod returning_coordinator;
 pub mod start_script;

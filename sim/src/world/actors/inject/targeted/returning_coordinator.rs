@@ -10,13 +10,12 @@ use trialog_core::metadata::{OFFSETS_TOPIC, Partition, SHARE_STATE_TOPIC, TRANSA
 use trialog_core::wire::{ApiKey, Parts, Reader, RequestHeader};
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::machine::node_id;
-use trialog_sim_base::message;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::inject::network::mark_unreachable;
 use trialog_sim_env::{Signal, newest};
 use trialog_sim_trace::Injection;
 
-use super::diverged_uploads::send;
+use super::preferred_leader::{is_reassigning, request_leader};
 use super::{Active, Done, Targeted};
 use crate::world::host::Env;
 
@@ -141,7 +140,8 @@ impl Handovers {
                 }
                 handover.target = node_id(coordinator);
             }
-            handover.request(env, coordinator, state.replicas);
+            let partition = (handover.topic, handover.index);
+            request_leader(env, coordinator, partition, state.replicas, handover.target);
             true
         });
         Some(&self.pending)
@@ -153,45 +153,6 @@ impl Handover {
         let topic = newest(&env.machines)?.topics.by_name(self.topic)?;
         topic.partitions.get(&self.index).cloned()
     }
-
-    /// Makes the target the preferred replica or, once it is, requests its election.
-    fn request(&self, env: &mut Env, broker: MachineId, mut replicas: Vec<i32>) {
-        if replicas.first() == Some(&self.target) {
-            let named = message!(elect_leaders_request::TopicPartitions {
-                topic: self.topic.into(),
-                partitions: vec![self.index]
-            });
-            let topic_partitions = Some(vec![named]);
-            send(
-                env,
-                broker,
-                &message!(ElectLeadersRequest { topic_partitions }),
-            );
-        } else if replicas.contains(&self.target) {
-            replicas.sort_by_key(|id| *id != self.target);
-            let partitions = vec![message!(
-                alter_partition_reassignments_request::ReassignablePartition {
-                    partition_index: self.index,
-                    replicas: Some(replicas)
-                }
-            )];
-            let topics = vec![message!(
-                alter_partition_reassignments_request::ReassignableTopic {
-                    name: self.topic.into(),
-                    partitions
-                }
-            )];
-            send(
-                env,
-                broker,
-                &message!(AlterPartitionReassignmentsRequest { topics }),
-            );
-        }
-    }
-}
-
-fn is_reassigning(state: &Partition) -> bool {
-    !state.adding_replicas.is_empty() || !state.removing_replicas.is_empty()
 }
 
 fn has_markers(request: &Parts) -> bool {
