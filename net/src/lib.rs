@@ -16,6 +16,8 @@ pub mod disk_usage;
 pub mod driver;
 pub mod events;
 pub mod frame_memory;
+#[cfg(not(madsim))]
+pub mod http;
 mod id_map;
 pub mod listen;
 pub mod machine;

@@ -5,7 +5,7 @@
 mod catalog;
 mod counters;
 mod encoder;
-mod http;
+mod routes;
 mod scraper;
 mod system;
 
@@ -22,7 +22,7 @@ use counters::SharedCounters;
 use scraper::Scraper;
 
 /// The most file descriptors that the server uses: its connections, listener and runtime, and one file of `/proc`.
-pub const DESCRIPTORS: usize = http::CONNECTIONS_MAX + 8;
+pub const DESCRIPTORS: usize = crate::http::CONNECTIONS_MAX + 8;
 
 /// Serves `/metrics`, `/livez` and `/readyz` at `address` for the node that runs with `hooks`. Returns the bound address.
 ///
@@ -36,9 +36,9 @@ pub fn serve(
     let (listener, bound) = bind(address)?;
     let counters = SharedCounters::default();
     let (sender, receiver) = tokio::sync::mpsc::channel(1);
-    http::spawn(
+    routes::spawn(
         listener,
-        http::Source::Node(Scraper::new(config.clone(), counters.clone(), sender)),
+        routes::Source::Node(Scraper::new(config.clone(), counters.clone(), sender)),
     )?;
     hooks.observer = Some(Box::new(counters));
     hooks.inspections = Some(receiver);
@@ -55,7 +55,7 @@ pub fn serve_text(
     render: impl Fn() -> String + Send + Sync + 'static,
 ) -> io::Result<SocketAddr> {
     let (listener, bound) = bind(address)?;
-    http::spawn(listener, http::Source::Text(Arc::new(render)))?;
+    routes::spawn(listener, routes::Source::Text(Arc::new(render)))?;
     Ok(bound)
 }
 
