@@ -19,6 +19,7 @@ mod processed;
 mod procfs;
 mod query;
 mod reaper;
+mod replay;
 mod results;
 mod security;
 mod seeds;
@@ -31,6 +32,7 @@ use std::path::{self, Path};
 use std::sync::mpsc;
 use std::time::{Instant, SystemTime};
 
+use trialog_chaos::plan::Plan;
 use trialog_chaos::{Run, Settings};
 use trialog_net::platform;
 
@@ -66,7 +68,10 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         junit::write_unfinished(path)?;
     }
     match (args.seeds, args.worker) {
-        (None, _) => run_seed(&args, settings::of(&args)?),
+        (None, _) => {
+            let plan = settings::plan(&args)?;
+            run_seed(&args, &plan, settings::of(&args, &plan)?)
+        }
         (Some(seeds), None) => seeds::run(&args, seeds),
         (Some(seeds), Some(seed)) => {
             seeds::exit_with_parent();
@@ -74,16 +79,17 @@ pub fn run(args: &Args) -> Result<(), Failure> {
             args.json = true;
             args.junit = None;
             args.memory = Some(load::memory(&args) / seeds::jobs(&args, seeds) as u64);
-            let settings = settings::of(&args)?;
+            let plan = settings::plan(&args)?;
+            let settings = settings::of(&args, &plan)?;
             let _folder = working_folder::enter(&mut args).map_err(|error| {
                 Failure::failed(format_args!("cannot create a working folder: {error}"))
             })?;
-            run_seed(&args, settings)
+            run_seed(&args, &plan, settings)
         }
     }
 }
 
-fn run_seed(args: &Args, settings: Settings) -> Result<(), Failure> {
+fn run_seed(args: &Args, plan: &Plan, settings: Settings) -> Result<(), Failure> {
     let started = Instant::now();
     // The bound makes the application wait if the cluster falls behind.
     let (sender, events) = mpsc::sync_channel(64);
@@ -184,7 +190,7 @@ fn run_seed(args: &Args, settings: Settings) -> Result<(), Failure> {
     }
     report.lacking.splice(..0, observed.lacking);
     run.take_steps(|incarnation| recorder.record(incarnation));
-    results::publish(&report, recorder, started.elapsed(), args)
+    results::publish(&report, plan, recorder, started.elapsed(), args)
 }
 
 /// Returns the absolute path, which a container can mount.

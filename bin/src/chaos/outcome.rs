@@ -1,7 +1,12 @@
 //! The result of one seed, as the terminal and JUnit show it.
 
+use std::path::PathBuf;
+
 use serde::Deserialize;
 use trialog_sim::Verdict;
+
+use super::args::Args;
+use super::replay;
 
 /// These are fields of a run's JSON object.
 #[derive(Default, Deserialize)]
@@ -12,6 +17,9 @@ pub struct Outcome {
     pub lacking: Vec<String>,
     /// The verdict and the counts, in one line.
     pub summary: String,
+    /// The file with its faults.
+    pub plan: Option<PathBuf>,
+    planned: Vec<String>,
     trace: Vec<String>,
     coverage: Coverage,
     report: Option<String>,
@@ -58,6 +66,15 @@ impl Outcome {
         }
     }
 
+    /// How to repeat a finding. The line has the user's arguments, so no file may get it.
+    pub fn replay_line(&self, args: &Args) -> Option<String> {
+        let plan = self.plan.as_ref().filter(|_| self.violation.is_some())?;
+        let command = replay::command(args, plan);
+        Some(format!(
+            "  Repeat these faults, or add --shrink to reduce them: {command}"
+        ))
+    }
+
     pub fn lines(&self) -> Vec<String> {
         let mut lines = self.trace.clone();
         lines.push(self.summary.clone());
@@ -87,6 +104,7 @@ impl Outcome {
         };
         for (label, texts) in [
             ("not tested", self.lacking.as_slice()),
+            ("injected", self.planned.as_slice()),
             ("violated", &with_status("violated")),
             ("held", &with_status("held")),
             ("not exercised", &not_exercised),

@@ -6,22 +6,24 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use trialog_chaos::Report;
+use trialog_chaos::plan::Plan;
 use trialog_chaos::verdict::{Cause, Finding};
 use trialog_sim::clock::MILLISECOND;
 use trialog_sim::trace::printable;
 
 use super::args::Args;
-use super::junit;
 use super::outcome::Outcome;
+use super::{junit, replay};
 use crate::exit::{self, Failure};
 use crate::output::{counted, quoted};
 use crate::sim::record::{Batch, Record, RiskRecord, ViolationRecord};
 use crate::sim::saved_run::RunRecorder;
 use crate::sim::source::unwritable;
 
-/// The result is printed even if it cannot be saved.
+/// The result is printed even if it cannot be saved. `given` is the plan of `--plan`.
 pub fn publish(
     report: &Report,
+    given: &Plan,
     recorder: RunRecorder,
     elapsed: Duration,
     args: &Args,
@@ -34,19 +36,27 @@ pub fn publish(
     let page = directory.join("report.html");
     let mut result = to_json(report, &replay, elapsed);
     result["report"] = page.display().to_string().into();
+    let plan = (!report.faults.is_empty()).then(|| directory.join("plan.json"));
+    result["plan"] = json!(plan.as_ref().map(|path| path.display().to_string()));
     let write = |path: &Path, text: String| {
         std::fs::write(path, text).map_err(|error| unwritable(path, &error))
     };
     let saved = recorder
         .finish(report, findings(report))
         .and_then(|()| write(&page, report.html(&replay)))
+        .and_then(|()| {
+            let text = replay::plan(report, given, args).to_json();
+            plan.map_or(Ok(()), |path| write(&path, text))
+        })
         .and_then(|()| write(&directory.join("results.jsonl"), format!("{result}\n")));
     let mut shown = result.clone();
     if saved.is_err() {
         shown["report"] = Value::Null;
+        shown["plan"] = Value::Null;
     }
     let outcome: Outcome = serde_json::from_value(shown).expect("the result has these fields");
     let mut lines = outcome.lines();
+    lines.extend(outcome.replay_line(args));
     let exported = args
         .junit
         .as_ref()
@@ -55,7 +65,9 @@ pub fn publish(
         exit::print(result)?;
     } else {
         if saved.is_ok() {
-            lines.push(format!("  The seed fixes the faults, but not the application's timing. Replay the cluster's side with: {replay}"));
+            lines.push(format!(
+                "  Replay the cluster's side exactly with: {replay}"
+            ));
         }
         lines
             .into_iter()
@@ -150,6 +162,8 @@ fn to_json(report: &Report, replay: &str, elapsed: Duration) -> Value {
     .into();
     result["coverage"] = json!(report.coverage);
     result["findings"] = json!(report.findings);
+    result["planned"] = json!(report.planned);
+    result["suspects"] = json!(report.suspects());
     result["records"] = json!(report.figures);
     result["replay"] = replay.into();
     result

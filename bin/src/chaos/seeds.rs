@@ -15,7 +15,7 @@ use trialog_sim::trace::printable;
 
 use super::args::Args;
 use super::outcome::Outcome;
-use super::{junit, working_folder};
+use super::{junit, replay, working_folder};
 use crate::exit::{self, Failure};
 use crate::output::counted;
 use crate::signals;
@@ -128,16 +128,7 @@ pub fn exit_with_parent() {
 /// Seeds that wrote to one database at once would hide each other's losses. One after the other,
 /// the second finds the ids of the first, and is rejected.
 fn may_share_results(args: &Args) -> bool {
-    // With an input, the expected ids usually follow from it alone.
-    let expected = args
-        .expected_command
-        .iter()
-        .filter(|_| args.input.is_none());
-    args.processed_command
-        .iter()
-        .chain(expected)
-        .chain(&args.check_command)
-        .any(|text| !text.contains("TRIALOG_SEED"))
+    replay::state_commands(args).any(|text| !replay::names_seed(text))
 }
 
 fn start(seed: u64, events: Sender<Event>) -> io::Result<Child> {
@@ -231,7 +222,10 @@ fn summarize(outcomes: &[Outcome], args: &Args) -> Result<(), Failure> {
     if args.json {
         exit::say(summary);
     } else {
-        for line in outcomes.iter().flat_map(Outcome::lines).chain([summary]) {
+        let lines = outcomes
+            .iter()
+            .flat_map(|outcome| outcome.lines().into_iter().chain(outcome.replay_line(args)));
+        for line in lines.chain([summary]) {
             exit::print(printable(line))?;
         }
     }

@@ -1,6 +1,8 @@
 //! Combines the options, the plan and the configuration file into the settings of a run.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use trialog_chaos::faults::{Disruption, Kind, Selection};
 use trialog_chaos::library::Library;
@@ -23,21 +25,25 @@ const DEFAULT_RECOVERY: RecoveryLimits = RecoveryLimits {
     after_passing: 10 * SECOND,
 };
 
-pub fn of(args: &Args) -> Result<Settings, Failure> {
-    let plan = match &args.plan {
-        Some(path) => read_text(path)?.parse().map_err(|why| {
-            Failure::config(format_args!("invalid plan {}: {why}", path.display()))
-        })?,
-        None => Plan::default(),
-    };
+/// The plan of `--plan`, or an empty one.
+pub fn plan(args: &Args) -> Result<Plan, Failure> {
+    args.plan
+        .as_deref()
+        .map_or_else(|| Ok(Plan::default()), read_plan)
+}
+
+pub fn read_plan(path: &Path) -> Result<Plan, Failure> {
+    read_text(path)?
+        .parse()
+        .map_err(|why| Failure::config(format_args!("invalid plan {}: {why}", path.display())))
+}
+
+pub fn of(args: &Args, plan: &Plan) -> Result<Settings, Failure> {
+    let args = &*without_random_faults(args, plan);
     if plan.has_clients {
         exit::say("the plan's `clients` are not started: the application takes their place");
     }
-    let (layout, topics, faults) = (
-        layout(args, &plan)?,
-        topics(args, &plan),
-        faults(args, &plan)?,
-    );
+    let (layout, topics, faults) = (layout(args, plan)?, topics(args, plan), faults(args, plan)?);
     warn_of_ineffective_properties(
         layout
             .properties()
@@ -48,6 +54,7 @@ pub fn of(args: &Args) -> Result<Settings, Failure> {
         .duration
         .map(Span::nanos)
         .or(plan.duration.map(|duration| duration.0))
+        .or(faults.duration_max())
         .or(faults.cover_within.map(|limit| limit.min(DEFAULT_DURATION)))
         .or((!args.command.is_empty()).then_some(DEFAULT_DURATION));
     if faults.cover_within.is_some() && faults.cover_within < duration {
@@ -57,6 +64,7 @@ pub fn of(args: &Args) -> Result<Settings, Failure> {
     }
     faults
         .validate(layout.nodes(), duration)
+        .and_then(|()| faults.validate_anchors(args.instances.into(), args.feed.is_some()))
         .map_err(Failure::config)?;
     let seed = args
         .seed
@@ -100,6 +108,27 @@ pub fn of(args: &Args) -> Result<Settings, Failure> {
         library: args.library.as_deref().and_then(Library::named),
         keeps_payloads: args.record_payloads,
     })
+}
+
+/// A user replays a saved plan by adding `--plan` to the command that found it. That command's
+/// choice of random faults must neither add to the plan nor cut it short.
+fn without_random_faults<'a>(args: &'a Args, plan: &Plan) -> Cow<'a, Args> {
+    let has_choice = args.duration.is_some()
+        || args.until_covered.is_some()
+        || !args.disrupt.is_empty()
+        || !args.faults.is_empty();
+    if plan.tail.is_none() || !has_choice {
+        return Cow::Borrowed(args);
+    }
+    exit::say(
+        "the plan has a `tail`, so --duration, --until-covered, --disrupt and --faults have no effect",
+    );
+    let mut args = args.clone();
+    args.duration = None;
+    args.until_covered = None;
+    args.disrupt.clear();
+    args.faults.clear();
+    Cow::Owned(args)
 }
 
 fn rule(args: &Args) -> Result<Option<Rule>, Failure> {
@@ -205,6 +234,7 @@ fn faults(args: &Args, plan: &Plan) -> Result<Selection, Failure> {
         .flat_map(|how| Kind::select(&format!("instance-{how}")))
         .flatten();
     let selection = Selection {
+        tail: plan.tail.map(|tail| tail.0),
         cover_within: args.until_covered.map(Span::nanos),
         kinds: kinds
             .into_iter()

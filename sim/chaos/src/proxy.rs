@@ -1,11 +1,12 @@
 //! The application's connections: splits their bytes into frames, and pairs each response with its request.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use trialog_core::ids::{ConnId, NodeId};
 use trialog_core::wire::{
-    FrameDecoder, FrameError, Reader, RequestHeader, response_correlation_id,
+    self, ApiKey, FrameDecoder, FrameError, Message, Reader, RequestHeader, response_correlation_id,
 };
 use trialog_sim_hosted::View;
 
@@ -30,8 +31,20 @@ pub struct Connection {
     pub is_abandoned: bool,
     /// It belongs to the user's check, so the history does not see it.
     pub is_of_check: bool,
-    /// Whether the last request is in `in_flight`.
-    awaits_response: bool,
+}
+
+/// A request that a fault can wait for.
+#[derive(Debug)]
+pub struct Observed {
+    pub client: ClientNo,
+    pub action: Action,
+    pub correlation_id: i32,
+    /// Of a commit or a heartbeat.
+    pub group: Option<String>,
+    /// The indexes of a write's batches in the history.
+    pub attempts: Range<usize>,
+    /// False for a write with `acks=0`.
+    pub gets_response: bool,
 }
 
 #[derive(Debug)]
@@ -71,7 +84,6 @@ impl Connection {
             held: None,
             is_abandoned: false,
             is_of_check: false,
-            awaits_response: false,
         }
     }
 
@@ -82,14 +94,14 @@ impl Connection {
         }
     }
 
-    /// Returns the sender and its action, if a fault can wait for this request. A malformed one is left to the broker.
+    /// `None` unless a fault can wait for this request. A malformed one is left to the broker.
     pub fn on_request(
         &mut self,
         frame: &Bytes,
         now: u64,
         view: View<'_>,
         history: &mut History,
-    ) -> Option<(ClientNo, Action)> {
+    ) -> Option<Observed> {
         let mut body = Reader::new(frame.clone());
         let header = RequestHeader::decode(&mut body).ok()?;
         self.endpoints.on_request(&header);
@@ -109,8 +121,9 @@ impl Connection {
             node: self.node,
             version: header.version,
         };
-        let (action, pending) = history.on_request(&exchange, header.api, body)?;
-        self.awaits_response = pending.is_some();
+        let first_attempt = history.sends.attempts.len();
+        let (action, pending) = history.on_request(&exchange, header.api, body.clone())?;
+        let gets_response = pending.is_some() || action != Some(Action::Write);
         if let Some(pending) = pending {
             self.in_flight.push_back(InFlight {
                 correlation_id: header.correlation_id,
@@ -119,12 +132,15 @@ impl Connection {
                 is_lost: false,
             });
         }
-        Some((client, action?))
-    }
-
-    /// Whether the last request gets a response that a fault can lose.
-    pub fn awaits_response(&self) -> bool {
-        self.awaits_response
+        let action = action?;
+        Some(Observed {
+            client,
+            action,
+            correlation_id: header.correlation_id,
+            group: group_of(&header, body).filter(|_| action != Action::Read),
+            attempts: first_attempt..history.sends.attempts.len(),
+            gets_response,
+        })
     }
 
     /// Whether the next response has the id of a new group member.
@@ -184,6 +200,29 @@ impl Connection {
             );
         }
     }
+}
+
+/// The group of a request that can be a commit or a heartbeat.
+fn group_of(header: &RequestHeader, mut body: Reader) -> Option<String> {
+    macro_rules! group {
+        ($request:ident) => {
+            wire::$request::decode(&mut body, header.version)
+                .ok()?
+                .group_id
+        };
+    }
+    let group = match header.api {
+        ApiKey::OffsetCommit => group!(OffsetCommitRequest),
+        ApiKey::TxnOffsetCommit => group!(TxnOffsetCommitRequest),
+        ApiKey::ShareFetch => group!(ShareFetchRequest)?,
+        ApiKey::ShareAcknowledge => group!(ShareAcknowledgeRequest)?,
+        ApiKey::Heartbeat => group!(HeartbeatRequest),
+        ApiKey::ConsumerGroupHeartbeat => group!(ConsumerGroupHeartbeatRequest),
+        ApiKey::ShareGroupHeartbeat => group!(ShareGroupHeartbeatRequest),
+        ApiKey::StreamsGroupHeartbeat => group!(StreamsGroupHeartbeatRequest),
+        _ => return None,
+    };
+    Some(group.to_string())
 }
 
 pub fn with_length(frame: &[u8]) -> Bytes {

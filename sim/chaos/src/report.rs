@@ -9,7 +9,7 @@ use trialog_sim_hosted::CALLER_ID;
 use trialog_sim_trace as trace;
 use trialog_sim_trace::{Event, Kind, Rank};
 
-use crate::faults::{Coverage, Injected};
+use crate::faults::{Coverage, Injected, TimedFault};
 use crate::history::{Activity, Clients};
 use crate::transcript::Transcript;
 use crate::verdict::{Figures, Finding};
@@ -39,6 +39,8 @@ pub struct Report {
     pub figures: Figures,
     /// The faults, in order.
     pub faults: Vec<Injected>,
+    /// Those among them that a plan has listed or a test has armed, in words.
+    pub planned: Vec<String>,
     /// The name of the application's command.
     pub command: Option<String>,
     /// Its output, if the run keeps payloads.
@@ -109,6 +111,33 @@ impl Report {
             None if self.lacking.is_empty() => Verdict::Passed,
             None => Verdict::Inconclusive,
         }
+    }
+
+    /// Each of [`Report::faults`], as a plan repeats it.
+    #[must_use]
+    pub fn saved_faults(&self) -> Vec<TimedFault> {
+        let saved = self.faults.iter().filter_map(|fault| fault.saved.clone());
+        saved.map(|fault| *fault).collect()
+    }
+
+    /// The indexes of the faults that most likely exposed the violation. Those on the path of its
+    /// first record come first.
+    #[must_use]
+    pub fn suspects(&self) -> Vec<usize> {
+        let Some(finding) = self.violation() else {
+            return Vec::new();
+        };
+        let is_on_path = |fault: &Injected| {
+            let at_ms = Some(fault.at_ns / MILLISECOND);
+            let mut steps = finding.path.iter();
+            steps.any(|step| step.at_ms == at_ms && step.text == fault.description)
+        };
+        let mut suspects = Vec::from_iter(
+            (self.faults.iter().enumerate())
+                .filter(|(_, fault)| is_on_path(fault) || finding.faults.contains(fault)),
+        );
+        suspects.sort_by_key(|(_, fault)| !is_on_path(fault));
+        suspects.into_iter().map(|(index, _)| index).collect()
     }
 
     /// The number of faults of each kind.

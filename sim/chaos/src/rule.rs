@@ -140,16 +140,7 @@ impl Source {
         let Source::Listed(records) = self else {
             return false;
         };
-        let mut ids = records.iter().filter_map(|record| {
-            field.select(record.key.as_deref(), record.value.as_deref(), &|name| {
-                record
-                    .headers
-                    .iter()
-                    .rfind(|(key, _)| key == name)?
-                    .1
-                    .as_deref()
-            })
-        });
+        let mut ids = records.iter().filter_map(|record| field.of_fed(record));
         let mut seen = BTreeSet::new();
         ids.any(|id| !seen.insert(id))
     }
@@ -180,6 +171,14 @@ impl IdField {
                 .iter()
                 .rfind(|(key, _)| *key == name.as_bytes())?
                 .1
+        })
+    }
+
+    /// The same for a record of the feed.
+    pub(crate) fn of_fed<'a>(&self, record: &'a RecordToWrite) -> Option<&'a [u8]> {
+        self.select(record.key.as_deref(), record.value.as_deref(), &|name| {
+            let mut headers = record.headers.iter();
+            headers.rfind(|(key, _)| key == name)?.1.as_deref()
         })
     }
 

@@ -1,33 +1,36 @@
-//! One run: relays the application's traffic, and takes it from its first request through the faults to its recovery.
+//! One run: its state, its start and its verdict. The modules below relay the application's traffic,
+//! inject the faults, and move the run from phase to phase.
 
 mod aim;
+mod anchors;
+mod injection;
+mod phases;
 mod properties;
+mod relay;
 mod scope;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use trialog_core::ids::{ConnId, NodeId};
-use trialog_core::wire::{ApiKey, Reader, RequestHeader};
+use trialog_core::ids::ConnId;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::machine::Incarnation;
-use trialog_sim_hosted::{Hosted, Layout, Received, Setup, Topic};
+use trialog_sim_hosted::{Hosted, Layout, Setup, Topic};
 
-use crate::endpoints::Endpoints;
 use crate::evictions::Evictions;
 use crate::faults::{
-    Disruption, Effects, Hits, Injected, Injector, Kind, Planned, Readiness, Schedule, Selection,
-    Trigger,
+    Disruption, Effects, Hits, Injected, Injector, Readiness, Schedule, Script, Selection,
 };
 use crate::feed::Feeder;
-use crate::history::{Action, ClientNo, History, Id, Labeling, Process};
+use crate::history::{History, Id, Labeling, Process};
 use crate::library::Library;
-use crate::proxy::{Broken, Connection, with_length};
+use crate::proxy::Connection;
 use crate::recovery::{Recovery, RecoveryLimits};
 use crate::report::{Report, Timeline, lanes};
 use crate::rule::{Check, Feed, IdField, Origin, OutputChecks, Rule};
 use crate::verdict::{Cause, CheckOutcome, Ending, Evidence, Figures, Finding, Scope};
+use anchors::Counts;
 
 const TICK: u64 = 100 * MILLISECOND;
 /// A leader is replaced within this time after the end of its session.
@@ -99,6 +102,14 @@ pub struct Run {
     /// The faults, once they have ended as covered. An application that they kept from some kind
     /// of request sends it when it recovers, and they then resume.
     suspended: Option<Phase>,
+    /// When the faults first began.
+    faults_from: Option<u64>,
+    script: Script,
+    /// The last tick at which a plan with a tail still had a fault ahead or in effect.
+    tail_from: u64,
+    counts: Counts,
+    /// A fault waits for a committed input without a result, and the last tick has found one.
+    is_exposed: bool,
     injector: Injector,
     evictions: Evictions,
     feeder: Option<Feeder>,
@@ -186,7 +197,7 @@ impl Run {
                     .collect()
             }
         };
-        Ok(Run {
+        let mut run = Run {
             hits: Hits::new(&settings.faults, settings.layout.nodes()),
             feeder: settings
                 .feed
@@ -204,12 +215,21 @@ impl Run {
             heal_at: None,
             phase: Phase::Waiting,
             suspended: None,
+            faults_from: None,
+            script: Script::default(),
+            tail_from: 0,
+            counts: Counts::default(),
+            is_exposed: false,
             injector: Injector::default(),
             evictions: Evictions::default(),
             timeline: Timeline::default(),
             check: None,
             outputs: Vec::new(),
-        })
+        };
+        for fault in run.settings.faults.timed.clone() {
+            run.add_to_script(fault, None);
+        }
+        Ok(run)
     }
 
     /// The cluster's time.
@@ -292,63 +312,6 @@ impl Run {
         self.cluster.take_steps(visit);
     }
 
-    /// The application has connected to a broker, from `process` if that is known.
-    pub fn on_open(&mut self, broker: NodeId, process: Option<Process>) -> ConnId {
-        let limit = self.cluster.view().config().socket_request_max_bytes();
-        let conn = self.cluster.connect(broker);
-        self.connections
-            .insert(conn, Connection::new(conn, broker, process, limit));
-        conn
-    }
-
-    /// The user's check has connected to a broker. Its requests are not the application's.
-    pub fn on_open_by_check(&mut self, broker: NodeId) -> ConnId {
-        let conn = self.on_open(broker, None);
-        if let Some(connection) = self.connections.get_mut(&conn) {
-            connection.is_of_check = true;
-        }
-        conn
-    }
-
-    /// The responses on this connection advertise other ports: the values in place of the keys.
-    pub fn translate_ports(&mut self, conn: ConnId, ports: BTreeMap<u16, u16>) {
-        if let Some(connection) = self.connections.get_mut(&conn) {
-            connection.endpoints = Endpoints::new(ports);
-        }
-    }
-
-    /// The application has sent bytes.
-    pub fn on_bytes(&mut self, conn: ConnId, bytes: &[u8]) {
-        self.relay(conn, |run, connection| {
-            connection.requests.push(bytes);
-            while let Some(frame) = connection.next_request()? {
-                if run.would_hide_loss(&frame) {
-                    connection.held = Some(frame);
-                    break;
-                }
-
-                run.effects.on_request(run.now(), conn);
-                if let Some((client, action)) =
-                    connection.on_request(&frame, run.now(), run.cluster.view(), &mut run.history)
-                {
-                    run.on_action(connection, client, action);
-                }
-                run.cluster.send(conn, with_length(&frame));
-            }
-            Ok(())
-        });
-    }
-
-    /// The application has closed a connection.
-    pub fn on_close(&mut self, conn: ConnId) {
-        self.effects.on_closed_by_application(conn);
-        self.relay(conn, |_, connection| {
-            // The member exists although its process may be dead, and its eviction needs its id.
-            connection.is_abandoned = true;
-            connection.awaits_member_id().then_some(()).ok_or(Broken)
-        });
-    }
-
     /// The application has listed an id as processed.
     pub fn on_processed(&mut self, id: &[u8]) {
         let (id, now) = (Id::of(id), self.now());
@@ -397,54 +360,6 @@ impl Run {
     /// No process of the application is paused any longer.
     pub fn on_resumed(&mut self) {
         self.effects.on_resumed(self.now());
-    }
-
-    /// Ends the faults and the feed, unless they have ended.
-    pub fn end_faults(&mut self) {
-        self.suspended = None;
-        if !self.is_healed() {
-            self.heal_at = Some(self.failover.end);
-            self.phase = Phase::Healing {
-                deadline: self.now().max(self.injector.pauses_end()) + HEALING_TIMEOUT,
-            };
-        }
-    }
-
-    /// The application has ended, or is being stopped. It gets no more faults, and no more time to catch up.
-    pub fn end(&mut self, has_exited: bool) {
-        self.history.clients.is_stopping = true;
-        // An application that ends by itself must have completed its later work too.
-        if has_exited && self.is_complete() {
-            self.phase = Phase::Complete {
-                cutoff: u64::MAX,
-                at: self.now(),
-                ending: Ending::Exited,
-            };
-        }
-        self.complete();
-    }
-
-    /// The run has reached a limit of its own, so the application is not to blame for work that it
-    /// has yet to complete.
-    pub fn abort(&mut self) {
-        if !self.is_complete() {
-            self.end_faults();
-            self.phase = Phase::Complete {
-                cutoff: 0,
-                at: self.now(),
-                ending: Ending::CaughtUp,
-            };
-        }
-    }
-
-    /// Advances the time to `end`.
-    pub fn advance(&mut self, end: u64) {
-        while self.next_tick <= end {
-            self.run_cluster(self.next_tick);
-            self.tick();
-            self.next_tick += TICK;
-        }
-        self.run_cluster(end);
     }
 
     /// Lets the cluster settle without the application, and checks the history. `failure` describes a failure of the application's command.
@@ -502,6 +417,7 @@ impl Run {
         if lacking.is_empty() {
             lacking.extend(self.lack_of_faults());
         }
+        lacking.extend(self.lack_of_planned_faults());
         lacking.extend(unverified);
         lacking.splice(..0, self.lack_of_effect());
         // The other findings may be consequences of the failure.
@@ -523,6 +439,7 @@ impl Run {
             lacking: scope.lacking,
             figures,
             faults: self.faults().to_vec(),
+            planned: self.describe_planned_faults(),
             rule: self.settings.rule.as_ref().map(Rule::to_string),
             command: None,
             transcript: None,
@@ -573,273 +490,6 @@ impl Run {
             has_feed: self.feeder.is_some(),
             cutoff,
             now,
-        }
-    }
-
-    /// Acts on a connection, and closes both its ends if it breaks.
-    fn relay(
-        &mut self,
-        conn: ConnId,
-        act: impl FnOnce(&mut Run, &mut Connection) -> Result<(), Broken>,
-    ) {
-        let Some(mut connection) = self.connections.remove(&conn) else {
-            return;
-        };
-        if act(self, &mut connection).is_ok() {
-            self.connections.insert(conn, connection);
-        } else {
-            connection.on_close(self.now(), &mut self.history);
-            self.effects.on_closed(self.now(), conn);
-            self.cluster.close(conn);
-            self.outputs.push(Output::Close(conn));
-        }
-    }
-
-    fn run_cluster(&mut self, end: u64) {
-        self.cluster.run_until(end);
-        while let Some((conn, received)) = self.cluster.receive() {
-            self.relay(conn, |run, connection| {
-                let Received::Bytes(bytes) = received else {
-                    return Err(Broken);
-                };
-                connection.responses.push(&bytes);
-                while let Some(frame) =
-                    connection.next_response(run.now(), run.cluster.view(), &mut run.history)?
-                {
-                    if !connection.is_abandoned {
-                        run.outputs.push(Output::Send(conn, frame));
-                    } else if !connection.awaits_member_id() {
-                        return Err(Broken);
-                    }
-                }
-                Ok(())
-            });
-        }
-        self.cluster
-            .take_events()
-            .into_iter()
-            .for_each(|event| self.timeline.add(event));
-    }
-
-    /// Whether the request deletes topics while a failover decides over writes with weak acks.
-    fn would_hide_loss(&self, frame: &Bytes) -> bool {
-        let attempts = self.history.sends.attempts.iter().rev();
-        self.failover.contains(&self.now())
-            && RequestHeader::decode(&mut Reader::new(frame.clone()))
-                .is_ok_and(|header| header.api == ApiKey::DeleteTopics)
-            && attempts
-                .take_while(|attempt| attempt.sent_at >= self.failover.start)
-                .any(|attempt| attempt.acks != -1)
-    }
-
-    fn resume_held_requests(&mut self) {
-        let held = self
-            .connections
-            .iter()
-            .filter(|(_, connection)| connection.held.is_some());
-        for conn in Vec::from_iter(held.map(|(conn, _)| *conn)) {
-            self.on_bytes(conn, &[]);
-        }
-    }
-
-    fn evict_terminated_members(&mut self) {
-        for process in &self.terminated {
-            let members = self.history.clients.take_members_of(*process).into_iter();
-            // Its successor takes the place of a static member.
-            self.evictions.add(
-                members.filter(|member| !member.is_static),
-                self.cluster.now() + 5 * TICK,
-            );
-        }
-    }
-
-    /// Whether the faults have had their time at `until`, or must go on for their coverage.
-    fn may_end_faults(&self, until: u64, limit: u64) -> bool {
-        let now = self.now();
-        let is_covered = || self.hits.is_complete(now) && self.readiness.has_started(now);
-        let is_futile = || self.is_out_of_work() || self.effects.ineffective_kind().is_some();
-        limit <= now || (until <= now && (is_covered() || is_futile()))
-    }
-
-    fn resume_faults_for_coverage(&mut self) {
-        if let Some(Phase::Faults { limit, .. }) = self.suspended
-            && self.now() < limit
-            && !self.is_complete()
-            && self.hits.missing().next().is_some()
-            && !self.is_out_of_work()
-            && self.effects.ineffective_kind().is_none()
-            && let Some(faults) = self.suspended.take()
-        {
-            self.phase = faults;
-            self.heal_at = None;
-        }
-    }
-
-    fn session(&self) -> u64 {
-        self.cluster
-            .view()
-            .config()
-            .broker_session_timeout_ms()
-            .unsigned_abs()
-            * MILLISECOND
-    }
-
-    fn tick(&mut self) {
-        self.effects.advance(self.now());
-        self.discard_unseen_faults();
-        self.resume_faults_for_coverage();
-        let (now, is_healed) = (self.now(), self.is_healed());
-        self.history.follow_logs(now, self.cluster.view());
-        if self.heal_at.take_if(|at| *at <= now).is_some() {
-            self.cluster.heal();
-        }
-        self.resume_held_requests();
-        self.evict_terminated_members();
-        self.evictions.advance(&mut self.cluster);
-        if let Some(feeder) = &mut self.feeder {
-            feeder.advance(&mut self.cluster, &self.history, !is_healed);
-        }
-        let aim = self.aim();
-        match self.phase {
-            Phase::Faults { until, limit, .. } if self.may_end_faults(until, limit) => {
-                let faults = std::mem::replace(&mut self.phase, Phase::Waiting);
-                self.end_faults();
-                self.suspended = Some(faults);
-            }
-            Phase::Faults {
-                ref mut schedule, ..
-            } => {
-                schedule.advance(now, &self.hits, self.readiness.is_any_working(now), aim);
-                while let Some(fault) = schedule.take_due(now, None, |_| true) {
-                    let before = self.injector.injected.len();
-                    self.injector.inject_untargeted(&mut self.cluster, &fault);
-                    // No node may have the role that a plan names.
-                    if self.injector.injected.len() > before {
-                        self.hits.on_injected(now, &fault, None);
-                    }
-                }
-            }
-            Phase::Healing { deadline } => {
-                let is_idle = self.feeder.as_ref().is_none_or(Feeder::is_idle)
-                    && self.evictions.is_idle()
-                    && self.effects.is_idle()
-                    && self.heal_at.is_none()
-                    && self.injector.pauses_end() <= now;
-                if (is_idle && self.cluster.view().is_healthy()) || deadline <= now {
-                    self.phase = Phase::Recovery(Recovery::new(now, self.settings.recovery));
-                }
-            }
-            Phase::Recovery(mut recovery) if (now - recovery.started_at).is_multiple_of(SECOND) => {
-                let cutoff = recovery.started_at;
-                self.phase = match recovery.advance(now, self.evidence(cutoff, now).backlog()) {
-                    Some(ending) => Phase::Complete {
-                        cutoff,
-                        at: now,
-                        ending,
-                    },
-                    None => Phase::Recovery(recovery),
-                };
-            }
-            Phase::Waiting | Phase::Recovery(_) | Phase::Complete { .. } => {}
-        }
-    }
-
-    fn on_action(&mut self, connection: &mut Connection, client: ClientNo, action: Action) {
-        let now = self.now();
-        let process = self.history.clients[client].process;
-        if self.history.clients.is_stopping {
-            self.hits.on_action_at_stop(now, action);
-        } else {
-            self.hits
-                .on_action(now, action, connection.awaits_response());
-        }
-        if let Some(process) = process {
-            self.readiness.on_action(now, process, action);
-        }
-        if self.is_waiting() && matches!(action, Action::Read | Action::Write) {
-            let Settings {
-                seed,
-                ref faults,
-                ref layout,
-                duration,
-                ..
-            } = self.settings;
-            let schedule = Schedule::new(
-                seed,
-                faults,
-                layout.nodes(),
-                self.session(),
-                now,
-                duration.unwrap_or(60 * SECOND),
-            );
-            self.phase = Phase::Faults {
-                schedule,
-                until: duration.map_or(u64::MAX, |duration| now + duration),
-                limit: faults
-                    .cover_within
-                    .or(duration)
-                    .map_or(u64::MAX, |limit| now + limit),
-            };
-        }
-        let suits = |kind: Kind| match kind {
-            Kind::Instance(Disruption::Kill) if aim::is_idle(now, action, &self.history) => false,
-            Kind::Instance(_) => process.is_some_and(|process| {
-                let mut injected = self.injector.injected.iter();
-                let is_new = injected.all(|fault| fault.kind != kind.name());
-                self.readiness
-                    .may_disrupt(now, process, is_new, &self.history)
-            }),
-            Kind::LostResponse => connection.awaits_response(),
-            _ => true,
-        };
-        // A request to a broker that is down would waste the fault.
-        if let Phase::Faults { schedule, .. } = &mut self.phase
-            && self.cluster.view().serves(connection.node)
-            && let Some(fault) = schedule.take_due(now, Some(action), suits)
-        {
-            self.inject(&fault, connection, client, action);
-        }
-    }
-
-    fn inject(
-        &mut self,
-        fault: &Planned,
-        connection: &mut Connection,
-        client: ClientNo,
-        action: Action,
-    ) {
-        let (now, clients) = (self.cluster.now(), &mut self.history.clients);
-        let process = clients[client].process;
-        match (fault.kind, process) {
-            (Kind::LostResponse, _) if !connection.lose_response() => return,
-            (Kind::ForcedRebalance, _) => self.evictions.add(clients.take_members(client), now),
-            (Kind::Instance(_), None) => return,
-            (Kind::Instance(disruption), Some(process)) => {
-                self.outputs
-                    .push(Output::Disrupt(process, disruption, fault.duration));
-                self.effects
-                    .watch(now, connection.id, disruption, fault.duration);
-                if disruption == Disruption::Pause {
-                    self.evictions
-                        .add(clients.take_members_of(process), now + 5 * TICK);
-                    self.readiness.on_disrupted(process, now + fault.duration);
-                } else {
-                    self.readiness.on_disrupted(process, u64::MAX);
-                }
-            }
-            _ => {}
-        }
-        let trigger = Trigger {
-            action,
-            node: connection.node,
-            client: clients[client].name.clone(),
-            instance: process.map_or(1, |process| process.instance),
-        };
-        self.injector
-            .inject_targeted(&mut self.cluster, fault, &trigger);
-        self.hits.on_injected(now, fault, Some(action));
-        if fault.kind.outlasts_session() {
-            self.failover = now..now + fault.duration.min(self.session() + ELECTION_TIME);
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Runs in simulated time, with a scripted application.
 
 mod aim;
+mod anchors;
 mod diagnosis;
 mod effects;
 mod properties;
@@ -282,7 +283,7 @@ fn a_plan_of_the_simulator_loses_records_of_an_application() {
     let faults = Selection {
         kinds: plan.kinds.unwrap(),
         timed: plan.faults,
-        cover_within: None,
+        ..Selection::default()
     };
     let mut producer = Producer::new(
         Settings {

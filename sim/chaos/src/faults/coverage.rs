@@ -231,15 +231,9 @@ impl Hits {
                 .difference(&self.seen)
                 .map(|action| format!("{}, which came only at the end", action.describe())),
         );
-        let unseen = [
-            Action::Read,
-            Action::Write,
-            Action::Commit,
-            Action::EndTransaction,
-            Action::Heartbeat,
-        ]
-        .into_iter()
-        .filter(|action| !self.seen.contains(action) && !self.seen_at_stop.contains(action));
+        let unseen = Action::ALL
+            .into_iter()
+            .filter(|action| !self.seen.contains(action) && !self.seen_at_stop.contains(action));
         let unseen = Vec::from_iter(unseen.map(Action::describe)).join(", ");
         if !unseen.is_empty() {
             not_covered.push(format!(

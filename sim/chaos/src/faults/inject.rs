@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 use trialog_core::ids::NodeId;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::faults::{Fault, Scope};
+use trialog_sim_env::plan::NodeTarget;
 use trialog_sim_hosted::{Hosted, NodeFault};
 use trialog_sim_trace as trace;
 use trialog_sim_trace::{Event, Injection};
 
-use super::{Disruption, Kind, Planned};
-use crate::history::Action;
+use super::{Anchor, Disruption, Kind, Planned, Target, TimedFault};
 use crate::report::seconds;
 
 /// How long a leader acknowledges writes that its followers do not get, before it loses power.
@@ -20,10 +20,11 @@ const REPLICATION_LAG: u64 = 500 * MILLISECOND;
 /// The request that a fault has waited for.
 #[derive(Clone, Debug)]
 pub struct Trigger {
-    pub action: Action,
     pub node: NodeId,
     pub client: String,
     pub instance: usize,
+    /// The end of a description, such as ", at a write by shop".
+    pub occasion: String,
 }
 
 /// A fault that was injected. A saved run has these fields.
@@ -41,6 +42,9 @@ pub struct Injected {
     pub instance: Option<usize>,
     /// Its target and its occasion, in words.
     pub description: String,
+    /// The entry of a plan that repeats it.
+    #[serde(skip)]
+    pub(crate) saved: Option<Box<TimedFault>>,
 }
 
 #[derive(Debug, Default)]
@@ -49,54 +53,34 @@ pub struct Injector {
 }
 
 impl Injector {
-    pub fn inject_untargeted(&mut self, cluster: &mut Hosted, fault: &Planned) {
+    /// Injects a fault of the simulator into each of its nodes. `occasion` ends its description.
+    pub fn inject_untargeted(&mut self, cluster: &mut Hosted, fault: &Planned, occasion: &str) {
         let Kind::Cluster(kind) = fault.kind else {
             return;
         };
+        let scope = kind.spec().scope;
         for node in fault.node.resolve(cluster.view()) {
-            let step = NodeFault {
-                kind,
-                node,
-                peer: None,
-                duration: fault.duration,
-            };
-            let scope = kind.spec().scope;
-            if scope == Scope::Link {
-                for peer in fault
-                    .peer
-                    .resolve(cluster.view())
-                    .into_iter()
-                    .filter(|peer| *peer != node)
-                {
-                    cluster.inject(
-                        NodeFault {
-                            peer: Some(peer),
-                            ..step
-                        },
-                        0,
-                    );
-                    self.record(
-                        cluster.now(),
-                        fault,
-                        Some(node),
-                        None,
-                        &format!(" of node {node} and node {peer}"),
-                        "",
-                    );
-                }
+            let peers = if scope == Scope::Link {
+                let peers = fault.peer.resolve(cluster.view()).into_iter();
+                peers.filter(|peer| *peer != node).map(Some).collect()
             } else {
-                cluster.inject(step, 0);
-                let node = (scope == Scope::Node).then_some(node);
-                self.record(
-                    cluster.now(),
-                    fault,
+                vec![None]
+            };
+            for peer in peers {
+                let step = NodeFault {
+                    kind,
                     node,
-                    None,
-                    &node
-                        .map(|node| format!(" of node {node}"))
-                        .unwrap_or_default(),
-                    "",
-                );
+                    peer,
+                    duration: fault.duration,
+                };
+                cluster.inject(step, 0);
+                let node = matches!(scope, Scope::Node | Scope::Link).then_some(node);
+                let mut target = String::from_iter(node.map(|node| format!(" of node {node}")));
+                target.extend(peer.map(|peer| format!(" and node {peer}")));
+                let saved = self.record(cluster.now(), fault, node, None, &target, occasion);
+                let by_id = |id: NodeId| Target::Node(NodeTarget::Id(id.0.unsigned_abs() as usize));
+                saved.node = node.map(by_id);
+                saved.peer = peer.map(by_id);
             }
         }
     }
@@ -104,10 +88,10 @@ impl Injector {
     /// Call before the request is relayed. The caller carries out the faults of connections, members and instances.
     pub fn inject_targeted(&mut self, cluster: &mut Hosted, fault: &Planned, trigger: &Trigger) {
         let Trigger {
-            action,
             node,
             ref client,
             instance,
+            ref occasion,
         } = *trigger;
         let mut step = |kind, duration, delay| {
             cluster.inject(
@@ -131,28 +115,27 @@ impl Injector {
             }
             Kind::LostResponse | Kind::ForcedRebalance | Kind::Instance(_) | Kind::Cluster(_) => {}
         }
-        let (now, occasion) = (
-            cluster.now(),
-            format!(", at {} by {client}", action.describe()),
-        );
-        match fault.kind {
-            Kind::ForcedRebalance => self.record(
-                now,
-                fault,
-                None,
-                Some(instance),
-                &format!(" of {client}"),
-                "",
-            ),
-            Kind::Instance(_) => self.record(now, fault, None, Some(instance), "", &occasion),
-            _ => self.record(
-                now,
-                fault,
+        let (node, instance, target, occasion) = match fault.kind {
+            Kind::ForcedRebalance => (None, Some(instance), format!(" of {client}"), ""),
+            Kind::Instance(_) => (None, Some(instance), String::new(), occasion.as_str()),
+            _ => (
                 Some(node),
                 None,
-                &format!(" of node {node}"),
-                &occasion,
+                format!(" of node {node}"),
+                occasion.as_str(),
             ),
+        };
+        self.record(cluster.now(), fault, node, instance, &target, occasion);
+    }
+
+    /// Gives the faults from this index on their time and their anchor in a plan.
+    pub fn save_from(&mut self, first: usize, at: u64, anchor: Option<&Anchor>) {
+        for saved in self.injected[first..]
+            .iter_mut()
+            .flat_map(|fault| &mut fault.saved)
+        {
+            saved.at = Some(at);
+            saved.on = anchor.cloned();
         }
     }
 
@@ -165,6 +148,7 @@ impl Injector {
         pauses.map(Injected::end).max().unwrap_or(0)
     }
 
+    /// Returns its entry in a plan, which the caller completes.
     fn record(
         &mut self,
         now: u64,
@@ -173,7 +157,7 @@ impl Injector {
         instance: Option<usize>,
         target: &str,
         occasion: &str,
-    ) {
+    ) -> &mut TimedFault {
         let duration = if fault.duration > 0 {
             format!(" for {}", seconds(fault.duration))
         } else {
@@ -186,7 +170,13 @@ impl Injector {
             node: node.map(|node| node.0),
             instance,
             description: format!("{}{target}{duration}{occasion}", fault.kind.name()),
+            saved: None,
         });
+        let last = self.injected.len() - 1;
+        self.injected[last].saved.insert(Box::new(TimedFault {
+            duration: fault.kind.duration_ms().map(|_| fault.duration),
+            ..TimedFault::new(fault.kind)
+        }))
     }
 }
 

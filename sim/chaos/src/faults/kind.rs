@@ -169,6 +169,11 @@ impl Kind {
         }
     }
 
+    /// Whether an anchor that names no kind of request waits for this one.
+    pub(super) fn waits_for(self, action: Action) -> bool {
+        matches!(self, Kind::Cluster(_)) || self.actions().contains(&action)
+    }
+
     /// Whether its drawn duration is added to the broker session, so that the cluster fails over.
     pub(crate) fn outlasts_session(self) -> bool {
         matches!(self, Kind::LeaderIsolation | Kind::LeaderPowerCut)

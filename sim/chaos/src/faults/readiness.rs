@@ -63,6 +63,23 @@ impl Readiness {
         self.processes.insert(process, State::Absent { until });
     }
 
+    /// Whether the process is paused, or has been told to end.
+    pub fn is_disrupted(&self, now: u64, process: Process) -> bool {
+        matches!(self.processes.get(&process), Some(State::Absent { until }) if now < *until)
+    }
+
+    /// Whether an instance has ended, and has neither fetched nor written since.
+    pub fn is_any_restarting(&self) -> bool {
+        let is_back = |instance| {
+            self.processes.iter().any(|(process, state)| {
+                process.instance == instance && !matches!(state, State::Absent { .. })
+            })
+        };
+        self.processes.iter().any(|(process, state)| {
+            matches!(state, State::Absent { until: u64::MAX }) && !is_back(process.instance)
+        })
+    }
+
     /// Whether the application has got far enough to show which requests it sends.
     pub fn has_started(&self, now: u64) -> bool {
         !self.storing.is_empty() || self.is_any_working(now)

@@ -1,4 +1,4 @@
-//! Decides when each fault is injected.
+//! Draws the details of faults, and decides when each random fault is injected.
 //!
 //! The seed shuffles the kinds into rounds, and those that have not hit yet come first. A fault is
 //! postponed until the application has sent the kind of request that it waits for. The cluster has
@@ -12,13 +12,15 @@ use trialog_sim_base::text::Nanos;
 use trialog_sim_env::plan::NodeTarget;
 
 use super::coverage::Pair;
-use super::{Disruption, Hits, Kind, Target};
+use super::{Disruption, Hits, Kind, Target, TimedFault};
 use crate::history::Action;
 
 /// A drawn fault is skipped if its request does not come in this time. Clients commit and send heartbeats every 5 s at most, by default.
 const TRIGGER_TIMEOUT: u64 = 6 * SECOND;
 /// A fault of the cluster waits so much longer for an application that is not at work.
 const START_TIMEOUT: u64 = 12 * SECOND;
+/// A plan with a tail waits this long for the request of its last fault.
+const REQUEST_TIMEOUT: u64 = 60 * SECOND;
 /// The untargeted faults of a round.
 const UNTARGETED: usize = 2;
 
@@ -32,21 +34,8 @@ pub struct Selection {
     /// The faults continue until each kind has hit each kind of request that it can wait for, but
     /// for at most this many nanoseconds.
     pub cover_within: Option<u64>,
-}
-
-/// A fault of a plan. The seed draws the missing fields.
-#[derive(Clone, Debug)]
-pub struct TimedFault {
-    /// Its kind.
-    pub kind: Kind,
-    /// Nanoseconds from the beginning of the faults until it is injected, or starts to wait for a request.
-    pub at: Option<u64>,
-    /// The target.
-    pub node: Option<Target>,
-    /// The other end of a link.
-    pub peer: Option<Target>,
-    /// In nanoseconds.
-    pub duration: Option<u64>,
+    /// The faults end this many nanoseconds after the last one of `timed` has ended.
+    pub tail: Option<u64>,
 }
 
 /// A fault with all its details.
@@ -56,6 +45,8 @@ pub struct Planned {
     /// It waits for one of these, unless there is none.
     actions: &'static [Action],
     pub node: Target,
+    /// No plan has named the node.
+    pub is_node_drawn: bool,
     pub peer: Target,
     pub duration: u64,
     /// The time from its request to a crash.
@@ -80,7 +71,6 @@ pub enum Aim {
 pub struct Schedule {
     aim: Option<Aim>,
     sequences: Vec<Sequence>,
-    timed: Vec<(u64, Planned)>,
     /// From then on, faults continue only for their coverage.
     until: u64,
 }
@@ -119,45 +109,71 @@ impl Selection {
     /// # Errors
     /// The first such fault.
     pub fn validate(&self, nodes: usize, duration: Option<u64>) -> Result<(), String> {
-        let simplest = self.kinds.iter().min_by_key(|kind| kind.nodes_min());
-        if let Some(kind) = self
-            .timed
-            .iter()
-            .map(|fault| &fault.kind)
-            .chain(simplest)
-            .find(|kind| kind.nodes_min() > nodes)
-        {
-            return Err(format!(
-                "{} needs at least {} nodes; see --nodes",
-                kind.name(),
-                kind.nodes_min()
-            ));
+        if let Some(simplest) = self.kinds.iter().min_by_key(|kind| kind.nodes_min()) {
+            TimedFault::new(*simplest).validate(nodes)?;
         }
-        for TimedFault {
-            kind,
-            at,
-            node,
-            peer,
-            ..
-        } in &self.timed
-        {
-            if let Some((at, end)) = at.zip(duration).filter(|(at, end)| at >= end) {
+        for fault in &self.timed {
+            fault.validate(nodes)?;
+            if let Some((at, end)) = fault.at.zip(duration).filter(|(at, end)| at >= end) {
                 return Err(format!(
                     "{} is at {}, but the faults end at {}; see --duration",
-                    kind.name(),
+                    fault.kind.name(),
                     Nanos(at),
                     Nanos(end)
                 ));
             }
-            for target in [node, peer] {
-                if let Some(Target::Node(NodeTarget::Id(id))) = target
-                    && !(1..=nodes).contains(id)
-                {
-                    return Err(format!(
-                        "{} targets node {id}, expected 1 to {nodes}",
-                        kind.name()
-                    ));
-                }
+        }
+        Ok(())
+    }
+
+    /// Rejects a fault that waits for an instance or a fed record which the run does not have.
+    ///
+    /// # Errors
+    /// The first such fault. One with a deadline comes anyway.
+    pub fn validate_anchors(&self, instances: usize, has_feed: bool) -> Result<(), String> {
+        for (index, fault) in self.timed.iter().enumerate() {
+            let Some(anchor) = fault.on.as_ref().filter(|on| on.deadline.is_none()) else {
+                continue;
+            };
+            if let Some(instance) = anchor.instance.filter(|own| own.get() > instances) {
+                return Err(format!(
+                    "faults[{index}]: on.instance: the run has no instance {instance}; see --instances"
+                ));
+            }
+            if anchor.record.is_some() && !has_feed {
+                return Err(format!(
+                    "faults[{index}]: on.record: the run has no feed; see --feed"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// How long a plan with a tail may wait for its faults. `None` without a tail.
+    #[must_use]
+    pub fn duration_max(&self) -> Option<u64> {
+        let ends = self.timed.iter().map(|fault| {
+            let deadline = fault.on.as_ref().and_then(|anchor| anchor.deadline);
+            fault.at.unwrap_or(0) + deadline.map_or(0, |time| time.0) + fault.duration.unwrap_or(0)
+        });
+        Some(self.tail? + ends.max().unwrap_or(0) + REQUEST_TIMEOUT)
+    }
+}
+
+impl TimedFault {
+    pub(crate) fn validate(&self, nodes: usize) -> Result<(), String> {
+        let name = self.kind.name();
+        if self.kind.nodes_min() > nodes {
+            return Err(format!(
+                "{name} needs at least {} nodes; see --nodes",
+                self.kind.nodes_min()
+            ));
+        }
+        for target in [&self.node, &self.peer] {
+            if let Some(Target::Node(NodeTarget::Id(id))) = target
+                && !(1..=nodes).contains(id)
+            {
+                return Err(format!("{name} targets node {id}, expected 1 to {nodes}"));
             }
         }
         Ok(())
@@ -205,30 +221,9 @@ impl Schedule {
                     next_at,
                 }
             });
-        let timed = selection.timed.iter().zip(0..).map(|(fault, id)| {
-            let mut details = details("chaos fault", id);
-            let drawn = details.draw(fault.kind, fault.kind.actions());
-            let node = fault.node.clone().unwrap_or(drawn.node.clone());
-            let peer = if drawn.peer == node {
-                drawn.node
-            } else {
-                drawn.peer
-            };
-            let planned = Planned {
-                node,
-                peer: fault.peer.clone().unwrap_or(peer),
-                duration: fault.duration.unwrap_or(drawn.duration),
-                ..drawn
-            };
-            (
-                start + fault.at.unwrap_or_else(|| details.draws.below(duration)),
-                planned,
-            )
-        });
         Schedule {
             aim: None,
             sequences: sequences.collect(),
-            timed: timed.collect(),
             until: start + duration,
         }
     }
@@ -292,7 +287,7 @@ impl Schedule {
     }
 
     /// Takes a fault that waits for this request, or (`None`) for no request.
-    /// A drawn one must also be of a kind that `suits` the moment.
+    /// It must also be of a kind that `suits` the moment.
     pub fn take_due(
         &mut self,
         now: u64,
@@ -304,13 +299,6 @@ impl Schedule {
                 fault.actions.contains(&action)
             })
         };
-        if let Some(index) = self
-            .timed
-            .iter()
-            .position(|(at, fault)| *at <= now && is_due(fault))
-        {
-            return Some(self.timed.remove(index).1);
-        }
         let is_aimed = |fault: &Planned| {
             self.aim == Some(Aim::Found)
                 && fault.kind == Kind::Instance(Disruption::Kill)
@@ -329,6 +317,39 @@ impl Schedule {
 }
 
 impl Planned {
+    /// Draws what the fault at `index` of a plan omits, and returns it with its time. That is below
+    /// `duration` if it is drawn.
+    pub fn of_plan(
+        fault: &TimedFault,
+        seed: u64,
+        index: u64,
+        nodes: usize,
+        session: u64,
+        duration: u64,
+    ) -> (u64, Planned) {
+        let mut details = Details {
+            draws: Draws::new(seed, "chaos fault", index),
+            nodes,
+            session,
+        };
+        let drawn = details.draw(fault.kind, fault.kind.actions());
+        let node = fault.node.clone().unwrap_or(drawn.node.clone());
+        let peer = if drawn.peer == node {
+            drawn.node
+        } else {
+            drawn.peer
+        };
+        let planned = Planned {
+            node,
+            is_node_drawn: fault.node.is_none(),
+            peer: fault.peer.clone().unwrap_or(peer),
+            duration: fault.duration.unwrap_or(drawn.duration),
+            ..drawn
+        };
+        let at = fault.at.or(fault.on.as_ref().map(|_| 0));
+        (at.unwrap_or_else(|| details.draws.below(duration)), planned)
+    }
+
     fn waits_for_store(&self) -> bool {
         self.actions.iter().any(|action| action.stores())
     }
@@ -451,6 +472,7 @@ impl Details {
             kind,
             actions,
             node: Target::Node(NodeTarget::Id(node + 1)),
+            is_node_drawn: true,
             peer: Target::Node(NodeTarget::Id(peer + 1)),
             duration: draws.millis(low, high)
                 + if kind.outlasts_session() {

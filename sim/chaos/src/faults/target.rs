@@ -1,5 +1,7 @@
 //! The nodes that a plan names for a fault. Unlike in a simulation, a partition can belong to any topic.
 
+use std::fmt;
+
 use trialog_core::ids::NodeId;
 use trialog_sim_env::plan::NodeTarget;
 use trialog_sim_hosted::View;
@@ -68,6 +70,17 @@ impl Target {
                 .skip(*rack)
                 .step_by(*racks)
                 .collect(),
+        }
+    }
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Target::Node(target) => target.fmt(f),
+            Target::Leader(topic, index) => write!(f, "leader:{topic}-{index}"),
+            Target::Follower(topic, index) => write!(f, "follower:{topic}-{index}"),
+            Target::Rack(rack, _) => write!(f, "rack:rack-{rack}"),
         }
     }
 }

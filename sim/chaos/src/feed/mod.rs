@@ -2,6 +2,7 @@
 //!
 //! A partition gets its first record once the application has a position in it, so a consumer that starts at the end misses nothing.
 
+mod positions;
 mod records;
 
 use std::collections::BTreeMap;
@@ -14,7 +15,7 @@ use trialog_core::wire::{ErrorCode, ProduceRequest};
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_hosted::{Call, Hosted};
 
-use crate::history::{History, Partition};
+use crate::history::{History, Id, Partition};
 use crate::rule::{Feed, IdField};
 use records::Records;
 
@@ -66,6 +67,11 @@ impl Feeder {
     /// Whether listed records have yet to be fed. `None` for a feed without an end.
     pub fn has_more(&self) -> Option<bool> {
         self.records.has_more()
+    }
+
+    /// The position in the feed of the record with this id, from 1.
+    pub fn position(&self, id: Id) -> Option<u64> {
+        self.records.positions.of(id)
     }
 
     /// Why a part of the input has not been tested.

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use trialog_core::murmur::murmur2;
 use trialog_core::wire::batch::RecordToWrite;
 
+use super::positions::Positions;
 use crate::rule::{IdField, Source};
 
 const BATCH_BYTES_MAX: usize = 16 << 10;
@@ -16,6 +17,7 @@ pub struct Records {
     /// The name of the header that holds a record's number.
     header: String,
     last_id: u64,
+    pub positions: Positions,
     /// By partition: the listed records that are left, or one record for each key, in rotation.
     queues: Vec<VecDeque<RecordToWrite>>,
 }
@@ -27,6 +29,7 @@ impl Records {
             source,
             header,
             last_id: 0,
+            positions: Positions::new(id_field),
             queues: Vec::new(),
         }
     }
@@ -92,12 +95,13 @@ impl Records {
         Some(self.with_id(record, self.last_id))
     }
 
-    fn with_id(&self, mut record: RecordToWrite, id: u64) -> RecordToWrite {
-        let id = Bytes::from(id.to_string());
+    fn with_id(&mut self, mut record: RecordToWrite, id: u64) -> RecordToWrite {
+        let (position, id) = (id, Bytes::from(id.to_string()));
         if record.headers.iter().all(|(name, _)| *name != self.header) {
             record.headers.push((self.header.clone(), Some(id.clone())));
         }
         record.key.get_or_insert(id);
+        self.positions.note(&record, position);
         record
     }
 }

@@ -17,7 +17,7 @@ mod shares;
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use trialog_core::ids::{NodeId, Uuid};
 use trialog_sim_hosted::View;
 
@@ -53,7 +53,7 @@ pub struct History {
 }
 
 /// A kind of request that a fault can wait for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Action {
     #[serde(rename = "fetch")]
@@ -174,6 +174,14 @@ impl History {
 }
 
 impl Action {
+    pub const ALL: [Action; 5] = [
+        Action::Read,
+        Action::Write,
+        Action::Commit,
+        Action::EndTransaction,
+        Action::Heartbeat,
+    ];
+
     /// Whether it is a write or a commit of any kind.
     pub fn stores(self) -> bool {
         matches!(

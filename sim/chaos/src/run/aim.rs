@@ -39,21 +39,28 @@ impl Run {
         let start = ends
             .fold(first_store_at, u64::max)
             .min(first_store_at + DELAY_MAX);
-        let records = self.history.logs.iter().map(|(_, log)| log.end);
         if !self.settings.faults.kinds.contains(&kill)
             || self.faults().iter().any(|fault| fault.kind == kill.name())
             || start + CALM_TIME <= now
             || limit <= now + RESERVED_TIME
-            || records.sum::<i64>() > RECORDS_MAX
         {
             return None;
         }
-        Some(if self.evidence(u64::MAX, now).has_exposed_input()? {
+        Some(if self.has_exposed_input()? {
             Aim::Found
         } else if now < start + SEARCH_TIME {
             Aim::Searching
         } else {
             Aim::NotFound
         })
+    }
+
+    /// Whether a kill would lose an input now. `None` if the run cannot tell.
+    pub(super) fn has_exposed_input(&self) -> Option<bool> {
+        let records = self.history.logs.iter().map(|(_, log)| log.end);
+        if records.sum::<i64>() > RECORDS_MAX {
+            return None;
+        }
+        self.evidence(u64::MAX, self.now()).has_exposed_input()
     }
 }

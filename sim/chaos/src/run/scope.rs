@@ -55,7 +55,9 @@ impl Run {
     /// Why the faults have tested too little, if they have.
     pub(super) fn lack_of_faults(&self) -> Option<String> {
         let missing = self.hits.missing().count() as u64;
-        let spared_writes = self.hits.spared_writes(self.faults());
+        // A plan with a tail tests only what its own faults meet.
+        let spared_writes =
+            self.settings.faults.tail.is_none() && self.hits.spared_writes(self.faults());
         let first_fault_at = self.faults().first().map(|fault| fault.at_ns);
         let mut reason = if spared_writes && self.hits.last_store_at() < first_fault_at {
             "no fault met a write or a commit: all came before the first fault; keep the application at work for longer, or let --feed write its input".to_owned()

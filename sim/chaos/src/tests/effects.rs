@@ -15,11 +15,8 @@ fn a_fault_that_misses_the_application_covers_nothing() {
             let kind = Kind::Instance(disruption);
             let mut settings = settings(1, Kind::LostResponse);
             settings.faults.timed.push(TimedFault {
-                kind,
                 at: Some(0),
-                node: None,
-                peer: None,
-                duration: None,
+                ..TimedFault::new(kind)
             });
             let mut producer = Producer::new(settings, -1, true);
             let conn = producer.run.on_open(NodeId(1), Some(process(0)));

@@ -1,0 +1,313 @@
+//! The faults that a plan lists or a test arms, from their wait for a request to their end.
+//!
+//! A fault with a deadline lowers its demands twice. At the deadline, the next matching request
+//! will do. [`MATCH_TIMEOUT`] later, the application evidently sends no such request any longer,
+//! and any request that suits the fault's kind will do.
+
+use trialog_core::ids::ConnId;
+use trialog_sim_base::clock::SECOND;
+
+use super::{Anchor, Condition, Injected, Kind, Moment, Planned, Request, TimedFault};
+
+/// Without a deadline, a condition applies for this long after the rest of its anchor is met.
+pub const CONDITION_TIMEOUT: u64 = 10 * SECOND;
+/// Twice the default interval of commits and heartbeats.
+const MATCH_TIMEOUT: u64 = 10 * SECOND;
+
+/// Identifies a fault of a plan, or an armed one, within its run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FaultId(pub usize);
+
+/// How far such a fault has come.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FaultState {
+    /// Its time or its request has not come.
+    Waiting,
+    /// It is in effect.
+    Injected(Injected),
+    /// It has had its full effect. The cluster may still be recovering.
+    Ended(Injected),
+    /// It was withdrawn while it waited.
+    Disarmed,
+}
+
+/// How well a request has met the anchor of its fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fit {
+    Exact,
+    AfterDeadline,
+    OtherRequest,
+}
+
+/// A fault whose moment has come. It keeps waiting unless [`Script::on_injected`] follows.
+#[derive(Debug)]
+pub struct Due {
+    pub id: FaultId,
+    pub fault: Planned,
+    pub fit: Fit,
+    /// It has waited for this.
+    pub condition: Option<Condition>,
+    pub moment: Option<Moment>,
+}
+
+#[derive(Debug, Default)]
+pub struct Script {
+    entries: Vec<Entry>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    written: TimedFault,
+    fault: Planned,
+    /// The time from `origin` until it starts to wait.
+    delay: u64,
+    /// `None` until the faults begin.
+    origin: Option<u64>,
+    /// The matching requests so far.
+    count: u64,
+    /// One of them had its record.
+    has_seen_record: bool,
+    /// When only its condition was first lacking.
+    ready_at: Option<u64>,
+    state: State,
+}
+
+#[derive(Debug)]
+enum State {
+    Waiting,
+    AwaitingResponse(Request, Fit),
+    /// At a request of this connection, if at any.
+    Injected(Box<Injected>, Option<ConnId>),
+    Disarmed,
+}
+
+impl Script {
+    pub fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// `fault` is `written` with all details. Its `delay` counts from `origin`, or else from the
+    /// beginning of the faults.
+    pub fn add(
+        &mut self,
+        written: TimedFault,
+        fault: Planned,
+        origin: Option<u64>,
+        delay: u64,
+    ) -> FaultId {
+        self.entries.push(Entry {
+            written,
+            fault,
+            delay,
+            origin,
+            count: 0,
+            has_seen_record: false,
+            ready_at: None,
+            state: State::Waiting,
+        });
+        FaultId(self.entries.len() - 1)
+    }
+
+    /// The faults begin.
+    pub fn begin(&mut self, now: u64) {
+        for entry in &mut self.entries {
+            entry.origin.get_or_insert(now);
+        }
+    }
+
+    /// The faults that need no request, and whose time has come.
+    pub fn due(&self, now: u64) -> Vec<Due> {
+        let is_due = |entry: &Entry| {
+            entry.written.on.is_none() && entry.fault.kind.actions().is_empty() && entry.waits(now)
+        };
+        let entries = self.entries.iter().enumerate();
+        entries
+            .filter(|(_, entry)| is_due(entry))
+            .map(|(index, entry)| entry.due(index, Fit::Exact))
+            .collect()
+    }
+
+    /// Every request counts, even one that no fault may hit.
+    pub fn count(&mut self, request: &Request) {
+        for entry in &mut self.entries {
+            if let Some(anchor) = &entry.written.on
+                && matches!(entry.state, State::Waiting)
+                && anchor.matches(entry.fault.kind, request)
+            {
+                entry.count += 1;
+                entry.has_seen_record |= anchor.is_carried_by(request);
+            }
+        }
+    }
+
+    /// The first fault that comes at this request, which must have been counted.
+    pub fn on_request(
+        &mut self,
+        now: u64,
+        request: &Request,
+        mut holds: impl FnMut(Kind, Condition) -> bool,
+    ) -> Option<Due> {
+        for (index, entry) in self.entries.iter_mut().enumerate() {
+            if let Some(fit) = entry.fit(now, request, &mut holds) {
+                let due = entry.due(index, fit);
+                if due.moment != Some(Moment::Response) {
+                    return Some(due);
+                }
+                entry.state = State::AwaitingResponse(request.clone(), fit);
+            }
+        }
+        None
+    }
+
+    /// The faults that come after this response, each with its request.
+    pub fn on_response(&mut self, conn: ConnId, correlation_id: i32) -> Vec<(Due, Request)> {
+        let mut due = Vec::new();
+        for (index, entry) in self.entries.iter_mut().enumerate() {
+            if let State::AwaitingResponse(request, fit) = &entry.state
+                && (request.conn, request.correlation_id) == (conn, correlation_id)
+            {
+                due.push((entry.due(index, *fit), request.clone()));
+                entry.state = State::Waiting;
+            }
+        }
+        due
+    }
+
+    /// No further response will come on this connection.
+    pub fn on_closed(&mut self, conn: ConnId) {
+        for entry in &mut self.entries {
+            if matches!(&entry.state, State::AwaitingResponse(request, _) if request.conn == conn) {
+                entry.state = State::Waiting;
+            }
+        }
+    }
+
+    pub fn on_injected(&mut self, id: FaultId, injected: Injected, conn: Option<ConnId>) {
+        self.entries[id.0].state = State::Injected(Box::new(injected), conn);
+    }
+
+    /// Whether a fault has the time to wait for this condition.
+    pub fn waits_for(&self, now: u64, condition: Condition) -> bool {
+        let mut waiting = self.entries.iter().filter(|entry| entry.waits(now));
+        waiting
+            .any(|entry| entry.written.on.as_ref().and_then(|on| on.condition) == Some(condition))
+    }
+
+    pub fn disarm(&mut self, id: FaultId) {
+        if let Some(entry) = self
+            .entries
+            .get_mut(id.0)
+            .filter(|entry| entry.is_pending())
+        {
+            entry.state = State::Disarmed;
+        }
+    }
+
+    /// `lingers` says whether a fault at a request of this connection has yet to take effect.
+    pub fn state(
+        &self,
+        id: FaultId,
+        now: u64,
+        lingers: impl Fn(Kind, ConnId) -> bool,
+    ) -> Option<FaultState> {
+        let entry = self.entries.get(id.0)?;
+        Some(match &entry.state {
+            State::Waiting | State::AwaitingResponse(..) => FaultState::Waiting,
+            State::Injected(injected, conn)
+                if now < injected.end()
+                    || conn.is_some_and(|conn| lingers(entry.fault.kind, conn)) =>
+            {
+                FaultState::Injected((**injected).clone())
+            }
+            State::Injected(injected, _) => FaultState::Ended((**injected).clone()),
+            State::Disarmed => FaultState::Disarmed,
+        })
+    }
+
+    /// The faults that have not been injected.
+    pub fn pending(&self) -> impl Iterator<Item = &TimedFault> {
+        let pending = self.entries.iter().filter(|entry| entry.is_pending());
+        pending.map(|entry| &entry.written)
+    }
+
+    /// The others, without the disarmed ones.
+    pub fn injected(&self) -> impl Iterator<Item = (&TimedFault, &Injected)> {
+        self.entries.iter().filter_map(|entry| match &entry.state {
+            State::Injected(injected, _) => Some((&entry.written, &**injected)),
+            State::Waiting | State::AwaitingResponse(..) | State::Disarmed => None,
+        })
+    }
+}
+
+impl Entry {
+    fn is_pending(&self) -> bool {
+        matches!(self.state, State::Waiting | State::AwaitingResponse(..))
+    }
+
+    fn waits(&self, now: u64) -> bool {
+        matches!(self.state, State::Waiting)
+            && self.origin.is_some_and(|origin| origin + self.delay <= now)
+    }
+
+    fn due(&self, index: usize, fit: Fit) -> Due {
+        let anchor = self.written.on.as_ref();
+        Due {
+            id: FaultId(index),
+            fault: self.fault.clone(),
+            fit,
+            condition: anchor.and_then(|anchor| anchor.condition),
+            moment: anchor.and_then(|anchor| anchor.moment),
+        }
+    }
+
+    /// `None` if the fault does not come at this request.
+    fn fit(
+        &mut self,
+        now: u64,
+        request: &Request,
+        holds: &mut impl FnMut(Kind, Condition) -> bool,
+    ) -> Option<Fit> {
+        let kind = self.fault.kind;
+        if !self.waits(now) || !self.can_hit(request) {
+            return None;
+        }
+        let Some(anchor) = &self.written.on else {
+            return kind
+                .actions()
+                .contains(&request.action)
+                .then_some(Fit::Exact);
+        };
+        let Anchor { nth, deadline, .. } = *anchor;
+        let is_match = anchor.matches(kind, request);
+        if is_match && self.has_seen_record && nth.is_none_or(|nth| nth.get() <= self.count) {
+            if anchor
+                .condition
+                .is_none_or(|condition| holds(kind, condition))
+            {
+                return Some(Fit::Exact);
+            }
+            self.ready_at.get_or_insert(now);
+        }
+        let Some(deadline) = deadline else {
+            let is_late = self.ready_at? + CONDITION_TIMEOUT <= now;
+            return (is_match && is_late).then_some(Fit::AfterDeadline);
+        };
+        let late_by = now.checked_sub(self.origin? + self.delay + deadline.0)?;
+        if is_match {
+            // The kill of a process that is still starting would prove nothing.
+            let is_ready = !matches!(kind, Kind::Instance(_)) || holds(kind, Condition::AtWork);
+            (is_ready || late_by >= MATCH_TIMEOUT).then_some(Fit::AfterDeadline)
+        } else {
+            (late_by >= MATCH_TIMEOUT && kind.waits_for(request.action))
+                .then_some(Fit::OtherRequest)
+        }
+    }
+
+    fn can_hit(&self, request: &Request) -> bool {
+        let moment = self.written.on.as_ref().and_then(|anchor| anchor.moment);
+        let needs_response =
+            self.fault.kind == Kind::LostResponse || moment == Some(Moment::Response);
+        let needs_process = matches!(self.fault.kind, Kind::Instance(_));
+        (request.gets_response || !needs_response) && (request.process.is_some() || !needs_process)
+    }
+}
