@@ -3,6 +3,7 @@
 
 mod aim;
 mod anchors;
+mod in_test;
 mod injection;
 mod phases;
 mod properties;
@@ -29,8 +30,9 @@ use crate::proxy::Connection;
 use crate::recovery::{Recovery, RecoveryLimits};
 use crate::report::{Report, Timeline, lanes};
 use crate::rule::{Check, Feed, IdField, Origin, OutputChecks, Rule};
-use crate::verdict::{Cause, CheckOutcome, Ending, Evidence, Figures, Finding, Scope};
+use crate::verdict::{Cause, CheckOutcome, Ending, Evidence, Finding, Scope};
 use anchors::Counts;
+use in_test::Test;
 
 const TICK: u64 = 100 * MILLISECOND;
 /// A leader is replaced within this time after the end of its session.
@@ -110,6 +112,8 @@ pub struct Run {
     counts: Counts,
     /// A fault waits for a committed input without a result, and the last tick has found one.
     is_exposed: bool,
+    /// Set if the application runs inside a test.
+    test: Option<Test>,
     injector: Injector,
     evictions: Evictions,
     feeder: Option<Feeder>,
@@ -220,6 +224,7 @@ impl Run {
             tail_from: 0,
             counts: Counts::default(),
             is_exposed: false,
+            test: None,
             injector: Injector::default(),
             evictions: Evictions::default(),
             timeline: Timeline::default(),
@@ -374,7 +379,7 @@ impl Run {
         let unverified = self.history.logs.restore(&self.history.sends);
         self.remove_missed_faults();
         let idle_faults = self.discard_idle_faults();
-        let (view, figures) = (self.cluster.view(), Figures::of(&self.history));
+        let (view, figures) = (self.cluster.view(), self.figures());
         let (mut findings, mut scope) = match view.failure() {
             Some(bug) => (
                 vec![Finding::new(Cause::BrokerBug, bug.to_owned(), at)],

@@ -4,6 +4,7 @@ mod aim;
 mod anchors;
 mod diagnosis;
 mod effects;
+mod in_test;
 mod properties;
 mod relays;
 mod routes;

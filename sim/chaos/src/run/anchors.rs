@@ -28,7 +28,7 @@ const START_TIMEOUT: u64 = 30 * SECOND;
 
 /// The number of requests so far, by their kind, their group or topic, and their instance.
 #[derive(Debug, Default)]
-pub struct Counts(BTreeMap<(Action, Option<String>, Option<usize>), u64>);
+pub struct Counts(pub BTreeMap<(Action, Option<String>, Option<usize>), u64>);
 
 impl Run {
     /// Adds a fault to the running cluster. Its time and its count of requests begin now. If the

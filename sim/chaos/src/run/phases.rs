@@ -166,7 +166,7 @@ impl Run {
             }
             Phase::Recovery(mut recovery) if (now - recovery.started_at).is_multiple_of(SECOND) => {
                 let cutoff = recovery.started_at;
-                self.phase = match recovery.advance(now, self.evidence(cutoff, now).backlog()) {
+                self.phase = match recovery.advance(now, self.backlog(cutoff)) {
                     Some(ending) => Phase::Complete {
                         cutoff,
                         at: now,

@@ -194,7 +194,7 @@ impl Run {
             (Property::Offsets, has_received),
             (
                 Property::Liveness,
-                has_received && scope.has_recovery && has_groups,
+                has_received && ((scope.has_recovery && has_groups) || self.has_resumed_in_test()),
             ),
             (Property::Isolation, has_received && figures.aborted > 0),
             (Property::Transactions, has_sent && has_transactions),

@@ -82,6 +82,9 @@ impl Run {
         if act(self, &mut connection).is_ok() {
             self.connections.insert(conn, connection);
         } else {
+            if let Some(test) = &mut self.test {
+                test.on_closed(self.cluster.now(), &connection);
+            }
             connection.on_close(self.now(), &mut self.history);
             self.effects.on_closed(self.now(), conn);
             self.script.on_closed(conn);

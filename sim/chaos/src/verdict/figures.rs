@@ -24,7 +24,7 @@ pub struct Figures {
     pub redelivered: u64,
     /// When the last one was sent or delivered.
     #[serde(skip)]
-    pub(super) last_record_at: u64,
+    pub(crate) last_record_at: u64,
 }
 
 impl Figures {

@@ -114,6 +114,14 @@ impl Evidence<'_> {
         }
     }
 
+    /// The number of due records outside the rule's outputs that a group may still process.
+    pub fn unsettled_inputs(&self) -> usize {
+        let is_input = |topic: &str| self.rule.is_some_and(|rule| !rule.has_output(topic));
+        workers::unsettled(self.history)
+            .filter(|left| left.record.at <= self.cutoff && is_input(&left.log.topic))
+            .count()
+    }
+
     /// Whether an input has no result, and no group would get it again after a crash. `None`
     /// without a rule whose results are visible during the faults.
     pub fn has_exposed_input(&self) -> Option<bool> {
