@@ -62,6 +62,9 @@ pub struct Args {
     /// A plan in JSON, with nodes, properties, topics and faults.
     #[arg(long, value_name = "FILE")]
     pub plan: Option<PathBuf>,
+    /// Serve one test, which arms faults and requests the verdict over HTTP. Prints the addresses and a token as JSON, and runs until stdin closes.
+    #[arg(long, conflicts_with_all = ["application", "seeds", "plan", "duration", "until_covered", "faults", "without", "disrupt", "expected", "expected_command", "processed", "processed_command", "check_command", "json", "junit"])]
+    pub test_api: bool,
 
     /// Number of nodes, 1 to 7. Default: 3.
     #[arg(long, value_parser = sim::nodes, help_heading = CLUSTER)]

@@ -1,31 +1,21 @@
-//! The event loop: paces the cluster by the wall clock, and connects it to the sockets and the processes.
+//! The event loop of a run that starts the application: supervises its processes, and ends the run.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::mpsc::{Receiver, Sender};
+use std::collections::BTreeSet;
+use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use trialog_chaos::{Output, Run};
-use trialog_core::ids::ConnId;
+use trialog_chaos::Run;
 
 use super::args::Args;
 use super::check::Check;
 use super::instances::Instances;
-use super::load::Load;
 use super::processed::ProcessedFile;
 use super::query::Query;
-use super::security::{Channel, Security, Traffic};
-use super::sockets::{Change, Peer, SocketEvent};
+use super::relay::Relay;
+use super::sockets::SocketEvent;
 use crate::exit::{self, Failure};
 use crate::sim::saved_run::RunRecorder;
 
-/// The cluster's events are microseconds apart. Running them in groups saves wake-ups.
-const SLEEP_MIN: Duration = Duration::from_millis(2);
-/// The cluster's clock advances by at most this much at once. Time in which the machine did not
-/// run the cluster must count neither against the application nor towards a fault.
-const STEP_MAX: Duration = Duration::from_millis(250);
-/// So many different reasons for rejected connections are reported.
-const REJECTIONS_MAX: usize = 5;
 const SUPERVISION_INTERVAL: Duration = Duration::from_millis(50);
 /// How long the sockets of an application that has ended may take to deliver its last requests.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -60,15 +50,9 @@ pub struct Driver<'a> {
     queries: Vec<Query<'a>>,
     /// Until it has had its last run.
     check: Option<Check<'a>>,
-    security: &'a Security,
-    load: Load,
+    relay: Relay<'a>,
     /// The reasons for which the run cannot pass. The first one ends it.
     lacking: Vec<String>,
-    rejections: BTreeSet<String>,
-    /// When the application last sent records.
-    written_at: Option<Instant>,
-    sockets: BTreeMap<u64, ConnId>,
-    writers: BTreeMap<ConnId, (Channel<'a>, Sender<Bytes>)>,
     started: Instant,
     is_interrupted: bool,
     state: State,
@@ -96,8 +80,7 @@ impl<'a> Driver<'a> {
         instances: Instances<'a>,
         processed: Option<ProcessedFile<'a>>,
         queries: Vec<Query<'a>>,
-        security: &'a Security,
-        load: Load,
+        relay: Relay<'a>,
     ) -> Driver<'a> {
         Driver {
             args,
@@ -107,13 +90,8 @@ impl<'a> Driver<'a> {
             processed,
             queries,
             check: None,
-            security,
-            load,
+            relay,
             lacking: Vec::new(),
-            rejections: BTreeSet::new(),
-            written_at: None,
-            sockets: BTreeMap::new(),
-            writers: BTreeMap::new(),
             started: Instant::now(),
             is_interrupted: false,
             state: State::Running,
@@ -128,32 +106,26 @@ impl<'a> Driver<'a> {
         check: Option<Check<'a>>,
     ) -> Result<Observations, Failure> {
         self.check = check;
-        let mut advanced = self.started;
         let mut supervised = self.started;
         while self.state != State::Done {
-            let idle =
-                Duration::from_nanos(self.run.next_event_at().saturating_sub(self.run.now()));
-            let idle_since = Instant::now();
-            let timeout = idle.saturating_sub(advanced.elapsed()).max(SLEEP_MIN);
-            let event = events.recv_timeout(timeout);
-            let now = Instant::now();
-            // Beyond the timeout, the thread has waited for a core.
-            self.load.on_idle((now - idle_since).min(timeout));
-            let step = (now - std::mem::replace(&mut advanced, now)).min(STEP_MAX);
-            self.run.advance(self.run.now() + step.as_nanos() as u64);
+            let event = self.relay.next_event(self.run, events);
             self.instances.capture.set_time(self.run.now());
             match event {
-                Ok(Event::Socket(event)) => self.on_socket(event)?,
-                Ok(Event::Interrupt) => self.on_interrupt()?,
-                Err(_) => {}
+                Some(Event::Socket(event)) => self.relay.on_socket(self.run, event)?,
+                Some(Event::Interrupt) => self.on_interrupt()?,
+                None => {}
             }
-            self.carry_out();
+            self.relay
+                .carry_out(self.run, |process, disruption, duration| {
+                    self.instances.disrupt(process, disruption, duration)
+                });
             if supervised.elapsed() >= SUPERVISION_INTERVAL {
                 supervised = Instant::now();
                 self.supervise()?;
             }
         }
         if self
+            .relay
             .written_at
             .is_some_and(|at| self.instances.was_killed_near(at))
         {
@@ -166,66 +138,8 @@ impl<'a> Driver<'a> {
         Ok(Observations {
             failure: self.instances.failure,
             lacking: self.lacking,
-            rejections: self.rejections,
+            rejections: self.relay.rejections,
         })
-    }
-
-    fn on_socket(&mut self, SocketEvent(socket, change): SocketEvent) -> Result<(), Failure> {
-        match change {
-            Change::Opened {
-                broker,
-                peer,
-                writer,
-                ports,
-            } => {
-                let conn = match peer {
-                    Peer::Application(process) => self.run.on_open(broker, process),
-                    Peer::Check => self.run.on_open_by_check(broker),
-                };
-                self.sockets.insert(socket, conn);
-                self.run.translate_ports(conn, ports);
-                self.writers.insert(conn, (self.security.accept()?, writer));
-            }
-            Change::Received(bytes) => self.on_bytes(self.sockets[&socket], bytes),
-            Change::Closed => self
-                .sockets
-                .remove(&socket)
-                .into_iter()
-                .for_each(|conn| self.run.on_close(conn)),
-        }
-        Ok(())
-    }
-
-    fn on_bytes(&mut self, conn: ConnId, bytes: Vec<u8>) {
-        self.load.on_bytes(bytes.len());
-        let Some((channel, _)) = self.writers.get_mut(&conn) else {
-            return;
-        };
-        let mut traffic = Traffic::default();
-        let received = channel.receive(bytes, &mut traffic);
-        self.send(conn, traffic.to_client.into());
-        let batches = self.run.batches();
-        self.run.on_bytes(conn, &traffic.to_broker);
-        if self.run.batches() > batches {
-            self.written_at = Some(Instant::now());
-        }
-        if let Err(why) = received {
-            let rejection = format!("a client was rejected: {why}");
-            if self.rejections.len() < REJECTIONS_MAX && self.rejections.insert(rejection.clone()) {
-                crate::sim::warn(rejection);
-            }
-            self.run.on_close(conn);
-        }
-    }
-
-    fn send(&mut self, conn: ConnId, bytes: Bytes) {
-        if let Some((channel, writer)) = self.writers.get_mut(&conn) {
-            let bytes = channel.encode(bytes);
-            if !bytes.is_empty() {
-                // If the writer has ended, the reader reports that.
-                drop(writer.send(bytes));
-            }
-        }
     }
 
     fn on_interrupt(&mut self) -> Result<(), Failure> {
@@ -234,7 +148,8 @@ impl<'a> Driver<'a> {
         }
         if self.state == State::Checking {
             self.stop();
-        } else if self.run.is_waiting() || (self.args.command.is_empty() && self.sockets.is_empty())
+        } else if self.run.is_waiting()
+            || (self.args.command.is_empty() && !self.relay.has_sockets())
         {
             self.conclude();
         } else {
@@ -242,19 +157,6 @@ impl<'a> Driver<'a> {
         }
         exit::say("the verdict follows; press Ctrl-C again to quit without one");
         Ok(())
-    }
-
-    fn carry_out(&mut self) {
-        for output in self.run.take_outputs() {
-            match output {
-                Output::Send(conn, bytes) => self.send(conn, bytes),
-                Output::Close(conn) => drop(self.writers.remove(&conn)),
-                Output::Disrupt(process, disruption, nanos) => {
-                    self.instances
-                        .disrupt(process, disruption, Duration::from_nanos(nanos))
-                }
-            }
-        }
     }
 
     fn supervise(&mut self) -> Result<(), Failure> {
@@ -269,7 +171,8 @@ impl<'a> Driver<'a> {
         self.instances.start_due()?;
         self.announce();
         let has_faults = self.run.is_healed() || !self.run.faults().is_empty();
-        self.lacking.extend(self.load.advance(has_faults).err());
+        self.lacking
+            .extend(self.relay.load.advance(has_faults).err());
         if self.run.is_healed() && !self.run.is_complete() {
             for query in &mut self.queries {
                 query.poll(self.run);
@@ -291,7 +194,7 @@ impl<'a> Driver<'a> {
                     until: Instant::now() + DRAIN_TIMEOUT,
                 }
             }
-            State::Draining { until } if self.sockets.is_empty() || until <= Instant::now() => {
+            State::Draining { until } if !self.relay.has_sockets() || until <= Instant::now() => {
                 self.state = State::Done
             }
             _ => {}
@@ -338,7 +241,7 @@ impl<'a> Driver<'a> {
         }
         let has_exited = !self.args.command.is_empty() && self.instances.have_ended();
         if !has_exited {
-            self.lacking.extend(self.load.limit(Instant::now()));
+            self.lacking.extend(self.relay.load.limit(Instant::now()));
         }
         if !self.lacking.is_empty() || self.instances.control_failure.is_some() {
             self.run.abort();

@@ -19,6 +19,7 @@ mod processed;
 mod procfs;
 mod query;
 mod reaper;
+mod relay;
 mod replay;
 mod results;
 mod security;
@@ -26,6 +27,7 @@ mod seeds;
 mod settings;
 mod shell;
 mod sockets;
+mod test_api;
 mod working_folder;
 
 use std::path::{self, Path};
@@ -47,6 +49,7 @@ use instances::{Access, Instances};
 use load::Load;
 use processed::ProcessedFile;
 use query::Query;
+use relay::Relay;
 use security::Security;
 use sockets::Listeners;
 
@@ -66,6 +69,12 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     // This finds a wrong path early, and leaves no earlier result behind.
     if let Some(path) = args.junit.as_ref().filter(|_| args.worker.is_none()) {
         junit::write_unfinished(path)?;
+    }
+    if args.test_api {
+        // A test should have the same faults each time.
+        args.seed.get_or_insert(1);
+        let plan = Plan::default();
+        return test_api::run(&args, &plan, settings::of(&args, &plan)?);
     }
     match (args.seeds, args.worker) {
         (None, _) => {
@@ -103,29 +112,7 @@ fn run_seed(args: &Args, plan: &Plan, settings: Settings) -> Result<(), Failure>
         1
     };
     let seed = settings.seed;
-    let (brokers, has_check) = (settings.layout.brokers(), settings.check.is_some());
-    let listeners = Listeners::bind(args.bind, args.port, brokers, sets, has_check)?;
-    let host = args.advertised_host();
-    let addresses = Vec::from_iter(
-        listeners.ports()[0]
-            .iter()
-            .map(|port| (host.clone(), *port)),
-    );
-    let wall_ms = SystemTime::UNIX_EPOCH
-        .elapsed()
-        .map_or(0, |elapsed| elapsed.as_millis() as i64);
-    let mut run = Run::start(settings, &addresses, wall_ms).map_err(Failure::config)?;
-
-    let host = if host.contains(':') {
-        format!("[{host}]")
-    } else {
-        host
-    };
-    let servers = listeners
-        .ports()
-        .iter()
-        .map(|ports| Vec::from_iter(ports.iter().map(|port| format!("{host}:{port}"))).join(","));
-    let mut servers = Vec::from_iter(servers);
+    let (mut run, listeners, mut servers) = start_cluster(args, settings, sets)?;
     let check_servers = servers.split_off(sets);
     let processed = args
         .processed
@@ -177,8 +164,7 @@ fn run_seed(args: &Args, plan: &Plan, settings: Settings) -> Result<(), Failure>
         instances,
         processed,
         queries,
-        &security,
-        load,
+        Relay::new(&security, load),
     )
     .drive(&events, check)?;
     let mut report = run.finish(observed.failure);
@@ -191,6 +177,40 @@ fn run_seed(args: &Args, plan: &Plan, settings: Settings) -> Result<(), Failure>
     report.lacking.splice(..0, observed.lacking);
     run.take_steps(|incarnation| recorder.record(incarnation));
     results::publish(&report, plan, recorder, started.elapsed(), args)
+}
+
+/// Binds so many sets of ports for the application, and one more for a check or a test. Also
+/// returns the bootstrap servers of each set.
+fn start_cluster(
+    args: &Args,
+    settings: Settings,
+    sets: usize,
+) -> Result<(Run, Listeners, Vec<String>), Failure> {
+    let brokers = settings.layout.brokers();
+    let has_check = settings.check.is_some() || args.test_api;
+    let listeners = Listeners::bind(args.bind, args.port, brokers, sets, has_check)?;
+    let host = args.advertised_host();
+    let addresses = Vec::from_iter(
+        listeners.ports()[0]
+            .iter()
+            .map(|port| (host.clone(), *port)),
+    );
+    let wall_ms = SystemTime::UNIX_EPOCH
+        .elapsed()
+        .map_or(0, |elapsed| elapsed.as_millis() as i64);
+    let run = Run::start(settings, &addresses, wall_ms).map_err(Failure::config)?;
+
+    let host = if host.contains(':') {
+        format!("[{host}]")
+    } else {
+        host
+    };
+    let servers = listeners
+        .ports()
+        .iter()
+        .map(|ports| Vec::from_iter(ports.iter().map(|port| format!("{host}:{port}"))).join(","));
+    let servers = Vec::from_iter(servers);
+    Ok((run, listeners, servers))
 }
 
 /// Returns the absolute path, which a container can mount.

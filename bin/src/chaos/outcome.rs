@@ -48,6 +48,11 @@ struct Property {
 }
 
 impl Outcome {
+    /// `result` is the object of a run of this process.
+    pub fn of(result: &serde_json::Value) -> Outcome {
+        Outcome::deserialize(result).expect("the result has these fields")
+    }
+
     /// A run that has ended without a result.
     pub fn absent(seed: u64, why: String) -> Outcome {
         Outcome {

@@ -28,6 +28,40 @@ pub fn publish(
     elapsed: Duration,
     args: &Args,
 ) -> Result<(), Failure> {
+    let (result, saved) = save(report, given, recorder, elapsed, args);
+    let outcome = Outcome::of(&result);
+    let mut lines = outcome.lines();
+    lines.extend(outcome.replay_line(args));
+    let exported = args
+        .junit
+        .as_ref()
+        .map_or(Ok(()), |path| junit::write(path, &[outcome]));
+    if args.json {
+        exit::print(result)?;
+    } else {
+        if saved.is_ok() {
+            lines.push(format!(
+                "  Replay the cluster's side exactly with: {}",
+                result["replay"].as_str().unwrap_or_default()
+            ));
+        }
+        lines
+            .into_iter()
+            .try_for_each(|line| exit::print(printable(line)))?;
+    }
+    saved
+        .and(exported)
+        .and_then(|()| crate::sim::exit_with(report.verdict()))
+}
+
+/// Writes the files of the run. Returns the object of `--json`, even if that fails.
+pub fn save(
+    report: &Report,
+    given: &Plan,
+    recorder: RunRecorder,
+    elapsed: Duration,
+    args: &Args,
+) -> (Value, Result<(), Failure>) {
     let directory = recorder.directory().to_owned();
     let replay = format!(
         "trialog sim replay {}",
@@ -49,33 +83,11 @@ pub fn publish(
             plan.map_or(Ok(()), |path| write(&path, text))
         })
         .and_then(|()| write(&directory.join("results.jsonl"), format!("{result}\n")));
-    let mut shown = result.clone();
     if saved.is_err() {
-        shown["report"] = Value::Null;
-        shown["plan"] = Value::Null;
+        result["report"] = Value::Null;
+        result["plan"] = Value::Null;
     }
-    let outcome: Outcome = serde_json::from_value(shown).expect("the result has these fields");
-    let mut lines = outcome.lines();
-    lines.extend(outcome.replay_line(args));
-    let exported = args
-        .junit
-        .as_ref()
-        .map_or(Ok(()), |path| junit::write(path, &[outcome]));
-    if args.json {
-        exit::print(result)?;
-    } else {
-        if saved.is_ok() {
-            lines.push(format!(
-                "  Replay the cluster's side exactly with: {replay}"
-            ));
-        }
-        lines
-            .into_iter()
-            .try_for_each(|line| exit::print(printable(line)))?;
-    }
-    saved
-        .and(exported)
-        .and_then(|()| crate::sim::exit_with(report.verdict()))
+    (result, saved)
 }
 
 fn findings(report: &Report) -> Vec<String> {

@@ -272,7 +272,7 @@ fn faults(args: &Args, plan: &Plan) -> Result<Selection, Failure> {
         }
     }
     match all.iter().find(|kind| matches!(kind, Kind::Instance(_))) {
-        _ if all.is_empty() => Err(Failure::config(
+        _ if all.is_empty() && !args.test_api => Err(Failure::config(
             "the plan, --faults and --without leave no fault to inject",
         )),
         Some(kind) if args.command.is_empty() => Err(Failure::usage(format!(

@@ -39,7 +39,7 @@ pub enum Change {
 pub enum Peer {
     /// With its process, if that is known.
     Application(Option<Process>),
-    /// `--check-command`.
+    /// `--check-command`, or a test's own client.
     Check,
 }
 
