@@ -2,6 +2,7 @@
 
 import os
 import re
+import socket
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -21,6 +22,16 @@ def until(condition: Callable[[], object], timeout: float = TIMEOUT, pause: floa
     while not condition():
         assert time.monotonic() < deadline, "timed out"
         time.sleep(pause)
+
+
+def address(server: str) -> tuple[str, int]:
+    host, port = server.split(":")
+    return host, int(port)
+
+
+def is_open(server: str) -> bool:
+    with socket.socket() as client:
+        return client.connect_ex(address(server)) == 0
 
 
 def example(page: str, start: str) -> str:

@@ -10,18 +10,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
-from support import TIMEOUT, example, release_file, until
+from support import TIMEOUT, address, example, is_open, release_file, until
 from trialog import Cluster, TrialogError
-
-
-def address(server):
-    host, port = server.split(":")
-    return host, int(port)
-
-
-def is_open(server):
-    with socket.socket() as client:
-        return client.connect_ex(address(server)) == 0
 
 
 def test_the_example_of_the_manual(tmp_path):

@@ -2,6 +2,7 @@
 
 mod chaos;
 mod chaos_shapes;
+mod chaos_test_api;
 mod cli;
 mod clocks;
 pub mod cluster;

@@ -13,11 +13,21 @@ import tempfile
 import warnings
 import weakref
 from pathlib import Path
-from typing import IO
+from typing import IO, TYPE_CHECKING, TypeVar
 
 from trialog._properties import Properties, command_config, flags
 
 _GREETING = "bootstrap.servers="
+_SIMULATED_MEMBERS = (
+    "lose_response",
+    "cut_power",
+    "isolate_leader",
+    "crash_coordinator",
+    "force_rebalance",
+    "fault",
+    "findings",
+)
+_Self = TypeVar("_Self", bound="Cluster")
 # The stdin of each cluster. A cluster ends when the last process closes that pipe.
 _stdins: weakref.WeakSet[IO[bytes]] = weakref.WeakSet()
 
@@ -62,40 +72,18 @@ class Cluster:
         timeout: float = 60,
         binary: str | os.PathLike[str] | None = None,
     ) -> None:
-        self._binary = Path(binary).resolve() if binary else binary_path()
-        self._timeout = timeout
-        self._owner = os.getpid()
-        self._final_log: str | None = None
-        with contextlib.ExitStack() as resources:
-            # Commands find their cluster by the working directory.
-            self._directory = tempfile.mkdtemp(prefix="trialog-control-")
-            resources.callback(weakref.finalize(self, _remove, self._directory, self._owner))
-            self._command_config = Path(self._directory, "client.properties")
-            self._command_config.write_text(
-                command_config(properties or {}, client_properties), encoding="utf-8"
-            )
-            # Unlike a pipe, a file needs no reader.
-            self._log = resources.enter_context(tempfile.TemporaryFile())
-            arguments = ["dev", f"--nodes={nodes}", "--port=0", "--until-stdin-closes"]
-            self._process = subprocess.Popen(
-                [str(self._binary), *arguments, *flags("--override", properties)],
-                cwd=self._directory,
-                env=_environment(),
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                stderr=self._log,
-                # It must survive a kill of the caller's process group, to remove the data.
-                start_new_session=True,
-            )
-            resources.callback(self._stop)
-            assert self._process.stdin
-            _stdins.add(self._process.stdin)
-            self.bootstrap_servers = self._await_greeting()
-            for warning in sorted(set(re.findall("unknown property .*", self.log()))):
-                warnings.warn(warning, stacklevel=2)
-            self._resources = resources.pop_all()
+        arguments = ["dev", f"--nodes={nodes}", "--port=0", "--until-stdin-closes"]
+        arguments += flags("--override", properties)
+        self._start(arguments, command_config(properties or {}, client_properties), timeout, binary)
 
-    def __enter__(self) -> "Cluster":
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name):
+            hint = ": it needs pytest.mark.trialog(simulated=True), or a SimulatedCluster"
+            message = f"{type(self).__name__!r} object has no attribute {name!r}"
+            raise AttributeError(message + hint * (name in _SIMULATED_MEMBERS))
+
+    def __enter__(self: _Self) -> _Self:
         return self
 
     def __exit__(self, *exception: object) -> None:
@@ -144,14 +132,13 @@ class Cluster:
     def run(self, *arguments: str, stdin: str = "") -> str:
         """Runs a `trialog` command against this cluster, and returns its stdout."""
         # Without its cluster, a command would connect to the default port.
-        if self._has_ended():
-            raise TrialogError("the cluster is closed")
+        self._require_open()
         command = " ".join(["trialog", *arguments])
         try:
             result = subprocess.run(
                 [str(self._binary), *arguments],
                 cwd=self._directory,
-                env={**_environment(), "TRIALOG_COMMAND_CONFIG": str(self._command_config)},
+                env={**_environment(), **self._command_environment},
                 input=stdin,
                 capture_output=True,
                 encoding="utf-8",
@@ -173,6 +160,53 @@ class Cluster:
         file = self._log.fileno()
         return os.pread(file, os.fstat(file).st_size, 0).decode(errors="replace")
 
+    def _start(
+        self,
+        arguments: list[str],
+        client_config: str,
+        timeout: float,
+        binary: str | os.PathLike[str] | None,
+    ) -> None:
+        self._binary = Path(binary).resolve() if binary else binary_path()
+        self._timeout = timeout
+        self._owner = os.getpid()
+        self._final_log: str | None = None
+        with contextlib.ExitStack() as resources:
+            # Commands find their cluster by the working directory.
+            self._directory = tempfile.mkdtemp(prefix="trialog-control-")
+            resources.callback(weakref.finalize(self, _remove, self._directory, self._owner))
+            config = Path(self._directory, "client.properties")
+            config.write_text(client_config, encoding="utf-8")
+            self._command_environment = {"TRIALOG_COMMAND_CONFIG": str(config)}
+            # Unlike a pipe, a file needs no reader.
+            self._log = resources.enter_context(tempfile.TemporaryFile())
+            self._process = subprocess.Popen(
+                [str(self._binary), *arguments],
+                cwd=self._directory,
+                env=_environment(),
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=self._log,
+                # It must survive a kill of the caller's process group, to remove the data.
+                start_new_session=True,
+            )
+            resources.callback(self._stop)
+            assert self._process.stdin
+            _stdins.add(self._process.stdin)
+            if not self._accept_greeting(self._await_greeting()):
+                raise TrialogError(f"the cluster did not start:\n{self.log()}")
+            for warning in sorted(set(re.findall("unknown property .*", self.log()))):
+                warnings.warn(warning, stacklevel=3)
+            self._resources = resources.pop_all()
+
+    def _accept_greeting(self, line: str) -> bool:
+        self.bootstrap_servers = line.removeprefix(_GREETING).strip()
+        return line.startswith(_GREETING)
+
+    def _require_open(self) -> None:
+        if self._has_ended():
+            raise TrialogError("the cluster is closed")
+
     def _has_ended(self) -> bool:
         """A forked child cannot wait for the process, but sees the end of its pipe."""
         assert self._process.stdout
@@ -189,9 +223,7 @@ class Cluster:
             if not selector.select(self._timeout):
                 raise TrialogError(f"the cluster did not start in {self._timeout} s:\n{self.log()}")
         line: str = self._process.stdout.readline().decode()
-        if not line.startswith(_GREETING):
-            raise TrialogError(f"the cluster did not start:\n{self.log()}")
-        return line.removeprefix(_GREETING).strip()
+        return line
 
     def _stop(self) -> None:
         try:

@@ -4,20 +4,33 @@ from collections.abc import Iterator
 
 import pytest
 
-from trialog import Cluster
+from trialog import Cluster, SimulatedCluster
 
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
-        "markers", "trialog(nodes=1, properties=None): the arguments of this test's trialog.Cluster"
+        "markers",
+        "trialog(nodes=1, properties=None, simulated=False): the arguments of this test's "
+        "trialog.Cluster, or with simulated=True those of its trialog.SimulatedCluster",
     )
 
 
 @pytest.fixture
 def trialog(request: pytest.FixtureRequest) -> Iterator[Cluster]:
-    """A new single node for this test, or a cluster with `@pytest.mark.trialog(nodes=3)`."""
+    """A new single node for this test, or a cluster with `@pytest.mark.trialog(nodes=3)`.
+
+    With `simulated=True` it is a `SimulatedCluster`, in which the test can arm faults.
+    """
     marker = request.node.get_closest_marker("trialog")
-    with Cluster(*marker.args, **marker.kwargs) if marker else Cluster() as cluster:
+    args, options = (marker.args, dict(marker.kwargs)) if marker else ((), {})
+    cluster: Cluster
+    if options.pop("simulated", False):
+        # pytest keeps this folder, and so the report, for a few runs.
+        options.setdefault("out", request.getfixturevalue("tmp_path_factory").mktemp("trialog"))
+        cluster = SimulatedCluster(*args, **options)
+    else:
+        cluster = Cluster(*args, **options)
+    with cluster:
         yield cluster
     # pytest shows this only if the test has failed.
     print(cluster.log())

@@ -1,0 +1,187 @@
+"""The fixture with `simulated=True`: its faults and verdicts, with applications on librdkafka."""
+
+import os
+import signal
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from confluent_kafka import Consumer, KafkaException, Producer
+from support import TIMEOUT, example, is_open, until
+from trialog import InconclusiveError, SimulatedCluster, TrialogError
+
+RULE = {"input": "orders", "output": "invoices", "expect": "exactly-once"}
+
+
+class Billing:
+    """Writes an invoice for each order, and starts again from its last commit after an error."""
+
+    def __init__(self, servers, **producer):
+        self.is_transactional = "transactional.id" in producer
+        self.producer = Producer({"bootstrap.servers": servers, **producer})
+        if self.is_transactional:
+            self.producer.init_transactions(TIMEOUT)
+        self.settings = {
+            "bootstrap.servers": servers,
+            "group.id": "billing",
+            "auto.offset.reset": "earliest",
+            "enable.auto.commit": False,
+            "heartbeat.interval.ms": 500,
+        }
+        self.connect()
+
+    def connect(self):
+        self.consumer = Consumer(self.settings)
+        self.consumer.subscribe(["orders"])
+
+    def process_one(self, after_poll=lambda: None):
+        order = self.consumer.poll(TIMEOUT)
+        after_poll()
+        try:
+            self.process(order)
+        except KafkaException:
+            if self.is_transactional:
+                self.producer.abort_transaction(TIMEOUT)
+            self.consumer.close()
+            self.connect()
+            self.process_one()
+
+    def process(self, order):
+        if self.is_transactional:
+            self.producer.begin_transaction()
+        self.producer.produce("invoices", key=order.key(), value="paid")
+        assert self.producer.flush(TIMEOUT) == 0
+        if self.is_transactional:
+            offsets = self.consumer.position(self.consumer.assignment())
+            group = self.consumer.consumer_group_metadata()
+            self.producer.send_offsets_to_transaction(offsets, group, TIMEOUT)
+            self.producer.commit_transaction(TIMEOUT)
+        else:
+            self.consumer.commit(order, asynchronous=False)
+
+
+class RepeatsAfterAnError(Billing):
+    """Takes a connection that is lost during its commit for a failed transaction."""
+
+    def __init__(self, servers, **producer):
+        self.errors = []
+        super().__init__(servers, **producer)
+
+    def connect(self):
+        self.settings["error_cb"] = self.errors.append
+        self.settings["log.connection.close"] = True
+        super().connect()
+
+    def process(self, order):
+        super().process(order)
+        self.consumer.poll(0.1)
+        if self.errors:
+            super().process(order)
+
+
+def at_request(method, *arguments):
+    def run(cluster, app):
+        with getattr(cluster, method)(*arguments):
+            app.process_one()
+
+    return run
+
+
+def rebalance(cluster, app):
+    app.process_one(cluster.force_rebalance().wait)
+
+
+IDEMPOTENT = {"enable.idempotence": True}
+TRANSACTIONAL = {"transactional.id": "billing"}
+CASES = [
+    (at_request("lose_response", "write"), Billing, {}, {"duplicated", "repeated"}),
+    (at_request("lose_response", "write"), Billing, IDEMPOTENT, set()),
+    (at_request("lose_response", "commit"), RepeatsAfterAnError, IDEMPOTENT, {"repeated"}),
+    (at_request("lose_response", "commit"), Billing, IDEMPOTENT, set()),
+    (at_request("lose_response", "end-transaction"), Billing, TRANSACTIONAL, set()),
+    (at_request("cut_power"), Billing, {"acks": 1}, {"lost", "missing"}),
+    (at_request("cut_power"), Billing, TRANSACTIONAL, set()),
+    (at_request("isolate_leader"), Billing, {"acks": 1}, {"lost", "missing"}),
+    (at_request("isolate_leader"), Billing, TRANSACTIONAL, set()),
+    (at_request("crash_coordinator"), RepeatsAfterAnError, IDEMPOTENT, {"repeated"}),
+    (at_request("crash_coordinator"), Billing, TRANSACTIONAL, set()),
+    (rebalance, Billing, IDEMPOTENT, {"repeated"}),
+    (rebalance, Billing, TRANSACTIONAL, set()),
+]
+
+
+def kinds_of_findings(case):
+    run, application, settings, _ = case
+    with SimulatedCluster(**RULE) as cluster:
+        cluster.run("produce", "orders", "--key", "order-1", stdin="3 apples\n")
+        app = application(cluster.bootstrap_servers, **settings)
+        run(cluster, app)
+        findings = cluster.findings()
+        app.consumer.close()
+        return {finding.kind for finding in findings}
+
+
+def test_each_fault_tells_a_faulty_application_from_a_correct_one():
+    # The cases mostly wait, so they run side by side.
+    with ThreadPoolExecutor(len(CASES)) as pool:
+        assert list(pool.map(kinds_of_findings, CASES)) == [kinds for *_, kinds in CASES]
+
+
+def test_the_example_of_the_manual(tmp_path):
+    text = example("docs/faults-in-tests.md", "import pytest")
+    (tmp_path / "test_example.py").write_text(text)
+    command = [sys.executable, "-m", "pytest", "--strict-markers", "-Werror"]
+    assert subprocess.run(command, cwd=tmp_path, timeout=TIMEOUT).returncode == 0
+
+
+@pytest.mark.trialog(simulated=True, topics=["orders:1"])
+def test_mistakes_are_reported_and_the_cluster_outlasts_its_verdict(trialog):
+    producer = Producer({"bootstrap.servers": trialog.bootstrap_servers})
+    never = r"lose the response to the .*commit.* sent: a write to orders \(1x\)$"
+    with pytest.raises(InconclusiveError, match=never), trialog.lose_response("commit", timeout=0):
+        producer.produce("orders", "first")
+        assert producer.flush(TIMEOUT) == 0
+    with pytest.raises(KeyError), trialog.cut_power():
+        # Only the application's requests trigger a fault.
+        trialog.run("produce", "orders", stdin="second\n")
+        raise KeyError
+    with pytest.raises(TrialogError, match="can wait only for"):
+        trialog.lose_response("fetch")
+    for member in (trialog.kill, trialog.restart, trialog.pause, trialog.resume):
+        with pytest.raises(TrialogError, match="needs real processes"):
+            member(1)
+    trialog.create_topic("more")
+    assert trialog.leader("orders") in (1, 2, 3)
+    for _ in range(2):
+        with pytest.raises(InconclusiveError, match="no fault was injected"):
+            trialog.findings()
+    with pytest.raises(TrialogError, match="arm each fault before it"):
+        trialog.cut_power()
+    producer.produce("orders", "third")
+    assert producer.flush(TIMEOUT) == 0
+    assert trialog.run("consume", "orders", "--exit") == "first\nsecond\nthird\n"
+    trialog.close()
+    with pytest.raises(TrialogError, match="is closed"):
+        trialog.findings()
+
+
+def test_a_cluster_of_processes_names_the_marker_for_faults(trialog):
+    with pytest.raises(AttributeError, match="simulated=True"):
+        trialog.lose_response("commit")
+
+
+def test_a_killed_test_run_leaves_no_cluster_and_no_recording(tmp_path, monkeypatch):
+    script = """
+import trialog
+cluster = trialog.SimulatedCluster(out="runs")
+print(cluster.bootstrap_servers.split(",")[0], flush=True)
+input()
+"""
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    options = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True, "cwd": tmp_path}
+    with subprocess.Popen([sys.executable, "-c", script], start_new_session=True, **options) as run:
+        server = run.stdout.readline()
+        [recordings] = tmp_path.glob("runs/*")
+        os.killpg(run.pid, signal.SIGKILL)
+        until(lambda: not recordings.exists() and not is_open(server))
