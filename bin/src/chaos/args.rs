@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use regex::bytes::{Regex, RegexBuilder};
 use trialog_chaos::faults::Kind;
 use trialog_chaos::library::LIBRARIES;
-use trialog_chaos::rule::IdField;
+use trialog_chaos::rule::{IdField, Inputs};
 use trialog_chaos::verdict::KINDS;
 use trialog_client::properties::Override;
 use trialog_core::config::units;
@@ -121,9 +121,12 @@ pub struct Args {
     #[command(flatten)]
     pub commands: InstanceCommands,
 
-    /// The topic that the application consumes.
-    #[arg(long, value_name = "TOPIC", requires = "input_use", help_heading = VERDICT)]
-    pub input: Option<String>,
+    /// The topics that the application consumes, such as orders,refunds. Each record of each of them needs its own result.
+    #[arg(long, value_name = "TOPICS", value_delimiter = ',', requires = "input_use", help_heading = VERDICT)]
+    pub input: Vec<String>,
+    /// The application joins the inputs: an id that each of them has needs one result.
+    #[arg(long, requires = "input", help_heading = VERDICT)]
+    join: bool,
     /// A file with the ids that must reach the output, one on each line. It takes the place of the input's ids, and is read after the faults.
     #[arg(long, value_name = "FILE", requires = "sink", conflicts_with = "may_drop", help_heading = VERDICT)]
     pub expected: Option<PathBuf>,
@@ -166,7 +169,7 @@ pub struct Args {
     /// A result may combine several inputs: each match of --id-pattern in it is an id.
     #[arg(long, requires_all = ["id_pattern", "output"], help_heading = VERDICT)]
     pub several_ids: bool,
-    /// Write this many records a second to the input. Their key, value and `id` header hold their number.
+    /// Write this many records a second, to the inputs in turn. Their key, value and `id` header hold their number. With --join, each input gets every number.
     #[arg(long, value_name = "RATE", value_parser = clap::value_parser!(u32).range(1..=1000), requires = "input", help_heading = VERDICT)]
     pub feed: Option<u32>,
     /// The value of those records, in which {id} stands for their number.
@@ -175,7 +178,7 @@ pub struct Args {
     /// Those records share this many keys, from key-1 on.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000), requires = "feed", help_heading = VERDICT)]
     pub feed_keys: Option<u32>,
-    /// Feed the records of this file instead. Each line is a JSON object with key, value and headers, or a line of `trialog consume --json` or `kcat -J`.
+    /// Feed the records of this file instead. Each line is a JSON object with key, value, headers and, for several inputs, topic, or a line of `trialog consume --json` or `kcat -J`.
     #[arg(long, value_name = "FILE", requires = "feed", conflicts_with_all = ["feed_value", "feed_keys"], help_heading = VERDICT)]
     pub feed_file: Option<PathBuf>,
     /// Feed the records that this shell command prints, in the same format.
@@ -222,6 +225,13 @@ pub struct InstanceCommands {
 }
 
 impl Args {
+    pub fn inputs(&self) -> Inputs {
+        Inputs {
+            topics: self.input.clone(),
+            is_join: self.join,
+        }
+    }
+
     /// The id of a record, by `--match` and `--id-pattern`.
     pub fn record_id(&self) -> IdField {
         let field = self.id_field.clone();

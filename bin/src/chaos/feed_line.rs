@@ -16,8 +16,7 @@ use trialog_core::wire::batch::RecordToWrite;
 use super::processed::BYTE_ORDER_MARK;
 
 /// The fields of an export that describe where and when the record was stored.
-const IGNORED: [&str; 9] = [
-    "topic",
+const IGNORED: [&str; 8] = [
     "partition",
     "offset",
     "timestamp",
@@ -31,7 +30,8 @@ const IGNORED: [&str; 9] = [
 /// Turns a JSON value into the bytes of a key, a value or a header.
 type Decode = fn(&[u8]) -> Result<Option<Bytes>, String>;
 
-pub fn parse(line: &[u8]) -> Result<RecordToWrite, String> {
+/// The topic that the line names, if any, and its record.
+pub fn parse(line: &[u8]) -> Result<(Option<Bytes>, RecordToWrite), String> {
     let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line);
     serde_json::from_slice::<IgnoredAny>(line).map_err(describe)?;
     let fields = members(line.trim_ascii())?;
@@ -41,9 +41,11 @@ pub fn parse(line: &[u8]) -> Result<RecordToWrite, String> {
     } else {
         literal
     };
+    let mut topic = None;
     let mut record = RecordToWrite::default();
     for (name, json) in &fields {
         let (part, field, bytes) = match name.as_str() {
+            "topic" => ("topic", &mut topic, literal(json)?),
             "key" => ("key", &mut record.key, decode(json)?),
             "key_base64" => ("key", &mut record.key, base64(name, json)?),
             "value" | "payload" => ("value", &mut record.value, decode(json)?),
@@ -59,7 +61,7 @@ pub fn parse(line: &[u8]) -> Result<RecordToWrite, String> {
             return Err(format!("it has more than one {part}"));
         }
     }
-    Ok(record)
+    Ok((topic, record))
 }
 
 /// An object, a list of objects with `key` and `value`, or kcat's list of names and values in turn.
@@ -189,7 +191,7 @@ mod tests {
             b"{\"topic\":\"t\",\"partition\":0,\"offset\":0,\"tstype\":\"create\",\"ts\":1,\"broker\":1,\"headers\":[\"b\",\"1\",\"a\",null],\"key\":\"7\",\"payload\":\"\\u0000\xff\"}\r",
         ];
         for line in lines {
-            let record = parse(line).unwrap();
+            let (_, record) = parse(line).unwrap();
             assert_eq!(record.key.unwrap(), "7");
             assert_eq!(record.value.unwrap(), [0, 255][..]);
             assert_eq!(
@@ -208,7 +210,7 @@ mod tests {
             "true",
         ] {
             let line = format!("\u{feff}{{\"headers\": [], \"value\": {value}}}");
-            assert_eq!(parse(line.as_bytes()).unwrap().value.unwrap(), value);
+            assert_eq!(parse(line.as_bytes()).unwrap().1.value.unwrap(), value);
         }
     }
 

@@ -61,7 +61,7 @@ pub fn state_commands(args: &Args) -> impl Iterator<Item = &String> {
     let expected = args
         .expected_command
         .iter()
-        .filter(|_| args.input.is_none());
+        .filter(|_| args.input.is_empty());
     args.processed_command
         .iter()
         .chain(expected)

@@ -70,19 +70,14 @@ pub fn of(args: &Args, plan: &Plan) -> Result<Settings, Failure> {
         .seed
         .or(plan.seed)
         .unwrap_or_else(|| rand::random::<u32>().into());
+    feed::validate_inputs(&args.inputs())?;
     let outputs = outputs(args)?;
     let rule = rule(args)?;
     let feed = feed::of(args, seed, faults.cover_within.or(duration))?;
-    if rule
-        .as_ref()
-        .is_some_and(|rule| matches!(rule.origin, Origin::Topic(_)))
-        && feed
-            .as_ref()
-            .is_some_and(|feed| feed.source.repeats(&args.record_id()))
+    if let Some((rule, feed)) = rule.as_ref().zip(feed.as_ref())
+        && matches!(rule.origin, Origin::Topics(_))
     {
-        return Err(Failure::usage(
-            "the feed has an id twice, so a repeated record could hide a lost one; give --match a unique field, such as value or header:id",
-        ));
+        feed::require_unique_ids(feed, &args.record_id())?;
     }
     Ok(Settings {
         seed,
@@ -100,7 +95,7 @@ pub fn of(args: &Args, plan: &Plan) -> Result<Settings, Failure> {
                 after_passing: time.nanos(),
             }),
         check: args.check_command.as_ref().map(|_| Check {
-            input: args.input.clone(),
+            inputs: args.inputs(),
         }),
         instances: args.instances.into(),
         id_field: args.record_id(),
@@ -136,9 +131,9 @@ fn rule(args: &Args) -> Result<Option<Rule>, Failure> {
     sinks.extend(args.processed.as_ref().map(|_| Sink::File));
     sinks.extend(args.processed_command.as_ref().map(|_| Sink::Command));
     let has_list = args.expected.is_some() || args.expected_command.is_some();
-    let origin = match args.input.clone() {
-        input if has_list => Origin::List { input },
-        Some(input) if !sinks.is_empty() => Origin::Topic(input),
+    let origin = match args.inputs() {
+        inputs if has_list => Origin::List { inputs },
+        inputs if !inputs.topics.is_empty() && !sinks.is_empty() => Origin::Topics(inputs),
         _ => return Ok(None),
     };
     if args.input.iter().any(|input| args.output.contains(input)) {

@@ -1,6 +1,6 @@
 //! The user's statement of what the application must do with its input, and the input that a run can feed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
@@ -8,7 +8,7 @@ use regex::bytes::{Captures, Regex};
 use trialog_core::wire::batch::RecordToWrite;
 use trialog_core::work::decoded::Record;
 
-/// Every record of a topic, or every id of a list, must reach a sink.
+/// Every record of the inputs, or every id of a list, must reach a sink.
 #[derive(Clone, Debug)]
 pub struct Rule {
     /// The ids that need a result.
@@ -26,13 +26,23 @@ pub struct Rule {
 /// The source of the ids that need a result.
 #[derive(Clone, Debug)]
 pub enum Origin {
-    /// The records of this input topic.
-    Topic(String),
+    /// The records of these topics.
+    Topics(Inputs),
     /// The user's list, which the driver passes to [`crate::Run::on_expected`].
     List {
-        /// The topic from which the application derives these results, if there is one.
-        input: Option<String>,
+        /// The topics from which the application derives these results, if any.
+        inputs: Inputs,
     },
+}
+
+/// The topics that the application consumes.
+#[derive(Clone, Debug, Default)]
+pub struct Inputs {
+    /// Their names.
+    pub topics: Vec<String>,
+    /// The records with one id, one from each topic, have one result together. Otherwise each
+    /// record has its own, as in a merge.
+    pub is_join: bool,
 }
 
 /// The checks of results that also work without an input.
@@ -51,8 +61,8 @@ pub struct OutputChecks {
 /// The user's own check of the application's state, which the driver runs.
 #[derive(Clone, Debug)]
 pub struct Check {
-    /// The topic whose ids it gets.
-    pub input: Option<String>,
+    /// The topics whose ids it gets.
+    pub inputs: Inputs,
 }
 
 /// The location of an application's results.
@@ -80,12 +90,12 @@ pub enum IdField {
     Part(Box<IdField>, Regex),
 }
 
-/// The records that a run writes to a topic.
+/// The records that a run writes to the inputs.
 #[derive(Clone, Debug)]
 pub struct Feed {
-    /// The topic.
-    pub topic: String,
-    /// Records a second.
+    /// At least one topic.
+    pub inputs: Inputs,
+    /// Records a second, in all of them together.
     pub rate: u32,
     /// Their content.
     pub source: Source,
@@ -102,22 +112,37 @@ pub enum Source {
         keys: Option<u32>,
     },
     /// The user's records.
-    Listed(Vec<RecordToWrite>),
+    Listed(Vec<Line>),
+}
+
+/// One of the user's records.
+#[derive(Clone, Debug, Default)]
+pub struct Line {
+    /// The index of its topic in [`Inputs::topics`].
+    pub input: usize,
+    /// Its content.
+    pub record: RecordToWrite,
+}
+
+/// How the listed records of a feed have an id twice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RepeatedId {
+    /// In one topic.
+    WithinInput,
+    /// In two topics that are not joined.
+    AcrossInputs,
 }
 
 impl Rule {
-    /// The topic that the application consumes.
-    pub(crate) fn input(&self) -> Option<&str> {
-        match &self.origin {
-            Origin::Topic(topic) => Some(topic),
-            Origin::List { input } => input.as_deref(),
-        }
+    pub(crate) fn inputs(&self) -> &Inputs {
+        let (Origin::Topics(inputs) | Origin::List { inputs }) = &self.origin;
+        inputs
     }
 
-    /// The same, if its records have the ids of their results.
-    pub(crate) fn matched_input(&self) -> Option<&str> {
+    /// The inputs, if their records have the ids of their results.
+    pub(crate) fn matched_inputs(&self) -> Option<&Inputs> {
         match &self.origin {
-            Origin::Topic(topic) => Some(topic),
+            Origin::Topics(inputs) => Some(inputs),
             Origin::List { .. } => None,
         }
     }
@@ -133,16 +158,43 @@ impl Rule {
     }
 }
 
-impl Source {
-    /// Whether two listed records have the same id.
+impl Inputs {
+    /// A single topic.
     #[must_use]
-    pub fn repeats(&self, field: &IdField) -> bool {
-        let Source::Listed(records) = self else {
-            return false;
+    pub fn one(topic: &str) -> Inputs {
+        Inputs {
+            topics: vec![topic.to_owned()],
+            is_join: false,
+        }
+    }
+
+    pub(crate) fn has(&self, topic: &str) -> bool {
+        self.topics.iter().any(|input| input == topic)
+    }
+}
+
+impl fmt::Display for Inputs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.topics.join(" and "))
+    }
+}
+
+impl Feed {
+    /// Whether two listed records that each need a result have the same id.
+    #[must_use]
+    pub fn repeated_id(&self, field: &IdField) -> Option<RepeatedId> {
+        let Source::Listed(lines) = &self.source else {
+            return None;
         };
-        let mut ids = records.iter().filter_map(|record| field.of_fed(record));
-        let mut seen = BTreeSet::new();
-        ids.any(|id| !seen.insert(id))
+        let mut inputs_of: BTreeMap<&[u8], BTreeSet<usize>> = BTreeMap::new();
+        for Line { input, record } in lines {
+            let id = field.of_fed(record);
+            if id.is_some_and(|id| !inputs_of.entry(id).or_default().insert(*input)) {
+                return Some(RepeatedId::WithinInput);
+            }
+        }
+        let is_shared = inputs_of.values().any(|inputs| inputs.len() > 1);
+        (is_shared && !self.inputs.is_join).then_some(RepeatedId::AcrossInputs)
     }
 }
 
@@ -251,7 +303,10 @@ impl fmt::Display for Rule {
             "at least"
         };
         match &self.origin {
-            Origin::Topic(topic) => write!(f, "Every record of {topic}")?,
+            Origin::Topics(inputs) if inputs.is_join => {
+                write!(f, "Every id that is in each of {inputs}")?;
+            }
+            Origin::Topics(inputs) => write!(f, "Every record of {inputs}")?,
             Origin::List { .. } => f.write_str("Every expected id")?,
         }
         write!(f, " must reach {sink} {count} once{exception}.")

@@ -174,33 +174,32 @@ impl Run {
         history.clients.library = settings.library;
         history.logs.id_texts.is_enabled = settings.keeps_payloads;
         history.expected.keeps_texts = settings.keeps_payloads;
-        if let Some(Origin::List { input }) = settings.rule.as_ref().map(|rule| &rule.origin) {
-            history.logs.id_texts.input.clone_from(input);
+        if let Some(Origin::List { inputs }) = settings.rule.as_ref().map(|rule| &rule.origin) {
+            history.logs.id_texts.inputs.clone_from(inputs);
         }
         if let Some(check) = &settings.check {
-            history.logs.id_texts.input.clone_from(&check.input);
+            history.logs.id_texts.inputs.clone_from(&check.inputs);
         }
-        history.logs.labelings = match &settings.rule {
-            Some(Rule {
-                origin: Origin::Topic(input),
-                may_drop,
-                ..
-            }) => BTreeMap::from_iter(
-                may_drop
-                    .clone()
-                    .map(|pattern| (input.clone(), Labeling::Droppable(pattern))),
-            ),
-            _ => {
-                let ordered = settings
-                    .outputs
-                    .topics
-                    .iter()
-                    .filter(|_| settings.outputs.is_ordered);
-                ordered
-                    .map(|topic| (topic.clone(), Labeling::Numbers))
-                    .collect()
-            }
-        };
+        history.logs.labelings =
+            match &settings.rule {
+                Some(Rule {
+                    origin: Origin::Topics(inputs),
+                    may_drop,
+                    ..
+                }) => BTreeMap::from_iter(inputs.topics.iter().filter_map(|topic| {
+                    Some((topic.clone(), Labeling::Droppable(may_drop.clone()?)))
+                })),
+                _ => {
+                    let ordered = settings
+                        .outputs
+                        .topics
+                        .iter()
+                        .filter(|_| settings.outputs.is_ordered);
+                    ordered
+                        .map(|topic| (topic.clone(), Labeling::Numbers))
+                        .collect()
+                }
+            };
         let mut run = Run {
             hits: Hits::new(&settings.faults, settings.layout.nodes()),
             feeder: settings
@@ -340,12 +339,12 @@ impl Run {
         self.history.expected.replace(ids, recovered_at);
     }
 
-    /// The id of each input record, if the run has a list of expected ids or a check.
+    /// The id of each input record, or of each complete set in a join, if the run has a list of
+    /// expected ids or a check.
     pub fn input_ids(&self) -> impl Iterator<Item = &[u8]> {
         let logs = &self.history.logs;
-        let topic = logs.id_texts.input.iter();
-        topic
-            .flat_map(|topic| logs.inputs(topic))
+        logs.units(&logs.id_texts.inputs)
+            .into_iter()
             .filter_map(|input| logs.id_texts.of_input(&input.record.digest))
     }
 
@@ -434,12 +433,16 @@ impl Run {
                 .iter()
                 .any(|kind| kind == finding.kind);
         }
+        let coverage = self.coverage(&scope, &figures, &findings, idle_faults);
+        if scope.lacking.is_empty() {
+            scope.lacking.extend(self.lack_of_exercise(&coverage));
+        }
         Report {
             seed: self.settings.seed,
             hash: view.hash(),
             events: view.events(),
             duration: self.now(),
-            coverage: self.coverage(&scope, &figures, &findings, idle_faults),
+            coverage,
             findings,
             lacking: scope.lacking,
             figures,

@@ -21,7 +21,7 @@ use trialog_sim_hosted::{Layout, Topic};
 
 use crate::faults::{Kind, Selection, Target};
 use crate::plan::Plan;
-use crate::rule::{IdField, Origin, Rule, Sink};
+use crate::rule::{IdField, Inputs, Origin, Rule, Sink};
 use crate::verdict::Cause;
 use crate::{Output, Process, RecoveryLimits, Report, Run, Settings};
 
@@ -242,7 +242,7 @@ fn a_rule_counts_the_results_of_each_record() {
         (0, false, Some(Cause::NotProcessed)),
     ] {
         let rule = Some(Rule {
-            origin: Origin::Topic("orders".to_owned()),
+            origin: Origin::Topics(Inputs::one("orders")),
             sinks: vec![Sink::File],
             is_fan_out: false,
             may_drop: None,

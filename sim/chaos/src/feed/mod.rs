@@ -1,7 +1,8 @@
-//! An idempotent producer that writes records to the application's input.
+//! An idempotent producer that writes records to the application's inputs.
 //!
 //! A partition gets its first record once the application has a position in it, so a consumer that starts at the end misses nothing.
 
+mod interleaving;
 mod positions;
 mod records;
 
@@ -17,6 +18,7 @@ use trialog_sim_hosted::{Call, Hosted};
 
 use crate::history::{History, Id, Partition};
 use crate::rule::{Feed, IdField};
+use interleaving::Interleaving;
 use records::Records;
 
 /// Far above the ids that the cluster allocates.
@@ -24,19 +26,25 @@ pub const PRODUCER: ProducerId = ProducerId(1 << 40);
 
 #[derive(Debug)]
 pub struct Feeder {
-    topic: String,
+    topics: Vec<String>,
     rate: u32,
     wall_ms: i64,
-    records: Records,
+    supply: Supply,
     partitions: BTreeMap<Partition, Writer>,
     advanced_at: u64,
     /// The error that the last batch got, if a retry cannot help.
     rejection: Option<ErrorCode>,
 }
 
+#[derive(Debug)]
+enum Supply {
+    OneInput(Records),
+    SeveralInputs(Interleaving),
+}
+
 #[derive(Debug, Default)]
 struct Writer {
-    /// The records that are due, in billionths.
+    /// The records of a single input that are due, in billionths.
     credit: u64,
     epoch: i16,
     sequence: i32,
@@ -48,10 +56,13 @@ impl Feeder {
     /// `wall_ms` is the wall-clock time at which the cluster started.
     pub fn new(feed: Feed, id_field: &IdField, wall_ms: i64) -> Feeder {
         Feeder {
-            topic: feed.topic,
+            topics: feed.inputs.topics.clone(),
             rate: feed.rate,
             wall_ms,
-            records: Records::new(feed.source, id_field),
+            supply: match feed.inputs.topics.len() {
+                1 => Supply::OneInput(Records::new(feed.source, id_field)),
+                _ => Supply::SeveralInputs(Interleaving::new(feed, id_field)),
+            },
             partitions: BTreeMap::new(),
             advanced_at: 0,
             rejection: None,
@@ -59,19 +70,29 @@ impl Feeder {
     }
 
     pub fn is_idle(&self) -> bool {
-        self.partitions
-            .values()
-            .all(|writer| writer.unacknowledged.is_empty())
+        let has_queued = |partition| match &self.supply {
+            Supply::OneInput(_) => false,
+            Supply::SeveralInputs(records) => records.has_queued(partition),
+        };
+        let mut writers = self.partitions.iter();
+        writers
+            .all(|(partition, writer)| writer.unacknowledged.is_empty() && !has_queued(*partition))
     }
 
     /// Whether listed records have yet to be fed. `None` for a feed without an end.
     pub fn has_more(&self) -> Option<bool> {
-        self.records.has_more()
+        match &self.supply {
+            Supply::OneInput(records) => records.has_more(),
+            Supply::SeveralInputs(records) => records.has_more(),
+        }
     }
 
     /// The position in the feed of the record with this id, from 1.
     pub fn position(&self, id: Id) -> Option<u64> {
-        self.records.positions.of(id)
+        match &self.supply {
+            Supply::OneInput(records) => records.positions.of(id),
+            Supply::SeveralInputs(records) => records.positions.of(id),
+        }
     }
 
     /// Why a part of the input has not been tested.
@@ -81,8 +102,8 @@ impl Feeder {
         }
         history
             .logs
-            .of_topic(&self.topic)
-            .filter(|(_, log)| !log.is_deleted())
+            .existing()
+            .filter(|(_, log)| self.topics.contains(&log.topic))
             .find_map(|(partition, log)| {
                 let Some(reads) = history
                     .reads
@@ -92,7 +113,8 @@ impl Feeder {
                 else {
                     return Some(format!("the application never fetched from {}", log.name));
                 };
-                let last = log.visible().last()?.offset;
+                // The application may still be writing to an input itself.
+                let last = log.visible().filter(|record| record.is_fed).last()?.offset;
                 let mut shares = history
                     .shares
                     .partitions
@@ -114,35 +136,44 @@ impl Feeder {
     pub fn advance(&mut self, cluster: &mut Hosted, history: &History, is_open: bool) {
         let now = cluster.now();
         let elapsed = (now - std::mem::replace(&mut self.advanced_at, now)).min(SECOND);
-        let partitions = Vec::from_iter(
-            history
-                .logs
-                .of_topic(&self.topic)
-                .filter(|(_, log)| !log.is_deleted())
-                .map(|(partition, _)| partition),
-        );
-        for partition in partitions
-            .iter()
-            .filter(|partition| history.reads.has_position(**partition))
+        let partitions = Vec::from_iter(self.topics.iter().map(|topic| {
+            let logs = history.logs.of_topic(topic);
+            let logs = logs.filter(|(_, log)| !log.is_deleted());
+            Vec::from_iter(logs.map(|(partition, _)| partition))
+        }));
+        if let Supply::SeveralInputs(records) = &mut self.supply
+            && is_open
+            && !self.partitions.is_empty()
         {
-            let writer = self.partitions.entry(*partition).or_default();
-            self.rejection = writer.complete(cluster).or(self.rejection);
-            if is_open && writer.unacknowledged.is_empty() {
-                writer.credit += elapsed * u64::from(self.rate) / partitions.len() as u64;
-                writer.unacknowledged = self.records.draw(
-                    partition.index as usize,
-                    partitions.len(),
-                    writer.credit / SECOND,
-                );
-                for record in &mut writer.unacknowledged {
-                    record.timestamp = self.wall_ms + (now / MILLISECOND).cast_signed();
+            records.release(now, elapsed, &partitions);
+        }
+        let wall_ms = self.wall_ms;
+        let timestamp = |at: u64| wall_ms + (at / MILLISECOND).cast_signed();
+        for (topic, all) in self.topics.iter().zip(&partitions) {
+            for &partition in all.iter().filter(|one| history.reads.has_position(**one)) {
+                let writer = self.partitions.entry(partition).or_default();
+                self.rejection = writer.complete(cluster).or(self.rejection);
+                match &mut self.supply {
+                    _ if !writer.unacknowledged.is_empty() => {}
+                    Supply::OneInput(_) if !is_open => {}
+                    Supply::OneInput(records) => {
+                        writer.credit += elapsed * u64::from(self.rate) / all.len() as u64;
+                        let (index, count) = (partition.index as usize, writer.credit / SECOND);
+                        writer.unacknowledged = records.draw(index, all.len(), count);
+                        for record in &mut writer.unacknowledged {
+                            record.timestamp = timestamp(now);
+                        }
+                        writer.credit %= SECOND;
+                    }
+                    Supply::SeveralInputs(records) => {
+                        writer.unacknowledged = records.draw(partition, now, timestamp);
+                    }
                 }
-                writer.credit %= SECOND;
+                writer.send(cluster, topic, partition);
             }
-            writer.send(cluster, &self.topic, *partition);
         }
         self.partitions
-            .retain(|partition, _| partitions.contains(partition));
+            .retain(|partition, _| history.logs.exists(*partition));
     }
 }
 

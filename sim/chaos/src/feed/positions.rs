@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use trialog_core::wire::batch::RecordToWrite;
 
 use crate::history::Id;
@@ -22,10 +23,26 @@ impl Positions {
         }
     }
 
-    pub fn note(&mut self, record: &RecordToWrite, position: u64) {
-        if let Some(id) = self.id_field.of_fed(record) {
+    /// Notes the position of a record, and makes `number` its key and its id header, unless it has
+    /// these. The two differ only in a join, whose records share their numbers.
+    pub fn number(
+        &mut self,
+        mut record: RecordToWrite,
+        number: u64,
+        position: u64,
+    ) -> RecordToWrite {
+        let number = Bytes::from(number.to_string());
+        let header = self.id_field.header().unwrap_or("id");
+        if record.headers.iter().all(|(name, _)| name != header) {
+            record
+                .headers
+                .push((header.to_owned(), Some(number.clone())));
+        }
+        record.key.get_or_insert(number);
+        if let Some(id) = self.id_field.of_fed(&record) {
             self.positions.entry(Id::of(id)).or_insert(position);
         }
+        record
     }
 
     pub fn of(&self, id: Id) -> Option<u64> {

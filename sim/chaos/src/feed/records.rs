@@ -1,4 +1,5 @@
-//! The content of the fed records. All records of a key go to one partition, in order.
+//! The content of the fed records, and their supply for one input, in which each partition has its
+//! own pace. All records of a key go to one partition, in order.
 
 use std::collections::VecDeque;
 
@@ -14,8 +15,6 @@ const BATCH_BYTES_MAX: usize = 16 << 10;
 #[derive(Debug)]
 pub struct Records {
     source: Source,
-    /// The name of the header that holds a record's number.
-    header: String,
     last_id: u64,
     pub positions: Positions,
     /// By partition: the listed records that are left, or one record for each key, in rotation.
@@ -24,10 +23,8 @@ pub struct Records {
 
 impl Records {
     pub fn new(source: Source, id_field: &IdField) -> Records {
-        let header = id_field.header().unwrap_or("id").to_owned();
         Records {
             source,
-            header,
             last_id: 0,
             positions: Positions::new(id_field),
             queues: Vec::new(),
@@ -47,36 +44,25 @@ impl Records {
         if self.queues.is_empty() {
             self.distribute(partitions);
         }
-        let mut batch = Vec::new();
-        let mut bytes = 0;
-        while (batch.len() as u64) < count
-            && bytes <= BATCH_BYTES_MAX
-            && let Some(record) = self.next(index)
-        {
-            bytes += record.value.as_ref().map_or(0, Bytes::len) + 32;
-            batch.push(record);
-        }
-        batch
+        batch(std::iter::from_fn(|| self.next(index)).take(count as usize))
     }
 
     fn distribute(&mut self, partitions: usize) {
         let records = match &mut self.source {
             Source::Numbered { keys, .. } => {
                 Vec::from_iter((1..=keys.unwrap_or(0)).map(|key| RecordToWrite {
-                    key: Some(format!("key-{key}").into()),
+                    key: Some(shared_key(key.into())),
                     ..RecordToWrite::default()
                 }))
             }
             Source::Listed(records) => {
                 let records = std::mem::take(records).into_iter().zip(1..);
-                Vec::from_iter(records.map(|(record, id)| self.with_id(record, id)))
+                Vec::from_iter(records.map(|(line, id)| self.positions.number(line.record, id, id)))
             }
         };
         self.queues.resize(partitions, VecDeque::new());
         for record in records {
-            // As the Java client does, so that the topic can be joined with the application's.
-            let hash = murmur2(record.key.as_deref().unwrap_or_default()) & 0x7fff_ffff;
-            self.queues[hash as usize % partitions].push_back(record);
+            self.queues[partition_of(&record, partitions)].push_back(record);
         }
     }
 
@@ -84,24 +70,45 @@ impl Records {
         let Source::Numbered { value, keys } = &self.source else {
             return self.queues.get_mut(index)?.pop_front();
         };
-        let mut record = RecordToWrite::default();
+        let mut key = None;
         if keys.is_some() {
             let queue = self.queues.get_mut(index)?;
-            record = queue.front()?.clone();
+            key.clone_from(&queue.front()?.key);
             queue.rotate_left(1);
         }
         self.last_id += 1;
-        record.value = Some(value.replace("{id}", &self.last_id.to_string()).into());
-        Some(self.with_id(record, self.last_id))
+        let record = numbered(key, value, self.last_id);
+        Some(self.positions.number(record, self.last_id, self.last_id))
     }
+}
 
-    fn with_id(&mut self, mut record: RecordToWrite, id: u64) -> RecordToWrite {
-        let (position, id) = (id, Bytes::from(id.to_string()));
-        if record.headers.iter().all(|(name, _)| *name != self.header) {
-            record.headers.push((self.header.clone(), Some(id.clone())));
-        }
-        record.key.get_or_insert(id);
-        self.positions.note(&record, position);
-        record
+/// Takes records until the batch is full.
+pub fn batch(mut records: impl Iterator<Item = RecordToWrite>) -> Vec<RecordToWrite> {
+    let mut batch = Vec::new();
+    let mut bytes = 0;
+    while bytes <= BATCH_BYTES_MAX
+        && let Some(record) = records.next()
+    {
+        bytes += record.value.as_ref().map_or(0, Bytes::len) + 32;
+        batch.push(record);
+    }
+    batch
+}
+
+/// As the Java client does, so that the topic can be joined with the application's.
+pub fn partition_of(record: &RecordToWrite, partitions: usize) -> usize {
+    let hash = murmur2(record.key.as_deref().unwrap_or_default()) & 0x7fff_ffff;
+    hash as usize % partitions
+}
+
+pub fn shared_key(number: u64) -> Bytes {
+    format!("key-{number}").into()
+}
+
+pub fn numbered(key: Option<Bytes>, value: &str, id: u64) -> RecordToWrite {
+    RecordToWrite {
+        key,
+        value: Some(value.replace("{id}", &id.to_string()).into()),
+        ..RecordToWrite::default()
     }
 }

@@ -7,7 +7,7 @@ use trialog_core::wire::batch::BatchView;
 use trialog_core::work::decoded::Batch;
 
 use super::digest::{Digest, Id, digests};
-use crate::rule::IdField;
+use crate::rule::{IdField, Inputs};
 
 /// Later records go without a text.
 const RECORDS_MAX: usize = 1_000_000;
@@ -18,8 +18,8 @@ pub struct IdTexts {
     pub is_enabled: bool,
     /// By [`Digest::content`].
     texts: BTreeMap<u64, Box<str>>,
-    /// The topic whose ids are kept in full.
-    pub input: Option<String>,
+    /// The topics whose ids are kept in full.
+    pub inputs: Inputs,
     input_ids: BTreeMap<Id, Box<[u8]>>,
 }
 
@@ -34,7 +34,7 @@ impl IdTexts {
 
     pub(super) fn note_stored(&mut self, topic: &str, view: &BatchView, id_field: &IdField) {
         self.note(view, id_field);
-        if self.input.as_deref() == Some(topic)
+        if self.inputs.has(topic)
             && let Ok(batch) = Batch::open(view)
         {
             let ids = batch

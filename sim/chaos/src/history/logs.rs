@@ -20,7 +20,7 @@ use super::further_ids::FurtherIds;
 use super::id_texts::IdTexts;
 use super::{Label, Labeling};
 use crate::feed;
-use crate::rule::IdField;
+use crate::rule::{IdField, Inputs};
 
 /// A client that retries at all does so within this time.
 const RETRY_TIME: u64 = 10 * SECOND;
@@ -176,6 +176,32 @@ impl Logs {
         self.visible(topic).filter(move |input| {
             input.record.is_fed || input.record.digest.id.is_none_or(|id| !fed.contains(&id))
         })
+    }
+
+    /// The same for all inputs, one after the other.
+    pub fn all_inputs<'a>(&'a self, inputs: &'a Inputs) -> impl Iterator<Item = Located<'a>> {
+        inputs.topics.iter().flat_map(|topic| self.inputs(topic))
+    }
+
+    /// One record for each result that the inputs need. In a join, those are the records of the
+    /// first input that have a partner in every other.
+    pub fn units<'a>(&'a self, inputs: &'a Inputs) -> Vec<Located<'a>> {
+        let (true, [first, others @ ..]) = (inputs.is_join, &inputs.topics[..]) else {
+            return self.all_inputs(inputs).collect();
+        };
+        let mut units = Vec::from_iter(self.inputs(first));
+        for topic in others {
+            let mut partners = BTreeMap::new();
+            for partner in self.inputs(topic) {
+                *partners.entry(partner.record.digest.id).or_insert(0) += 1;
+            }
+            units.retain(|unit| {
+                let left = partners.entry(unit.record.digest.id).or_insert(0);
+                *left -= 1;
+                *left >= 0
+            });
+        }
+        units
     }
 
     pub(super) fn find(

@@ -10,7 +10,7 @@ use super::Run;
 use crate::faults::{Coverage, Disruption, Kind, PropertyResult, Status};
 use crate::history::Action;
 use crate::report::counted;
-use crate::rule::{Rule, Sink};
+use crate::rule::{Inputs, Rule, Sink};
 use crate::verdict::{Cause, Figures, Finding, Scope};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -168,6 +168,36 @@ impl Run {
         self.list_unchecked(scope, figures, list);
     }
 
+    /// Why the properties allow no pass: none was exercised, or one that the user has stated was
+    /// not. A run without random faults has those that the user has chosen, so one is enough there.
+    pub(super) fn lack_of_exercise(&self, list: &Coverage) -> Option<String> {
+        const STATED: [Property; 4] = [
+            Property::Rule,
+            Property::Check,
+            Property::Order,
+            Property::UniqueIds,
+        ];
+        // The faults of a shrunk plan have broken the application before, whatever their kinds.
+        if self.settings.faults.tail.is_some() {
+            return None;
+        }
+        let advice = "select more faults with --faults or --disrupt, or see --until-covered";
+        let mut results = list.properties.iter();
+        let stated = results.clone().find(|result| {
+            STATED.iter().any(|stated| stated.texts().0 == result.name)
+                && result.status == Status::NotExercised
+                && !self.settings.faults.kinds.is_empty()
+        });
+        if let Some(PropertyResult { name, .. }) = stated {
+            return Some(format!(
+                "no fault exercised the property `{name}`; {advice}"
+            ));
+        }
+        results
+            .all(|result| result.status == Status::NotExercised)
+            .then(|| format!("no fault exercised a property of the application; {advice}"))
+    }
+
     /// Without a group, no other member takes over from a paused consumer, which just continues.
     fn is_harmless(&self, kind: Kind, action: Action) -> bool {
         kind == Kind::Instance(Disruption::Pause)
@@ -242,9 +272,19 @@ impl Run {
         if !rule.is_exactly_once {
             list.skip("repeated results; see --expect exactly-once");
         }
-        if let Some(input) = rule.matched_input() {
+        if let Some(inputs) = rule.matched_inputs() {
+            let logs = &self.history.logs;
+            if inputs.is_join
+                && let count @ 1.. =
+                    logs.all_inputs(inputs).count() - logs.units(inputs).len() * inputs.topics.len()
+            {
+                list.skip(format!(
+                    "{} without a partner in every input; see --expected-command",
+                    counted(count as u64, "record")
+                ));
+            }
             list.skip("a loss among several results of one input record; see --expected-command");
-            if self.has_repeated_ids(input) {
+            if self.has_repeated_ids(inputs) {
                 list.skip("a loss that a repeat with the same id makes up for; see --match");
             }
         } else if self.has_repeated_expected_ids() {
@@ -273,10 +313,10 @@ impl Run {
         }
     }
 
-    fn has_repeated_ids(&self, topic: &str) -> bool {
+    fn has_repeated_ids(&self, inputs: &Inputs) -> bool {
         let mut ids = BTreeSet::new();
-        let inputs = self.history.logs.inputs(topic);
-        inputs
+        let units = self.history.logs.units(inputs).into_iter();
+        units
             .filter_map(|input| input.record.digest.id)
             .any(|id| !ids.insert(id))
     }

@@ -2,14 +2,13 @@
 
 use trialog_core::ids::NodeId;
 use trialog_core::wire::FetchRequest;
-use trialog_core::wire::batch::RecordToWrite;
 use trialog_sim_base::clock::SECOND;
 
 use super::diagnosis::Client;
 use super::properties::status;
 use super::scope::{process, send};
 use crate::faults::{Disruption, Kind, Status};
-use crate::rule::{Feed, Origin, Rule, Sink, Source};
+use crate::rule::{Feed, Inputs, Line, Origin, Rule, Sink, Source};
 use crate::{Run, Settings};
 
 const KILL: Kind = Kind::Instance(Disruption::Kill);
@@ -21,7 +20,7 @@ fn consumer(seed: u64, kinds: &[Kind]) -> Client {
         seed,
         duration: Some(25 * SECOND),
         rule: Some(Rule {
-            origin: Origin::Topic("orders".to_owned()),
+            origin: Origin::Topics(Inputs::one("orders")),
             sinks: vec![Sink::File],
             is_fan_out: false,
             is_exactly_once: false,
@@ -42,9 +41,9 @@ fn with_feed(seed: u64) -> Settings {
         seed,
         duration: Some(25 * SECOND),
         feed: Some(Feed {
-            topic: "orders".to_owned(),
+            inputs: Inputs::one("orders"),
             rate: 2,
-            source: Source::Listed(vec![RecordToWrite::default(); 100]),
+            source: Source::Listed(vec![Line::default(); 100]),
         }),
         ..super::diagnosis::settings()
     };

@@ -9,7 +9,7 @@ use super::scope::process;
 use super::{Producer, causes, settings};
 use crate::faults::{Disruption, FaultState, Kind, Selection};
 use crate::plan::{Plan, parse_fault};
-use crate::rule::{Feed, Origin, Rule, Sink, Source};
+use crate::rule::{Feed, Inputs, Origin, Rule, Sink, Source};
 use crate::verdict::Cause;
 use crate::{Output, Report, Settings};
 
@@ -37,7 +37,7 @@ fn with_fault(fault: Value, settings: Settings) -> Settings {
 /// Has read a to f, each of which needs a result.
 fn consumer(fault: Value) -> Client {
     let rule = Some(Rule {
-        origin: Origin::Topic("orders".to_owned()),
+        origin: Origin::Topics(Inputs::one("orders")),
         sinks: vec![Sink::File],
         is_fan_out: false,
         is_exactly_once: false,
@@ -110,7 +110,7 @@ fn the_write_with_an_id_loses_its_response() {
 fn a_plan_names_a_record_by_its_position_unless_the_run_keeps_payloads() {
     for (keeps_payloads, name) in [(false, r#""record":2"#), (true, r#""id":"secret-2""#)] {
         let feed = Some(Feed {
-            topic: "orders".to_owned(),
+            inputs: Inputs::one("orders"),
             rate: 10,
             source: Source::Numbered {
                 value: "secret-{id}".to_owned(),

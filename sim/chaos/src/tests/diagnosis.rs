@@ -17,7 +17,7 @@ use trialog_sim_hosted::Topic;
 use super::causes;
 use crate::faults::{Kind, Selection};
 use crate::library::{LIBRARIES, Library};
-use crate::rule::{IdField, Origin, Rule, Sink};
+use crate::rule::{IdField, Inputs, Origin, Rule, Sink};
 use crate::verdict::{Cause, Culprit};
 use crate::{Process, Report, Run, Settings};
 
@@ -85,7 +85,11 @@ impl Client {
 
     /// Has fetched the records a to f, which must reach `invoices`.
     fn pipeline(version: &'static str, is_exactly_once: bool) -> Client {
-        Client::with_rule(Origin::Topic("orders".to_owned()), version, is_exactly_once)
+        Client::with_rule(
+            Origin::Topics(Inputs::one("orders")),
+            version,
+            is_exactly_once,
+        )
     }
 
     fn with_rule(origin: Origin, version: &'static str, is_exactly_once: bool) -> Client {
@@ -604,8 +608,8 @@ fn a_second_group_is_not_blamed_for_the_workers_early_commit() {
 #[test]
 fn a_list_shows_the_loss_of_one_of_several_results() {
     for (results, missing) in [("aAbBcCdDeEfF", ""), ("aAbcCdDeEf", "B, F")] {
-        let input = Some("orders".to_owned());
-        let mut client = Client::with_rule(Origin::List { input }, "2.3.0", false);
+        let inputs = Inputs::one("orders");
+        let mut client = Client::with_rule(Origin::List { inputs }, "2.3.0", false);
         client.send(0, results);
         client.commit(6);
         let run = &mut client.run;
@@ -687,7 +691,7 @@ fn a_stable_transactional_id_is_not_advised_again() {
 fn a_pattern_takes_the_id_out_of_a_changed_value() {
     for pattern in [r"\d+", r#""order":(\d+)|invoice (\d+)"#] {
         let rule = Some(Rule {
-            origin: Origin::Topic("orders".to_owned()),
+            origin: Origin::Topics(Inputs::one("orders")),
             sinks: vec![Sink::File],
             is_fan_out: false,
             may_drop: None,

@@ -10,7 +10,7 @@ use super::diagnosis::Client;
 use super::scope::{send, write};
 use super::{Producer, causes, settings};
 use crate::faults::{Kind, Status};
-use crate::rule::{Check, IdField};
+use crate::rule::{Check, IdField, Inputs};
 use crate::verdict::{Cause, CheckOutcome};
 use crate::{Report, Settings};
 
@@ -22,7 +22,7 @@ pub(super) fn status(report: &Report, name: &str) -> Option<Status> {
 fn with_check(settings: Settings) -> Settings {
     Settings {
         check: Some(Check {
-            input: Some("orders".to_owned()),
+            inputs: Inputs::one("orders"),
         }),
         id_field: IdField::Value,
         ..settings
@@ -167,7 +167,7 @@ fn a_check_that_lacks_the_ids_decides_nothing() {
         for outcome in [CheckOutcome::Passed, failed.clone()] {
             let mut client = Client::new(Settings {
                 check: Some(Check {
-                    input: Some(input.to_owned()),
+                    inputs: Inputs::one(input),
                 }),
                 id_field: id_field.clone(),
                 ..super::diagnosis::settings()

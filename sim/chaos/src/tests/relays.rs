@@ -6,14 +6,16 @@ use trialog_sim_base::clock::SECOND;
 use super::scope::{assert_lacks, write};
 use super::{Producer, causes, settings};
 use crate::faults::Kind;
-use crate::rule::{IdField, Origin, Rule, Sink};
+use crate::rule::{IdField, Inputs, Origin, Rule, Sink};
 use crate::verdict::Cause;
 use crate::{Run, Settings};
 
 /// Has sent the rows below 20, and row 0 twice. The cluster has just recovered.
 fn relay(is_exactly_once: bool) -> Run {
     let rule = Some(Rule {
-        origin: Origin::List { input: None },
+        origin: Origin::List {
+            inputs: Inputs::default(),
+        },
         sinks: vec![Sink::Topic("orders".to_owned())],
         is_fan_out: false,
         is_exactly_once,

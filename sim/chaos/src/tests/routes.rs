@@ -7,7 +7,7 @@ use trialog_sim_hosted::Topic;
 use super::causes;
 use super::diagnosis::{Client, detail};
 use super::scope::process;
-use crate::rule::{Feed, IdField, Origin, Rule, Sink, Source};
+use crate::rule::{Feed, IdField, Inputs, Line, Origin, Rule, Sink, Source};
 use crate::verdict::Cause;
 use crate::{RecoveryLimits, Report, Settings};
 
@@ -19,7 +19,7 @@ fn settings(sink: Sink) -> Settings {
         ..Topic::default()
     }));
     settings.rule = Some(Rule {
-        origin: Origin::Topic("orders".to_owned()),
+        origin: Origin::Topics(Inputs::one("orders")),
         sinks: vec![sink],
         is_fan_out: false,
         is_exactly_once: true,
@@ -178,9 +178,9 @@ fn a_fed_record_that_returns_to_the_input_needs_one_result() {
         ..RecordToWrite::default()
     });
     let feed = Some(Feed {
-        topic: "orders".to_owned(),
+        inputs: Inputs::one("orders"),
         rate: 10,
-        source: Source::Listed(records.into()),
+        source: Source::Listed(records.map(|record| Line { input: 0, record }).into()),
     });
     let mut client = Client::new(Settings { feed, ..invoices() });
     client.find_coordinator();
@@ -273,9 +273,9 @@ fn one_of_two_groups_is_blamed_only_if_a_restart_shows_its_outputs() {
 #[test]
 fn a_run_with_a_feed_does_not_recommend_one() {
     let feed = Some(Feed {
-        topic: "orders".to_owned(),
+        inputs: Inputs::one("orders"),
         rate: 10,
-        source: Source::Listed([RecordToWrite::default()].into()),
+        source: Source::Listed(vec![Line::default()]),
     });
     for feed in [feed, None] {
         let has_feed = feed.is_some();

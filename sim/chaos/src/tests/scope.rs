@@ -10,7 +10,7 @@ use trialog_sim_hosted::Layout;
 
 use super::{Producer, causes, settings};
 use crate::faults::{Disruption, Kind};
-use crate::rule::{IdField, Origin, Rule, Sink};
+use crate::rule::{IdField, Inputs, Origin, Rule, Sink};
 use crate::verdict::Cause;
 use crate::{Output, Process, Run, Settings};
 
@@ -254,7 +254,7 @@ fn a_run_that_disrupts_no_instance_is_inconclusive() {
 #[test]
 fn a_deleted_group_and_input_hide_no_missing_result() {
     let rule = Rule {
-        origin: Origin::Topic("orders".to_owned()),
+        origin: Origin::Topics(Inputs::one("orders")),
         sinks: vec![Sink::File],
         is_fan_out: false,
         is_exactly_once: false,
@@ -315,6 +315,9 @@ fn kills_wait_for_an_instance_that_starts_slowly() {
     ] {
         let mut settings = settings(1, Kind::Instance(Disruption::Kill));
         settings.faults.cover_within = cover_within;
+        settings.id_field = IdField::Value;
+        settings.outputs.topics.push("orders".to_owned());
+        settings.outputs.is_unique = true;
         let mut producer = Producer::new(settings, -1, true);
         let mut incarnation = 0;
         let mut started_at = producer.run.now();
@@ -327,7 +330,7 @@ fn kills_wait_for_an_instance_that_starts_slowly() {
             producer.run.on_close(conn);
             let is_working = producer.run.now() > started_at + 10 * SECOND;
             if is_working {
-                assert!(producer.send(sequence, "order"));
+                assert!(producer.send(sequence, &sequence.to_string()));
                 sequence += 1;
             }
             producer.run.advance(producer.run.now() + 200 * MILLISECOND);

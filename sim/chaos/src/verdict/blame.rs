@@ -1,5 +1,8 @@
 //! Derives the cause of a missing or repeated result, at the stage of the route at which it arose.
 
+mod handovers;
+mod joins;
+
 use std::collections::BTreeMap;
 
 use trialog_core::collect::set_of;
@@ -14,6 +17,7 @@ use super::{Cause, Ending, Evidence};
 use crate::history::{Attempt, CommitKind, Id, Located, ShareState};
 use crate::report::counted;
 use crate::rule::Sink;
+use handovers::Receipt;
 
 /// An input record, and the number of results that have its id.
 pub type Input<'a> = (Located<'a>, usize);
@@ -31,6 +35,10 @@ struct Case<'r, 'a> {
     hops: Vec<Hop<'r, 'a>>,
     /// The hops at which the damage can have arisen. The last one is reported.
     suspects: Vec<Hop<'r, 'a>>,
+    /// The hops that a group had to join. One of them is the only suspect.
+    sides: Vec<Hop<'r, 'a>>,
+    /// The suspect has waited in vain for a partner, which had this delivery.
+    late_partner: Option<(Hop<'r, 'a>, Receipt)>,
 }
 
 impl<'r, 'a> Blame<'r, 'a> {
@@ -52,15 +60,23 @@ impl<'r, 'a> Blame<'r, 'a> {
             })
         });
         let mut unfinished = 0;
-        for cases in self.by_stage(inputs, |hops, _| self.route.dead_ends(hops)) {
+        let cases = self.cases(inputs, |hops, _| self.route.dead_ends(hops));
+        for cases in by_stage(cases.map(|case| self.narrow_to_side(case))) {
             let stage = cases[0].hop().stage;
             let outputs = self.route.outputs(cases[0].hop());
             let records = cases.iter().map(|case| case.hop().record);
             let records = set_of(records.map(|copy| (copy.partition, copy.record.offset)));
             let dropped = dropped_record(history, stage, &records, &outputs);
             let commits_outside = commits_outside_transactions(cases[0].hop(), &outputs);
+            // Any other loss shows that the stage needs no redelivery to lose a record.
+            let skips_redeliveries = cases
+                .iter()
+                .all(|case| self.is_redelivered_in_vain(case, &outputs))
+                && cases.iter().any(|case| self.has_moved_on(case, &records));
             for case in &cases {
-                let is_passed = is_opaque_drained && case.suspects.iter().all(is_passed);
+                let has_waited = case.late_partner.is_some() && is_passed(case.hop());
+                let mut suspects = case.suspects.iter().chain(&case.sides);
+                let is_passed = is_opaque_drained && suspects.all(is_passed);
                 if !is_passed && (ending != Ending::Stalled || case.input.log.is_deleted()) {
                     unfinished += 1;
                     continue;
@@ -76,6 +92,8 @@ impl<'r, 'a> Blame<'r, 'a> {
                         Cause::OutputLost.into()
                     }
                     _ if !is_traced => Cause::Untraced.because(self.describe_suspects(case)),
+                    (_, None) if has_waited => case.lost_join_buffer(),
+                    (None, _) if skips_redeliveries && is_passed => Cause::SkippedRedelivery.into(),
                     (None, None) if trail.deliveries.is_some() && dropped.is_some() => Diagnosis {
                         cause: Cause::DroppedRecord,
                         evidence: dropped.clone(),
@@ -88,9 +106,17 @@ impl<'r, 'a> Blame<'r, 'a> {
                     _ => cause_of_loss(&trail, output).into(),
                 };
                 let mut suspect = self.suspect(case, &trail, 1, &mut diagnosis);
+                if let Some(occasion) = self.interruption(case, diagnosis.cause, &records) {
+                    suspect.occasion = occasion;
+                }
                 if !is_traced {
                     suspect.client = None;
-                    suspect.group = None;
+                    // The stage is unknown, but one group may work on all of them.
+                    let stages = case.suspects.iter().map(|hop| hop.groups);
+                    let mut stages = stages.chain(opaque.iter().map(|stage| &stage.groups[..]));
+                    suspect.group = suspect
+                        .group
+                        .filter(|group| stages.all(|groups| groups == [*group]));
                 }
                 let end = format!(
                     "last seen in {}; it has no result in {}",
@@ -117,7 +143,7 @@ impl<'r, 'a> Blame<'r, 'a> {
             Vec::from_iter(redelivered.or(multipliers.last()).copied())
         };
         let has_opaque_stage = self.route.opaque_stages().next().is_some();
-        for cases in self.by_stage(inputs, origin) {
+        for cases in by_stage(self.cases(inputs, origin)) {
             let outputs = self.route.outputs(cases[0].hop());
             for case in &cases {
                 let Hop { stage, record, .. } = *case.hop();
@@ -156,35 +182,28 @@ impl<'r, 'a> Blame<'r, 'a> {
         }
     }
 
-    /// Follows each input, and groups them by the topic of their last suspect.
-    fn by_stage(
+    /// Follows each input.
+    fn cases(
         &self,
         inputs: &[Input<'a>],
         suspects: impl Fn(&[Hop<'r, 'a>], usize) -> Vec<Hop<'r, 'a>>,
-    ) -> impl Iterator<Item = Vec<Case<'r, 'a>>> {
-        let mut stages: BTreeMap<&str, Vec<Case<'r, 'a>>> = BTreeMap::new();
-        for &(input, results) in inputs {
+    ) -> impl Iterator<Item = Case<'r, 'a>> {
+        inputs.iter().map(move |&(input, results)| {
             let hops = self.route.hops(input);
-            let case = Case {
+            Case {
                 input,
                 results,
                 suspects: suspects(&hops, results),
                 hops,
-            };
-            stages.entry(case.hop().stage.topic).or_default().push(case);
-        }
-        stages.into_values()
+                sides: Vec::new(),
+                late_partner: None,
+            }
+        })
     }
 
     fn trail(&self, hop: &Hop<'_, 'a>) -> Trail {
         let Evidence { history, now, .. } = *self.evidence;
-        Trail::of(
-            history,
-            &hop.stage.workers,
-            &hop.stage.groups,
-            hop.record,
-            now,
-        )
+        Trail::of(history, &hop.stage.workers, hop.groups, hop.record, now)
     }
 
     /// Names the receiver of the first (0) or last (1) delivery, unless several groups are suspects.
@@ -195,7 +214,7 @@ impl<'r, 'a> Blame<'r, 'a> {
         delivery: usize,
         diagnosis: &mut Diagnosis,
     ) -> Suspect<'a> {
-        let Hop { stage, record, .. } = *case.hop();
+        let Hop { groups, record, .. } = *case.hop();
         let delivery = trail.deliveries.map(|deliveries| deliveries[delivery]);
         let mut suspect = Suspect {
             client: delivery.map(|(client, _)| client),
@@ -205,7 +224,7 @@ impl<'r, 'a> Blame<'r, 'a> {
                 Occasion::Interrupted(at)
             }),
         };
-        match stage.groups[..] {
+        match *groups {
             [] => {}
             [group] => suspect.group = Some(group),
             _ if diagnosis.cause == Cause::Untraced => {}
@@ -213,7 +232,7 @@ impl<'r, 'a> Blame<'r, 'a> {
                 suspect.client = None;
                 diagnosis.evidence = Some(format!(
                     "The groups {} read it, and the wire does not show which of them owes the result.",
-                    stage.groups.join(" and ")
+                    groups.join(" and ")
                 ));
             }
         }
@@ -224,13 +243,12 @@ impl<'r, 'a> Blame<'r, 'a> {
         let history = self.evidence.history;
         let mut steps = Vec::new();
         for hop in &case.hops {
+            let mut sides = case.sides.iter();
+            let hop = sides
+                .find(|side| side.stage.topic == hop.stage.topic)
+                .unwrap_or(hop);
             let trail = self.trail(hop);
-            steps.extend(path::of_stored(
-                history,
-                hop.record,
-                &hop.stage.groups,
-                &trail,
-            ));
+            steps.extend(path::of_stored(history, hop.record, hop.groups, &trail));
         }
         steps.extend(
             output
@@ -281,6 +299,17 @@ impl<'r, 'a> Case<'r, 'a> {
     fn output(&self, outputs: &BTreeMap<Id, &'a Attempt>) -> Option<&'a Attempt> {
         outputs.get(&self.input.record.digest.id?).copied()
     }
+}
+
+/// Groups the cases by the topic of their last suspect.
+fn by_stage<'r, 'a: 'r>(
+    cases: impl Iterator<Item = Case<'r, 'a>>,
+) -> impl Iterator<Item = Vec<Case<'r, 'a>>> {
+    let mut stages: BTreeMap<&str, Vec<Case<'r, 'a>>> = BTreeMap::new();
+    for case in cases {
+        stages.entry(case.hop().stage.topic).or_default().push(case);
+    }
+    stages.into_values()
 }
 
 /// Whether no reader will get the record again.

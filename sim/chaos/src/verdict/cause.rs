@@ -1,6 +1,7 @@
 //! The causes of findings: where each lies, and the change that removes it.
 //!
-//! Advice names a client's settings only as `{term}`, which [`crate::library`] fills in.
+//! Advice names a client's settings only as `{term}`, which [`crate::library`] fills in. It never
+//! suggests a weaker rule, with which a faulty application would pass.
 
 use serde::Serialize;
 
@@ -222,9 +223,18 @@ causes! {
     OutputLost "missing" [Setting, Library]: "has no result for {} whose output was lost after a successful send",
         "The library reported the output as written, and the log does not have it.",
         "Remove the cause of the lost records, which has a finding of its own.";
+    LostJoinBuffer "missing" [Application]: "committed {} that still waited for a partner",
+        "A join keeps a record until the one with the same id arrives from another topic. The group had committed it, so it was lost with the memory that held it.",
+        "Store a waiting record durably before its offset is committed, or commit only up to the oldest one. If there are several instances, give the same partitions of all joined topics to one of them.";
+    SkippedRedelivery "missing" [Application]: "skipped {} that an earlier process had received, but not completed",
+        "The group delivered these records again, and the new process committed them without a result. It probably took them for duplicates, because they were marked as seen before their result was stored.",
+        "Mark an id as seen only after its result is stored, or in the same transaction.";
+    SavedPositionAhead "missing" [Application]: "resumed behind {} without a result",
+        "The application keeps its own offsets. It had saved one while earlier records were unprocessed, or their output was queued.",
+        "Save an offset only after the results of all records before it are stored, or in the same transaction.";
     DroppedRecord "missing" [Application, Library]: "passed over {} without sending a result",
         "The process kept working, and did not commit early. It has filtered these records, or has skipped them after an error of its handler or of a send.",
-        "Look for errors in its output, and retry such a record or write it to a dead-letter topic. If it drops, reroutes or combines records on purpose, see --may-drop, --output and --several-ids.";
+        "Look for errors in its output, and retry such a record until its result is stored.";
     ExpectedNotSent "missing" [Application, Setting]: "never wrote {} of the expected ids",
         "Their row was marked as sent, or their input was committed, while they were unprocessed or in the client's queue. Or the application has dropped them, or has stopped working.",
         "Mark a row, or commit an input, only after all of its results are stored. {await_sends}";
@@ -241,8 +251,8 @@ causes! {
         "After an abort, the consumer continued from its position, or had committed its offsets outside the transaction.",
         "{transaction} Seek back to the committed offsets after each abort.";
     CommitBeforeProcessing "missing" [Application, Setting]: "committed {} without a result",
-        "The offset was committed, by hand or automatically, while the record was unprocessed or its output was queued. Or the application has dropped the record.",
-        "Commit an offset only after its result is stored; a send counts once it is acknowledged. {late_commit} If it drops or reroutes records on purpose, see --may-drop and --output.";
+        "The offset was committed, by hand or automatically, while the record was unprocessed or in a buffer, or while its output was queued. Or the application has dropped the record.",
+        "Commit an offset only after its result is stored; a send counts once it is acknowledged. {late_commit}";
     AcknowledgeBeforeProcessing "missing" [Application, Setting]: "acknowledged {} without a result",
         "The record was accepted before it was processed, or was rejected. In implicit mode, the next poll accepts all records.",
         "{explicit_accept} Accept a record after its result is stored, and release it after a temporary error.";
@@ -257,7 +267,7 @@ causes! {
         "Look for an error in its output. Retry after an error, or exit so that the process is restarted.";
     Untraced "missing" [Application, Setting, Library]: "has no result for {}, and the wire does not show which stage lost them",
         "The ids reached topics of which the run could not show whether they lead to the results, or the application changes the ids on the way.",
-        "If one of these topics is a valid end, add it to --output. Keep the id in the field of --match in every topic, or test each stage with its own --input and --output.";
+        "In each reader on the path, commit an offset only after the result is stored. To find the stage, keep the id in the field of --match in every topic.";
     RepeatedAfterRewind "repeated" [Application, Library]: "processed {} again after a rewind",
         "The consumer returned to records that it had committed. A seek and a library that loses its position look the same on the wire.",
         "Check every seek in the application and its framework. If there is none, upgrade the library, or report this run to its maintainers.";
@@ -281,10 +291,10 @@ causes! {
         "Remove the cause of any duplicated records first. Otherwise, look for code that sends an output twice.";
     UntracedRepeat "repeated" [Application, Setting, Library]: "has several results for {}, and the wire does not show which stage repeated them",
         "The ids passed through topics of which the run could not show whether they lead to the results, or the application changes the ids on the way.",
-        "Keep the id in the field of --match in every topic, or test each stage with its own --input and --output.";
+        "In each stage, write the output and the offsets in one transaction. To find the stage, keep the id in the field of --match in every topic.";
     ExpectedRepeated "repeated" [Application, Setting]: "wrote {} of the expected ids more than once",
         "After a restart or a failed send, the application repeats the work that it has not yet marked or committed.",
-        "Store the progress in the same transaction as the results, or let the readers skip repeated ids and use --expect at-least-once.";
+        "Store the progress in the same transaction as the results.";
     IdNotUnique "repeated" [Application, Setting, Library]: "wrote {} with the id of another record",
         "An id was used again: after a restart, by another instance, or in a second send.",
         "Reserve each id durably before its send, or store the progress in the same transaction as the records.";
@@ -296,7 +306,7 @@ causes! {
         "Send all records of a key from one thread, through one producer. {idempotence}";
     CheckFailed "check-failed" [Application, Setting, Library]: "{}",
         "The check has rejected the application's state. The wire does not show why, unless there is another finding.",
-        "Read its output. If the application needs more time, raise --recovery. A rule can name the records; see --output and --processed-command.";
+        "Read its output. If the application needs more time, raise --recovery. To name the records, keep the check and add a rule to it.";
     Rewind "rewound" [Application, Library]: "fetched {} again after their commit",
         "The consumer returned to records that it had committed. A seek and a library that loses its position look the same on the wire.",
         "Check every seek in the application and its framework. If there is none, upgrade the library, or report this run to its maintainers.";

@@ -68,7 +68,7 @@ pub fn check<'a>(
 }
 
 fn rule<'a>(evidence: &Evidence<'a>) -> Option<&'a Rule> {
-    evidence.rule.filter(|rule| rule.matched_input().is_none())
+    evidence.rule.filter(|rule| rule.matched_inputs().is_none())
 }
 
 /// Returns the number of late ids.
@@ -103,7 +103,7 @@ fn check_destination<'a>(
         && workers::is_drained(evidence, sinks);
     let is_final = match ending {
         Ending::CaughtUp | Ending::Stalled => true,
-        Ending::Exited => is_consumed || rule.input().is_none(),
+        Ending::Exited => is_consumed || rule.inputs().topics.is_empty(),
         Ending::Slow => false,
     };
     let sent = last_sends(evidence.history, sinks);
@@ -191,15 +191,17 @@ fn is_input_consumed<'a>(
     is_done: fn(&Workers<'a>, Partition, i64) -> bool,
 ) -> bool {
     let workers = Workers::of(evidence);
-    rule.input().is_some_and(|topic| {
-        evidence
-            .history
-            .logs
-            .of_topic(topic)
-            .all(|(partition, log)| {
-                log.visible().all(|record| {
-                    record.at > evidence.cutoff || is_done(&workers, partition, record.offset)
+    let topics = &rule.inputs().topics;
+    !topics.is_empty()
+        && topics.iter().all(|topic| {
+            evidence
+                .history
+                .logs
+                .of_topic(topic)
+                .all(|(partition, log)| {
+                    log.visible().all(|record| {
+                        record.at > evidence.cutoff || is_done(&workers, partition, record.offset)
+                    })
                 })
-            })
-    })
+        })
 }

@@ -14,7 +14,7 @@ use crate::faults::Injected;
 use crate::history::{ClientNo, Entry, Located, Log, SendNo};
 use crate::library::{NEUTRAL, Software};
 use crate::report::counted;
-use crate::rule::Sink;
+use crate::rule::{Rule, Sink};
 
 /// The text of a finding lists this many partitions, ranges of each, and faults. Its JSON has all.
 const LISTED_MAX: usize = 3;
@@ -97,6 +97,8 @@ pub enum Occasion {
     After(u64),
     /// The record was delivered at this time, and a fault then interrupted its processing.
     Interrupted(u64),
+    /// The same, if the history shows the fault: it has this index.
+    InterruptedBy(u64, usize),
     /// It takes no fault.
     Habit(u64),
 }
@@ -159,7 +161,7 @@ impl<'a> Findings<'a> {
     pub(super) fn new(evidence: &Evidence<'a>) -> Findings<'a> {
         Findings {
             evidence: *evidence,
-            habits: Habits::new(evidence.history),
+            habits: Habits::new(evidence.history, evidence.rule.map(Rule::inputs)),
             drafts: BTreeMap::new(),
         }
     }
@@ -301,6 +303,7 @@ impl<'a> Findings<'a> {
         let (Occasion::Exchange(at, _)
         | Occasion::After(at)
         | Occasion::Interrupted(at)
+        | Occasion::InterruptedBy(at, _)
         | Occasion::Habit(at)) = occasion;
         let process = client.and_then(|client| history.clients[client].process);
         let fault = occasion
@@ -436,6 +439,7 @@ impl Occasion {
                     .or(faults.iter().position(of_instance))
                     .or(faults.iter().position(within))
             }
+            Occasion::InterruptedBy(_, index) => Some(index),
             Occasion::Habit(_) => None,
         }
     }

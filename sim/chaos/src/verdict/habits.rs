@@ -4,19 +4,21 @@
 use std::collections::BTreeMap;
 
 use super::cause::{Cause, Diagnosis};
-use crate::history::{History, Id, Log, Outcome, Partition, PartitionReads, Rewind};
+use crate::history::{Delivery, History, Id, Log, Outcome, Partition, PartitionReads, Rewind};
 use crate::report::{counted, seconds};
+use crate::rule::Inputs;
 
 /// Examines each partition once, and only if it has a finding.
 pub struct Habits<'a> {
     history: &'a History,
+    inputs: Option<&'a Inputs>,
     /// By the name of the log.
     partitions: BTreeMap<&'a str, (Partition, &'a PartitionReads)>,
     unawaited_sends: BTreeMap<Partition, Option<String>>,
 }
 
 impl<'a> Habits<'a> {
-    pub fn new(history: &'a History) -> Habits<'a> {
+    pub fn new(history: &'a History, inputs: Option<&'a Inputs>) -> Habits<'a> {
         let partitions = history.logs.iter().filter_map(|(partition, log)| {
             Some((
                 log.name.as_str(),
@@ -25,6 +27,7 @@ impl<'a> Habits<'a> {
         });
         Habits {
             history,
+            inputs,
             partitions: partitions.collect(),
             unawaited_sends: BTreeMap::new(),
         }
@@ -40,6 +43,12 @@ impl<'a> Habits<'a> {
             && let Some(evidence) = start_behind(reads, offset)
         {
             return Some(Cause::StartAtLatest.because(evidence));
+        }
+        if cause == Cause::NotProcessed
+            && !self.history.has_listed_latest
+            && let Some(evidence) = resume_behind(self.history, reads, offset)
+        {
+            return Some(Cause::SavedPositionAhead.because(evidence));
         }
         let rewinds = &reads.rewinds;
         // One rewind only delays a record. It takes repeated ones to keep the consumer from it.
@@ -61,10 +70,9 @@ impl<'a> Habits<'a> {
                 (Cause::RepeatedAfterRewind, rewind?)
             }
             Cause::CommitBeforeProcessing | Cause::OutputNotStored => {
-                let evidence = self
-                    .unawaited_sends
-                    .entry(partition)
-                    .or_insert_with(|| unawaited_send(self.history, partition, log, reads));
+                let evidence = self.unawaited_sends.entry(partition).or_insert_with(|| {
+                    unawaited_send(self.history, self.inputs, partition, log, reads)
+                });
                 return Some(Cause::UnawaitedSend.because(evidence.clone()?));
             }
             _ => return None,
@@ -103,12 +111,28 @@ fn start_behind(reads: &PartitionReads, offset: i64) -> Option<String> {
     })
 }
 
+/// Describes how an application that commits no offsets has resumed behind `offset` in a new process.
+fn resume_behind(history: &History, reads: &PartitionReads, offset: i64) -> Option<String> {
+    let last = reads.deliveries_of(offset).next_back()?;
+    let process = |delivery: &Delivery| history.clients[delivery.client].process;
+    let mut later = reads.deliveries.iter().filter(|next| next.at > last.at);
+    let next = later.find(|next| process(next) != process(last))?;
+    let has_commits = reads.groups.values().any(|group| group.committed.is_some());
+    (!has_commits && history.clients[last.client].is_terminated && next.offsets.start > offset).then(|| {
+        format!(
+            "No group has committed an offset. The process that had received offset {offset} ended, and the next one began at {}.",
+            next.offsets.start
+        )
+    })
+}
+
 /// Describes an output that was acknowledged only after two commits beyond its input.
 ///
 /// One such commit proves nothing: an automatic one can fall into any wait. The second has a higher
 /// offset, so the consumer has taken further records meanwhile.
 fn unawaited_send(
     history: &History,
+    inputs: Option<&Inputs>,
     input: Partition,
     log: &Log,
     reads: &PartitionReads,
@@ -119,10 +143,13 @@ fn unawaited_send(
         .filter_map(|record| Some((record.digest.id?, record.offset)))
         .collect();
     // The output for an id that another partition has too may belong to that one.
-    let others = history
-        .logs
-        .of_topic(&log.topic)
-        .filter(|(other, _)| *other != input);
+    // In a join, it also waits for the record of another input.
+    let is_input = |other: &Log| {
+        inputs.is_some_and(|inputs| inputs.has(&log.topic) && inputs.has(&other.topic))
+    };
+    let others = history.logs.iter().filter(|(partition, other)| {
+        *partition != input && (other.topic == log.topic || is_input(other))
+    });
     for id in others
         .flat_map(|(_, log)| log.visible())
         .filter_map(|record| record.digest.id)

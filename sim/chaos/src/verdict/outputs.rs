@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::finding::{Findings, Occasion};
 use super::{Cause, Evidence, Scope};
 use crate::history::{History, Id, Label, Located, Log, Stored};
-use crate::rule::{Rule, Sink};
+use crate::rule::{Inputs, Rule, Sink};
 
 /// A record that must follow those of its key with a lower rank.
 #[derive(Clone, Copy)]
@@ -27,7 +27,7 @@ pub fn check<'a>(evidence: &Evidence<'a>, findings: &mut Findings<'a>, scope: &m
         }
     }
     if checks.is_ordered {
-        let rule = evidence.rule.filter(|rule| rule.matched_input().is_some());
+        let rule = evidence.rule.filter(|rule| rule.matched_inputs().is_some());
         let (cause, sequences) = match rule {
             Some(rule) => (Cause::ProcessedOutOfOrder, by_input_offset(history, rule)),
             None => (Cause::WrittenOutOfOrder, by_number(history, &checks.topics)),
@@ -118,11 +118,10 @@ fn by_number<'a>(history: &'a History, topics: &[String]) -> Vec<Vec<Ranked<'a>>
 }
 
 /// The inputs in the order of their results, for each output partition and for the list of ids.
-fn by_input_offset<'a>(history: &'a History, rule: &Rule) -> Vec<Vec<Ranked<'a>>> {
+fn by_input_offset<'a>(history: &'a History, rule: &'a Rule) -> Vec<Vec<Ranked<'a>>> {
     // An id that the input has twice has no rank.
     let mut inputs: BTreeMap<Id, Option<Ranked<'a>>> = BTreeMap::new();
-    let topic = rule.input().unwrap_or_default();
-    for Located { log, record, .. } in history.logs.inputs(topic) {
+    for Located { log, record, .. } in ordered_inputs(history, rule.inputs()) {
         if let Some(id) = record.digest.id {
             let rank = record.offset.unsigned_abs();
             inputs
@@ -147,6 +146,29 @@ fn by_input_offset<'a>(history: &'a History, rule: &Rule) -> Vec<Vec<Ranked<'a>>
         }));
     }
     ranked
+}
+
+/// The records whose order the results must have. A join completes an id when its last record
+/// arrives, so only the ids that have the same order in all inputs are bound to it.
+fn ordered_inputs<'a>(history: &'a History, inputs: &'a Inputs) -> Vec<Located<'a>> {
+    let mut units = history.logs.units(inputs);
+    for topic in inputs.topics.iter().skip(1).filter(|_| inputs.is_join) {
+        let partners = history.logs.inputs(topic);
+        let partners = BTreeMap::from_iter(partners.map(|other| (other.record.digest.id, other)));
+        let mut latest = BTreeMap::new();
+        units.retain(|unit| {
+            let partner = partners[&unit.record.digest.id];
+            let key = (unit.partition, unit.record.digest.key);
+            let previous = latest.entry(key).or_insert(partner);
+            let is_in_order = previous.partition == partner.partition
+                && previous.record.offset <= partner.record.offset;
+            if is_in_order {
+                *previous = partner;
+            }
+            is_in_order
+        });
+    }
+    units
 }
 
 fn ids_of(history: &History, sink: &Sink) -> Vec<Vec<Id>> {

@@ -81,9 +81,14 @@ pub fn of_stored(
         record.at.min(first_delivery),
         format!("stored in {} at offset {}", log.name, record.offset),
     )];
-    let Some([_, (client, at)]) = trail.deliveries else {
+    let Some([(first, first_at), (client, at)]) = trail.deliveries else {
         return steps;
     };
+    if history.clients[first].process != history.clients[client].process {
+        let name = &history.clients[first].name;
+        let text = format!("first received by {name}, in another process");
+        steps.push(Step::new("received", first_at, text));
+    }
     let name = &history.clients[client].name;
     let reader = match groups {
         [] => name.clone(),

@@ -12,12 +12,12 @@ use super::Workers;
 use super::results::last_sends;
 use super::writers::sole_writer;
 use crate::history::{Attempt, ClientNo, History, Id, Located};
-use crate::rule::Sink;
+use crate::rule::{Inputs, Sink};
 
 /// When something first happened to each id.
 type Times = BTreeMap<Id, u64>;
 
-/// The topics between a rule's input and one set of its sinks.
+/// The topics between one input of a rule and one set of its sinks.
 pub struct Route<'a> {
     /// The input comes first.
     stages: Vec<Stage<'a>>,
@@ -48,6 +48,8 @@ pub struct Stage<'a> {
 pub struct Hop<'r, 'a> {
     index: usize,
     pub stage: &'r Stage<'a>,
+    /// Those of the stage's groups that can owe the result of this id.
+    pub groups: &'r [&'a str],
     pub record: Located<'a>,
     pub copies: usize,
 }
@@ -62,24 +64,28 @@ enum Order {
 }
 
 impl<'a> Route<'a> {
-    pub fn of(history: &'a History, input: &'a str, sinks: &[Sink]) -> Route<'a> {
+    pub fn of(history: &'a History, inputs: &Inputs, input: &'a str, sinks: &[Sink]) -> Route<'a> {
         let is_sink = |topic: &str| sinks.iter().any(|sink| sink.topic() == Some(topic));
         let mut result_times = first_sends(history, is_sink);
         if sinks.contains(&Sink::File) {
             result_times.extend(&history.processed_at);
         }
-        let ids = history.logs.inputs(input);
+        let ids = history.logs.all_inputs(inputs);
         let ids = set_of(ids.filter_map(|input| input.record.digest.id));
         let others = set_of(history.logs.iter().map(|(_, log)| log.topic.as_str()));
         let others = others
             .into_iter()
-            .filter(|topic| *topic != input && !is_sink(topic));
+            .filter(|topic| *topic != input && !is_sink(topic))
+            // The other inputs of a merge have routes of their own.
+            .filter(|topic| inputs.is_join || !inputs.has(topic));
         let mut stages = Vec::from_iter(
             std::iter::once(input)
                 .chain(others)
                 .map(|topic| Stage::of(history, topic, &ids, &result_times)),
         );
-        stages[0].to_results = Order::Always;
+        for stage in stages.iter_mut().filter(|stage| inputs.has(stage.topic)) {
+            stage.to_results = Order::Always;
+        }
         if stages[1..].iter().all(|stage| !stage.is_read)
             && let Some(group) = sole_writer(history, &stages[0], sinks)
         {
@@ -129,6 +135,7 @@ impl<'a> Route<'a> {
             Some(Hop {
                 index,
                 stage,
+                groups: &stage.groups,
                 record,
                 copies: records.len(),
             })
@@ -195,6 +202,10 @@ impl<'a> Route<'a> {
 }
 
 impl Hop<'_, '_> {
+    pub fn leads_to_results(&self) -> bool {
+        self.stage.to_results == Order::Always
+    }
+
     /// Whether the run has not shown if its topic leads to the results.
     pub fn is_undecided(&self) -> bool {
         self.stage.to_results == Order::Undecided

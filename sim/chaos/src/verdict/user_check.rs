@@ -67,25 +67,31 @@ impl CheckOutcome {
 
 /// A check that lacks ids can accept a loss, or reject a correct count.
 fn require_input_ids(history: &History) -> Result<(), String> {
-    let Some(topic) = &history.logs.id_texts.input else {
-        return Ok(());
-    };
-    if history.logs.inputs(topic).next().is_none() {
+    let logs = &history.logs;
+    let inputs = &logs.id_texts.inputs;
+    for topic in &inputs.topics {
+        if logs.inputs(topic).next().is_none() {
+            return Err(format!(
+                "--check-command got no id, because {topic} has no records; --feed writes some once the application fetches from it"
+            ));
+        }
+        let records = logs.inputs(topic);
+        if let count @ 1.. = records
+            .filter(|input| input.record.digest.id.is_none())
+            .count()
+        {
+            return Err(format!(
+                "--check-command got no id for {} of {topic}; see --match and --id-pattern",
+                counted(count as u64, "record")
+            ));
+        }
+    }
+    if inputs.is_join && logs.units(inputs).is_empty() {
         return Err(format!(
-            "--check-command got no id, because {topic} has no records; --feed writes some once the application fetches from it"
+            "--check-command got no id, because none is in each of {inputs}; see --match and --id-pattern"
         ));
     }
-    let inputs = history.logs.inputs(topic);
-    match inputs
-        .filter(|input| input.record.digest.id.is_none())
-        .count()
-    {
-        0 => Ok(()),
-        count => Err(format!(
-            "--check-command got no id for {} of {topic}; see --match and --id-pattern",
-            counted(count as u64, "record")
-        )),
-    }
+    Ok(())
 }
 
 /// An application that keeps writing its own input is always behind the ids that the check gets.
@@ -94,8 +100,6 @@ fn has_recent_input(evidence: &Evidence<'_>, ended_at: u64) -> bool {
     let since = ended_at
         .saturating_sub(PROCESSING_TIME)
         .max(evidence.cutoff);
-    let topic = logs.id_texts.input.iter();
-    topic
-        .flat_map(|topic| logs.inputs(topic))
+    logs.all_inputs(&logs.id_texts.inputs)
         .any(|input| !input.record.is_fed && input.record.at > since)
 }

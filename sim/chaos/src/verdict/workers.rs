@@ -9,7 +9,7 @@ use trialog_core::collect::set_of;
 
 use super::Evidence;
 use crate::history::{ClientNo, Group, History, Located, Partition, ShareState};
-use crate::rule::{Rule, Sink};
+use crate::rule::Sink;
 
 pub struct Workers<'a> {
     history: &'a History,
@@ -50,10 +50,18 @@ pub fn unsettled(history: &History) -> impl Iterator<Item = Located<'_>> {
 }
 
 impl<'a> Workers<'a> {
-    /// Those of the rule's input.
+    /// Those of the rule's inputs. A group that works on one of them is no observer.
     pub fn of(evidence: &Evidence<'a>) -> Workers<'a> {
-        let input = evidence.rule.and_then(Rule::input);
-        Workers::of_topic(evidence.history, input.unwrap_or_default())
+        let history = evidence.history;
+        let mut observers = BTreeSet::new();
+        let mut workers = Vec::new();
+        for topic in evidence.rule.iter().flat_map(|rule| &rule.inputs().topics) {
+            let of_topic = Workers::of_topic(history, topic);
+            workers.extend(of_topic.names(topic));
+            observers.extend(of_topic.observers);
+        }
+        observers.retain(|name| !workers.contains(name));
+        Workers { history, observers }
     }
 
     pub fn of_topic(history: &'a History, topic: &str) -> Workers<'a> {
