@@ -774,3 +774,14 @@ fn a_commit_outside_the_transaction_has_one_cause_whether_the_output_was_sent_or
         assert_eq!(status == Some(crate::faults::Status::Violated), is_sent);
     }
 }
+
+#[test]
+fn no_advice_names_an_option_that_weakens_the_rule() {
+    for texts in Cause::ALL.iter().map(|cause| cause.texts()) {
+        let words = texts.advice.split([' ', ',', '.', ';']);
+        for option in words.filter(|word| word.starts_with("--")) {
+            let is_harmless = ["--match", "--recovery", "--restart"].contains(&option);
+            assert!(is_harmless, "{}", texts.advice);
+        }
+    }
+}

@@ -5,12 +5,13 @@ use trialog_core::ids::NodeId;
 use trialog_core::wire;
 use trialog_sim_base::Verdict;
 use trialog_sim_base::clock::SECOND;
+use trialog_sim_base::faults::Fault;
 
 use super::diagnosis::Client;
-use super::scope::{send, write};
+use super::scope::{assert_lacks, send, write};
 use super::{Producer, causes, settings};
 use crate::faults::{Kind, Status};
-use crate::rule::{Check, IdField, Inputs};
+use crate::rule::{Check, Feed, IdField, Inputs, Line, Source};
 use crate::verdict::{Cause, CheckOutcome};
 use crate::{Report, Settings};
 
@@ -208,4 +209,37 @@ fn the_requests_of_the_check_are_not_the_applications() {
     send(&mut run, conn, 4, &wire::FetchRequest::default());
     run.advance(run.now() + SECOND);
     assert!(!run.take_outputs().is_empty() && run.is_waiting());
+}
+
+#[test]
+fn a_run_passes_only_if_it_has_exercised_a_property_and_each_stated_one() {
+    let mut producer = Producer::new(settings(3, Kind::Cluster(Fault::Pause)), -1, true);
+    write(&mut producer, 60);
+    assert_lacks(&mut producer.run, "no fault exercised a property");
+
+    // A crash at a fetch tests that the group resumes, but not what it does with its records.
+    for (has_check, verdict) in [(false, Verdict::Passed), (true, Verdict::Inconclusive)] {
+        let mut settings = super::diagnosis::settings();
+        settings.faults.kinds = [Kind::LeaderCrash].into();
+        settings.feed = Some(Feed {
+            inputs: Inputs::one("orders"),
+            rate: 2,
+            source: Source::Listed(vec![Line::default(); 2]),
+        });
+        settings.check = has_check.then(|| Check {
+            inputs: Inputs::default(),
+        });
+        let mut client = Client::new(settings);
+        client.find_coordinator();
+        let conn = client.run.on_open(NodeId(1), None);
+        send(&mut client.run, conn, 1, &wire::HeartbeatRequest::default());
+        while !client.run.is_complete() {
+            client.fetch(0);
+        }
+        client.run.on_checked(CheckOutcome::Passed);
+        let report = client.finish();
+        assert_eq!(status(&report, "liveness"), Some(Status::Held));
+        assert_eq!(report.verdict(), verdict, "{:?}", report.lacking);
+        assert_eq!(report.lacking.concat().contains("`check`"), has_check);
+    }
 }
