@@ -122,7 +122,9 @@ def run(case: Case, seed: int, application: list[str], reader: list[str], out: P
     print(f"{home.name}: {verdict['verdict']}", file=sys.stderr)
     problems = contradictions(case, verdict["findings"], ledger)
     if verdict["verdict"] == "inconclusive":
-        problems += verdict["lacking"]
+        # A rewind takes no fault, so these cases avoid the faults that exercise a rule.
+        excused = ("no fault exercised",) if case.options == NO_REBALANCE else ()
+        problems += [reason for reason in verdict["lacking"] if not reason.startswith(excused)]
     return Result(verdict["findings"], ledger, [f"{home}: {problem}" for problem in problems])
 
 
