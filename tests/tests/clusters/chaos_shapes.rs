@@ -7,7 +7,7 @@ use std::time::Duration;
 use trialog_tests::broker::{binary, finish, full_or_smoke, root};
 
 /// Each example, the kind of its finding, and a fault that exposes it.
-const SHAPES: [(&str, &str, &str); 14] = [
+const SHAPES: [(&str, &str, &str); 16] = [
     ("outbox", "missing", "instance-kill"),
     ("split", "missing", "instance-kill"),
     ("filter", "missing", "instance-kill"),
@@ -21,6 +21,8 @@ const SHAPES: [(&str, &str, &str); 14] = [
     ("secured", "duplicated", "lost-response"),
     ("counter", "check-failed", "instance-kill"),
     ("two_stages", "missing", "instance-kill"),
+    ("join", "missing", "instance-kill"),
+    ("stored_offsets", "missing", "instance-kill"),
     ("container", "missing", "instance-kill"),
 ];
 
@@ -40,8 +42,8 @@ fn shell(home: &Path, text: &str) -> (Option<i32>, String) {
 fn check_shape((shape, kind, fault): (&str, &str, &str), is_fixed: bool) {
     let home = tempfile::tempdir().expect("a directory");
     let small = format!("--nodes 1 --duration 1s --faults {fault} --without instance-pause");
-    // A row that a relay has lost, and a check that fails, are awaited for the entire recovery.
-    let small = if ["outbox", "counter"].contains(&shape) && !is_fixed {
+    // A loss that no commit confirms, and a check that fails, are awaited for the entire recovery.
+    let small = if ["outbox", "counter", "stored_offsets"].contains(&shape) && !is_fixed {
         small + " --recovery 15s"
     } else {
         small
@@ -153,6 +155,12 @@ fn limits_and_broken_commands_are_named() {
             64,
             "an id twice",
         ),
+        ("--input a --join --output b -- true", 64, "several topics"),
+        (
+            "--input a,b --feed 1 --feed-command 'echo {}' -- true",
+            78,
+            "line 1: it needs a `topic`",
+        ),
         ("--check-command '' -- true", 64, "expected a shell command"),
         (
             "--check-command true -- true",
@@ -202,10 +210,11 @@ END
 #[ignore = "needs python"]
 fn python_behind_a_start_script_is_killed_and_leaves_no_process() {
     let home = tempfile::tempdir().expect("a directory");
-    let run = "trialog chaos --nodes 1 --topic orders --instances 2 --faults instance-kill --duration 1s --until-covered -- sh start && flock -n lock-1 true && flock -n lock-2 true";
+    let run = "trialog chaos --nodes 1 --topic orders --instances 2 --faults instance-kill --duration 1s --until-covered -- sh start; test $? = 2 && flock -n lock-1 true && flock -n lock-2 true";
     let (code, out) = shell(home.path(), &format!("{START_SCRIPT}{run}"));
     assert_eq!(code, Some(0), "{out}");
     for line in [
+        "  not tested: no fault exercised a property",
         "  covered: at a write: instance-kill",
         "  not exercised: acknowledged records",
         "  not checked: a loss before",

@@ -1,4 +1,4 @@
-// Three examples on franz-go. The first argument names one. Each has one mistake, unless it is started with --fixed.
+// Four examples on franz-go. The first argument names one. Each has one mistake, unless it is started with --fixed.
 package main
 
 import (
@@ -20,9 +20,9 @@ var fixed = slices.Contains(os.Args, "--fixed")
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	examples := map[string]func(context.Context){"no-idempotence": noIdempotence, "no-retries": noRetries, "commit-ahead": commitAhead}
+	examples := map[string]func(context.Context){"no-idempotence": noIdempotence, "no-retries": noRetries, "commit-ahead": commitAhead, "batch-sink": batchSink}
 	if len(os.Args) < 2 || examples[os.Args[1]] == nil {
-		log.Fatal("usage: no-idempotence | no-retries | commit-ahead [--fixed]")
+		log.Fatal("usage: no-idempotence | no-retries | commit-ahead | batch-sink [--fixed]")
 	}
 	examples[os.Args[1]](ctx)
 }
@@ -50,6 +50,38 @@ func commitAhead(ctx context.Context) {
 		}
 		if err := client.CommitRecords(ctx, records...); err != nil && ctx.Err() == nil {
 			log.Print("the group will repeat some records: ", err)
+		}
+	}
+}
+
+// Writes a batch once it is full or old. Mistake: the automatic commits include the records that wait in it.
+func batchSink(ctx context.Context) {
+	options := []kgo.Opt{kgo.ConsumerGroup("archive"), kgo.ConsumeTopics("orders"), kgo.FetchMaxWait(time.Second), kgo.AutoCommitInterval(time.Second)}
+	if fixed {
+		options = append(options, kgo.AutoCommitMarks())
+	}
+	client := connect(options...)
+	defer client.Close()
+	file, err := os.OpenFile("processed.txt", os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o644)
+	if err != nil {
+		log.Fatal(err)
+	}
+	for ctx.Err() == nil {
+		var batch []*kgo.Record
+		filling, cancel := context.WithTimeout(ctx, 5*time.Second)
+		for len(batch) < 25 && filling.Err() == nil {
+			batch = append(batch, client.PollFetches(filling).Records()...)
+		}
+		cancel()
+		var lines []byte
+		for _, record := range batch {
+			lines = append(append(lines, record.Key...), '\n')
+		}
+		if _, err := file.Write(lines); err != nil {
+			log.Fatal(err)
+		}
+		if fixed {
+			client.MarkCommitRecords(batch...)
 		}
 	}
 }

@@ -33,12 +33,12 @@ def producer(overrides: Settings | None = None) -> Producer:
 
 
 class Orders:
-    """A consumer of orders."""
+    """A consumer of orders, or of other topics, separated by commas."""
 
-    def __init__(self, topic: str = "orders", name: str = "shop") -> None:
+    def __init__(self, topics: str = "orders", name: str = "shop") -> None:
         group = {"group.id": name, "enable.auto.commit": False, "auto.offset.reset": "earliest"}
         self._consumer = Consumer({**SETTINGS, **group})
-        self._consumer.subscribe([topic])
+        self._consumer.subscribe(topics.split(","))
 
     def batches(self) -> Iterator[list[Message]]:
         """Yields the records of each half second, until SIGTERM."""
