@@ -177,7 +177,7 @@ impl Run {
             Property::Order,
             Property::UniqueIds,
         ];
-        // The faults of a shrunk plan have broken the application before, whatever their kinds.
+        // A saved plan is the proof of a fix, so it needs only its own faults, of whatever kind.
         if self.settings.faults.tail.is_some() {
             return None;
         }
