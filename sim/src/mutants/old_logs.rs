@@ -16,6 +16,7 @@ bank! {
     /// A new leader skips its segment in which the uploads of its predecessor end.
     SkipPartlyUploadedSegment: on 3 [Progress, Tiered, Retained],
 
-    /// The uploaded part of a log ends before a copy that overlaps the previous one.
+    /// The uploaded part of a log ends before a copy that overlaps the previous one, so its leader
+    /// uploads that segment again and again.
     IgnoreOverlappingCopy: on 3 [Progress, Tiered, Retained],
 }

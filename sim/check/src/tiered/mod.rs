@@ -37,6 +37,9 @@ const DELETE_STARTED: i8 = 2;
 const DELETE_FINISHED: i8 = 3;
 
 const SUFFIXES: [&str; 3] = ["log", "indexes", "rsm-manifest"];
+/// Every replica may repair the same lost copy, and a deposed leader may finish an upload that its
+/// successor repeats. More copies than that mean that a node ignores those that it has made.
+const EQUAL_COPIES_MAX: usize = 10;
 
 type Key = (Uuid, i32);
 
@@ -578,6 +581,17 @@ impl TieredModel {
                 if end != Some(segment.offsets.end) || log.len() != segment.size {
                     return Err(format!(
                         "{name}.log is corrupt, or does not have {}",
+                        describe_offsets(&segment.offsets)
+                    ));
+                }
+                let segment = &self.segments[name];
+                let repeats = self.finished(segment.partition).filter(|other| {
+                    other.condition == repairs::Condition::Intact
+                        && (&other.offsets, &other.epochs) == (&segment.offsets, &segment.epochs)
+                });
+                if repeats.count() > EQUAL_COPIES_MAX {
+                    return Err(format!(
+                        "{name} is uploaded although the store has {EQUAL_COPIES_MAX} finished and intact copies of {}",
                         describe_offsets(&segment.offsets)
                     ));
                 }
