@@ -137,6 +137,7 @@ impl Template {
             root.within("disk_usage_percent", percent, 1..=95)?;
         }
         draw::fit_clocks(cx, &mut plan);
+        draw::hasten_cleaner(cx, &mut plan);
         draw::start_old_ids(cx, &mut plan, &config);
         validate::clients(&plan, &config)?;
         plan.old_logs = draw::old_logs(cx, &plan)?;

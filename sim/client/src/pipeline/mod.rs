@@ -102,6 +102,12 @@ impl Member {
 }
 
 impl Pipeline {
+    /// Whether its topics are compacted, and roll by a time of their own.
+    #[must_use]
+    pub fn is_cleaned_often(&self) -> bool {
+        self.compacted && self.segment_ms.is_some()
+    }
+
     /// Has the transaction model follow both topics.
     fn declare(&self, producers_expire: bool, checker: &mut Checker) {
         for is_output in [false, true] {

@@ -34,6 +34,7 @@ pub(super) use clients::clients;
 pub(super) use faults::faults;
 pub(super) use old_ids::start_old_ids;
 pub(super) use old_logs::old_logs;
+pub(super) use pipelines::hasten_cleaner;
 pub(super) use properties::{is_set_in, producers_expire, properties};
 pub(super) use scale::Scale;
 pub(super) use themes::Themes;

@@ -1,14 +1,14 @@
 //! Draws transactional pipelines.
 
-use trialog_core::config::Config;
+use trialog_core::config::{Config, broker_key};
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::text::Nanos;
 use trialog_sim_client::pipeline::{Member, Pipeline, Role};
 use trialog_sim_env::plan::document::Field;
 
 use super::themes::Theme;
-use super::{Context, Ids, connection};
-use crate::plan::{Cluster, PlanError};
+use super::{Context, Ids, Scale, connection};
+use crate::plan::{Cluster, Plan, PlanError};
 
 /// The roles of the members that a plan does not list.
 const ROLES: [Role; 5] = [
@@ -51,7 +51,7 @@ pub(super) fn pipeline(
         && !cx.draws("eager compaction", id).one_in(4);
     let drawn = Pipeline {
         id: id as u32,
-        partitions,
+        partitions: if is_eager { 1 } else { partitions },
         replication_factor,
         compacted,
         segment_ms: is_eager.then_some(300),
@@ -60,18 +60,22 @@ pub(super) fn pipeline(
         members: Vec::new(),
     };
     let mut pipeline = item.over(drawn, &["members"])?;
-    // A default workload has a fuzzer, which is the only member in a third of the pipelines.
+    // A default workload has a fuzzer, which is the only member in a third of the other pipelines.
     let has_fuzzer = cx.workloads.probing;
     let count = draws.pick(&[3, 4, 5]);
     let members = item
         .get("members")
-        .items(if has_fuzzer && draws.one_in(3) {
+        .items(if has_fuzzer && draws.one_in(3) && !is_eager {
             0
         } else {
             count
         })?;
-    let timeouts_ms = cx.scale.choose(&[1000, 2000, 5000], &[2000, 5000, 10_000]);
-    let intervals_ms = cx.scale.choose(&[80, 150, 400], &[150, 400, 1000]);
+    let (timeouts_ms, intervals_ms): (&[_], &[_]) = match cx.scale {
+        // An open transaction holds the cleaner up, and only an aborted one frees its marker.
+        _ if is_eager => (&[1000], &[80]),
+        Scale::Tiny => (&[1000, 2000, 5000], &[80, 150, 400]),
+        Scale::Full => (&[2000, 5000, 10_000], &[150, 400, 1000]),
+    };
     let unwritten = Field::default();
     let fuzzer = has_fuzzer.then_some((&unwritten, Role::Fuzzer));
     for (item, role) in members.iter().zip(ROLES.into_iter().cycle()).chain(fuzzer) {
@@ -95,4 +99,18 @@ pub(super) fn pipeline(
         pipeline.members.push(item.over(drawn, &[])?);
     }
     Ok(pipeline)
+}
+
+/// Lets the cleaner keep up with a drawn pipeline whose topics roll often.
+pub(in crate::plan) fn hasten_cleaner(cx: &Context<'_>, plan: &mut Plan) {
+    if cx.may_vary()
+        && plan
+            .clients
+            .pipelines
+            .iter()
+            .any(Pipeline::is_cleaned_often)
+    {
+        let name = broker_key::LOG_CLEANER_BACKOFF_MS.name;
+        plan.properties.insert(name.to_owned(), "200".to_owned());
+    }
 }

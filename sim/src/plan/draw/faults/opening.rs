@@ -6,12 +6,15 @@
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::faults::{DISASTERS, Fault};
 use trialog_sim_base::text::Nanos;
+use trialog_sim_client::pipeline::Pipeline;
 
 use super::{Kinds, Schedule, WARM_UP};
 use crate::plan::{PlannedFault, When};
 
 /// The end of an undisturbed opening.
 const OPENING_END: u64 = 9 * SECOND;
+/// Most clusters have all brokers by then. Until they do, no topic gets three replicas.
+const REGISTERED: u64 = 5 * SECOND / 2;
 
 impl Schedule<'_> {
     /// One fault of each such kind among `kinds`.
@@ -24,15 +27,27 @@ impl Schedule<'_> {
         }
         // Its markers expire within seconds, and the absent replica lacks them.
         let mut pipelines = self.plan.clients.pipelines.iter();
-        if kinds.contains(&Fault::LongAbsence)
-            && pipelines.any(|pipeline| pipeline.compacted && pipeline.segment_ms.is_some())
-        {
-            let at = WARM_UP + self.draws("early absence", 0).millis(0, 1000);
-            let (mut absence, mut draws) = self.draw(Fault::LongAbsence, 0, When::At(at));
-            absence.duration = Some(Nanos(draws.millis(7000, 12_000)));
-            faults.push(absence);
+        if kinds.contains(&Fault::LongAbsence) && pipelines.any(Pipeline::is_cleaned_often) {
+            faults.extend(self.planned_absence());
         }
         faults
+    }
+
+    /// A node stops cleanly and then stays away. After a power loss, the others would spend the
+    /// opening waiting for its session and their requests to time out.
+    fn planned_absence(&self) -> [PlannedFault; 2] {
+        let (stop, mut draws) = self.draw(Fault::CleanRestart, 0, When::At(REGISTERED));
+        let stop = PlannedFault {
+            duration: Some(Nanos(SECOND)),
+            ..stop
+        };
+        let at = When::At(REGISTERED + SECOND / 2);
+        let absence = PlannedFault {
+            node: stop.node,
+            duration: Some(Nanos(draws.millis(7000, 12_000))),
+            ..self.draw(Fault::LongAbsence, 0, at).0
+        };
+        [stop, absence]
     }
 
     /// Adds the `opening` to the other faults of the first phase.
