@@ -24,6 +24,7 @@ const VERDICT: &str = "The verdict";
 /// The arguments of `trialog chaos`.
 #[derive(Clone, clap::Args)]
 #[command(group = clap::ArgGroup::new("application").args(["command", "start_command"]))]
+#[command(group = clap::ArgGroup::new("several_runs").args(["seeds", "shrink"]).multiple(true))]
 #[command(group = clap::ArgGroup::new("sink").args(["output", "processed", "processed_command"]).multiple(true))]
 #[command(group = clap::ArgGroup::new("origin").args(["input", "expected", "expected_command"]).multiple(true))]
 #[command(group = clap::ArgGroup::new("input_use").args(["output", "processed", "processed_command", "feed", "check_command"]).multiple(true))]
@@ -38,12 +39,18 @@ pub struct Args {
     /// Run these seeds side by side, such as 1..8. Each has its own cluster and working folder, and its number in TRIALOG_SEED.
     #[arg(long, value_name = "FIRST..LAST", conflicts_with_all = ["seed", "port"], requires = "application")]
     pub seeds: Option<Seeds>,
-    /// How many of those run at once. Default: four for each core, or one if a command that lists or checks ids does not use TRIALOG_SEED.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..), requires = "seeds", conflicts_with_all = ["seed", "port"])]
+    /// After a finding, run the application again with fewer and earlier faults, and save the smallest plan that reproduces it. Each run is isolated as with --seeds.
+    #[arg(long, conflicts_with = "port", requires = "application")]
+    pub shrink: bool,
+    /// How many runs of --seeds or --shrink go on at once. Default: four for each core, or one if a command that lists, checks or resets state does not use TRIALOG_SEED.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..), requires = "several_runs", conflicts_with = "port")]
     pub jobs: Option<u16>,
-    /// The one of --seeds that this process runs.
-    #[arg(long, hide = true, requires = "seeds")]
+    /// The seed that this process runs for --seeds or --shrink.
+    #[arg(long, hide = true, requires = "several_runs")]
     pub worker: Option<u64>,
+    /// The folder of that run, with the plan that --shrink tries.
+    #[arg(long, hide = true, requires = "worker")]
+    pub trial: Option<PathBuf>,
     /// This process is the parent of one instance.
     #[arg(long, hide = true, requires = "command")]
     pub reaper: Option<Reach>,
@@ -59,11 +66,11 @@ pub struct Args {
     /// Inject neither these kinds or families, nor the faults that involve them.
     #[arg(long, value_name = "KINDS", value_delimiter = ',', value_parser = Kind::select)]
     pub without: Vec<BTreeSet<Kind>>,
-    /// A plan in JSON, with nodes, properties, topics and faults.
+    /// A plan in JSON, with nodes, properties, topics and faults, such as the plan.json that every run saves.
     #[arg(long, value_name = "FILE")]
     pub plan: Option<PathBuf>,
     /// Serve one test, which arms faults and requests the verdict over HTTP. Prints the addresses and a token as JSON, and runs until stdin closes.
-    #[arg(long, conflicts_with_all = ["application", "seeds", "plan", "duration", "until_covered", "faults", "without", "disrupt", "expected", "expected_command", "processed", "processed_command", "check_command", "json", "junit"])]
+    #[arg(long, conflicts_with_all = ["application", "seeds", "shrink", "reset_command", "plan", "duration", "until_covered", "faults", "without", "disrupt", "expected", "expected_command", "processed", "processed_command", "check_command", "json", "junit"])]
     pub test_api: bool,
 
     /// Number of nodes, 1 to 7. Default: 3.
@@ -118,6 +125,9 @@ pub struct Args {
     /// How long the application may take to catch up after the faults. Default: 90s, but only 10s for a record that all groups have committed.
     #[arg(long, value_name = "TIME", help_heading = APPLICATION)]
     pub recovery: Option<Span>,
+    /// A shell command that clears the application's state, such as its database. It runs before the application of each run starts.
+    #[arg(long, value_name = "COMMAND", value_parser = shell_command, help_heading = APPLICATION)]
+    pub reset_command: Option<String>,
     #[command(flatten)]
     pub commands: InstanceCommands,
 

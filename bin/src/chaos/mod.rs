@@ -26,13 +26,15 @@ mod security;
 mod seeds;
 mod settings;
 mod shell;
+mod shrink;
 mod sockets;
 mod test_api;
+mod worker;
 mod working_folder;
 
 use std::path::{self, Path};
 use std::sync::mpsc;
-use std::time::{Instant, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use trialog_chaos::plan::Plan;
 use trialog_chaos::{Run, Settings};
@@ -52,6 +54,7 @@ use query::Query;
 use relay::Relay;
 use security::Security;
 use sockets::Listeners;
+use worker::Workers;
 
 /// Runs the command. The exit code is 1 for a finding, else 2 if the run was inconclusive.
 pub fn run(args: &Args) -> Result<(), Failure> {
@@ -76,26 +79,63 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         let plan = Plan::default();
         return test_api::run(&args, &plan, settings::of(&args, &plan)?);
     }
-    match (args.seeds, args.worker) {
-        (None, _) => {
+    match args.worker {
+        Some(seed) => run_worker(args, seed),
+        None if args.seeds.is_some() || args.shrink => run_workers(&args),
+        None => {
             let plan = settings::plan(&args)?;
             run_seed(&args, &plan, settings::of(&args, &plan)?)
         }
-        (Some(seeds), None) => seeds::run(&args, seeds),
-        (Some(seeds), Some(seed)) => {
-            seeds::exit_with_parent();
-            args.seed = Some(seed);
-            args.json = true;
-            args.junit = None;
-            args.memory = Some(load::memory(&args) / seeds::jobs(&args, seeds) as u64);
-            let plan = settings::plan(&args)?;
-            let settings = settings::of(&args, &plan)?;
-            let _folder = working_folder::enter(&mut args).map_err(|error| {
-                Failure::failed(format_args!("cannot create a working folder: {error}"))
-            })?;
-            run_seed(&args, &plan, settings)
-        }
     }
+}
+
+/// The first run of `--shrink` is a worker too, so that it leaves no state for the later ones.
+fn run_workers(args: &Args) -> Result<(), Failure> {
+    working_folder::validate(args)?;
+    if args.shrink {
+        shrink::validate(args)?;
+    }
+    let range = match args.seeds {
+        Some(seeds) => seeds.range(),
+        None => {
+            let seed = settings::seed(args, &settings::plan(args)?);
+            seed..=seed
+        }
+    };
+    let workers = Workers::new()?;
+    let results = seeds::run(args, &workers, range)?;
+    let verdict = seeds::summarize(&results.outcomes, args);
+    let mut outcomes = results.outcomes.iter();
+    if let Some(outcome) = outcomes.find(|outcome| outcome.violation.is_some())
+        && args.shrink
+        && !results.is_interrupted
+    {
+        shrink::run(args, &workers, outcome)?;
+    }
+    verdict
+}
+
+fn run_worker(mut args: Args, seed: u64) -> Result<(), Failure> {
+    worker::exit_with_parent();
+    let jobs = match (&args.trial, args.seeds) {
+        (Some(_), _) => seeds::jobs(&args),
+        (None, Some(seeds)) => seeds.range().take(seeds::jobs(&args)).count(),
+        (None, None) => 1,
+    };
+    if let Some(folder) = args.trial.clone() {
+        args.plan = Some(folder.join(replay::PLAN));
+        args.out = folder;
+    }
+    args.seed = Some(seed);
+    args.json = true;
+    args.junit = None;
+    args.memory = Some(load::memory(&args) / jobs as u64);
+    let plan = settings::plan(&args)?;
+    let settings = settings::of(&args, &plan)?;
+    let _folder = working_folder::enter(&mut args).map_err(|error| {
+        Failure::failed(format_args!("cannot create a working folder: {error}"))
+    })?;
+    run_seed(&args, &plan, settings)
 }
 
 fn run_seed(args: &Args, plan: &Plan, settings: Settings) -> Result<(), Failure> {
@@ -114,12 +154,13 @@ fn run_seed(args: &Args, plan: &Plan, settings: Settings) -> Result<(), Failure>
     let seed = settings.seed;
     let (mut run, listeners, mut servers) = start_cluster(args, settings, sets)?;
     let check_servers = servers.split_off(sets);
+    let environment = vec![("TRIALOG_SEED", seed.to_string())];
+    reset(args, &environment)?;
     let processed = args
         .processed
         .as_deref()
         .map(ProcessedFile::open)
         .transpose()?;
-    let environment = vec![("TRIALOG_SEED", seed.to_string())];
     let queries = Query::all(args, &environment)?;
     let mut recorder = RunRecorder::create(&args.out, seed, args.record_payloads)?;
     let access = Access {
@@ -211,6 +252,19 @@ fn start_cluster(
         .map(|ports| Vec::from_iter(ports.iter().map(|port| format!("{host}:{port}"))).join(","));
     let servers = Vec::from_iter(servers);
     Ok((run, listeners, servers))
+}
+
+/// Runs `--reset-command` to its end.
+fn reset(args: &Args, environment: &shell::Environment) -> Result<(), Failure> {
+    let Some(text) = &args.reset_command else {
+        return Ok(());
+    };
+    let mut command = shell::command(text, environment);
+    let timeout = Duration::from_nanos(args.startup.nanos());
+    let job = shell::Job::start("--reset-command", &mut command, usize::MAX, timeout);
+    job.and_then(shell::Job::wait)
+        .map(drop)
+        .map_err(Failure::config)
 }
 
 /// Returns the absolute path, which a container can mount.

@@ -19,6 +19,9 @@ pub struct Outcome {
     pub summary: String,
     /// The file with its faults.
     pub plan: Option<PathBuf>,
+    /// The indexes of those that most likely exposed the violation.
+    pub suspects: Vec<usize>,
+    findings: Vec<Finding>,
     planned: Vec<String>,
     trace: Vec<String>,
     coverage: Coverage,
@@ -29,6 +32,11 @@ pub struct Outcome {
 pub struct Violation {
     pub invariant: String,
     pub message: String,
+}
+
+#[derive(Deserialize)]
+struct Finding {
+    kind: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -71,9 +79,25 @@ impl Outcome {
         }
     }
 
+    pub fn has_finding(&self, kind: &str) -> bool {
+        self.findings.iter().any(|finding| finding.kind == kind)
+    }
+
+    /// The verdict, with the kind of its violation or its first reason.
+    pub fn describe(&self) -> String {
+        match (&self.violation, self.lacking.first()) {
+            (Some(violation), _) => violation.invariant.clone(),
+            (None, Some(reason)) => format!("inconclusive ({reason})"),
+            (None, None) => self.verdict().name().to_owned(),
+        }
+    }
+
     /// How to repeat a finding. The line has the user's arguments, so no file may get it.
     pub fn replay_line(&self, args: &Args) -> Option<String> {
-        let plan = self.plan.as_ref().filter(|_| self.violation.is_some())?;
+        let plan = self
+            .plan
+            .as_ref()
+            .filter(|_| self.violation.is_some() && !args.shrink)?;
         let command = replay::command(args, plan);
         Some(format!(
             "  Repeat these faults, or add --shrink to reduce them: {command}"

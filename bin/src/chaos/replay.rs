@@ -13,6 +13,8 @@ use trialog_net::recorder::is_secret;
 use super::args::Args;
 use crate::output::quoted;
 
+/// The name of a run's plan, in its directory or in the folder of a trial.
+pub const PLAN: &str = "plan.json";
 /// The options that choose a run's faults and seeds, and so give way to a plan. All take a value,
 /// which for `--until-covered` is optional.
 const REPLACED: [&str; 9] = [

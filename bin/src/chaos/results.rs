@@ -70,7 +70,7 @@ pub fn save(
     let page = directory.join("report.html");
     let mut result = to_json(report, &replay, elapsed);
     result["report"] = page.display().to_string().into();
-    let plan = (!report.faults.is_empty()).then(|| directory.join("plan.json"));
+    let plan = (!report.faults.is_empty()).then(|| directory.join(replay::PLAN));
     result["plan"] = json!(plan.as_ref().map(|path| path.display().to_string()));
     let write = |path: &Path, text: String| {
         std::fs::write(path, text).map_err(|error| unwritable(path, &error))

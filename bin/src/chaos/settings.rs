@@ -38,6 +38,12 @@ pub fn read_plan(path: &Path) -> Result<Plan, Failure> {
         .map_err(|why| Failure::config(format_args!("invalid plan {}: {why}", path.display())))
 }
 
+/// That of the options, that of the plan, or a random one.
+pub fn seed(args: &Args, plan: &Plan) -> u64 {
+    let seed = args.seed.or(plan.seed);
+    seed.unwrap_or_else(|| rand::random::<u32>().into())
+}
+
 pub fn of(args: &Args, plan: &Plan) -> Result<Settings, Failure> {
     let args = &*without_random_faults(args, plan);
     if plan.has_clients {
@@ -66,10 +72,7 @@ pub fn of(args: &Args, plan: &Plan) -> Result<Settings, Failure> {
         .validate(layout.nodes(), duration)
         .and_then(|()| faults.validate_anchors(args.instances.into(), args.feed.is_some()))
         .map_err(Failure::config)?;
-    let seed = args
-        .seed
-        .or(plan.seed)
-        .unwrap_or_else(|| rand::random::<u32>().into());
+    let seed = seed(args, plan);
     feed::validate_inputs(&args.inputs())?;
     let outputs = outputs(args)?;
     let rule = rule(args)?;

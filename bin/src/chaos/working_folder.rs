@@ -1,4 +1,4 @@
-//! A temporary working folder for one of several seeds.
+//! A temporary working folder for one of several runs.
 //!
 //! It mirrors the current folder, so that relative paths still work: files are copied, and folders
 //! are linked. It is not beside the report, because CI jobs upload that.
@@ -24,7 +24,7 @@ pub fn validate(args: &Args) -> Result<(), Failure> {
     match Vec::from_iter(path.components().filter(|part| *part != Component::CurDir))[..] {
         [Component::Normal(_)] => Ok(()),
         _ => Err(Failure::usage(
-            "with --seeds, --processed must be a file name without a folder, so that each seed has its own",
+            "with --seeds or --shrink, --processed must be a file name without a folder, so that each run has its own",
         )),
     }
 }

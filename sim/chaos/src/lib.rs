@@ -16,6 +16,7 @@ mod recovery;
 mod report;
 pub mod rule;
 mod run;
+pub mod shrink;
 #[cfg(test)]
 mod tests;
 mod transcript;

@@ -170,7 +170,7 @@ impl Kind {
     }
 
     /// Whether an anchor that names no kind of request waits for this one.
-    pub(super) fn waits_for(self, action: Action) -> bool {
+    pub(crate) fn waits_for(self, action: Action) -> bool {
         matches!(self, Kind::Cluster(_)) || self.actions().contains(&action)
     }
 

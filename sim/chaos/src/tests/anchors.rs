@@ -174,7 +174,7 @@ fn a_corrected_application_gets_its_fault_after_the_deadline() {
         let count = count_until_fault(&mut client, act);
         assert!(counts.contains(&count), "{count}");
         client.process = Some(process(1));
-        client.read_from("billing", "orders", 6);
+        client.read("billing", "orders");
         client.commit(6);
         let report = client.finish();
         assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.lacking);

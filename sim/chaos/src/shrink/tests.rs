@@ -1,0 +1,149 @@
+//! Searches with a function in place of the application.
+
+use std::collections::VecDeque;
+
+use serde_json::json;
+use trialog_sim_base::clock::SECOND;
+
+use super::{Candidate, Shrinker, Trial};
+use crate::faults::{Condition, Disruption, Kind, TimedFault};
+use crate::plan::parse_fault;
+
+const KILL: Kind = Kind::Instance(Disruption::Kill);
+
+/// 24 faults, 2.5 s apart. The only kill has the index 13, and the only rebalance 5.
+fn original() -> Vec<TimedFault> {
+    let faults = (0..24).map(|index| {
+        let (kind, request) = match index {
+            13 => ("instance-kill", "fetch"),
+            5 => ("forced-rebalance", "heartbeat"),
+            _ if index % 2 == 0 => ("lost-response", "commit"),
+            _ => ("leader-crash", "fetch"),
+        };
+        let on = json!({"request": request, "nth": 10 * index + 1, "deadline": "3s"});
+        let at = format!("{}ms", 1000 + 2500 * index);
+        parse_fault(&json!({"kind": kind, "at": at, "on": on})).unwrap()
+    });
+    faults.collect()
+}
+
+/// The result and the number of runs. `reproduces` gets the number of its plan's earlier runs too.
+fn shrink(
+    suspects: &[usize],
+    jobs: usize,
+    reproduces: impl Fn(&[TimedFault], usize) -> bool,
+) -> (Option<Candidate>, usize) {
+    let mut shrinker = Shrinker::new(original(), suspects, jobs);
+    let mut running = VecDeque::new();
+    loop {
+        while running.len() < jobs
+            && let Some(id) = shrinker.start_next()
+        {
+            running.push_back(id);
+        }
+        let Some(id) = running.pop_front() else {
+            return (shrinker.best().cloned(), shrinker.runs());
+        };
+        let candidate = shrinker.candidate(id);
+        let trial = if !shrinker.is_needed(id) {
+            Trial::Cancelled
+        } else if reproduces(&candidate.faults, candidate.runs) {
+            Trial::Reproduced
+        } else {
+            Trial::NotReproduced
+        };
+        shrinker.on_result(id, trial);
+    }
+}
+
+fn count(faults: &[TimedFault], kind: Kind) -> usize {
+    faults.iter().filter(|fault| fault.kind == kind).count()
+}
+
+fn words(candidate: &Candidate) -> Vec<String> {
+    candidate.faults.iter().map(ToString::to_string).collect()
+}
+
+#[test]
+fn the_fault_on_the_path_is_tried_first_and_early() {
+    for (jobs, runs) in [(8, 10), (1, 5)] {
+        let (best, total) = shrink(&[13], jobs, |faults, _| count(faults, KILL) > 0);
+        let best = best.unwrap();
+        assert_eq!(
+            words(&best),
+            ["after 2.0 s, kill an instance at the next fetch"]
+        );
+        assert_eq!((best.reproductions, best.runs, total), (runs, runs, runs));
+    }
+}
+
+#[test]
+fn a_wrong_suspect_or_none_does_not_mislead() {
+    for suspects in [&[2, 99][..], &[]] {
+        let (best, _) = shrink(suspects, 8, |faults, _| count(faults, KILL) > 0);
+        assert_eq!(best.unwrap().faults.len(), 1);
+    }
+}
+
+#[test]
+fn two_faults_that_are_far_apart_are_found() {
+    let (best, _) = shrink(&[13], 8, |faults, _| {
+        count(faults, KILL) > 0 && count(faults, Kind::ForcedRebalance) > 0
+    });
+    let best = best.unwrap();
+    assert_eq!((best.faults.len(), best.reproductions), (2, 10), "{best:?}");
+    assert!(best.faults[1].at <= Some(6 * SECOND));
+}
+
+#[test]
+fn a_fault_moves_only_as_far_as_it_still_reproduces() {
+    let is_late_kill = |fault: &TimedFault| fault.kind == KILL && fault.at >= Some(7 * SECOND);
+    let (best, _) = shrink(&[13], 8, |faults, _| faults.iter().any(is_late_kill));
+    assert_eq!(
+        words(&best.unwrap()),
+        ["after 8.3 s, kill an instance at the next fetch"]
+    );
+}
+
+#[test]
+fn an_unreliable_kill_gets_the_condition_that_makes_it_harmful() {
+    let condition = Some(Condition::ReceivedWithoutCommit);
+    let (best, _) = shrink(&[13], 8, |faults, runs| {
+        let mut kills = faults.iter().filter(|fault| fault.kind == KILL);
+        kills.any(|kill| runs % 2 == 0 || kill.on.as_ref().unwrap().condition == condition)
+    });
+    let best = best.unwrap();
+    assert_eq!((best.faults.len(), best.reproductions), (1, 10));
+    assert_eq!(best.faults[0].on.as_ref().unwrap().condition, condition);
+}
+
+#[test]
+fn a_fault_that_stays_unreliable_comes_twice() {
+    let (best, _) = shrink(&[13], 8, |faults, runs| count(faults, KILL) > runs % 2);
+    let best = best.unwrap();
+    assert_eq!(
+        (
+            count(&best.faults, KILL),
+            best.faults.len(),
+            best.reproductions
+        ),
+        (2, 2, 10)
+    );
+}
+
+#[test]
+fn a_rare_finding_ends_with_an_honest_tally_and_an_absent_one_with_nothing() {
+    for jobs in [1, 8] {
+        let (best, total) = shrink(&[13], jobs, |faults, runs| {
+            count(faults, KILL) > 0 && runs % 4 == 0
+        });
+        let best = best.unwrap();
+        assert_eq!(
+            (best.faults.len(), best.reproductions, best.runs),
+            (1, 3, 10)
+        );
+        assert!(total <= 100);
+        let (best, total) = shrink(&[13], jobs, |_, _| false);
+        assert!(best.is_none() && total < 20);
+    }
+}
