@@ -4,7 +4,7 @@ import os
 import signal
 import subprocess
 import sys
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 from confluent_kafka import Consumer, KafkaException, Producer
@@ -39,7 +39,8 @@ class Billing:
         order = self.consumer.poll(TIMEOUT)
         after_poll()
         try:
-            self.process(order)
+            self.write_invoice(order)
+            self.commit(order)
         except KafkaException:
             if self.is_transactional:
                 self.producer.abort_transaction(TIMEOUT)
@@ -47,11 +48,13 @@ class Billing:
             self.connect()
             self.process_one()
 
-    def process(self, order):
+    def write_invoice(self, order):
         if self.is_transactional:
             self.producer.begin_transaction()
         self.producer.produce("invoices", key=order.key(), value="paid")
         assert self.producer.flush(TIMEOUT) == 0
+
+    def commit(self, order):
         if self.is_transactional:
             offsets = self.consumer.position(self.consumer.assignment())
             group = self.consumer.consumer_group_metadata()
@@ -61,23 +64,18 @@ class Billing:
             self.consumer.commit(order, asynchronous=False)
 
 
-class RepeatsAfterAnError(Billing):
-    """Takes a connection that is lost during its commit for a failed transaction."""
-
-    def __init__(self, servers, **producer):
-        self.errors = []
-        super().__init__(servers, **producer)
+class RepeatsAfterATimeout(Billing):
+    """Takes a commit without a quick response for a failed one, and processes the order again."""
 
     def connect(self):
-        self.settings["error_cb"] = self.errors.append
-        self.settings["log.connection.close"] = True
+        # The library's own retry must not come in time.
+        self.settings |= {"reconnect.backoff.ms": 1000, "retry.backoff.ms": 1000}
         super().connect()
 
-    def process(self, order):
-        super().process(order)
-        self.consumer.poll(0.1)
-        if self.errors:
-            super().process(order)
+    def commit(self, order):
+        with ThreadPoolExecutor() as pool:
+            if not wait([pool.submit(super().commit, order)], timeout=0.2).done:
+                self.write_invoice(order)
 
 
 def at_request(method, *arguments):
@@ -97,14 +95,14 @@ TRANSACTIONAL = {"transactional.id": "billing"}
 CASES = [
     (at_request("lose_response", "write"), Billing, {}, {"duplicated", "repeated"}),
     (at_request("lose_response", "write"), Billing, IDEMPOTENT, set()),
-    (at_request("lose_response", "commit"), RepeatsAfterAnError, IDEMPOTENT, {"repeated"}),
+    (at_request("lose_response", "commit"), RepeatsAfterATimeout, IDEMPOTENT, {"repeated"}),
     (at_request("lose_response", "commit"), Billing, IDEMPOTENT, set()),
     (at_request("lose_response", "end-transaction"), Billing, TRANSACTIONAL, set()),
     (at_request("cut_power"), Billing, {"acks": 1}, {"lost", "missing"}),
     (at_request("cut_power"), Billing, TRANSACTIONAL, set()),
     (at_request("isolate_leader"), Billing, {"acks": 1}, {"lost", "missing"}),
     (at_request("isolate_leader"), Billing, TRANSACTIONAL, set()),
-    (at_request("crash_coordinator"), RepeatsAfterAnError, IDEMPOTENT, {"repeated"}),
+    (at_request("crash_coordinator"), RepeatsAfterATimeout, IDEMPOTENT, {"repeated"}),
     (at_request("crash_coordinator"), Billing, TRANSACTIONAL, set()),
     (rebalance, Billing, IDEMPOTENT, {"repeated"}),
     (rebalance, Billing, TRANSACTIONAL, set()),

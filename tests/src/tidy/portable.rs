@@ -20,6 +20,8 @@ const COMMON_PATHS: &[&str] = &[
     "/etc/trialog/",
     // Prometheus's HTTP API.
     "/api/v1/query",
+    // The HTTP interface of `trialog chaos --test-api`.
+    "/faults/",
     "/etc/kafka/secrets",
     "/opt/kafka/bin/",
     "/usr/share",

@@ -47,7 +47,7 @@ fn the_interface_needs_its_token_and_bounds_each_request() {
     let line = lines.next().expect("a line").expect("text");
     let greeting: Value = serde_json::from_str(&line).expect("JSON");
     let [url, token] = ["url", "token"].map(|field| greeting[field].as_str().expect(field));
-    let address = url.strip_prefix("http://").expect("a URL");
+    let (_, address) = url.split_once("//").expect("a URL");
     assert!(address.starts_with("127.0.0.1:"), "{address}");
 
     // The other requests are served while this body is missing.
