@@ -32,6 +32,7 @@ mod test_api;
 mod worker;
 mod working_folder;
 
+use std::collections::BTreeSet;
 use std::path::{self, Path};
 use std::sync::mpsc;
 use std::time::{Duration, Instant, SystemTime};
@@ -74,9 +75,12 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         junit::write_unfinished(path)?;
     }
     if args.test_api {
-        // A test should have the same faults each time.
+        // A test gets no random faults, and the same details of its own faults each time.
         args.seed.get_or_insert(1);
-        let plan = Plan::default();
+        let plan = Plan {
+            kinds: Some(BTreeSet::new()),
+            ..Plan::default()
+        };
         return test_api::run(&args, &plan, settings::of(&args, &plan)?);
     }
     match args.worker {

@@ -170,14 +170,10 @@ impl Connection {
         };
         let id = response_correlation_id(&frame).ok();
         if let Some(client) = self.client
-            && let Some(request) = self
+            && let Some(mut request) = self
                 .in_flight
                 .pop_front_if(|request| Some(request.correlation_id) == id)
         {
-            if request.is_lost {
-                self.in_flight.push_front(request);
-                return Err(Broken);
-            }
             let exchange = Exchange {
                 now,
                 view,
@@ -185,6 +181,11 @@ impl Connection {
                 node: self.node,
                 version: request.version,
             };
+            if request.is_lost {
+                history.on_lost_response(&exchange, &mut request.pending, frame);
+                self.in_flight.push_front(request);
+                return Err(Broken);
+            }
             history.on_response(&exchange, request.pending, frame.clone());
         }
         let translated = self.endpoints.translate(&frame);

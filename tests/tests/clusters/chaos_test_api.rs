@@ -75,6 +75,9 @@ fn the_interface_needs_its_token_and_bounds_each_request() {
         let stream = connect(address, &(head(request, token, body.len()) + body));
         assert_response(stream, status, text);
     }
+    // A run lists each kind of fault that it may draw.
+    let verdict = connect(address, &head("POST /verdict", token, 0));
+    assert_response(verdict, 200, r#""faults":[]"#);
     assert_response(slow, 408, "did not arrive");
 
     // This closes its stdin.

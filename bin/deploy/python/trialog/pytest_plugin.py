@@ -28,6 +28,8 @@ def trialog(request: pytest.FixtureRequest) -> Iterator[Cluster]:
         # pytest keeps this folder, and so the report, for a few runs.
         options.setdefault("out", request.getfixturevalue("tmp_path_factory").mktemp("trialog"))
         cluster = SimulatedCluster(*args, **options)
+    elif options.keys() & {"input", "output", "topics"}:
+        raise TypeError("pytest.mark.trialog takes topics and a rule only with simulated=True")
     else:
         cluster = Cluster(*args, **options)
     with cluster:

@@ -115,8 +115,8 @@ impl Reads {
             .is_some_and(|reads| reads.has_position)
     }
 
-    /// The next consumer with this client id may start anywhere without rewinding.
-    pub(super) fn on_leave(&mut self, client: ClientNo) {
+    /// This client, or the next consumer with its id, may start anywhere without rewinding.
+    pub(super) fn forget_commits(&mut self, client: ClientNo) {
         for reads in self.partitions.values_mut() {
             if let Some(reader) = reads.readers.get_mut(&client) {
                 reader.committed = None;

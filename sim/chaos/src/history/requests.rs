@@ -336,7 +336,7 @@ impl History {
         match epoch {
             ..0 => {
                 self.clients.on_leave(&group);
-                self.reads.on_leave(exchange.client);
+                self.reads.forget_commits(exchange.client);
             }
             _ => self.clients.on_heartbeat(
                 exchange.client,

@@ -27,6 +27,24 @@ macro_rules! accepted {
 }
 
 impl History {
+    /// A fault keeps this response from the application. A commit has moved its group's offsets all
+    /// the same, and no later one may follow. The logs show what a write has stored.
+    pub fn on_lost_response(
+        &mut self,
+        exchange: &Exchange<'_>,
+        pending: &mut Pending,
+        frame: Bytes,
+    ) {
+        if matches!(
+            pending,
+            Pending::Commit { .. } | Pending::EndTransaction { .. }
+        ) {
+            self.on_response(exchange, std::mem::replace(pending, Pending::Other), frame);
+            // The client cannot know of this commit, so a return to its records is no rewind.
+            self.reads.forget_commits(exchange.client);
+        }
+    }
+
     /// `None` if the response is malformed.
     pub fn on_response(
         &mut self,

@@ -5,9 +5,11 @@ use trialog_core::ids::NodeId;
 use trialog_sim_base::Verdict;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 
+use super::diagnosis::{self, Client};
 use super::{Producer, causes, settings};
 use crate::faults::{Kind, Selection};
 use crate::plan::parse_fault;
+use crate::rule::{Inputs, Origin, Rule, Sink};
 use crate::verdict::Cause;
 use crate::{Report, Run, Settings};
 
@@ -82,4 +84,53 @@ fn a_test_whose_fault_never_came_has_that_as_its_only_reason() {
         conclude(&mut producer.run).0.lacking,
         ["a planned fault was never injected: lose the response to the next commit"]
     );
+}
+
+/// Has received the records a and b, which must each reach `invoices` once. It stays connected.
+fn consumer() -> Client {
+    let rule = Some(Rule {
+        origin: Origin::Topics(Inputs::one("orders")),
+        sinks: vec![Sink::Topic("invoices".to_owned())],
+        is_fan_out: false,
+        may_drop: None,
+        is_exactly_once: true,
+    });
+    let mut client = Client::new(Settings {
+        rule,
+        duration: None,
+        ..diagnosis::settings()
+    });
+    client.run.host_test();
+    client.run.on_open(NodeId(1), None);
+    client.find_coordinator();
+    client.write("orders", "ab");
+    client.read("billing", "orders");
+    client
+}
+
+#[test]
+fn a_last_commit_counts_although_its_response_is_lost() {
+    for (results, expected) in [("ab", None), ("a", Some(Cause::CommitBeforeProcessing))] {
+        let mut client = consumer();
+        client.write("invoices", results);
+        lose_response(&mut client.run, "commit");
+        client.commit(2);
+        let (report, _) = conclude(&mut client.run);
+        assert_eq!(causes(&report), Vec::from_iter(expected));
+        assert!(report.lacking.is_empty(), "{:?}", report.lacking);
+    }
+}
+
+#[test]
+fn an_idle_application_with_work_left_is_inconclusive_and_not_stalled() {
+    for results in ["a", "ab"] {
+        let mut client = consumer();
+        client.write("invoices", results);
+        lose_response(&mut client.run, "commit");
+        client.commit(1);
+        let (report, seconds) = conclude(&mut client.run);
+        assert_eq!((report.verdict(), seconds), (Verdict::Inconclusive, 4));
+        let reason = report.lacking.last().unwrap();
+        assert!(reason.contains("not committed 1 input record"), "{reason}");
+    }
 }
