@@ -181,7 +181,10 @@ impl Run {
         if self.settings.faults.tail.is_some() {
             return None;
         }
-        let advice = "select more faults with --faults or --disrupt, or see --until-covered";
+        let advice = match self.test {
+            Some(_) => "arm one at a write or a commit while it has work, and state a rule",
+            None => "select more faults with --faults or --disrupt, or see --until-covered",
+        };
         let mut results = list.properties.iter();
         let stated = results.clone().find(|result| {
             STATED.iter().any(|stated| stated.texts().0 == result.name)
