@@ -165,15 +165,20 @@ fn only_a_join_may_be_fed_an_id_twice() {
 
 #[test]
 fn a_lost_buffer_has_the_kill_and_the_group_even_if_the_rule_has_one_input() {
-    for inputs in [both(true), Inputs::one("orders")] {
+    let orders = Inputs::one("orders");
+    // A payer derives the payments from the orders, and has the client id of the join.
+    for (inputs, has_payer) in [(both(true), false), (orders.clone(), false), (orders, true)] {
         let mut settings = settings(inputs);
         settings.faults.kinds = [Kind::Instance(Disruption::Kill)].into();
         settings.duration = Some(25 * SECOND);
         let mut client = Client::new(settings);
         client.find_coordinator();
         client.write("orders", "abcdef");
-        client.write("payments", "abcd");
         client.process = Some(process(0));
+        if has_payer {
+            client.read("payer", "orders");
+        }
+        client.write("payments", "abcd");
         client.read("shop", "payments");
         client.commit(4);
         client.read("shop", "orders");
@@ -183,9 +188,12 @@ fn a_lost_buffer_has_the_kill_and_the_group_even_if_the_rule_has_one_input() {
             !client.run.faults().is_empty()
         }));
         client.run.on_terminated(process(0));
-        client.process = None;
-        client.write("payments", "ef");
         client.process = Some(process(1));
+        if has_payer {
+            client.read_from("payer", "orders", 4);
+            client.commit(6);
+        }
+        client.write("payments", "ef");
         client.read_from("shop", "payments", 4);
         client.commit(6);
         let report = client.finish();

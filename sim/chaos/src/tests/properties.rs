@@ -236,7 +236,9 @@ fn a_run_passes_only_if_it_has_exercised_a_property_and_each_stated_one() {
         while !client.run.is_complete() {
             client.fetch(0);
         }
-        client.run.on_checked(CheckOutcome::Passed);
+        if has_check {
+            client.run.on_checked(CheckOutcome::Passed);
+        }
         let report = client.finish();
         assert_eq!(status(&report, "liveness"), Some(Status::Held));
         assert_eq!(report.verdict(), verdict, "{:?}", report.lacking);

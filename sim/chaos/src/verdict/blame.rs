@@ -17,7 +17,7 @@ use super::{Cause, Ending, Evidence};
 use crate::history::{Attempt, CommitKind, Id, Located, ShareState};
 use crate::report::counted;
 use crate::rule::Sink;
-use handovers::Receipt;
+use joins::Wait;
 
 /// An input record, and the number of results that have its id.
 pub type Input<'a> = (Located<'a>, usize);
@@ -37,8 +37,8 @@ struct Case<'r, 'a> {
     suspects: Vec<Hop<'r, 'a>>,
     /// The hops that a group had to join. One of them is the only suspect.
     sides: Vec<Hop<'r, 'a>>,
-    /// The suspect has waited in vain for a partner, which had this delivery.
-    late_partner: Option<(Hop<'r, 'a>, Receipt)>,
+    /// The suspect has waited for its partner during a handover.
+    wait: Option<Wait<'r, 'a>>,
 }
 
 impl<'r, 'a> Blame<'r, 'a> {
@@ -63,7 +63,7 @@ impl<'r, 'a> Blame<'r, 'a> {
         let cases = self.cases(inputs, |hops, _| self.route.dead_ends(hops));
         for cases in by_stage(cases.map(|case| self.narrow_to_side(case))) {
             let stage = cases[0].hop().stage;
-            let outputs = self.route.outputs(cases[0].hop());
+            let outputs = self.route.outputs(cases[0].hop(), &cases[0].sides);
             let records = cases.iter().map(|case| case.hop().record);
             let records = set_of(records.map(|copy| (copy.partition, copy.record.offset)));
             let dropped = dropped_record(history, stage, &records, &outputs);
@@ -74,7 +74,10 @@ impl<'r, 'a> Blame<'r, 'a> {
                 .all(|case| self.is_redelivered_in_vain(case, &outputs))
                 && cases.iter().any(|case| self.has_moved_on(case, &records));
             for case in &cases {
-                let has_waited = case.late_partner.is_some() && is_passed(case.hop());
+                // A send of an earlier process is no excuse: the partner's receiver had to repeat it.
+                let wait = case.wait.filter(|wait| {
+                    is_passed(case.hop()) && !self.has_sent(wait.until.0, case.output(&outputs))
+                });
                 let mut suspects = case.suspects.iter().chain(&case.sides);
                 let is_passed = is_opaque_drained && suspects.all(is_passed);
                 if !is_passed && (ending != Ending::Stalled || case.input.log.is_deleted()) {
@@ -92,7 +95,10 @@ impl<'r, 'a> Blame<'r, 'a> {
                         Cause::OutputLost.into()
                     }
                     _ if !is_traced => Cause::Untraced.because(self.describe_suspects(case)),
-                    (_, None) if has_waited => case.lost_join_buffer(),
+                    _ if wait.is_some() => Diagnosis {
+                        cause: Cause::LostJoinBuffer,
+                        evidence: wait.map(|wait| wait.describe(case.hop())),
+                    },
                     (None, _) if skips_redeliveries && is_passed => Cause::SkippedRedelivery.into(),
                     (None, None) if trail.deliveries.is_some() && dropped.is_some() => Diagnosis {
                         cause: Cause::DroppedRecord,
@@ -144,7 +150,7 @@ impl<'r, 'a> Blame<'r, 'a> {
         };
         let has_opaque_stage = self.route.opaque_stages().next().is_some();
         for cases in by_stage(self.cases(inputs, origin)) {
-            let outputs = self.route.outputs(cases[0].hop());
+            let outputs = self.route.outputs(cases[0].hop(), &cases[0].sides);
             for case in &cases {
                 let Hop { stage, record, .. } = *case.hop();
                 let trail = self.trail(case.hop());
@@ -196,7 +202,7 @@ impl<'r, 'a> Blame<'r, 'a> {
                 suspects: suspects(&hops, results),
                 hops,
                 sides: Vec::new(),
-                late_partner: None,
+                wait: None,
             }
         })
     }
@@ -301,13 +307,14 @@ impl<'r, 'a> Case<'r, 'a> {
     }
 }
 
-/// Groups the cases by the topic of their last suspect.
+/// Groups the cases by the topic of their last suspect, and by the size of its join.
 fn by_stage<'r, 'a: 'r>(
     cases: impl Iterator<Item = Case<'r, 'a>>,
 ) -> impl Iterator<Item = Vec<Case<'r, 'a>>> {
-    let mut stages: BTreeMap<&str, Vec<Case<'r, 'a>>> = BTreeMap::new();
+    let mut stages: BTreeMap<(&str, usize), Vec<Case<'r, 'a>>> = BTreeMap::new();
     for case in cases {
-        stages.entry(case.hop().stage.topic).or_default().push(case);
+        let key = (case.hop().stage.topic, case.sides.len());
+        stages.entry(key).or_default().push(case);
     }
     stages.into_values()
 }

@@ -181,11 +181,15 @@ impl<'a> Route<'a> {
         stages.filter(|stage| stage.is_opaque && !stage.groups.is_empty())
     }
 
-    /// The last send of each id to the place that comes after this hop's topic.
-    pub fn outputs(&self, hop: &Hop<'_, 'a>) -> BTreeMap<Id, &'a Attempt> {
+    /// The last send of each id to the place that comes after this hop's topic. The
+    /// other `sides` of a join do not.
+    pub fn outputs(&self, hop: &Hop<'_, 'a>, sides: &[Hop<'_, 'a>]) -> BTreeMap<Id, &'a Attempt> {
         let mut next: BTreeMap<Id, (u64, &Attempt)> = BTreeMap::new();
         for (index, stage) in self.stages.iter().enumerate().skip(1) {
-            if stage.to_results == Order::Always && self.edges.contains(&(hop.index, index)) {
+            if stage.to_results == Order::Always
+                && self.edges.contains(&(hop.index, index))
+                && sides.iter().all(|side| side.index != index)
+            {
                 for (id, attempt) in &stage.last_sends {
                     let send = (stage.first_sends[id], *attempt);
                     let earliest = next.entry(*id).or_insert(send);

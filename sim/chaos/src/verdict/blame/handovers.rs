@@ -34,9 +34,12 @@ impl<'r, 'a> Blame<'r, 'a> {
         let Some([first, last]) = self.trail(case.hop()).deliveries else {
             return false;
         };
-        let sender = case.output(outputs).map(|output| output.client);
-        let has_sent = sender.is_some_and(|sender| self.is_same_process(sender, last.0));
-        !self.is_same_process(first.0, last.0) && !has_sent
+        !self.is_same_process(first.0, last.0) && !self.has_sent(last.0, case.output(outputs))
+    }
+
+    /// Whether the process of this receiver has sent the output.
+    pub(super) fn has_sent(&self, receiver: ClientNo, output: Option<&Attempt>) -> bool {
+        output.is_some_and(|output| self.is_same_process(output.client, receiver))
     }
 
     /// Whether the last receiver has lived on, or has completed the last record that it committed.
@@ -60,7 +63,7 @@ impl<'r, 'a> Blame<'r, 'a> {
     ) -> Option<Occasion> {
         let [first, last] = self.trail(case.hop()).deliveries?;
         let (receipt, until) = match cause {
-            Cause::LostJoinBuffer => (last, case.late_partner?.1.1),
+            Cause::LostJoinBuffer => (case.wait?.since, case.wait?.until.1),
             Cause::SkippedRedelivery => (first, last.1),
             Cause::Untraced => {
                 let receipts = case.hops.iter().filter_map(|hop| self.last_receipt(hop));

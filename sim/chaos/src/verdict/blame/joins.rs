@@ -3,10 +3,20 @@
 //! A group *joins* the topics in which an id ends if it reads all of them, and if each of them
 //! leads to the results. That holds with or without `--join`, and at any stage.
 
+use super::handovers::Receipt;
 use super::{Blame, Case};
 use crate::report::seconds;
-use crate::verdict::cause::{Cause, Diagnosis};
 use crate::verdict::route::Hop;
+
+/// The time for which a record of a join had to be kept.
+#[derive(Clone, Copy)]
+pub struct Wait<'r, 'a> {
+    /// The delivery of the record.
+    pub since: Receipt,
+    /// That of its partner.
+    pub until: Receipt,
+    partner: Hop<'r, 'a>,
+}
 
 impl<'r, 'a> Blame<'r, 'a> {
     /// Leaves a join one suspect: a record that was never delivered, or else the first if the
@@ -15,12 +25,15 @@ impl<'r, 'a> Blame<'r, 'a> {
         let Some(sides) = sides(&case.hops, &case.suspects) else {
             return case;
         };
-        let mut receipts =
-            Vec::from_iter(sides.iter().map(|side| (*side, self.last_receipt(side))));
+        let mut receipts = Vec::from_iter(sides.iter().map(|side| (*side, self.receipt(side))));
         receipts.sort_by_key(|(_, receipt)| receipt.map(|(_, at)| at));
         let suspect = match receipts[..] {
             [(first, Some(early)), .., (last, Some(late))] if self.is_handed_over(early, late) => {
-                case.late_partner = Some((last, late));
+                case.wait = Some(Wait {
+                    since: early,
+                    until: late,
+                    partner: last,
+                });
                 first
             }
             [(_, Some(_)), .., (last, _)] => last,
@@ -30,23 +43,27 @@ impl<'r, 'a> Blame<'r, 'a> {
         case.sides = sides;
         case
     }
+
+    /// The group's last delivery of a side. If another group reads the topic with the same client
+    /// id, a later delivery may be that group's, so the first one counts.
+    fn receipt(&self, side: &Hop<'r, 'a>) -> Option<Receipt> {
+        let [first, last] = self.trail(side).deliveries?;
+        let groups = side.stage.workers.groups(side.record.partition);
+        let groups = groups.filter(|(_, group)| group.readers.contains(&last.0));
+        Some(if groups.count() > 1 { first } else { last })
+    }
 }
 
-impl Case<'_, '_> {
-    pub(super) fn lost_join_buffer(&self) -> Diagnosis {
-        let evidence = self.late_partner.map(|(partner, (_, at))| {
-            format!(
-                "The record at offset {} was not delivered again. Its partner, at offset {} of {}, was received at {}, by another process or after a rebalance.",
-                self.hop().record.record.offset,
-                partner.record.record.offset,
-                partner.record.log.name,
-                seconds(at)
-            )
-        });
-        Diagnosis {
-            cause: Cause::LostJoinBuffer,
-            evidence,
-        }
+impl Wait<'_, '_> {
+    pub fn describe(&self, waiting: &Hop<'_, '_>) -> String {
+        format!(
+            "The record at offset {} was received at {}. Its partner, at offset {} of {}, was last received at {}, by another process or after a rebalance.",
+            waiting.record.record.offset,
+            seconds(self.since.1),
+            self.partner.record.record.offset,
+            self.partner.record.log.name,
+            seconds(self.until.1)
+        )
     }
 }
 
