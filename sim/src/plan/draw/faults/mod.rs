@@ -273,10 +273,12 @@ impl Schedule<'_> {
         let kinds = self.enabled_kinds();
         let opening = self.opening_faults(&kinds);
         let (episodic, independent): (Kinds, Kinds) = kinds
-            .into_iter()
+            .iter()
+            .copied()
             .partition(|kind| !is_storm && episodes::is_disruptive(*kind));
         self.episodes(&episodic);
         self.independent_faults(&independent);
+        self.close(&kinds);
         self.open_with(opening);
     }
 

@@ -5,7 +5,7 @@
 //! Unlike [`diverged_uploads`](super::diverged_uploads), each stage ends as soon as it has had its
 //! effect, so that the fault fits into a tiny seed. It too has a topic without clients.
 
-use trialog_core::ids::Offset;
+use trialog_core::ids::{Offset, PartitionIndex};
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::machine::{machine_of, node_id};
 use trialog_sim_base::net::MachineId;
@@ -25,7 +25,9 @@ const FOLLOWER_DOWNTIME: u64 = 100 * MILLISECOND;
 /// How long the follower cannot fetch. It exceeds the interval of uploads.
 const BLOCKED: u64 = 3 * SECOND;
 const LEADER_DOWNTIME: u64 = 1500 * MILLISECOND;
-const SHARED_RECORDS: i64 = 12;
+const SHARED_RECORDS: i64 = 8;
+/// The follower stops while the active segment has fewer records. A segment takes at least six.
+const SHARED_OF_SEGMENT: i64 = 3;
 /// The new leader passes the end of the forked segment with this many records.
 const NEW_RECORDS: i64 = 15;
 const TIMEOUT: u64 = 20 * SECOND;
@@ -81,10 +83,10 @@ impl Targeted for ForkedUpload {
         let all_are_active = state.replicas.iter().all(|id| image.is_active(*id));
         let leader = machine_of(state.leader.0)?;
         let (end, copied_end) = view(env, TOPIC, leader).map(|log| (log.end, log.copied_end))?;
-        let value = vec![0; fault.draws.between(100, 250) as usize];
+        let value = vec![0; fault.draws.between(60, 120) as usize];
         produce(env, leader, (topic_id, 0), 1, value.into());
         match self.stage {
-            Stage::Replicating if end.0 >= SHARED_RECORDS => {
+            Stage::Replicating if end.0 >= SHARED_RECORDS && has_just_rolled(env, leader, end)? => {
                 let follower = machine_of(*state.isr.iter().find(|id| **id != state.leader.0)?)?;
                 env.emit_fault(follower, || Injection::Begin {
                     fault: fault.name(),
@@ -113,4 +115,12 @@ impl Targeted for ForkedUpload {
         }
         None
     }
+}
+
+fn has_just_rolled(env: &Env, leader: MachineId, end: Offset) -> Option<bool> {
+    let node = env.machines[leader].node()?;
+    let topic = node.image().topics.id(TOPIC)?;
+    let log = node.store().find(topic, PartitionIndex(0))?;
+    let recent = Offset(end.0 - SHARED_OF_SEGMENT);
+    Some(node.store().closed_segment(log, recent).is_some())
 }
