@@ -121,6 +121,12 @@ fn collect(seed: u64, status: ExitStatus, json: &str, args: &Args) -> Result<Out
             if args.json {
                 exit::print(json.trim_end())?;
             }
+            // A worker's paths are absolute, but a user copies this one into a repository.
+            if let Ok(folder) = std::env::current_dir()
+                && let Some(Ok(plan)) = outcome.plan.as_ref().map(|plan| plan.strip_prefix(folder))
+            {
+                outcome.plan = Some(plan.to_owned());
+            }
             if outcome.verdict() == Verdict::Passed && !status.success() {
                 outcome.lacking.push(ended);
             }

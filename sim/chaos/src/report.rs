@@ -120,24 +120,28 @@ impl Report {
         saved.map(|fault| *fault).collect()
     }
 
-    /// The indexes of the faults that most likely exposed the violation. Those on the path of its
-    /// first record come first.
+    /// The indexes of the faults that most likely exposed the violation, or another finding of its
+    /// kind. Those on the path of a record come first.
     #[must_use]
     pub fn suspects(&self) -> Vec<usize> {
-        let Some(finding) = self.violation() else {
-            return Vec::new();
-        };
+        let kind = self.violation().map(|finding| finding.kind);
+        let findings = self.findings.iter();
+        let findings = findings.filter(|finding| Some(finding.kind) == kind);
         let is_on_path = |fault: &Injected| {
             let at_ms = Some(fault.at_ns / MILLISECOND);
-            let mut steps = finding.path.iter();
+            let mut steps = findings.clone().flat_map(|finding| &finding.path);
             steps.any(|step| step.at_ms == at_ms && step.text == fault.description)
         };
-        let mut suspects = Vec::from_iter(
-            (self.faults.iter().enumerate())
-                .filter(|(_, fault)| is_on_path(fault) || finding.faults.contains(fault)),
-        );
-        suspects.sort_by_key(|(_, fault)| !is_on_path(fault));
-        suspects.into_iter().map(|(index, _)| index).collect()
+        let is_suspect = |index: &usize| {
+            let fault = &self.faults[*index];
+            is_on_path(fault)
+                || findings
+                    .clone()
+                    .any(|finding| finding.faults.contains(fault))
+        };
+        let mut suspects = Vec::from_iter((0..self.faults.len()).filter(is_suspect));
+        suspects.sort_by_key(|index| !is_on_path(&self.faults[*index]));
+        suspects
     }
 
     /// The number of faults of each kind.

@@ -266,7 +266,8 @@ impl TimedFault {
         };
         text.extend(self.node.iter().map(|node| format!(" on node {node}")));
         text.extend(self.peer.iter().map(|peer| format!(" and node {peer}")));
-        text.extend(self.duration.map(|time| format!(" for {}", seconds(time))));
+        let duration = self.duration.filter(|time| *time > 0);
+        text.extend(duration.map(|time| format!(" for {}", seconds(time))));
         text
     }
 }

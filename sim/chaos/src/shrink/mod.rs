@@ -23,6 +23,8 @@ const RUNS: usize = 10;
 const SEQUENTIAL_RUNS: usize = 5;
 /// A candidate with more failures cannot reproduce nine times in ten.
 const FAILURES_MAX: usize = 1;
+/// Once so many candidates have proved unreliable, a repetition is tried before further variations.
+const UNRELIABLE_MAX: usize = 3;
 /// The search chooses a candidate after so many results, side by side or one at a time.
 const RESULTS_MAX: usize = 80;
 const SEQUENTIAL_RESULTS_MAX: usize = 30;
@@ -41,7 +43,17 @@ pub struct Candidate {
     tries: usize,
     /// The index of the initial candidate from which it derives. A lower one is more suspect.
     lineage: usize,
-    is_variation: bool,
+    derivation: Derivation,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Derivation {
+    /// Some faults of the original run, perhaps earlier.
+    Reduction,
+    /// An unreliable candidate with another aim.
+    Variation,
+    /// An unreliable candidate twice.
+    Repetition,
 }
 
 /// Identifies a candidate.
@@ -114,13 +126,15 @@ impl Shrinker {
             }
         }
         if parent.is_unreliable() && !was_unreliable {
-            let mut variations = Vec::from_iter(candidates::repetition(&parent.faults));
-            if !parent.is_variation {
-                variations.extend(candidates::variations(&parent.faults, &self.original));
+            let repetition = candidates::repetition(&parent.faults);
+            let mut plans = Vec::from_iter(repetition.map(|plan| (plan, Derivation::Repetition)));
+            if parent.derivation == Derivation::Reduction {
+                let variations = candidates::variations(&parent.faults, &self.original).into_iter();
+                plans.extend(variations.map(|plan| (plan, Derivation::Variation)));
             }
-            for faults in variations {
+            for (faults, derivation) in plans {
                 self.add(Candidate {
-                    is_variation: true,
+                    derivation,
                     ..Candidate::new(faults, 1, parent.lineage)
                 });
             }
@@ -169,7 +183,14 @@ impl Shrinker {
     fn preference(&self, index: usize) -> (usize, u64, usize, usize) {
         let candidate = &self.candidates[index];
         let start = candidates::start(&candidate.faults).max(candidates::EARLY);
-        (candidate.faults.len(), start, candidate.lineage, index)
+        let unreliable = self.candidates.iter().filter(|other| other.is_unreliable());
+        let size = match candidate.derivation {
+            Derivation::Repetition if unreliable.count() >= UNRELIABLE_MAX => {
+                candidate.faults.len() / 2
+            }
+            _ => candidate.faults.len(),
+        };
+        (size, start, candidate.lineage, index)
     }
 
     fn most_preferred(&self, is_meant: impl Fn(&Candidate) -> bool) -> Option<usize> {
@@ -237,7 +258,7 @@ impl Candidate {
             running: 0,
             tries,
             lineage,
-            is_variation: false,
+            derivation: Derivation::Reduction,
         }
     }
 
