@@ -24,19 +24,33 @@ fn shell(home: &Path, text: &str) -> (Option<i32>, String) {
 
 #[test]
 #[ignore = "needs kcat"]
-fn kcat_loses_records_with_acks_1_and_none_with_idempotence() {
+fn a_loss_of_kcat_is_found_shrunk_and_replayed_until_it_is_fixed() {
     let readme = std::fs::read_to_string(root().join("README.md")).expect("the README");
-    let command = readme
+    let block = readme
         .lines()
-        .find(|line| line.contains("| trialog chaos "))
-        .expect("the command");
-    let command = command.replace("seq ", "seq -f PRIVATE%.0f ");
+        .skip_while(|line| !line.starts_with("producer="));
+    let [producer, shrink, fixed] = Vec::from_iter(block.take(3))[..] else {
+        panic!("the README has three commands");
+    };
+    let producer = producer.replace("seq ", "seq -f PRIVATE%.0f ");
     let home = tempfile::tempdir().expect("a directory");
-    let (code, out) = shell(home.path(), &command);
+    // The runs mostly wait, so more of them at once keep the test short.
+    let shrink = shrink.replace("--duration 20s", "--duration 12s --jobs 12");
+    let (code, out) = shell(home.path(), &format!("{producer}\n{shrink}"));
     assert!(
         code == Some(1)
             && out.contains("VIOLATED lost: rdkafka lost")
-            && out.contains("Set acks=all"),
+            && out.contains("Set acks=all")
+            && out.contains("Reproduced `lost` in "),
+        "{out}"
+    );
+
+    let (_, printed) = out.split_once("Replay it with: ").expect("a command");
+    let is_lost =
+        |(code, out): (Option<i32>, String)| code == Some(1) && out.contains("VIOLATED lost");
+    // The plan need not reproduce in every run.
+    assert!(
+        (0..4).any(|_| is_lost(shell(home.path(), printed))),
         "{out}"
     );
 
@@ -48,16 +62,14 @@ fn kcat_loses_records_with_acks_1_and_none_with_idempotence() {
         code == Some(1) && out.contains("at a write by rdkafka") && out.contains("steps exactly"),
         "{out}"
     );
+    // The records and the application's arguments both have this word.
     assert_eq!(
         shell(home.path(), "grep -rl PRIVATE chaos-runs"),
         (Some(1), String::new())
     );
 
-    let (code, out) = shell(
-        home.path(),
-        &command.replace("acks=1", "enable.idempotence=true"),
-    );
-    assert_eq!(code, Some(0), "{out}");
+    let (code, out) = shell(home.path(), &format!("{producer}\n{fixed}"));
+    assert!(code == Some(0) && out.contains("injected: "), "{out}");
 }
 
 #[test]
@@ -69,6 +81,16 @@ fn commands_that_fail_or_test_nothing_do_not_pass() {
         ("--startup 1s -- sleep 1000", 2, "no client connected"),
         ("-- ./absent", 64, "cannot run ./absent"),
         ("--disrupt kill", 64, "needs a command"),
+        (
+            "--shrink --check-command true -- true",
+            64,
+            "Add a --reset-command",
+        ),
+        (
+            "--reset-command false -- true",
+            78,
+            "--reset-command ended with",
+        ),
         (
             "--topic orders:1:9 -- true",
             78,

@@ -119,7 +119,7 @@ fn every_block_of_the_readme_has_a_test() {
             "tests/run",
             // The release workflow runs this one.
             "cargo install --locked --path bin",
-            "seq 300000 | trialog chaos --seed 1 --duration 40s -- kcat -P -b {bootstrap} -t orders -X acks=1",
+            "producer='while seq 100; do sleep 0.1; done | kcat -P -b {bootstrap} -t orders'",
             "trialog sim run --nodes 3 --seeds 1..5",
             "trialog sim replay 1 --mutant AckBeforeSync",
             "trialog dev -n 3",
