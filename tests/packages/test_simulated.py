@@ -4,7 +4,8 @@ import os
 import signal
 import subprocess
 import sys
-from concurrent.futures import ThreadPoolExecutor, wait
+import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from confluent_kafka import Consumer, KafkaException, Producer
@@ -73,9 +74,10 @@ class RepeatsAfterATimeout(Billing):
         super().connect()
 
     def commit(self, order):
-        with ThreadPoolExecutor() as pool:
-            if not wait([pool.submit(super().commit, order)], timeout=0.2).done:
-                self.write_invoice(order)
+        deadline = time.monotonic() + 0.2
+        super().commit(order)
+        if time.monotonic() > deadline:
+            self.write_invoice(order)
 
 
 def at_request(method, *arguments):

@@ -136,7 +136,7 @@ class SimulatedCluster(Cluster):
         nth: int = 1,
         timeout: float = _FAULT_TIMEOUT,
     ) -> Fault:
-        """The broker that receives the request is killed while it writes that record."""
+        """The broker that receives the request is killed, and the client gets no response."""
         on = {"request": request, "group": group, "nth": nth}
         return self._arm("coordinator-crash", on, timeout)
 

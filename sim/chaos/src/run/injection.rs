@@ -183,6 +183,8 @@ impl Run {
         let clients = &mut self.history.clients;
         match (fault.kind, request.process) {
             (Kind::LostResponse, _) if !connection.lose_response() => return None,
+            // The response may outrun the crash, and a test has no second fault to make up for it.
+            (Kind::CoordinatorCrash, _) if self.test.is_some() => _ = connection.lose_response(),
             (Kind::ForcedRebalance, _) => self
                 .evictions
                 .add(clients.take_members(request.client), now),
