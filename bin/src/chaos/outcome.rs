@@ -23,6 +23,7 @@ pub struct Outcome {
     pub suspects: Vec<usize>,
     findings: Vec<Finding>,
     planned: Vec<String>,
+    late_faults: usize,
     trace: Vec<String>,
     coverage: Coverage,
     report: Option<String>,
@@ -81,6 +82,11 @@ impl Outcome {
 
     pub fn has_finding(&self, kind: &str) -> bool {
         self.findings.iter().any(|finding| finding.kind == kind)
+    }
+
+    /// Whether each planned fault came only after its deadline.
+    pub fn is_late(&self) -> bool {
+        self.late_faults > 0 && self.late_faults >= self.planned.len()
     }
 
     /// The verdict, with the kind of its violation or its first reason.

@@ -175,6 +175,7 @@ fn to_json(report: &Report, replay: &str, elapsed: Duration) -> Value {
     result["coverage"] = json!(report.coverage);
     result["findings"] = json!(report.findings);
     result["planned"] = json!(report.planned);
+    result["late_faults"] = json!(report.late_faults);
     result["suspects"] = json!(report.suspects());
     result["records"] = json!(report.figures);
     result["replay"] = replay.into();

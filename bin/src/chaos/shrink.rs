@@ -178,6 +178,9 @@ impl Search<'_> {
             });
         }
         let (trial, result) = match &outcome {
+            Some(outcome) if outcome.has_finding(self.kind) && outcome.is_late() => {
+                (Trial::ReproducedLate, self.kind.to_owned())
+            }
             Some(outcome) if outcome.has_finding(self.kind) => {
                 (Trial::Reproduced, self.kind.to_owned())
             }

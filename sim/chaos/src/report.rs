@@ -41,6 +41,8 @@ pub struct Report {
     pub faults: Vec<Injected>,
     /// Those among them that a plan has listed or a test has armed, in words.
     pub planned: Vec<String>,
+    /// How many of those came only after their deadlines.
+    pub late_faults: usize,
     /// The name of the application's command.
     pub command: Option<String>,
     /// Its output, if the run keeps payloads.

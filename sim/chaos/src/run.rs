@@ -448,6 +448,7 @@ impl Run {
             figures,
             faults: self.faults().to_vec(),
             planned: self.describe_planned_faults(),
+            late_faults: self.script.late,
             rule: self.settings.rule.as_ref().map(Rule::to_string),
             command: None,
             transcript: None,

@@ -21,6 +21,6 @@ pub use kind::{Disruption, Kind};
 pub(crate) use readiness::Readiness;
 pub use schedule::Selection;
 pub(crate) use schedule::{Aim, Planned, Schedule};
-pub(crate) use script::{CONDITION_TIMEOUT, Due, Fit, Script};
+pub(crate) use script::{CONDITION_TIMEOUT, COUNT_TIMEOUT, Due, Fit, Script};
 pub use script::{FaultId, FaultState};
 pub use target::Target;

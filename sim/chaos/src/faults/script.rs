@@ -11,6 +11,8 @@ use super::{Anchor, Condition, Injected, Kind, Moment, Planned, Request, TimedFa
 
 /// Without a deadline, a condition applies for this long after the rest of its anchor is met.
 pub const CONDITION_TIMEOUT: u64 = 10 * SECOND;
+/// A saved fault waits this long for its count or its record. Longer would move it into the next fault.
+pub const COUNT_TIMEOUT: u64 = 3 * SECOND;
 /// Twice the default interval of commits and heartbeats.
 const MATCH_TIMEOUT: u64 = 10 * SECOND;
 
@@ -53,6 +55,8 @@ pub struct Due {
 #[derive(Debug, Default)]
 pub struct Script {
     entries: Vec<Entry>,
+    /// The number of faults that came after their deadlines.
+    pub late: usize,
 }
 
 #[derive(Debug)]
@@ -182,8 +186,9 @@ impl Script {
         }
     }
 
-    pub fn on_injected(&mut self, id: FaultId, injected: Injected, conn: Option<ConnId>) {
-        self.entries[id.0].state = State::Injected(Box::new(injected), conn);
+    pub fn on_injected(&mut self, due: &Due, injected: Injected, conn: Option<ConnId>) {
+        self.late += usize::from(due.fit != Fit::Exact);
+        self.entries[due.id.0].state = State::Injected(Box::new(injected), conn);
     }
 
     /// Whether a fault has the time to wait for this condition.

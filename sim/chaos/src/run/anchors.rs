@@ -9,8 +9,8 @@ use trialog_sim_base::text::Nanos;
 
 use super::{Run, aim};
 use crate::faults::{
-    Anchor, CONDITION_TIMEOUT, Condition, Disruption, Effect, FaultId, FaultState, Kind, Planned,
-    Request, TimedFault,
+    Anchor, CONDITION_TIMEOUT, COUNT_TIMEOUT, Condition, Disruption, Effect, FaultId, FaultState,
+    Injected, Kind, Planned, Request, TimedFault,
 };
 use crate::history::{Action, Id};
 use crate::report::counted;
@@ -21,8 +21,6 @@ const PROCESSING_TIME: u64 = SECOND;
 const DELIVERY_AGE_MAX: u64 = 60 * SECOND;
 /// A saved fault waits from this long before its original time, because its request may be early.
 const LEAD: u64 = 300 * MILLISECOND;
-/// It waits this long for its count or its record. Longer would move it into the next fault.
-const COUNT_TIMEOUT: u64 = 3 * SECOND;
 /// The end of a plan waits this long for an instance to start again.
 const START_TIMEOUT: u64 = 30 * SECOND;
 
@@ -193,7 +191,7 @@ impl Run {
         let injected = self.script.injected().map(|(_, injected)| injected);
         let mut injected = Vec::from_iter(injected.filter(|fault| self.faults().contains(fault)));
         injected.sort_by_key(|fault| fault.at_ns);
-        let describe = |fault: &crate::faults::Injected| {
+        let describe = |fault: &Injected| {
             let mut unseen = self.effects.with(Effect::Unknown);
             if unseen.any(|(kind, at)| (kind.name(), at) == (&*fault.kind, fault.at_ns)) {
                 format!("{fault}; the wire did not show its effect")

@@ -155,7 +155,7 @@ impl Run {
 
     fn on_planned_fault(&mut self, due: &Due, first: usize, conn: Option<ConnId>) {
         let injected = self.faults()[first].clone();
-        self.script.on_injected(due.id, injected, conn);
+        self.script.on_injected(due, injected, conn);
     }
 
     /// Returns the index of its first entry in [`Run::faults`], unless it has found no target.

@@ -3,7 +3,9 @@
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::text::Nanos;
 
-use crate::faults::{Anchor, CONDITION_TIMEOUT, Condition, Disruption, Kind, TimedFault};
+use crate::faults::{
+    Anchor, CONDITION_TIMEOUT, COUNT_TIMEOUT, Condition, Disruption, Kind, TimedFault,
+};
 
 type Faults = Vec<TimedFault>;
 
@@ -126,6 +128,17 @@ pub fn variations(faults: &[TimedFault], original: &[TimedFault]) -> Vec<Faults>
     }
     plans.retain(|plan| plan != faults);
     plans
+}
+
+/// The same faults, which only wait until their instances are at work.
+pub fn without_conditions(faults: &[TimedFault]) -> Faults {
+    let mut plan = faults.to_vec();
+    let anchors = plan.iter_mut().flat_map(|fault| &mut fault.on);
+    for anchor in anchors.filter(|anchor| anchor.condition.is_some()) {
+        anchor.condition = Some(Condition::AtWork);
+        anchor.deadline = Some(Nanos(COUNT_TIMEOUT));
+    }
+    plan
 }
 
 /// The same faults twice, which gives an unreliable plan a second chance in each run.

@@ -50,6 +50,8 @@ pub struct Candidate {
 enum Derivation {
     /// Some faults of the original run, perhaps earlier.
     Reduction,
+    /// A candidate without its needless conditions. It is preferred to that candidate.
+    Simplification,
     /// An unreliable candidate with another aim.
     Variation,
     /// An unreliable candidate twice.
@@ -65,7 +67,9 @@ pub struct CandidateId(usize);
 pub enum Trial {
     /// The same kind of finding has returned.
     Reproduced,
-    /// It has not.
+    /// The same, although no fault met its anchor before the deadline.
+    ReproducedLate,
+    /// It has not returned.
     NotReproduced,
     /// The run was stopped early, and does not count.
     Cancelled,
@@ -118,9 +122,18 @@ impl Shrinker {
         let was_unreliable = candidate.is_unreliable();
         candidate.running -= 1;
         candidate.runs += usize::from(trial != Trial::Cancelled);
-        candidate.reproductions += usize::from(trial == Trial::Reproduced);
+        let is_reproduced = matches!(trial, Trial::Reproduced | Trial::ReproducedLate);
+        candidate.reproductions += usize::from(is_reproduced);
         let parent = candidate.clone();
-        if trial == Trial::Reproduced && parent.reproductions == 1 {
+        // Such a condition held by chance in the original run. It would only mislead and delay.
+        if trial == Trial::ReproducedLate && parent.reproductions == 1 {
+            let faults = candidates::without_conditions(&parent.faults);
+            self.add(Candidate {
+                derivation: Derivation::Simplification,
+                ..Candidate::new(faults, 1, parent.lineage)
+            });
+        }
+        if is_reproduced && parent.reproductions == 1 {
             for faults in candidates::reductions(&parent.faults) {
                 self.add(Candidate::new(faults, 1, parent.lineage));
             }
@@ -180,7 +193,7 @@ impl Shrinker {
         }
     }
 
-    fn preference(&self, index: usize) -> (usize, u64, usize, usize) {
+    fn preference(&self, index: usize) -> (usize, u64, usize, bool, usize) {
         let candidate = &self.candidates[index];
         let start = candidates::start(&candidate.faults).max(candidates::EARLY);
         let unreliable = self.candidates.iter().filter(|other| other.is_unreliable());
@@ -190,7 +203,8 @@ impl Shrinker {
             }
             _ => candidate.faults.len(),
         };
-        (size, start, candidate.lineage, index)
+        let is_simplified = candidate.derivation == Derivation::Simplification;
+        (size, start, candidate.lineage, !is_simplified, index)
     }
 
     fn most_preferred(&self, is_meant: impl Fn(&Candidate) -> bool) -> Option<usize> {

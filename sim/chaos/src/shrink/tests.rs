@@ -147,3 +147,20 @@ fn a_rare_finding_ends_with_an_honest_tally_and_an_absent_one_with_nothing() {
         assert!(best.is_none() && total < 20);
     }
 }
+
+#[test]
+fn a_condition_is_dropped_only_if_the_finding_returns_without_it() {
+    let on = json!({"condition": "received-without-commit", "deadline": "10s"});
+    let fault = parse_fault(&json!({"kind": "instance-kill", "at": "2s", "on": on})).unwrap();
+    for (trial, condition) in [
+        (Trial::Reproduced, Condition::ReceivedWithoutCommit),
+        (Trial::ReproducedLate, Condition::AtWork),
+    ] {
+        let mut shrinker = Shrinker::new(vec![fault.clone()], &[0], 1);
+        while let Some(id) = shrinker.start_next() {
+            shrinker.on_result(id, trial);
+        }
+        let anchor = shrinker.best().unwrap().faults[0].on.as_ref().unwrap();
+        assert_eq!(anchor.condition, Some(condition));
+    }
+}

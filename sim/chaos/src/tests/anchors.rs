@@ -178,6 +178,7 @@ fn a_corrected_application_gets_its_fault_after_the_deadline() {
         client.commit(6);
         let report = client.finish();
         assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.lacking);
+        assert_eq!(report.late_faults, 1);
         assert!(report.planned[0].ends_with(reason), "{:?}", report.planned);
     }
 }
