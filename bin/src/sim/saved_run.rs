@@ -17,10 +17,9 @@ use trialog_sim::trace::{Event, Kind, Rank, Status};
 
 use super::events::{Printer, Selection};
 use super::recording;
-use super::source::{read_text, unwritable};
+use super::source::{CHAOS_INDEX, read_text, unwritable};
 use crate::exit::Failure;
 
-const INDEX: &str = "run.json";
 const RECORDINGS: &str = "recordings";
 const FORMAT: u32 = 1;
 
@@ -119,7 +118,7 @@ impl RunRecorder {
         let written = self.error.map_or_else(
             || {
                 fs::write(
-                    self.directory.join(INDEX),
+                    self.directory.join(CHAOS_INDEX),
                     format!("{:#}\n", serde_json::json!(index)),
                 )
             },
@@ -158,12 +157,12 @@ impl RunRecorder {
 }
 
 pub fn is_saved_run(path: &Path) -> bool {
-    path.join(INDEX).is_file()
+    path.join(CHAOS_INDEX).is_file()
 }
 
 /// Executes every recorded step again, and prints the events of all nodes in order. The exit code is that of the run's verdict.
 pub fn replay(directory: &Path, selection: &Selection) -> Result<(), Failure> {
-    let index = read_index(&directory.join(INDEX))?;
+    let index = read_index(&directory.join(CHAOS_INDEX))?;
     let mut printer = Printer::new(selection)?;
     let mut events = Vec::from_iter(index.faults.iter().map(Injected::event));
     for (nth, entry) in index.recordings.iter().enumerate() {

@@ -371,10 +371,14 @@ pub fn is_simulation(what: &str) -> bool {
             .is_some_and(|extension| extension == "json")
 }
 
-/// The plan in a directory that `--out` made, or else the path itself.
+/// The file that marks the directory of a chaos run.
+pub const CHAOS_INDEX: &str = "run.json";
+
+/// The plan in a directory that `--out` made, or else the path itself. The plan of a chaos run is
+/// none for the simulator.
 pub fn plan_path(what: &str) -> PathBuf {
     Some(Path::new(what).join("plan.json"))
-        .filter(|path| path.is_file())
+        .filter(|path| path.is_file() && !path.with_file_name(CHAOS_INDEX).is_file())
         .unwrap_or_else(|| what.into())
 }
 
