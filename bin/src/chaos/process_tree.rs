@@ -63,6 +63,11 @@ impl ProcessTree {
             SEARCHES_MAX
         };
         let mut signalled = vec![getpgrp()];
+        // On a busy machine, a search takes so long that the moment of the fault would pass.
+        if signal != Signal::TERM && !signalled.contains(&self.group) {
+            let _ = kill_process_group(self.group, signal);
+            signalled.push(self.group);
+        }
         for _ in 0..searches {
             let before = signalled.len();
             for group in self.groups() {
