@@ -86,11 +86,22 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     match args.worker {
         Some(seed) => run_worker(args, seed),
         None if args.seeds.is_some() || args.shrink => run_workers(&args),
-        None => {
-            let plan = settings::plan(&args)?;
-            run_seed(&args, &plan, settings::of(&args, &plan)?)
-        }
+        None => run_alone(args),
     }
+}
+
+fn run_alone(mut args: Args) -> Result<(), Failure> {
+    let plan = settings::plan(&args)?;
+    let settings = settings::of(&args, &plan)?;
+    // An application that the user starts keeps its own folder.
+    let _folder = if plan.is_isolated && !args.command.is_empty() {
+        working_folder::validate(&args)?;
+        exit::say("the plan is `isolated`, so the run has a temporary working folder");
+        Some(working_folder::enter(&mut args)?)
+    } else {
+        None
+    };
+    run_seed(&args, &plan, settings)
 }
 
 /// The first run of `--shrink` is a worker too, so that it leaves no state for the later ones.
@@ -136,9 +147,7 @@ fn run_worker(mut args: Args, seed: u64) -> Result<(), Failure> {
     args.memory = Some(load::memory(&args) / jobs as u64);
     let plan = settings::plan(&args)?;
     let settings = settings::of(&args, &plan)?;
-    let _folder = working_folder::enter(&mut args).map_err(|error| {
-        Failure::failed(format_args!("cannot create a working folder: {error}"))
-    })?;
+    let _folder = working_folder::enter(&mut args)?;
     run_seed(&args, &plan, settings)
 }
 

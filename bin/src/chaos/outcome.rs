@@ -21,6 +21,7 @@ pub struct Outcome {
     pub plan: Option<PathBuf>,
     /// The indexes of those that most likely exposed the violation.
     pub suspects: Vec<usize>,
+    pub has_used_all_recovery: bool,
     findings: Vec<Finding>,
     planned: Vec<String>,
     late_faults: usize,
@@ -38,6 +39,7 @@ pub struct Violation {
 #[derive(Deserialize)]
 struct Finding {
     kind: String,
+    allowed: bool,
 }
 
 #[derive(Default, Deserialize)]
@@ -80,8 +82,11 @@ impl Outcome {
         }
     }
 
-    pub fn has_finding(&self, kind: &str) -> bool {
-        self.findings.iter().any(|finding| finding.kind == kind)
+    /// Whether a run of a plan has such a finding. One that fails before its first fault, as when
+    /// another run has the application's port, says nothing about the plan.
+    pub fn reproduces(&self, kind: &str) -> bool {
+        let mut findings = self.findings.iter();
+        !self.planned.is_empty() && findings.any(|finding| finding.kind == kind && !finding.allowed)
     }
 
     /// Whether each planned fault came only after its deadline.
@@ -89,9 +94,12 @@ impl Outcome {
         self.late_faults > 0 && self.late_faults >= self.planned.len()
     }
 
-    /// The verdict, with the kind of its violation or its first reason.
+    /// The verdict of a run of a plan, with the kind of its violation or its first reason.
     pub fn describe(&self) -> String {
         match (&self.violation, self.lacking.first()) {
+            (Some(violation), _) if self.planned.is_empty() => {
+                format!("{} before any fault", violation.invariant)
+            }
             (Some(violation), _) => violation.invariant.clone(),
             (None, Some(reason)) => format!("inconclusive ({reason})"),
             (None, None) => self.verdict().name().to_owned(),
@@ -151,5 +159,24 @@ impl Outcome {
             lines.extend(texts.iter().map(|text| format!("  {label}: {text}")));
         }
         lines
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_violation_after_a_fault_is_a_reproduction() {
+        for (faults, allowed, expected) in [(1, false, true), (0, false, false), (1, true, false)] {
+            let kind = "command-failed".to_owned();
+            let outcome = Outcome {
+                findings: vec![Finding { kind, allowed }],
+                planned: vec!["a kill".to_owned(); faults],
+                ..Outcome::default()
+            };
+            assert_eq!(outcome.reproduces("command-failed"), expected);
+            assert!(!outcome.reproduces("lost"));
+        }
     }
 }

@@ -32,8 +32,7 @@ const REPLACED: [&str; 9] = [
 /// The faults of a run, on the cluster of the plan that it was given.
 pub fn plan(report: &Report, given: &Plan, args: &Args) -> Plan {
     let mut plan = given.with_only(report.saved_faults());
-    // A replay with the same seed would find the state of this run.
-    plan.seed = (!state_commands(args).any(|text| names_seed(text))).then_some(report.seed);
+    plan.is_isolated |= args.worker.is_some();
     plan.nodes = args.nodes.or(given.nodes);
     let configs = plan.topics.iter_mut().map(|topic| &mut topic.configs);
     for properties in configs.chain([&mut plan.properties]) {
@@ -47,32 +46,15 @@ pub fn command(args: &Args, plan: &Path) -> String {
     let words = std::env::args_os().skip(1);
     let words = Vec::from_iter(words.map(|word| word.to_string_lossy().into_owned()));
     let command = with_plan(&words, &plan.display().to_string());
-    // A run rejects the ids of an earlier one.
-    match &args.processed {
+    // A run rejects the ids of an earlier one. An isolated one does not see them.
+    let is_isolated = args.shrink || args.seeds.is_some();
+    match args.processed.as_ref().filter(|_| !is_isolated) {
         Some(file) => format!(
             "rm -f -- {}; {command}",
             quoted(&file.display().to_string())
         ),
         None => command,
     }
-}
-
-/// The user's commands that read the application's state.
-pub fn state_commands(args: &Args) -> impl Iterator<Item = &String> {
-    // With an input, the expected ids usually follow from it alone.
-    let expected = args
-        .expected_command
-        .iter()
-        .filter(|_| args.input.is_empty());
-    args.processed_command
-        .iter()
-        .chain(expected)
-        .chain(&args.check_command)
-}
-
-/// Whether a command keeps the state of each seed apart.
-pub fn names_seed(command: &str) -> bool {
-    command.contains("TRIALOG_SEED")
 }
 
 fn with_plan(words: &[String], plan: &str) -> String {

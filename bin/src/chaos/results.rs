@@ -176,6 +176,7 @@ fn to_json(report: &Report, replay: &str, elapsed: Duration) -> Value {
     result["findings"] = json!(report.findings);
     result["planned"] = json!(report.planned);
     result["late_faults"] = json!(report.late_faults);
+    result["has_used_all_recovery"] = json!(report.has_used_all_recovery);
     result["suspects"] = json!(report.suspects());
     result["records"] = json!(report.figures);
     result["replay"] = replay.into();

@@ -10,9 +10,9 @@ use trialog_sim::Verdict;
 use trialog_sim::trace::printable;
 
 use super::args::Args;
+use super::junit;
 use super::outcome::Outcome;
 use super::worker::{self, Event, Worker, Workers};
-use super::{junit, replay};
 use crate::exit::{self, Failure};
 use crate::output::counted;
 use crate::sim;
@@ -63,7 +63,7 @@ pub fn run(
         {
             running.insert(
                 seed,
-                workers.start(seed, None, move |line| relay(seed, &line))?,
+                workers.start(seed, &[], move |line| relay(seed, &line))?,
             );
         }
         if running.is_empty() {
@@ -105,8 +105,16 @@ pub fn run(
 /// Seeds that wrote to one database at once would hide each other's losses. One after the other,
 /// the second finds the ids of the first, and is rejected.
 pub fn may_share_results(args: &Args) -> bool {
-    let mut commands = replay::state_commands(args).chain(&args.reset_command);
-    commands.any(|text| !replay::names_seed(text))
+    // With an input, the expected ids usually follow from it alone.
+    let expected = args
+        .expected_command
+        .iter()
+        .filter(|_| args.input.is_empty());
+    let mut commands = expected
+        .chain(&args.processed_command)
+        .chain(&args.check_command)
+        .chain(&args.reset_command);
+    commands.any(|text| !text.contains("TRIALOG_SEED"))
 }
 
 fn relay(seed: u64, line: &[u8]) {

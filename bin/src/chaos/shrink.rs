@@ -24,6 +24,8 @@ use crate::sim::warn;
 const SHRUNK_PLAN: &str = "plan.shrunk.json";
 /// So many last lines of a run that could not start are shown.
 const LINES_MAX: usize = 10;
+/// For the search, if the finding came only at the end of the default `--recovery`.
+const SHORT_RECOVERY: &str = "--recovery=15s";
 
 struct Search<'a> {
     args: &'a Args,
@@ -32,9 +34,14 @@ struct Search<'a> {
     /// The kind of finding that must return.
     kind: &'a str,
     original: Plan,
+    suspects: &'a [usize],
     /// The file of the best plan so far.
     path: PathBuf,
     shrinker: Shrinker,
+    has_short_recovery: bool,
+    /// The result and the runs of the shrinkers before this one.
+    earlier_best: Option<Candidate>,
+    earlier_runs: usize,
     /// By seed.
     running: BTreeMap<u64, Running>,
     /// Each run has a new seed, and so new state if the application names that by its seed.
@@ -85,7 +92,11 @@ pub fn run(args: &Args, workers: &Workers, outcome: &Outcome) -> Result<(), Fail
         jobs,
         kind: &violation.invariant,
         shrinker: Shrinker::new(original.faults.clone(), &outcome.suspects, jobs),
+        has_short_recovery: outcome.has_used_all_recovery && args.recovery.is_none(),
+        earlier_best: None,
+        earlier_runs: 0,
         original,
+        suspects: &outcome.suspects,
         path: path.with_file_name(SHRUNK_PLAN),
         running: BTreeMap::new(),
         next_seed: rand::random::<u32>().into(),
@@ -96,8 +107,48 @@ pub fn run(args: &Args, workers: &Workers, outcome: &Outcome) -> Result<(), Fail
 }
 
 impl Search<'_> {
-    /// After an error, it still waits for the runs in progress, which must not outlive it.
+    /// With a short recovery, an application that is only slow looks faulty. So the result of such
+    /// a search is counted again with the whole recovery, and dropped if it never reproduces.
     fn run(&mut self) -> Result<(), Failure> {
+        if self.has_short_recovery {
+            exit::say(format_args!("the search uses {SHORT_RECOVERY}"));
+        }
+        self.run_trials()?;
+        if !std::mem::take(&mut self.has_short_recovery) || self.is_stopped {
+            return Ok(());
+        }
+        if let Some(best) = self.shrinker.best() {
+            exit::say("the best plan runs again, with the default --recovery");
+            self.replace_shrinker(Shrinker::recounting(best.faults.clone(), self.jobs));
+            self.run_trials()?;
+        }
+        if self.shrinker.best().is_some() || self.is_stopped {
+            return Ok(());
+        }
+        exit::say("the search begins again, with the default --recovery");
+        // There may be no such file.
+        let _ = fs::remove_file(&self.path);
+        let faults = self.original.faults.clone();
+        self.replace_shrinker(Shrinker::new(faults, self.suspects, self.jobs));
+        self.run_trials()
+    }
+
+    fn replace_shrinker(&mut self, shrinker: Shrinker) {
+        self.earlier_best = self.shrinker.best().cloned();
+        self.earlier_runs = self.runs();
+        self.shrinker = shrinker;
+    }
+
+    fn best(&self) -> Option<&Candidate> {
+        self.shrinker.best().or(self.earlier_best.as_ref())
+    }
+
+    fn runs(&self) -> usize {
+        self.earlier_runs + self.shrinker.runs()
+    }
+
+    /// After an error, it still waits for the runs in progress, which must not outlive it.
+    fn run_trials(&mut self) -> Result<(), Failure> {
         let mut result = Ok(());
         loop {
             result = result.and_then(|()| self.start_runs());
@@ -124,9 +175,9 @@ impl Search<'_> {
             let (sender, output) = mpsc::channel();
             let mut lines = LastLines(VecDeque::new(), sender);
             let on_line = move |line| lines.push(line);
-            let worker = self
-                .workers
-                .start(self.next_seed, Some(folder.path()), on_line)?;
+            let mut options = vec!["--trial".into(), folder.path().into()];
+            options.extend(self.has_short_recovery.then(|| SHORT_RECOVERY.into()));
+            let worker = self.workers.start(self.next_seed, &options, on_line)?;
             let running = Running {
                 candidate,
                 worker,
@@ -178,10 +229,10 @@ impl Search<'_> {
             });
         }
         let (trial, result) = match &outcome {
-            Some(outcome) if outcome.has_finding(self.kind) && outcome.is_late() => {
+            Some(outcome) if outcome.reproduces(self.kind) && outcome.is_late() => {
                 (Trial::ReproducedLate, self.kind.to_owned())
             }
-            Some(outcome) if outcome.has_finding(self.kind) => {
+            Some(outcome) if outcome.reproduces(self.kind) => {
                 (Trial::Reproduced, self.kind.to_owned())
             }
             Some(outcome) => (Trial::NotReproduced, outcome.describe()),
@@ -195,24 +246,20 @@ impl Search<'_> {
         };
         warn(format_args!(
             "run {}: {result}; reproduced {} of {} times: {plan}",
-            self.shrinker.runs(),
+            self.runs(),
             candidate.reproductions,
             candidate.runs
         ));
         self.save()
     }
 
-    /// The plan has no seed: it has reproduced with many, and a replay starts with new state.
     fn plan_of(&self, candidate: &Candidate) -> Plan {
-        Plan {
-            seed: None,
-            ..self.original.with_only(candidate.faults.clone())
-        }
+        self.original.with_only(candidate.faults.clone())
     }
 
     /// Replaces the file in one step, because a second Ctrl-C ends the process at any time.
     fn save(&self) -> Result<(), Failure> {
-        let Some(best) = self.shrinker.best() else {
+        let Some(best) = self.best() else {
             return Ok(());
         };
         let plan = Plan {
@@ -235,8 +282,8 @@ impl Search<'_> {
     }
 
     fn publish(&self, seed: u64, original: &Path, started: Instant) -> Result<(), Failure> {
-        let best = self.shrinker.best();
-        let (runs, elapsed) = (self.shrinker.runs(), started.elapsed());
+        let best = self.best();
+        let (runs, elapsed) = (self.runs(), started.elapsed());
         let effort = format!(
             "{} and {} s{}",
             counted(runs, "run"),

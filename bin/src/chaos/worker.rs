@@ -1,8 +1,8 @@
 //! A worker is this command again, as a child process that does one run in a working folder.
 
+use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader, Read};
 use std::os::unix::process::CommandExt;
-use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
@@ -38,15 +38,15 @@ impl Workers {
         Ok(Workers { sender, events })
     }
 
-    /// `trial` is a folder with the plan of the run, which also gets its files. `on_line` gets each
-    /// line of the worker's stderr, with its line feed.
+    /// `options` are added to those of this process. `on_line` gets each line of the worker's
+    /// stderr, with its line feed.
     pub fn start(
         &self,
         seed: u64,
-        trial: Option<&Path>,
+        options: &[OsString],
         on_line: impl FnMut(Vec<u8>) + Send + 'static,
     ) -> Result<Worker, Failure> {
-        let mut child = spawn(seed, trial)
+        let mut child = spawn(seed, options)
             .map_err(|error| Failure::failed(format_args!("cannot start seed {seed}: {error}")))?;
         let stdout = child.stdout.take().expect("it is piped");
         let stderr = child.stderr.take().expect("it is piped");
@@ -108,17 +108,14 @@ pub fn exit_with_parent() {
     });
 }
 
-fn spawn(seed: u64, trial: Option<&Path>) -> io::Result<Child> {
+fn spawn(seed: u64, options: &[OsString]) -> io::Result<Child> {
     let mut arguments = Vec::from_iter(std::env::args_os().skip(1));
     let end = arguments
         .iter()
         .position(|argument| argument == "--")
         .unwrap_or(arguments.len());
     arguments.insert(end, format!("--worker={seed}").into());
-    if let Some(folder) = trial {
-        arguments.insert(end, folder.into());
-        arguments.insert(end, "--trial".into());
-    }
+    arguments.splice(end..end, options.iter().cloned());
     Command::new(std::env::current_exe()?)
         .args(arguments)
         .stdin(Stdio::piped())

@@ -1,4 +1,4 @@
-//! A temporary working folder for one of several runs.
+//! A temporary working folder for one of several runs, or for the replay of its plan.
 //!
 //! It mirrors the current folder, so that relative paths still work: files are copied, and folders
 //! are linked. It is not beside the report, because CI jobs upload that.
@@ -24,19 +24,25 @@ pub fn validate(args: &Args) -> Result<(), Failure> {
     match Vec::from_iter(path.components().filter(|part| *part != Component::CurDir))[..] {
         [Component::Normal(_)] => Ok(()),
         _ => Err(Failure::usage(
-            "with --seeds or --shrink, --processed must be a file name without a folder, so that each run has its own",
+            "with --seeds, --shrink or an `isolated` plan, --processed must be a file name without a folder, so that each run has its own",
         )),
     }
 }
 
 /// Makes a new folder the current one, and adapts the paths that point outside it. Dropping the
 /// result removes the folder.
-pub fn enter(args: &mut Args) -> io::Result<TempDir> {
+pub fn enter(args: &mut Args) -> Result<TempDir, Failure> {
+    mirror(args)
+        .map_err(|error| Failure::failed(format_args!("cannot create a working folder: {error}")))
+}
+
+fn mirror(args: &mut Args) -> io::Result<TempDir> {
     let folder = tempfile::Builder::new()
         .prefix("trialog-chaos-")
         .permissions(Permissions::from_mode(0o700))
         .tempdir()?;
     args.out = path::absolute(&args.out)?;
+    args.junit = args.junit.as_deref().map(path::absolute).transpose()?;
     if let Some(file) = args.expected.as_mut().filter(|file| file.starts_with("..")) {
         *file = path::absolute(&file)?;
     }

@@ -30,6 +30,8 @@ pub struct Plan {
     pub duration: Option<Nanos>,
     /// The plan has no random faults, and its faults end this long after the last one.
     pub tail: Option<Nanos>,
+    /// The run gets a temporary working folder, so that no replay finds the files of an earlier one.
+    pub is_isolated: bool,
     /// Roles and hardware; null for the default.
     pub cluster: Value,
     /// Broker properties.
@@ -56,6 +58,7 @@ struct PlanFile {
     nodes: Option<usize>,
     duration: Option<Nanos>,
     tail: Option<Nanos>,
+    isolated: bool,
     cluster: Value,
     properties: BTreeMap<String, Value>,
     topics: Vec<TopicEntry>,
@@ -99,10 +102,12 @@ pub fn parse_fault(entry: &Value) -> Result<TimedFault, String> {
 
 impl Plan {
     /// A plan for the same cluster that injects only these faults, and ends soon after the last.
+    /// It has no seed, because an application that names its state by the seed would find it again.
     #[must_use]
     pub fn with_only(&self, faults: Vec<TimedFault>) -> Plan {
         Plan {
             description: String::new(),
+            seed: None,
             duration: None,
             tail: Some(SAVED_TAIL),
             kinds: Some(BTreeSet::new()),
@@ -133,8 +138,9 @@ impl Plan {
             ("topics", topics.collect()),
             ("duration", json!(self.duration)),
             ("tail", json!(self.tail)),
+            ("isolated", json!(self.is_isolated)),
         ];
-        let defaults = [Value::Null, json!(""), json!([]), json!({})];
+        let defaults = [Value::Null, json!(false), json!(""), json!([]), json!({})];
         let fields = fields.iter().filter(|(_, value)| !defaults.contains(value));
         let mut lines = Vec::from_iter(fields.map(|(name, value)| format!("  {name:?}: {value}")));
         if let Some(kinds) = &self.kinds {
@@ -194,6 +200,7 @@ impl std::str::FromStr for Plan {
         Ok(Plan {
             description: file.description,
             tail: file.tail,
+            is_isolated: file.isolated,
             seed: file.seed,
             nodes: file.nodes,
             duration: file.duration,

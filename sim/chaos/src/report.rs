@@ -43,6 +43,8 @@ pub struct Report {
     pub planned: Vec<String>,
     /// How many of those came only after their deadlines.
     pub late_faults: usize,
+    /// The run has waited for all of the application's time to catch up.
+    pub has_used_all_recovery: bool,
     /// The name of the application's command.
     pub command: Option<String>,
     /// Its output, if the run keeps payloads.

@@ -369,6 +369,7 @@ impl Run {
     /// Lets the cluster settle without the application, and checks the history. `failure` describes a failure of the application's command.
     pub fn finish(&mut self, failure: Option<String>) -> Report {
         let (cutoff, at, ending) = self.complete();
+        let waited_until = self.check.as_ref().map_or(at, |(_, ended_at)| *ended_at);
         self.discard_unseen_faults();
         let failure = failure.map(|message| Finding {
             faults: Vec::from_iter(self.faults().last().cloned()),
@@ -449,6 +450,8 @@ impl Run {
             faults: self.faults().to_vec(),
             planned: self.describe_planned_faults(),
             late_faults: self.script.late,
+            has_used_all_recovery: waited_until.saturating_sub(cutoff)
+                >= self.settings.recovery.timeout,
             rule: self.settings.rule.as_ref().map(Rule::to_string),
             command: None,
             transcript: None,

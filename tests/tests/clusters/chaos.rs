@@ -35,7 +35,7 @@ fn a_loss_of_kcat_is_found_shrunk_and_replayed_until_it_is_fixed() {
     let producer = producer.replace("seq ", "seq -f PRIVATE%.0f ");
     let home = tempfile::tempdir().expect("a directory");
     // The runs mostly wait, so more of them at once keep the test short.
-    let shrink = shrink.replace("--duration 20s", "--duration 12s --jobs 12");
+    let shrink = shrink.replace("--duration 20s", "--duration 4s --jobs 12");
     let (code, out) = shell(home.path(), &format!("{producer}\n{shrink}"));
     assert!(
         code == Some(1)
@@ -48,11 +48,17 @@ fn a_loss_of_kcat_is_found_shrunk_and_replayed_until_it_is_fixed() {
     let (_, printed) = out.split_once("Replay it with: ").expect("a command");
     let is_lost =
         |(code, out): (Option<i32>, String)| code == Some(1) && out.contains("VIOLATED lost");
-    // The plan need not reproduce in every run.
-    assert!(
-        (0..4).any(|_| is_lost(shell(home.path(), printed))),
-        "{out}"
-    );
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let (code, out) = shell(home.path(), &format!("{producer}\n{fixed}"));
+            assert!(code == Some(0) && out.contains("injected: "), "{out}");
+        });
+        // The plan need not reproduce in every run.
+        assert!(
+            (0..4).any(|_| is_lost(shell(home.path(), printed))),
+            "{out}"
+        );
+    });
 
     let (code, out) = shell(
         home.path(),
@@ -67,9 +73,19 @@ fn a_loss_of_kcat_is_found_shrunk_and_replayed_until_it_is_fixed() {
         shell(home.path(), "grep -rl PRIVATE chaos-runs"),
         (Some(1), String::new())
     );
+}
 
-    let (code, out) = shell(home.path(), &format!("{producer}\n{fixed}"));
-    assert!(code == Some(0) && out.contains("injected: "), "{out}");
+#[test]
+fn an_isolated_plan_leaves_only_its_results_in_the_folder() {
+    let home = tempfile::tempdir().expect("a directory");
+    let script = r#"echo '{"isolated": true, "tail": "1s", "faults": [{"kind": "lost-response"}]}' > plan
+        trialog chaos --plan plan --junit junit.xml -- cp plan state > /dev/null
+        echo $? * chaos-runs/*/report.html; grep -c 'no client connected' junit.xml"#;
+    let (code, out) = shell(home.path(), script);
+    assert!(
+        code == Some(0) && out.starts_with("2 chaos-runs junit.xml plan chaos-runs/seed-"),
+        "{out}"
+    );
 }
 
 #[test]

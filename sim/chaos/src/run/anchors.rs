@@ -186,6 +186,16 @@ impl Run {
         })
     }
 
+    /// Why the faults of a plan with a tail have tested nothing, although all of them came.
+    pub(super) fn lack_of_planned_hits(&self) -> Option<String> {
+        let is_spared = self.hits.spared_all()
+            || self.hits.spared_instances()
+            || self.missing_disruption().is_some();
+        (is_spared && self.lack_of_planned_faults().is_none()).then(|| {
+            "a planned fault came after the application's last record, or the wire did not show its effect; keep the application at work for longer, or let --feed write its input".to_owned()
+        })
+    }
+
     /// The planned faults that have come, in words.
     pub(super) fn describe_planned_faults(&self) -> Vec<String> {
         let injected = self.script.injected().map(|(_, injected)| injected);

@@ -54,10 +54,12 @@ impl Run {
 
     /// Why the faults have tested too little, if they have.
     pub(super) fn lack_of_faults(&self) -> Option<String> {
+        if self.settings.faults.tail.is_some() {
+            return self.lack_of_planned_hits();
+        }
         let missing = self.hits.missing().count() as u64;
-        // A plan with a tail, or a test, tests only what its own faults meet.
-        let is_chosen = self.settings.faults.tail.is_some() || self.test.is_some();
-        let spared_writes = !is_chosen && self.hits.spared_writes(self.faults());
+        // A test tests only what its own faults meet.
+        let spared_writes = self.test.is_none() && self.hits.spared_writes(self.faults());
         let first_fault_at = self.faults().first().map(|fault| fault.at_ns);
         let mut reason = if spared_writes && self.hits.last_store_at() < first_fault_at {
             "no fault met a write or a commit: all came before the first fault; keep the application at work for longer, or let --feed write its input".to_owned()
@@ -121,7 +123,7 @@ impl Run {
 
     /// A requested fault of the instances that has not come. One whose connection a broker closed
     /// has come, although it covers nothing.
-    fn missing_disruption(&self) -> Option<Kind> {
+    pub(super) fn missing_disruption(&self) -> Option<Kind> {
         self.hits.missing_disruptions().find(|kind| {
             let mut unseen = self.effects.with(Effect::Unknown);
             unseen.all(|(other, _)| other != *kind)

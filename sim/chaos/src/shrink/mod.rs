@@ -81,6 +81,8 @@ pub struct Shrinker {
     original: Vec<TimedFault>,
     candidates: Vec<Candidate>,
     is_sequential: bool,
+    /// The runs of a full tally.
+    tally_runs: usize,
     /// The search has ended with this candidate, which only completes its tally.
     chosen: Option<usize>,
 }
@@ -94,12 +96,25 @@ impl Shrinker {
             original: faults,
             candidates: Vec::new(),
             is_sequential: jobs == 1,
+            tally_runs: RUNS,
             chosen: None,
         };
         for (lineage, (faults, tries)) in initial.into_iter().enumerate() {
             shrinker.add(Candidate::new(faults, tries, lineage));
         }
         shrinker
+    }
+
+    /// Searches nothing, and only runs `faults` once in each job, but at least twice.
+    #[must_use]
+    pub fn recounting(faults: Vec<TimedFault>, jobs: usize) -> Shrinker {
+        Shrinker {
+            candidates: vec![Candidate::new(faults.clone(), 1, 0)],
+            original: faults,
+            is_sequential: false,
+            tally_runs: jobs.clamp(1 + FAILURES_MAX, RUNS),
+            chosen: Some(0),
+        }
     }
 
     /// The candidate for a free job. The search is over if there is none while no run is in progress.
@@ -173,7 +188,8 @@ impl Shrinker {
     /// The result so far. `None` until a candidate has reproduced.
     #[must_use]
     pub fn best(&self) -> Option<&Candidate> {
-        Some(&self.candidates[self.chosen.or_else(|| self.best_index())?])
+        let best = &self.candidates[self.chosen.or_else(|| self.best_index())?];
+        (best.reproductions > 0).then_some(best)
     }
 
     /// The completed runs of all candidates.
@@ -231,7 +247,7 @@ impl Shrinker {
         let runs = if self.is_sequential && is_flawless {
             SEQUENTIAL_RUNS
         } else {
-            RUNS
+            self.tally_runs
         };
         candidate.runs + candidate.running < runs
     }

@@ -164,3 +164,20 @@ fn a_condition_is_dropped_only_if_the_finding_returns_without_it() {
         assert_eq!(anchor.condition, Some(condition));
     }
 }
+
+#[test]
+fn a_recount_runs_one_plan_once_in_each_job() {
+    for (jobs, trial, tally) in [
+        (8, Trial::Reproduced, Some((8, 8))),
+        (1, Trial::ReproducedLate, Some((2, 2))),
+        (8, Trial::NotReproduced, None),
+    ] {
+        let mut shrinker = Shrinker::recounting(original(), jobs);
+        while let Some(id) = shrinker.start_next() {
+            assert_eq!(shrinker.candidate(id).faults, original());
+            shrinker.on_result(id, trial);
+        }
+        let best = shrinker.best();
+        assert_eq!(best.map(|best| (best.reproductions, best.runs)), tally);
+    }
+}

@@ -210,6 +210,30 @@ fn a_planned_fault_that_never_comes_makes_the_run_inconclusive() {
 }
 
 #[test]
+fn a_planned_fault_that_meets_an_idle_application_proves_nothing() {
+    for (at, verdict) in [("1s", Verdict::Passed), ("9s", Verdict::Inconclusive)] {
+        let mut client = consumer(json!({"kind": "lost-response", "at": at}));
+        b"abcdef"
+            .chunks(1)
+            .for_each(|id| client.run.on_processed(id));
+        count_until_fault(&mut client, |client| client.commit(6));
+        let report = client.finish();
+        assert_eq!(report.verdict(), verdict, "{:?}", report.lacking);
+        let mut reasons = report.lacking.iter();
+        assert!(reasons.all(|reason| reason.contains("after the application's last record")));
+    }
+}
+
+#[test]
+fn a_saved_plan_keeps_its_isolation_but_no_seed() {
+    let text = r#"{"seed": 7, "isolated": true, "faults": [{"kind": "lost-response"}]}"#;
+    let given: Plan = text.parse().unwrap();
+    let text = given.with_only(given.faults.clone()).to_json();
+    let plan: Plan = text.parse().unwrap();
+    assert_eq!((plan.seed, plan.is_isolated), (None, true));
+}
+
+#[test]
 fn a_saved_plan_repeats_the_faults_and_ends_soon_after_the_last() {
     let random = Settings {
         faults: Selection {
