@@ -34,6 +34,9 @@ pub fn plan(report: &Report, given: &Plan, args: &Args) -> Plan {
     let mut plan = given.with_only(report.saved_faults());
     plan.is_isolated |= args.worker.is_some();
     plan.nodes = args.nodes.or(given.nodes);
+    if let Some(finding) = report.violation() {
+        plan.exposed = Some(finding.kind.to_owned());
+    }
     let configs = plan.topics.iter_mut().map(|topic| &mut topic.configs);
     for properties in configs.chain([&mut plan.properties]) {
         properties.retain(|name, value| !is_secret(name) && !url::is_secret(name, value));

@@ -233,6 +233,7 @@ fn faults(args: &Args, plan: &Plan) -> Result<Selection, Failure> {
         .flatten();
     let selection = Selection {
         tail: plan.tail.map(|tail| tail.0),
+        has_exposed_finding: plan.exposed.is_some(),
         cover_within: args.until_covered.map(Span::nanos),
         kinds: kinds
             .into_iter()

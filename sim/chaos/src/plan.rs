@@ -32,6 +32,8 @@ pub struct Plan {
     pub tail: Option<Nanos>,
     /// The run gets a temporary working folder, so that no replay finds the files of an earlier one.
     pub is_isolated: bool,
+    /// The kind of finding that its faults have exposed in an earlier run.
+    pub exposed: Option<String>,
     /// Roles and hardware; null for the default.
     pub cluster: Value,
     /// Broker properties.
@@ -59,6 +61,7 @@ struct PlanFile {
     duration: Option<Nanos>,
     tail: Option<Nanos>,
     isolated: bool,
+    exposed: Option<String>,
     cluster: Value,
     properties: BTreeMap<String, Value>,
     topics: Vec<TopicEntry>,
@@ -139,6 +142,7 @@ impl Plan {
             ("duration", json!(self.duration)),
             ("tail", json!(self.tail)),
             ("isolated", json!(self.is_isolated)),
+            ("exposed", json!(self.exposed)),
         ];
         let defaults = [Value::Null, json!(false), json!(""), json!([]), json!({})];
         let fields = fields.iter().filter(|(_, value)| !defaults.contains(value));
@@ -201,6 +205,7 @@ impl std::str::FromStr for Plan {
             description: file.description,
             tail: file.tail,
             is_isolated: file.isolated,
+            exposed: file.exposed,
             seed: file.seed,
             nodes: file.nodes,
             duration: file.duration,

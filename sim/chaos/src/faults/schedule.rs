@@ -36,6 +36,8 @@ pub struct Selection {
     pub cover_within: Option<u64>,
     /// The faults end this many nanoseconds after the last one of `timed` has ended.
     pub tail: Option<u64>,
+    /// They have exposed a finding in an earlier run.
+    pub has_exposed_finding: bool,
 }
 
 /// A fault with all its details.

@@ -168,8 +168,7 @@ impl Run {
         self.list_unchecked(scope, figures, list);
     }
 
-    /// Why the properties allow no pass: none was exercised, or one that the user has stated was
-    /// not. A run without random faults has those that the user has chosen, so one is enough there.
+    /// Why the properties allow no pass: none was exercised, or one that the user has stated was not.
     pub(super) fn lack_of_exercise(&self, list: &Coverage) -> Option<String> {
         const STATED: [Property; 4] = [
             Property::Rule,
@@ -177,19 +176,22 @@ impl Run {
             Property::Order,
             Property::UniqueIds,
         ];
-        // A saved plan is the proof of a fix, so it needs only its own faults, of whatever kind.
-        if self.settings.faults.tail.is_some() {
+        let faults = &self.settings.faults;
+        // Faults that have broken the application before are a test of its fix, whatever their kinds.
+        if faults.has_exposed_finding {
             return None;
         }
-        let advice = match self.test {
-            Some(_) => "arm one at a write or a commit while it has work, and state a rule",
-            None => "select more faults with --faults or --disrupt, or see --until-covered",
+        let advice = if self.test.is_some() {
+            "arm one at a write or a commit while it has work, and state a rule"
+        } else if faults.tail.is_some() || faults.kinds.is_empty() {
+            "give the plan a fault that the result names after \"it needs\""
+        } else {
+            "select more faults with --faults or --disrupt, or see --until-covered"
         };
         let mut results = list.properties.iter();
         let stated = results.clone().find(|result| {
             STATED.iter().any(|stated| stated.texts().0 == result.name)
                 && result.status == Status::NotExercised
-                && !self.settings.faults.kinds.is_empty()
         });
         if let Some(PropertyResult { name, .. }) = stated {
             return Some(format!(

@@ -134,3 +134,15 @@ fn an_idle_application_with_work_left_is_inconclusive_and_not_stalled() {
         assert!(reason.contains("not committed 1 input record"), "{reason}");
     }
 }
+
+#[test]
+fn a_fault_that_cannot_break_the_rule_gives_no_verdict_on_it() {
+    let mut client = consumer();
+    let entry = json!({"kind": "slow-disk", "duration": "100ms", "on": {"request": "fetch"}});
+    client.run.arm(parse_fault(&entry).unwrap()).unwrap();
+    client.fetch(2);
+    client.write("invoices", "ab");
+    client.commit(2);
+    let lacking = conclude(&mut client.run).0.lacking.concat();
+    assert!(lacking.contains("the property `rule`"), "{lacking}");
+}

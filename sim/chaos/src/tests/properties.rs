@@ -10,7 +10,8 @@ use trialog_sim_base::faults::Fault;
 use super::diagnosis::Client;
 use super::scope::{assert_lacks, send, write};
 use super::{Producer, causes, settings};
-use crate::faults::{Kind, Status};
+use crate::faults::{Kind, Selection, Status};
+use crate::plan::Plan;
 use crate::rule::{Check, Feed, IdField, Inputs, Line, Source};
 use crate::verdict::{Cause, CheckOutcome};
 use crate::{Report, Settings};
@@ -243,5 +244,32 @@ fn a_run_passes_only_if_it_has_exercised_a_property_and_each_stated_one() {
         assert_eq!(status(&report, "liveness"), Some(Status::Held));
         assert_eq!(report.verdict(), verdict, "{:?}", report.lacking);
         assert_eq!(report.lacking.concat().contains("`check`"), has_check);
+    }
+}
+
+#[test]
+fn a_saved_plan_must_exercise_a_property_unless_it_has_exposed_a_finding() {
+    for (field, verdict) in [
+        ("", Verdict::Inconclusive),
+        (r#""exposed": "lost","#, Verdict::Passed),
+    ] {
+        let pause = r#"{"kind": "pause", "at": "1s", "duration": "500ms"}"#;
+        let text = format!(r#"{{{field} "tail": "1s", "faults": [{pause}]}}"#);
+        let given: Plan = text.parse().unwrap();
+        let saved = given.with_only(given.faults.clone()).to_json();
+        let plan: Plan = saved.parse().unwrap();
+        let mut settings = settings(3, Kind::LostResponse);
+        settings.faults = Selection {
+            timed: plan.faults,
+            tail: plan.tail.map(|tail| tail.0),
+            has_exposed_finding: plan.exposed.is_some(),
+            ..Selection::default()
+        };
+        let mut producer = Producer::new(settings, -1, true);
+        write(&mut producer, 60);
+        let report = producer.run.finish(None);
+        assert_eq!(report.verdict(), verdict, "{:?}", report.lacking);
+        let mut reasons = report.lacking.iter();
+        assert!(reasons.all(|reason| reason.contains("give the plan a fault")));
     }
 }
