@@ -130,6 +130,16 @@ impl Client {
         self.call(8, &self.batch_of(-1, values));
     }
 
+    /// The same as [`Client::write`], but the broker rejects the request.
+    pub fn write_in_vain(&mut self, topic: &'static str, letters: &str) {
+        self.topic = topic;
+        self.producer = ProducerId::NONE;
+        self.epoch = -1;
+        let mut request = self.batch(-1, letters);
+        request.acks = 2;
+        self.call(8, &request);
+    }
+
     /// Fetches all of a topic. The next commits are this group's.
     pub fn read(&mut self, group: &'static str, topic: &'static str) {
         self.read_from(group, topic, 0);
@@ -219,7 +229,12 @@ impl Client {
         );
     }
 
-    pub fn commit(&mut self, committed_offset: i64) {
+    pub fn commit(&mut self, offset: i64) {
+        self.commit_in_generation(offset, -1);
+    }
+
+    /// The group has no members, so it rejects any generation but -1.
+    pub fn commit_in_generation(&mut self, committed_offset: i64, generation: i32) {
         let partitions = vec![OffsetCommitRequestPartition {
             committed_offset,
             ..Default::default()
@@ -233,6 +248,7 @@ impl Client {
             7,
             &wire::OffsetCommitRequest {
                 group_id: self.group.into(),
+                generation_id_or_member_epoch: generation,
                 topics,
                 ..Default::default()
             },

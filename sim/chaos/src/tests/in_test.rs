@@ -88,6 +88,10 @@ fn a_test_whose_fault_never_came_has_that_as_its_only_reason() {
 
 /// Has received the records a and b, which must each reach `invoices` once. It stays connected.
 fn consumer() -> Client {
+    consumer_in(Run::host_test)
+}
+
+fn consumer_in(prepare: impl Fn(&mut Run)) -> Client {
     let rule = Some(Rule {
         origin: Origin::Topics(Inputs::one("orders")),
         sinks: vec![Sink::Topic("invoices".to_owned())],
@@ -100,7 +104,7 @@ fn consumer() -> Client {
         duration: None,
         ..diagnosis::settings()
     });
-    client.run.host_test();
+    prepare(&mut client.run);
     client.run.on_open(NodeId(1), None);
     client.find_coordinator();
     client.write("orders", "ab");
@@ -145,4 +149,18 @@ fn a_fault_that_cannot_break_the_rule_gives_no_verdict_on_it() {
     client.commit(2);
     let lacking = conclude(&mut client.run).0.lacking.concat();
     assert!(lacking.contains("the property `rule`"), "{lacking}");
+}
+
+#[test]
+fn a_rejected_commit_does_not_count_if_its_response_is_lost() {
+    for (generation, is_committed) in [(-1, true), (5, false)] {
+        let mut client = consumer_in(|_| {});
+        client.write("invoices", "a");
+        lose_response(&mut client.run, "commit");
+        client.commit_in_generation(2, generation);
+        let report = client.finish();
+        assert_eq!(report.faults.len(), 1);
+        let is_blamed = causes(&report).contains(&Cause::CommitBeforeProcessing);
+        assert_eq!(is_blamed, is_committed);
+    }
 }

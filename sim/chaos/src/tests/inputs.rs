@@ -1,5 +1,6 @@
 //! Several inputs: what a merge and a join need, what they are fed, and what a lost buffer looks like.
 
+use serde_json::json;
 use trialog_core::wire::batch::RecordToWrite;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_hosted::Topic;
@@ -8,6 +9,7 @@ use super::causes;
 use super::diagnosis::Client;
 use super::scope::process;
 use crate::faults::{Disruption, Kind};
+use crate::plan::parse_fault;
 use crate::rule::{Check, Feed, IdField, Inputs, Line, Origin, RepeatedId, Rule, Sink, Source};
 use crate::verdict::Cause;
 use crate::{Report, Settings};
@@ -204,5 +206,38 @@ fn a_lost_buffer_has_the_kill_and_the_group_even_if_the_rule_has_one_input() {
         assert!(finding.records.contains_key("orders-0"));
         let fault = finding.path.iter().find(|step| step.kind == "fault");
         assert_eq!(fault.unwrap().text, report.faults[0].description);
+    }
+}
+
+#[test]
+fn a_failed_send_explains_the_loss_of_a_pair_only_in_the_last_process() {
+    for sender in [0, 1] {
+        let mut client = Client::new(settings(both(true)));
+        client.find_coordinator();
+        client.write("orders", "abcdef");
+        client.write("payments", "abcdef");
+        client.process = Some(process(0));
+        client.read("shop", "orders");
+        client.commit(6);
+        client.read("shop", "payments");
+        client.write("invoices", "abcd");
+        if sender == 0 {
+            client.write_in_vain("invoices", "ef");
+        }
+        let kill = json!({"kind": "instance-kill", "on": {"request": "commit"}});
+        client.run.arm(parse_fault(&kill).unwrap()).unwrap();
+        client.commit(4);
+        client.run.on_terminated(process(0));
+        client.process = Some(process(1));
+        client.read_from("shop", "payments", 4);
+        if sender == 1 {
+            client.write_in_vain("invoices", "ef");
+        }
+        client.commit(6);
+        let report = client.finish();
+        let mut findings = report.findings.iter();
+        let finding = findings.find(|finding| finding.kind == "missing").unwrap();
+        assert_eq!(finding.ids.concat(), "ef");
+        assert_eq!(finding.cause == Cause::LostJoinBuffer, sender == 0);
     }
 }
