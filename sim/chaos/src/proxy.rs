@@ -31,6 +31,8 @@ pub struct Connection {
     pub is_abandoned: bool,
     /// It belongs to the user's check, so the history does not see it.
     pub is_of_check: bool,
+    /// It loses a response only if the request has taken effect.
+    pub delivers_rejections: bool,
 }
 
 /// A request that a fault can wait for.
@@ -84,6 +86,7 @@ impl Connection {
             held: None,
             is_abandoned: false,
             is_of_check: false,
+            delivers_rejections: false,
         }
     }
 
@@ -181,7 +184,12 @@ impl Connection {
                 node: self.node,
                 version: request.version,
             };
-            if request.is_lost {
+            if request.is_lost
+                && !(self.delivers_rejections
+                    && request
+                        .pending
+                        .is_rejected_by(frame.clone(), request.version))
+            {
                 history.on_lost_response(&exchange, &mut request.pending, frame);
                 self.in_flight.push_front(request);
                 return Err(Broken);

@@ -22,9 +22,9 @@ class Fault:
         self._api = api
         self._timeout = timeout
         self._path = f"/faults/{api.call('POST', '/faults', dict(entry))['id']}"
-        # A test goes on during an outage. But a member is evicted only at the end of its fault.
-        is_eviction = entry["kind"] == "forced-rebalance"
-        self._pending = ("waiting", "injected") if is_eviction else ("waiting",)
+        # A test goes on during an outage. But these faults take effect only at their end.
+        is_delayed = entry["kind"] in ("forced-rebalance", "lost-response")
+        self._pending = ("waiting", "injected") if is_delayed else ("waiting",)
 
     def __enter__(self) -> "Fault":
         return self

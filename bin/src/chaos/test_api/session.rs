@@ -86,7 +86,8 @@ impl<'a> Session<'a> {
     }
 
     pub fn supervise(&mut self, relay: &mut Relay<'_>) {
-        self.run.faults()[self.announced..].iter().for_each(warn);
+        // The list shrinks if a fault has had no effect.
+        self.run.faults().iter().skip(self.announced).for_each(warn);
         self.announced = self.run.faults().len();
         if let Err(why) = relay.load.advance(true) {
             warn(&why);

@@ -98,6 +98,8 @@ pub struct Request {
     pub batches: Vec<Batch>,
     /// False for a write with `acks=0`.
     pub gets_response: bool,
+    /// In a test, a write to nothing but the rule's inputs. It is probably the test's own.
+    pub is_test_input: bool,
 }
 
 #[derive(Clone, Debug)]

@@ -137,6 +137,7 @@ impl Script {
             if let Some(anchor) = &entry.written.on
                 && matches!(entry.state, State::Waiting)
                 && anchor.matches(entry.fault.kind, request)
+                && !entry.ignores(request)
             {
                 entry.count += 1;
                 entry.has_seen_record |= anchor.is_carried_by(request);
@@ -189,6 +190,11 @@ impl Script {
     pub fn on_injected(&mut self, due: &Due, injected: Injected, conn: Option<ConnId>) {
         self.late += usize::from(due.fit != Fit::Exact);
         self.entries[due.id.0].state = State::Injected(Box::new(injected), conn);
+    }
+
+    /// An injected fault has had no effect, and waits for the next request.
+    pub fn rearm(&mut self, id: FaultId) {
+        self.entries[id.0].state = State::Waiting;
     }
 
     /// Whether a fault has the time to wait for this condition.
@@ -273,7 +279,7 @@ impl Entry {
         holds: &mut impl FnMut(Kind, Condition) -> bool,
     ) -> Option<Fit> {
         let kind = self.fault.kind;
-        if !self.waits(now) || !self.can_hit(request) {
+        if !self.waits(now) || !self.can_hit(request) || self.ignores(request) {
             return None;
         }
         let Some(anchor) = &self.written.on else {
@@ -306,6 +312,12 @@ impl Entry {
             (late_by >= MATCH_TIMEOUT && kind.waits_for(request.action))
                 .then_some(Fit::OtherRequest)
         }
+    }
+
+    /// A fault at a test's input would spare the application, so it must name that topic.
+    fn ignores(&self, request: &Request) -> bool {
+        let anchor = self.written.on.as_ref();
+        request.is_test_input && anchor.is_none_or(|anchor| anchor.topic.is_none())
     }
 
     fn can_hit(&self, request: &Request) -> bool {

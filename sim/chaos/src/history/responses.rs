@@ -301,6 +301,36 @@ impl History {
     }
 }
 
+impl Pending {
+    /// Whether this response rejects all of a write, a commit or the end of a transaction.
+    pub fn is_rejected_by(&self, frame: Bytes, version: i16) -> bool {
+        macro_rules! rejects_all {
+            ($request:ident, $topics:ident, $partitions:ident) => {
+                decode::<wire::$request>(frame, version).is_some_and(|response| {
+                    let mut entries = response.$topics.iter().flat_map(|topic| &topic.$partitions);
+                    entries.all(|entry| entry.error_code != ErrorCode::NONE)
+                })
+            };
+        }
+        match self {
+            Pending::Produce(_) => rejects_all!(ProduceRequest, responses, partition_responses),
+            Pending::Commit {
+                transactional_id: None,
+                ..
+            } => rejects_all!(OffsetCommitRequest, topics, partitions),
+            Pending::Commit { .. } => rejects_all!(TxnOffsetCommitRequest, topics, partitions),
+            Pending::EndTransaction { .. } => decode::<wire::EndTxnRequest>(frame, version)
+                .is_some_and(|response| response.error_code != ErrorCode::NONE),
+            Pending::Fetch { .. }
+            | Pending::ListOffsets
+            | Pending::OffsetFetch { .. }
+            | Pending::ShareFetch { .. }
+            | Pending::FirstJoin(_)
+            | Pending::Other => false,
+        }
+    }
+}
+
 fn decode<R: Request>(frame: Bytes, version: i16) -> Option<R::Response> {
     wire::decode_response::<R>(frame, version)
         .ok()

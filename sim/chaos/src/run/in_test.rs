@@ -6,9 +6,11 @@
 
 use std::collections::BTreeMap;
 
+use trialog_core::ids::ConnId;
 use trialog_sim_base::clock::SECOND;
 
 use super::{Phase, Run};
+use crate::faults::{Due, FaultId, Kind, Request};
 use crate::history::Action;
 use crate::proxy::Connection;
 use crate::report::{Report, counted};
@@ -21,10 +23,14 @@ const RECONNECT_TIME: u64 = 2 * SECOND;
 pub struct Test {
     /// When the application's latest connection ended, unless a broker ended it.
     closed_at: Option<u64>,
+    /// The fault that is to lose the response to a request, and the time of that request. The key
+    /// is its connection and its correlation id.
+    losses: BTreeMap<(ConnId, i32), (FaultId, u64)>,
 }
 
 impl Test {
     pub fn on_closed(&mut self, now: u64, connection: &Connection) {
+        self.losses.retain(|(conn, _), _| *conn != connection.id);
         if !connection.is_of_check {
             self.closed_at = connection.is_abandoned.then_some(now);
         }
@@ -61,6 +67,9 @@ impl Run {
         let mut requests = BTreeMap::new();
         for ((action, name, _), count) in &self.counts.0 {
             let text = match (action, name) {
+                (Action::Write, Some(topic)) if self.is_test_input(topic) => {
+                    format!("a write to the input {topic}, which a fault must name as its topic")
+                }
                 (Action::Write, Some(topic)) => format!("a write to {topic}"),
                 (_, Some(group)) => format!("{} of the group {group}", action.describe()),
                 (_, None) => action.describe().to_owned(),
@@ -68,6 +77,35 @@ impl Run {
             *requests.entry(text).or_default() += count;
         }
         requests
+    }
+
+    pub(super) fn is_test_input(&self, topic: &str) -> bool {
+        let rule = self.settings.rule.as_ref();
+        self.test.is_some() && rule.is_some_and(|rule| rule.inputs().has(topic))
+    }
+
+    pub(super) fn watch_lost_response(&mut self, due: &Due, request: &Request) {
+        if let Some(test) = &mut self.test
+            && due.fault.kind == Kind::LostResponse
+        {
+            let key = (request.conn, request.correlation_id);
+            test.losses.insert(key, (due.id, self.cluster.now()));
+        }
+    }
+
+    /// The application has received a response. If a fault was to lose it, it was a rejection, after
+    /// which any retry is safe. A test has no second fault, so this one waits for the next request.
+    pub(super) fn rearm_lost_response(&mut self, conn: ConnId, correlation_id: i32) {
+        let test = self.test.as_mut();
+        let Some((id, at)) = test.and_then(|test| test.losses.remove(&(conn, correlation_id)))
+        else {
+            return;
+        };
+        self.script.rearm(id);
+        self.hits.discard(Kind::LostResponse, at);
+        let name = Kind::LostResponse.name();
+        let injected = &mut self.injector.injected;
+        injected.retain(|fault| fault.kind != name || fault.at_ns != at);
     }
 
     /// The work for which the recovery waits. In a test, all of it gets the shorter time of work

@@ -43,6 +43,7 @@ impl Run {
 
     /// Call after a response has been relayed.
     pub(super) fn on_response(&mut self, connection: &mut Connection, correlation_id: i32) {
+        self.rearm_lost_response(connection.id, correlation_id);
         for (due, request) in self.script.on_response(connection.id, correlation_id) {
             if !self.is_healed() {
                 self.inject_planned(&due, connection, &request);
@@ -94,6 +95,7 @@ impl Run {
                 ids: ids.map(|id| (id, position(id))).collect(),
             })
         });
+        let batches = Vec::from_iter(batches);
         Request {
             action: observed.action,
             conn: connection.id,
@@ -102,7 +104,9 @@ impl Run {
             client: observed.client,
             process: history.clients[observed.client].process,
             group: observed.group,
-            batches: batches.collect(),
+            is_test_input: !batches.is_empty()
+                && batches.iter().all(|batch| self.is_test_input(&batch.topic)),
+            batches,
             gets_response: observed.gets_response,
         }
     }
@@ -150,6 +154,7 @@ impl Run {
         };
         if let Some(first) = self.inject(&due.fault, connection, request, occasion) {
             self.on_planned_fault(due, first, Some(request.conn));
+            self.watch_lost_response(due, request);
         }
     }
 

@@ -17,8 +17,9 @@ impl Run {
     pub fn on_open(&mut self, broker: NodeId, process: Option<Process>) -> ConnId {
         let limit = self.cluster.view().config().socket_request_max_bytes();
         let conn = self.cluster.connect(broker);
-        self.connections
-            .insert(conn, Connection::new(conn, broker, process, limit));
+        let mut connection = Connection::new(conn, broker, process, limit);
+        connection.delivers_rejections = self.test.is_some();
+        self.connections.insert(conn, connection);
         conn
     }
 

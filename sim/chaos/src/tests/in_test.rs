@@ -11,7 +11,7 @@ use crate::faults::{Kind, Selection};
 use crate::plan::parse_fault;
 use crate::rule::{Inputs, Origin, Rule, Sink};
 use crate::verdict::Cause;
-use crate::{Report, Run, Settings};
+use crate::{Output, Report, Run, Settings};
 
 fn producer(is_idempotent: bool) -> Producer {
     let settings = Settings {
@@ -163,4 +163,45 @@ fn a_rejected_commit_does_not_count_if_its_response_is_lost() {
         let is_blamed = causes(&report).contains(&Cause::CommitBeforeProcessing);
         assert_eq!(is_blamed, is_committed);
     }
+}
+
+#[test]
+fn a_fault_passes_over_the_input_of_the_test_unless_it_names_that_topic() {
+    for (on, at_input) in [(json!({"nth": 2}), 0), (json!({"topic": "orders"}), 1)] {
+        let mut client = consumer();
+        let entry = json!({"kind": "lost-response", "on": on});
+        client.run.arm(parse_fault(&entry).unwrap()).unwrap();
+        client.write("orders", "c");
+        client.write("invoices", "a");
+        assert_eq!(client.run.faults().len(), at_input);
+        client.write("invoices", "b");
+        assert_eq!(client.run.faults().len(), 1);
+    }
+}
+
+#[test]
+fn a_lost_response_waits_for_a_request_that_takes_effect() {
+    let mut client = consumer();
+    lose_response(&mut client.run, "write");
+    lose_response(&mut client.run, "commit");
+    client.run.take_outputs();
+    client.write_in_vain("invoices", "ab");
+    client.commit_in_generation(2, 5);
+    assert_eq!(
+        (responses(&mut client.run), client.run.faults().len()),
+        (2, 0)
+    );
+    client.write("invoices", "ab");
+    client.commit(2);
+    assert_eq!(
+        (responses(&mut client.run), client.run.faults().len()),
+        (0, 2)
+    );
+}
+
+fn responses(run: &mut Run) -> usize {
+    let outputs = run.take_outputs().into_iter();
+    outputs
+        .filter(|output| matches!(output, Output::Send(..)))
+        .count()
 }
