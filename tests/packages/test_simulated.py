@@ -166,6 +166,44 @@ def test_mistakes_are_reported_and_the_cluster_outlasts_its_verdict(trialog):
         trialog.findings()
 
 
+def test_a_test_that_checks_less_than_it_seems_to_is_reported(tmp_path):
+    script = """
+from pytest import mark
+rule = mark.trialog(simulated=True, input="orders", output="invoices")
+@rule
+def test_no_verdict(trialog): pass
+@rule
+def test_own_failure(trialog): assert False
+@mark.trialog(simulated=True)
+def test_no_wait(trialog): trialog.cut_power()
+@mark.trialog(simulated=True)
+def test_no_fault(trialog): pass
+@mark.trialog(expect="exactly-once")
+def test_not_simulated(trialog): pass
+"""
+    (tmp_path / "test_careless.py").write_text(script)
+    command = [sys.executable, "-m", "pytest"]
+    run = subprocess.run(command, cwd=tmp_path, timeout=TIMEOUT, stdout=subprocess.PIPE, text=True)
+    for text in (
+        "InconclusiveError: the test has a rule, but never checked it",
+        "InconclusiveError: the test ended before its fault came",
+        "takes expect only with simulated=True",
+        "1 failed, 3 passed, 3 errors",
+    ):
+        assert text in run.stdout
+
+
+@pytest.mark.trialog(simulated=True, topics=["orders", "invoices"])
+def test_the_pass_of_a_consumer_without_a_rule_has_a_warning(trialog):
+    trialog.run("produce", "orders", stdin="3 apples\n")
+    app = Billing(trialog.bootstrap_servers)
+    with trialog.lose_response("commit"):
+        app.process_one()
+    app.consumer.close()
+    with pytest.warns(UserWarning, match="the test has no rule"):
+        assert trialog.findings() == []
+
+
 def test_a_cluster_of_processes_names_the_marker_for_faults(trialog):
     with pytest.raises(AttributeError, match="simulated=True"):
         trialog.lose_response("commit")

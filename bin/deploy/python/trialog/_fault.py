@@ -60,3 +60,12 @@ class Fault:
                 f"{fault['description']}. Since it was armed, the application has sent: {seen}"
             )
         return str(fault["injected"])
+
+    def _require_no_wait(self) -> None:
+        __tracebackhide__ = True
+        fault = self._api.call("GET", self._path)
+        if fault["state"] == "waiting":
+            raise InconclusiveError(
+                f"the test ended before its fault came: {fault['description']}. Arm it in a `with` "
+                "block, or call its wait()"
+            )

@@ -2,6 +2,7 @@
 
 import json
 import os
+import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal, NoReturn
@@ -90,6 +91,9 @@ class SimulatedCluster(Cluster):
         }
         arguments = [flag for name, value in options.items() for flag in _flags(name, value)]
         arguments = ["chaos", "--test-api", *arguments, *flags("-X", properties)]
+        self._has_rule = bool(output)
+        self._has_verdict = False
+        self._faults: list[Fault] = []
         self._start(arguments, "", timeout, binary)
 
     def lose_response(
@@ -149,7 +153,9 @@ class SimulatedCluster(Cluster):
     def fault(self, entry: Mapping[str, object], *, timeout: float = _FAULT_TIMEOUT) -> Fault:
         """Arms any fault of the cluster. `entry` has the form of a fault in a plan."""
         self._require_open()
-        return Fault(self._api, entry, timeout)
+        fault = Fault(self._api, entry, timeout)
+        self._faults.append(fault)
+        return fault
 
     def findings(self) -> list[Finding]:
         """Waits for the recovery, and returns the findings that `allow` does not name.
@@ -161,9 +167,19 @@ class SimulatedCluster(Cluster):
         __tracebackhide__ = True
         self._require_open()
         result = self._api.call("POST", "/verdict", is_long=True)
+        self._has_verdict = True
         if result["verdict"] == "inconclusive":
             reasons = ". Also, ".join(result["lacking"])
             raise InconclusiveError(f"the test is inconclusive: {reasons}")
+        # Every application that has received a record has this property.
+        is_consumer = any(each["name"] == "offsets" for each in result["coverage"]["properties"])
+        if result["verdict"] == "passed" and is_consumer and not self._has_rule:
+            warnings.warn(
+                "the test has no rule, so findings() misses a record that the application fetches "
+                "and then loses or repeats. Give the marker input= and output=, or assert the "
+                "application's results yourself",
+                stacklevel=2,
+            )
         return [
             Finding(finding["kind"], finding["message"], finding["advice"], finding)
             for finding in result["findings"]
@@ -185,6 +201,19 @@ class SimulatedCluster(Cluster):
     def resume(self, node: int) -> NoReturn:
         """Not in a simulated cluster."""
         raise _needs_processes("resume")
+
+    def _require_checks(self) -> None:
+        """Rejects a test that has passed without the checks that it has set up."""
+        __tracebackhide__ = True
+        if self._has_verdict:
+            return
+        if self._has_rule:
+            raise InconclusiveError(
+                "the test has a rule, but never checked it: add `assert trialog.findings() == []`"
+            )
+        if not self._has_ended():
+            for fault in self._faults:
+                fault._require_no_wait()
 
     def _arm(self, kind: str, on: Mapping[str, object], timeout: float) -> Fault:
         on = {name: value for name, value in on.items() if value is not None}
