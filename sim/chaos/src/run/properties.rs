@@ -181,7 +181,9 @@ impl Run {
         if faults.has_exposed_finding {
             return None;
         }
-        let advice = if self.test.is_some() {
+        let advice = if self.test.is_some() && self.settings.rule.is_some() {
+            "arm one at a write or a commit while the application has work"
+        } else if self.test.is_some() {
             "arm one at a write or a commit while it has work, and state a rule"
         } else if faults.tail.is_some() || faults.kinds.is_empty() {
             "give the plan a fault that the result names after \"it needs\""
