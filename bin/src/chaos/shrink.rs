@@ -15,7 +15,7 @@ use trialog_sim::trace::printable;
 use super::args::Args;
 use super::outcome::Outcome;
 use super::worker::{self, Event, Worker, Workers};
-use super::{replay, seeds, settings};
+use super::{replay, seeds, settings, working_folder};
 use crate::exit::{self, Failure};
 use crate::output::counted;
 use crate::sim::source::unwritable;
@@ -361,9 +361,7 @@ fn words(candidate: &Candidate) -> Vec<String> {
 }
 
 fn write_trial(plan: &Plan) -> io::Result<TempDir> {
-    let folder = tempfile::Builder::new()
-        .prefix("trialog-shrink-")
-        .tempdir()?;
+    let folder = working_folder::private("trialog-shrink-", &std::env::temp_dir())?;
     fs::write(folder.path().join(replay::PLAN), plan.to_json())?;
     Ok(folder)
 }

@@ -36,11 +36,18 @@ pub fn enter(args: &mut Args) -> Result<TempDir, Failure> {
         .map_err(|error| Failure::failed(format_args!("cannot create a working folder: {error}")))
 }
 
-fn mirror(args: &mut Args) -> io::Result<TempDir> {
-    let folder = tempfile::Builder::new()
-        .prefix("trialog-chaos-")
+/// A new folder that only its owner can read.
+pub fn private(prefix: &str, parent: &Path) -> io::Result<TempDir> {
+    tempfile::Builder::new()
+        .prefix(prefix)
         .permissions(Permissions::from_mode(0o700))
-        .tempdir()?;
+        .tempdir_in(parent)
+}
+
+fn mirror(args: &mut Args) -> io::Result<TempDir> {
+    // A cancelled trial may not get to remove it, but the search removes the trial's folder.
+    let parent = args.trial.clone().unwrap_or_else(env::temp_dir);
+    let folder = private("trialog-chaos-", &parent)?;
     args.out = path::absolute(&args.out)?;
     args.junit = args.junit.as_deref().map(path::absolute).transpose()?;
     if let Some(file) = args.expected.as_mut().filter(|file| file.starts_with("..")) {

@@ -36,7 +36,8 @@ fn a_loss_of_kcat_is_found_shrunk_and_replayed_until_it_is_fixed() {
     let home = tempfile::tempdir().expect("a directory");
     // The runs mostly wait, so more of them at once keep the test short.
     let shrink = shrink.replace("--duration 20s", "--duration 4s --jobs 12");
-    let (code, out) = shell(home.path(), &format!("{producer}\n{shrink}"));
+    let script = format!("mkdir tmp; export TMPDIR=$PWD/tmp; {producer}\n{shrink}");
+    let (code, out) = shell(home.path(), &script);
     assert!(
         code == Some(1)
             && out.contains("VIOLATED lost: rdkafka lost")
@@ -44,6 +45,8 @@ fn a_loss_of_kcat_is_found_shrunk_and_replayed_until_it_is_fixed() {
             && out.contains("Reproduced `lost` in "),
         "{out}"
     );
+
+    std::fs::remove_dir(home.path().join("tmp")).expect("no run has left a temporary file");
 
     let (_, printed) = out.split_once("Replay it with: ").expect("a command");
     let is_lost =
