@@ -143,11 +143,6 @@ impl Hits {
         self.storing.as_ref().map(|times| *times.end())
     }
 
-    /// Whether no fault counts.
-    pub fn spared_all(&self) -> bool {
-        self.times.values().all(Vec::is_empty)
-    }
-
     /// Whether faults of the instances apply, and none has hit.
     pub fn spared_instances(&self) -> bool {
         let of_instances = self

@@ -186,11 +186,10 @@ impl Run {
         })
     }
 
-    /// Why the faults of a plan with a tail have tested nothing, although all of them came.
+    /// Why a plan with a tail has not tested an instance, although all of its faults came. No option
+    /// for random faults would help.
     pub(super) fn lack_of_planned_hits(&self) -> Option<String> {
-        let is_spared = self.hits.spared_all()
-            || self.hits.spared_instances()
-            || self.missing_disruption().is_some();
+        let is_spared = self.hits.spared_instances() || self.missing_disruption().is_some();
         (is_spared && self.lack_of_planned_faults().is_none()).then(|| {
             "a planned fault came after the application's last record, or the wire did not show its effect; keep the application at work for longer, or let --feed write its input".to_owned()
         })

@@ -210,18 +210,23 @@ fn a_planned_fault_that_never_comes_makes_the_run_inconclusive() {
 }
 
 #[test]
-fn a_planned_fault_that_meets_an_idle_application_proves_nothing() {
-    for (at, verdict) in [("1s", Verdict::Passed), ("9s", Verdict::Inconclusive)] {
-        let mut client = consumer(json!({"kind": "lost-response", "at": at}));
-        b"abcdef"
-            .chunks(1)
-            .for_each(|id| client.run.on_processed(id));
-        count_until_fault(&mut client, |client| client.commit(6));
-        let report = client.finish();
-        assert_eq!(report.verdict(), verdict, "{:?}", report.lacking);
-        let mut reasons = report.lacking.iter();
-        assert!(reasons.all(|reason| reason.contains("after the application's last record")));
-    }
+fn a_planned_kill_that_meets_an_idle_application_proves_nothing() {
+    let plan = r#"{"tail": "1s", "faults": [
+        {"kind": "lost-response", "on": {"request": "write"}},
+        {"kind": "instance-kill", "at": "9s", "on": {"request": "commit"}}
+    ]}"#;
+    let mut client = Client::new(with_plan(plan, diagnosis::settings()));
+    client.find_coordinator();
+    (0..3).for_each(|_| client.write("orders", "a"));
+    client.process = Some(process(0));
+    client.read("billing", "orders");
+    let is_killed = (0..200).any(|_| {
+        client.commit(1);
+        client.run.faults().len() == 2
+    });
+    let lacking = client.finish().lacking;
+    assert!(is_killed && lacking.len() == 1, "{lacking:?}");
+    assert!(lacking[0].starts_with("a planned fault came after the application's last record"));
 }
 
 #[test]
