@@ -11,7 +11,7 @@
 //! | unlinks a segment, or truncates its marked batches | A pending truncation of those batches, or the compacted segment that covers them |
 //! | renames a compacted segment over the old one | The `.swap` files, the limit of gaps, the removal of the length markers, and a synced offset that voids the journal's entries |
 //! | renames or unlinks a `.swap` index | The compacted segment's name, and the removal of the segments that it covers |
-//! | unlinks a producer snapshot or a transaction index | The removal of its segment, or a pending truncation. In a swap, a later snapshot. An index that recovery would rebuild needs nothing. |
+//! | unlinks a producer snapshot or a transaction index | The removal of its segment, or a pending truncation. In a swap, a later snapshot. An index needs nothing if recovery would rebuild it, or if it has no marker of its segment. |
 //! | unlinks a metadata snapshot, or empties the metadata log | A snapshot that the log continues |
 //! | writes index entries, a length marker, a recovery snapshot or a journal mark | The batches and index entries that it describes |
 //! | checkpoints a recovery point | The batches, leader epochs and indexes below it |

@@ -9,6 +9,9 @@ use crate::disk::formats::{file_name, split_name};
 
 const OFFSET_ENTRY_LEN: usize = 8;
 const TIME_ENTRY_LEN: usize = 12;
+const ABORTED_ENTRY_LEN: usize = 34;
+/// The position of the abort marker's offset in such an entry.
+const MARKER_OFFSET_AT: usize = 18;
 
 /// The producer snapshot or transaction index `name` goes. Its segment must not come back without it.
 pub(super) fn check_unlink(log: Folder<'_>, name: &str) -> Checked {
@@ -38,8 +41,13 @@ pub(super) fn check_unlink(log: Folder<'_>, name: &str) -> Checked {
     let is_rebuilt = suffix == ".txnindex"
         && (next.is_none_or(|(next, _)| next >= checkpoints::recovery_point(log))
             || log.segments().any(lacks_index));
+    // An interrupted swap leaves the index of the merged segment beside the first old one.
+    let is_of_later_segments = |index: &[u8]| {
+        let mut entries = index.chunks_exact(ABORTED_ENTRY_LEN);
+        next.is_some_and(|(next, _)| entries.all(|it| (&it[MARKER_OFFSET_AT..]).get_i64() >= next))
+    };
     require!(
-        is_rebuilt,
+        is_rebuilt || (suffix == ".txnindex" && log.contents(name).all(is_of_later_segments)),
         "a power loss may leave {segment}, which is neither being compacted nor truncated"
     );
     Ok(())
