@@ -30,6 +30,9 @@ pub struct Delta {
     /// Replicas that were removed from their partitions, by topic, partition and broker, with the leader epoch after the removal. They
     /// may have been added again since.
     pub replicas_removed: BTreeMap<(Uuid, i32, NodeId), LeaderEpoch>,
+    /// The winner of each partition's last election that was no ordinary failover or handover, and
+    /// the state from which it was elected.
+    pub elections: BTreeMap<(Uuid, i32), (NodeId, Partition)>,
     /// Resources whose properties changed.
     pub configs: BTreeSet<Resource>,
     /// Client quotas that changed, by entity and key.
@@ -138,6 +141,15 @@ impl Delta {
             (partitions.first_key_value(), partitions.last_key_value())
         {
             self.runs.push((id, *first..last.saturating_add(1)));
+        }
+    }
+
+    /// A record is about to make `leader` the leader of a partition. Only the state `before` it shows
+    /// which other replicas were electable, and a broker can apply that state and the record at once.
+    pub(super) fn note_leader(&mut self, at: (Uuid, i32), before: &Partition, leader: NodeId) {
+        let follows_leader = before.leader != NodeId::NONE && before.isr.contains(&leader.0);
+        if leader.0 >= 0 && !follows_leader {
+            self.elections.insert(at, (leader, before.clone()));
         }
     }
 

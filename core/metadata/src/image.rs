@@ -14,7 +14,7 @@ use trialog_base::config::replication;
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
 use trialog_wire::ids::Uuid;
-use trialog_wire::ids::{LeaderEpoch, Offset};
+use trialog_wire::ids::{LeaderEpoch, NodeId, Offset};
 use trialog_wire::{
     BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord, DelegationTokenRecord,
     F64Bits, FeatureLevelRecord, MetadataRecord, RegisterBrokerRecord, RegisterControllerRecord,
@@ -189,7 +189,7 @@ impl Image {
 
     /// The epoch under which a broker is registered; -1 if it is not.
     #[must_use]
-    pub fn broker_epoch(&self, broker: trialog_wire::ids::NodeId) -> i64 {
+    pub fn broker_epoch(&self, broker: NodeId) -> i64 {
         self.brokers
             .get(&broker.0)
             .map_or(-1, |broker| broker.broker_epoch)
@@ -197,11 +197,7 @@ impl Image {
 
     /// The host and port that a broker has registered for `listener`.
     #[must_use]
-    pub fn broker_address(
-        &self,
-        broker: trialog_wire::ids::NodeId,
-        listener: &str,
-    ) -> Option<(&str, u16)> {
+    pub fn broker_address(&self, broker: NodeId, listener: &str) -> Option<(&str, u16)> {
         let mut end_points = self.brokers.get(&broker.0)?.end_points.iter();
         let address = end_points.find(|address| address.name == listener)?;
         Some((&address.host, address.port))
@@ -308,6 +304,7 @@ impl Image {
                     .replicas
                     .is_some()
                     .then(|| partition.replicas.clone());
+                delta.note_leader((id, index), partition, NodeId(record.leader));
                 partition.apply(&record);
                 if let Some(old_replicas) = old_replicas {
                     delta.note_removals((id, index), &old_replicas, partition);

@@ -99,6 +99,7 @@ trialog_base::mutants! {
     FetchDeclinedReplica,
     StopAwaitedTarget,
     LeadWithoutWitness,
+    TakeWitnessesFromOlderState,
     LeadAloneAtMinimumOfThree,
     LeadUnverifiedAtMinimumOfOne,
     RestartRetentionOfCopies,

@@ -36,6 +36,20 @@ pub struct Assignment {
     pub partition_epoch: i32,
 }
 
+impl Assignment {
+    pub(crate) fn of(state: &trialog_metadata::Partition) -> Assignment {
+        let nodes = |ids: &[i32]| ids.iter().copied().map(NodeId).collect();
+        Assignment {
+            leader: state.leader,
+            leader_epoch: state.leader_epoch,
+            isr: nodes(&state.isr),
+            elr: nodes(&state.elr),
+            replicas: nodes(&state.replicas),
+            partition_epoch: state.partition_epoch,
+        }
+    }
+}
+
 /// One partition. Invariant: `log start <= high watermark <= durable <= written <= log end`. The log holds the first and the last.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Partition {

@@ -52,6 +52,8 @@ pub struct Replicas {
     /// The logs that this comparison has set aside so far.
     strays: Strays,
     changed: BTreeSet<(Uuid, i32)>,
+    /// For the changed partitions that have elected this node, the assignment before that.
+    before_election: BTreeMap<(Uuid, i32), Assignment>,
     /// Ranges of partitions that were created together, by topic.
     runs: VecDeque<(Uuid, Range<i32>)>,
     /// Deleted topics, each with the partitions that are not removed yet.
@@ -81,6 +83,7 @@ impl Replicas {
             compare: 0..0,
             strays: Strays::default(),
             changed: BTreeSet::new(),
+            before_election: BTreeMap::new(),
             runs: VecDeque::new(),
             removed_topics: Vec::new(),
             removals: Removals::default(),
@@ -94,6 +97,11 @@ impl Replicas {
     /// Queues the changes of committed metadata records.
     pub fn note(&mut self, image: &Image, delta: Delta) {
         self.removals.note(self.node, image, &delta);
+        for (at, (leader, before)) in &delta.elections {
+            if *leader == self.node && delta.partitions.contains(at) {
+                self.before_election.insert(*at, Assignment::of(before));
+            }
+        }
         self.changed.extend(delta.partitions);
         self.runs.extend(delta.runs);
         self.removed_topics.extend(delta.topics_removed);
@@ -278,6 +286,7 @@ impl Replicas {
         (id, index): (Uuid, i32),
         released: &mut Released,
     ) {
+        let before_election = self.before_election.remove(&(id, index));
         let Some(topic) = properties.image.topics.by_id(id) else {
             return;
         };
@@ -331,15 +340,7 @@ impl Replicas {
             self.remove(cx, store, partitions, (id, index), released);
         }
         let index = PartitionIndex(index);
-        let nodes = |ids: &[i32]| ids.iter().copied().map(NodeId).collect();
-        let assignment = Assignment {
-            leader: state.leader,
-            leader_epoch: state.leader_epoch,
-            isr: nodes(&state.isr),
-            elr: nodes(&state.elr),
-            replicas: nodes(&state.replicas),
-            partition_epoch: state.partition_epoch,
-        };
+        let assignment = Assignment::of(state);
         let role = if state.leader == self.node {
             Role::Leader
         } else {
@@ -370,6 +371,13 @@ impl Replicas {
             mutate!(cx.mutants, Mutant::KeepFormerEpochStart
                 if is_new_epoch && assignment.leader == self.node
                 => let end = partition.epoch_start());
+            // An older assignment would make a witness of a replica that has reported a loss since.
+            let known_epoch = partition.assignment().partition_epoch;
+            let skipped = before_election.filter(|before| before.partition_epoch > known_epoch);
+            mutate!(cx.mutants, Mutant::TakeWitnessesFromOlderState => let skipped = None);
+            if let Some(before) = skipped {
+                partition.assign(before, min_isr, end, cx.now.mono);
+            }
             let begins_epoch =
                 partition.assign(assignment, min_isr, end, cx.now.mono) && partition.is_open();
             mutate!(cx.mutants, Mutant::ForgetEmptyEpochs => let begins_epoch = false);

@@ -91,6 +91,10 @@ bank! {
     /// Such a replica leads after the timeout with a lagging follower, although only an absent replica was electable.
     LeadWithoutWitness: on replication [Election, Lost],
 
+    /// A restarted broker applies its election together with the records before it, and takes a
+    /// replica for a witness that those records have removed because it may have lost its log.
+    TakeWitnessesFromOlderState: on replication [Election, Lost],
+
     /// With `min.insync.replicas=3`, a restarted replica leads after the timeout, although all
     /// other electable replicas are absent.
     LeadAloneAtMinimumOfThree: on replication [Election, Lost],
