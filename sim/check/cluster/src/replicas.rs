@@ -145,11 +145,11 @@ impl History {
     }
 
     /// A leader that needs no follower can write and commit its last batches in the step that
-    /// removes its replica, and that step reports no [`ReplicaChange`]. If the leader has missed a
-    /// rollback, the offsets of those batches are void too. Returns them.
+    /// removes its replica, closes its log or deposes it. That step shows no leader with an open log.
+    /// If the leader has missed a rollback, the offsets of those batches are void too. Returns them.
     ///
     /// Kafka commits them as well: `Partition.maybeIncrementLeaderHW` uses the leader's own ISR.
-    fn on_removed(&mut self, machine: MachineId) -> Option<(Cause, Range<i64>)> {
+    fn on_lone_leader_end(&mut self, machine: MachineId) -> Option<(Cause, Range<i64>)> {
         let (epoch, end) = self.lone_leaders.remove(&machine)?;
         let (cause, from) = self.missed_rollback(epoch)?;
         Some((cause, from..end))
@@ -259,24 +259,21 @@ impl Replicas {
         }
     }
 
-    /// See [`History::on_removed`].
+    /// See [`History::on_lone_leader_end`].
     fn observe_lone_leaders(&mut self, machine: MachineId, node: &Node, model: &mut Model) {
         let histories = self.histories.iter_mut();
         for (key, history) in histories.filter(|(_, history)| history.may_elect_uncleanly) {
-            let Some(replica) = find(node, *key) else {
-                if let Some((cause, offsets)) = history.on_removed(machine) {
-                    history.make_void(cause, offsets, model);
-                }
-                continue;
-            };
-            let assignment = replica.assignment();
-            let is_alone =
-                replica.leads() && assignment.isr.len() == 1 && replica.has_enough_replicas();
-            if let Some(view) = log(node, replica).filter(|_| is_alone) {
-                let state = (assignment.leader_epoch, view.end.0);
+            let alone = find(node, *key).filter(|replica| {
+                let is_only_member = replica.assignment().isr.len() == 1;
+                replica.leads() && is_only_member && replica.has_enough_replicas()
+            });
+            if let Some(replica) = alone
+                && let Some(view) = log(node, replica)
+            {
+                let state = (replica.assignment().leader_epoch, view.end.0);
                 history.lone_leaders.insert(machine, state);
-            } else {
-                history.lone_leaders.remove(&machine);
+            } else if let Some((cause, offsets)) = history.on_lone_leader_end(machine) {
+                history.make_void(cause, offsets, model);
             }
         }
     }
@@ -520,9 +517,9 @@ mod tests {
         history.rollbacks.insert(6, (cause, 19));
         history.lone_leaders.insert(0, (LeaderEpoch(5), 21));
         history.lone_leaders.insert(1, (LeaderEpoch(6), 30));
-        assert_eq!(history.on_removed(0), Some((cause, 19..21)));
-        assert_eq!(history.on_removed(0), None);
-        assert_eq!(history.on_removed(1), None);
-        assert_eq!(history.on_removed(2), None);
+        assert_eq!(history.on_lone_leader_end(0), Some((cause, 19..21)));
+        assert_eq!(history.on_lone_leader_end(0), None);
+        assert_eq!(history.on_lone_leader_end(1), None);
+        assert_eq!(history.on_lone_leader_end(2), None);
     }
 }
