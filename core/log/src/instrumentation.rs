@@ -228,6 +228,8 @@ trialog_base::mutants! {
     WriteRebuiltIndexTwiceAtOnce,
     TrustUnallocatedReserve,
     AwaitReadFromStalledDirectory,
+    EndTransactionByRolledBackMarker,
+    KeepCacheOfTruncatedSegment,
 }
 
 trialog_base::marks! {

@@ -227,6 +227,9 @@ impl Followers {
                 if let Some(current) = current.filter(busy) {
                     assigned.phase = current.phase;
                 }
+                mutate!(cx.mutants, Mutant::AwaitListOffsetsOfFormerEpoch
+                    if current.is_some_and(|current| current.phase == Phase::ListingOffsets)
+                    => assigned.phase = Phase::ListingOffsets);
                 self.forget(partitions, log);
                 self.replicas.insert(log, assigned);
                 self.set_phase(cx, log, assigned.phase);

@@ -105,6 +105,7 @@ trialog_base::mutants! {
     RestartRetentionOfCopies,
     BackdateCopiedBackfill,
     KeepFormerEpochStart,
+    AwaitListOffsetsOfFormerEpoch,
 }
 
 trialog_base::marks! {

@@ -30,6 +30,7 @@ trialog_base::mutants! {
     FloodRemoteMetadata,
     ExpireRemoteBackfillByTimestamp,
     CountForkedCopy,
+    ExpirePastUnexpiredRemoteSegment,
 }
 
 trialog_base::marks! {

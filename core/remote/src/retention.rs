@@ -153,6 +153,10 @@ pub fn apply(ctx: &mut Context, catalog: &Catalog, log: LogId) -> Option<()> {
         let oldest_ms = ctx.cx.expiry.cutoff_ms(ms);
         let by_timestamp = expired_by_time(&chain, oldest_ms);
         if !view.config.retention_from_arrival {
+            mutate!(ctx.cx.mutants, Mutant::ExpirePastUnexpiredRemoteSegment
+                => let by_timestamp = chain.iter()
+                    .rfind(|(segment, _)| segment.max_timestamp < oldest_ms)
+                    .map(|(_, offsets)| offsets.end));
             return by_timestamp;
         }
         let end = expired_by_time(arrived_before(&chain, oldest_ms, now_ms), oldest_ms);

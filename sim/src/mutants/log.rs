@@ -289,4 +289,8 @@ bank! {
 
     /// Retention runs whenever a segment rolls. Backdated records are deleted before a consumer can read them.
     ExpireAtEveryRoll: on 1 [Lost],
+
+    /// A truncation keeps the cached blocks of the segment that it shortens, so reads return the
+    /// truncated records.
+    KeepCacheOfTruncatedSegment: on storage [Altered, Lost],
 }

@@ -124,4 +124,8 @@ bank! {
     /// A full disk rolls back the first batch of a leader epoch, and the log forgets that epoch.
     RollBackLeaderEpoch: on replication [LeaderEpoch]
         missed "the high watermark must then move before the next append: one seed in thousands; the scenario full_disk_epoch covers it",
+
+    /// A follower keeps waiting for a ListOffsets of an earlier leader epoch, whose response it
+    /// discards. It never fetches again.
+    AwaitListOffsetsOfFormerEpoch: on replication [Progress],
 }

@@ -36,6 +36,8 @@ bank! {
     CountBothTiersTwice: on 1 [Tiered, Lost],
     /// A backfill expires by its timestamps once it is in the object store.
     ExpireRemoteBackfillByTimestamp: on 1 [Tiered],
+    /// Retention by time deletes a remote segment that has not expired, because a later one has.
+    ExpirePastUnexpiredRemoteSegment: on 1 [Tiered, Lost],
     /// A leader keeps a log start whose objects a former leader has deleted.
     KeepStartOfDeletedObjects: on 3 [Tiered, Progress],
     /// The deletion of a remote segment starts before the log start above it is synced.

@@ -58,7 +58,6 @@ bank! {
     /// An abandoned transaction is never aborted.
     NeverTimeOutTransactions: on transactions [Late],
 
-
     /// The log takes the second TxnOffsetCommit of a producer epoch for a retry of the first, and drops it.
     DeduplicateOffsetBatches: on 1 [GroupModel, Replay, Atomicity, NodeInvariant],
 
@@ -127,4 +126,7 @@ bank! {
     /// TxnOffsetCommit ignores the member and generation that it names, so a consumer that has lost its partitions can commit. (KIP-447.)
     IgnoreTransactionalMember: on 1 [GroupModel],
 
+    /// A marker that a full disk has rolled back still ends its transaction, so the last stable
+    /// offset passes undecided records.
+    EndTransactionByRolledBackMarker: on storage [Atomicity],
 }

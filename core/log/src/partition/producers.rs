@@ -261,7 +261,11 @@ impl Producers {
 
     /// Undoes the latest [`apply`](Producers::apply). If that leaves the producer unknown, returns its id, its epoch and the batch's first
     /// sequence.
-    pub fn undo(&mut self, Undo(id, change): Undo) -> Option<(ProducerId, i16, i32)> {
+    pub fn undo(
+        &mut self,
+        Undo(id, change): Undo,
+        mutants: &mut Mutants,
+    ) -> Option<(ProducerId, i16, i32)> {
         match change {
             Change::Continued(continuation) => {
                 if let Some(producer) = self.producers.get_mut(id) {
@@ -270,7 +274,7 @@ impl Producers {
                 None
             }
             Change::Replaced { previous, marker } => {
-                self.restore(id, previous.map(|previous| *previous), marker)
+                self.restore(id, previous.map(|previous| *previous), marker, mutants)
             }
         }
     }
@@ -304,6 +308,7 @@ impl Producers {
         id: ProducerId,
         before: Option<Producer>,
         marker: Option<Offset>,
+        mutants: &mut Mutants,
     ) -> Option<(ProducerId, i16, i32)> {
         let is_unknown = before.is_none();
         if let Some(marker) = marker {
@@ -320,7 +325,10 @@ impl Producers {
         });
         let is_open = after.and_then(|after| after.transaction);
         if is_open != was_open {
-            self.open.extend(was_open.map(|first| (first, id)));
+            let reopened = was_open.map(|first| (first, id));
+            mutate!(mutants, Mutant::EndTransactionByRolledBackMarker if marker.is_some()
+                => let reopened = None);
+            self.open.extend(reopened);
             is_open.map(|first| self.open.remove(&(first, id)));
         }
         first
@@ -545,7 +553,7 @@ mod tests {
         assert_eq!(client(&producers, &batch(4, 0, 1)), Ok(None));
         let (undo, _) = producers.apply(&batch(4, 0, 1), Offset(170), None);
         assert_eq!(client(&producers, &batch(3, 70, 1)), Err(47));
-        producers.undo(undo);
+        producers.undo(undo, &mut Mutants::default());
         assert_eq!(client(&producers, &batch(3, 70, 1)), Ok(None));
     }
 
@@ -577,7 +585,8 @@ mod tests {
         }
         between(&mut producers, &mut steps);
         for (before, undo) in steps.into_iter().rev() {
-            assert_eq!(producers.undo(undo).is_some(), before.len() == 0);
+            let forgotten = producers.undo(undo, &mut Mutants::default());
+            assert_eq!(forgotten.is_some(), before.len() == 0);
             assert_eq!(producers, before);
         }
     }

@@ -494,7 +494,7 @@ impl Writer {
             .filter_map(|batch| batch.undo)
         {
             mutate!(cx.mutants, Mutant::KeepRefusedSequence => continue);
-            if let Some((producer, epoch, sequence)) = data.producers.undo(undo) {
+            if let Some((producer, epoch, sequence)) = data.producers.undo(undo, cx.mutants) {
                 self.rejected.note(producer, epoch, sequence, cx.mutants);
             }
         }

@@ -342,10 +342,15 @@ impl Log {
 
     /// Drops the log's batches from memory, and withdraws it from the next sync round.
     pub(super) fn drop_cached(&mut self, io: &mut Io) {
+        self.drop_cached_from(io, Offset(0));
+    }
+
+    /// The same, but the block cache keeps the segments that begin below `base`.
+    pub(super) fn drop_cached_from(&mut self, io: &mut Io, base: Offset) {
         let id = self.data.id();
         io.volumes[self.dir()].cancel_sync(id);
         self.data.tail.clear(&mut io.tails, id);
-        io.blocks.invalidate(id, ..);
+        io.blocks.invalidate(id, base..);
     }
 
     pub fn close(&mut self, cx: &mut Cx<'_>, io: &mut Io) -> Closing {

@@ -195,7 +195,12 @@ impl Log {
         let kept = kept.filter(|_| matches!(target, Target::To(_)));
         let base = kept.map_or(Offset(0), |index| self.data.segments[index].base);
         self.truncated_from = Some(self.truncated_from.map_or(base, |other| other.min(base)));
-        self.drop_cached(io);
+        let first_dropped = Offset(0);
+        mutate!(cx.mutants, Mutant::KeepCacheOfTruncatedSegment
+            if io.blocks.block_of(self.data.id(), target.offset())
+                .is_some_and(|block| block.segment < target.offset())
+            => let first_dropped = target.offset());
+        self.drop_cached_from(io, first_dropped);
         self.data.epochs.resume_writes();
         self.sync.reset();
         if let Target::All(_) = target {
