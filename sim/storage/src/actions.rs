@@ -38,7 +38,7 @@ pub const PRODUCERS: [ProducerId; 4] = [
 type Action = fn(&mut World, usize, LogId) -> Checked;
 
 /// See [`enabled_actions`].
-const ACTIONS: [(Action, usize, u64); 17] = [
+const ACTIONS: [(Action, usize, u64); 18] = [
     (World::append_some, 12, 1),
     (|world, _, _| world.sleep(), 4, 1),
     (World::run_maintenance, 2, 1),
@@ -56,6 +56,7 @@ const ACTIONS: [(Action, usize, u64); 17] = [
     (World::rework_transactions, 3, 2),
     (World::race, 1, 1),
     (|world, _, _| world.restart(), 1, 2),
+    (World::replace_read_records, 1, 2),
 ];
 
 impl World {
@@ -464,6 +465,23 @@ impl World {
         }
         self.overtake()?;
         self.append_some(index, id)
+    }
+
+    /// Replaces records that a read has brought into the caches, and reads again. The first round
+    /// drops the recent batches from memory, so the second reads from disk.
+    fn replace_read_records(&mut self, index: usize, id: LogId) -> Checked {
+        for _ in 0..2 {
+            self.read_all(index)?;
+            self.overtake()?;
+            if self.serving(index).is_none() || self.phase != Phase::Running {
+                return Ok(());
+            }
+            self.truncate(index, id)?;
+            self.overtake()?;
+            self.append_some(index, id)?;
+            self.overtake()?;
+        }
+        self.read_all(index)
     }
 
     fn stall_soon(&mut self, steps_max: u64) -> Checked {

@@ -26,7 +26,8 @@
 //! | A cell of the table of damage, after a crash or a shutdown; a flipped bit in one or both copies of a batch | The same for the logs outside its scope. Those within it are the same, reported, or wrong only as the table permits. |
 //!
 //! Without damage, a start must also understand its checkpoints, leader epochs and list of
-//! incarnations. No two reads in flight may have the same id.
+//! incarnations. No two reads in flight may have the same id. Right after each rollback and
+//! truncation, the producers and the last stable offset must agree with the remaining batches.
 //!
 //! In a third of the seeds, the journal has its own volume. That fills up and loses power by
 //! itself, and is rolled back, emptied or wrongly mounted. The layout can change at a clean stop. A

@@ -137,7 +137,7 @@ impl World {
         })
     }
 
-    fn check_producers(&self, index: usize, id: LogId) -> Checked {
+    pub fn check_producers(&self, index: usize, id: LogId) -> Checked {
         let (partition, store) = (&self.partitions[index], &self.process.store);
         // A segment whose records are all deleted is not missed, but its producers are.
         let is_emptied = partition.may_be_rejected() && partition.start == partition.end;
@@ -159,7 +159,18 @@ impl World {
                 describe_producer(expected)
             );
         }
-        self.check_stable_offset(index, id)
+        // At the log end, an open transaction also shows if none of its records is committed.
+        [partition.high_watermark, partition.end]
+            .into_iter()
+            .try_for_each(|committed| self.check_stable_offset(index, id, committed))
+    }
+
+    /// Starts to read all acknowledged records, including the uncommitted ones, as a follower does.
+    pub fn read_all(&mut self, index: usize) -> Checked {
+        match self.serving(index) {
+            Some((_, view)) => self.read(index, view.start, view.acknowledged),
+            None => Ok(()),
+        }
     }
 
     /// Starts to read a range. Each result is checked, and starts the next read.

@@ -12,9 +12,9 @@ use crate::{Checked, require};
 impl World {
     /// No open transaction is stable, and only one without a committed marker is unstable. As in
     /// Kafka, a producer snapshot does not keep the transactions whose marker is uncommitted.
-    pub fn check_stable_offset(&self, index: usize, id: LogId) -> Checked {
+    pub fn check_stable_offset(&self, index: usize, id: LogId, committed: Offset) -> Checked {
         let partition = &self.partitions[index];
-        let high_watermark = partition.high_watermark.max(partition.start);
+        let high_watermark = committed.max(partition.start);
         let first_undecided_at = |end: Offset| {
             let mut headers = partition.batches_from(Offset(0)).map(|batch| &batch.header);
             let first = headers.find(|header| {
@@ -36,7 +36,7 @@ impl World {
         require!(
             (min..=max).contains(&stable),
             Atomicity,
-            "the last stable offset of {partition} is {stable}, instead of {min} to {max}"
+            "the last stable offset of {partition} is {stable} at the high watermark {high_watermark}, instead of {min} to {max}"
         );
         Ok(())
     }

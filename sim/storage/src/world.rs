@@ -160,10 +160,31 @@ impl World {
     pub fn take_events(&mut self) -> Checked<bool> {
         let has_events = self.process.store.has_events();
         self.observe()?;
+        let mut shortened = Vec::new();
         while let Some(event) = self.process.store.next_event() {
+            if let LogEvent::AppendsLost(id, ..) | LogEvent::Truncated(id, _) = event {
+                shortened.push(id);
+            }
             self.on_event(event)?;
         }
+        for id in shortened {
+            self.check_shortened(id)?;
+        }
         Ok(has_events)
+    }
+
+    /// After a rollback or a truncation, the producers must be those of the remaining batches. The
+    /// next append or restart would hide a difference.
+    fn check_shortened(&mut self, id: LogId) -> Checked {
+        let index = (self.partitions.iter()).position(|partition| partition.id == Some(id));
+        let Some(index) = index.filter(|_| self.phase == Phase::Running) else {
+            return Ok(());
+        };
+        let Some((_, view)) = serving(&self.process.store, &self.partitions[index]) else {
+            return Ok(());
+        };
+        self.partitions[index].observe(&view)?;
+        self.check_producers(index, id)
     }
 
     fn observe(&mut self) -> Checked {
