@@ -65,6 +65,9 @@ pub const TABLE: &[(Action, usize, u64)] = &[
     (World::roll_back_witness, 1, 3),
     (World::delay_witnesses, 1, 3),
     (World::fill_replica_disk, 1, 3),
+    (World::elect_during_request, 2, 2),
+    (World::skip_states, 2, 2),
+    (World::skip_state_before_election, 1, 2),
 ];
 
 impl World {
@@ -206,7 +209,7 @@ impl World {
         Some(())
     }
 
-    fn elect_follower(&mut self, _: MachineId) -> Option<()> {
+    pub fn elect_follower(&mut self, _: MachineId) -> Option<()> {
         let follower = self.draws.choose(self.followers())?;
         self.elect(follower)
     }

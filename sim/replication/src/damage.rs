@@ -242,7 +242,7 @@ impl World {
     }
 
     /// As [`World::prepare_outage`], if no broker is a voter and no replica is corrupt.
-    fn prepare_damage(&mut self) -> Option<(MachineId, MachineId)> {
+    pub fn prepare_damage(&mut self) -> Option<(MachineId, MachineId)> {
         let replicas = self.env.host.model.replicas();
         let is_intact = (0..self.env.brokers).all(|at| !replicas.has_corrupt_replica(at));
         (self.setup.cluster.controllers == 1 && is_intact).then_some(())?;

@@ -5,7 +5,8 @@
 //! model of those would hide their bugs. So the nodes are complete. The world is small because they
 //! have nothing else to do: no internal topics, no polling clients, and only short timeouts.
 //!
-//! Some seeds start with [old logs](old_logs).
+//! Some seeds start with [old logs](old_logs). In some, elections [overtake](overtaking) a broker's
+//! requests or its metadata.
 //!
 //! Some seeds then import a topic. They do that in a second cluster, so the import changes nothing
 //! about what a seed finds with ordinary writes.
@@ -45,6 +46,7 @@ mod healing;
 mod host;
 mod import;
 mod old_logs;
+mod overtaking;
 mod records;
 mod recovery;
 mod rereads;
