@@ -44,22 +44,29 @@ impl TieredModel {
             .filter(|segment| segment.offsets.end == start.0);
         let arrival_ms = (dropped.map(|segment| segment.arrival_ms).min())
             .filter(|_| config.retention_from_arrival && start < view.start);
-        let is_young = |last: &&BatchHeader| {
-            let since_ms = last.max_timestamp.max(arrival_ms.unwrap_or(i64::MIN));
+        let is_young = |header: &&BatchHeader| {
+            let arrival_ms = arrival_ms.filter(|_| header.next_offset() == start);
+            let since_ms = header.max_timestamp.max(arrival_ms.unwrap_or(i64::MIN));
             !(0..model.clocks.wall_ms_max() - since_ms).contains(&config.retention_ms)
         };
-        let kept = batches
+        if model.rollbacks.includes(tp) || !batches.contains_key(&start) {
+            return Ok(());
+        }
+        // Timestamps need not ascend, so an expired batch proves nothing about earlier ones.
+        let explained = (self.partitions[&key].log_start).max(model.partitions.kept_from(tp));
+        let dropped = batches.range(..=start).rev().map(|(_, header)| *header);
+        let mut dropped = dropped.take_while(|header| header.next_offset().0 > explained);
+        let Some(young) = dropped.find(is_young) else {
+            return Ok(());
+        };
+        let later = batches
             .values()
-            .filter(|header| (start..view.start).contains(&header.base_offset));
-        let bytes = view.size_bytes() + kept.map(|header| header.size() as u64).sum::<u64>();
-        if start.0 > model.partitions.kept_from(tp)
-            && !model.rollbacks.includes(tp)
-            && batches.get(&start).is_some_and(is_young)
-            && !(0..=bytes.cast_signed()).contains(&config.retention_bytes)
-        {
+            .filter(|header| (young.next_offset()..view.start).contains(&header.base_offset));
+        let bytes = view.size_bytes() + later.map(|header| header.size() as u64).sum::<u64>();
+        if !(0..=bytes.cast_signed()).contains(&config.retention_bytes) {
             return Err(format!(
-                "{name} now starts at {start}, although the last dropped batch has not expired, and only {bytes} of {} bytes remain in both tiers",
-                config.retention_bytes
+                "{name} now starts at {start}, although the batch at {} has not expired, and only {bytes} of {} bytes follow it in both tiers",
+                young.base_offset, config.retention_bytes
             ));
         }
         Ok(())

@@ -13,7 +13,9 @@ use trialog_sim_client::{consumer, producer};
 use trialog_sim_env::plan::MetadataVersion;
 use trialog_sim_env::plan::document::Field;
 
-use super::properties::{DELIVERY_TIMEOUT_MS, DISORDER_MS_MAX, producers_expire};
+use super::properties::{
+    DELIVERY_TIMEOUT_MS, DISORDER_MS_MAX, expires_remote_by_timestamps, producers_expire,
+};
 use super::themes::Theme;
 use super::topics::{DELETED, LOOSE, TRIMMED};
 use super::{
@@ -458,6 +460,7 @@ fn draw_producer(
     } else {
         &[30, 80, 150, 300, 3000]
     };
+    let needs_wrong_clock = id == FIRST_PRODUCER && expires_remote_by_timestamps(config.set());
     let drawn = producer::Settings {
         id: id as usize,
         acks,
@@ -474,7 +477,7 @@ fn draw_producer(
         },
         retry_backoff: draws.pick(&[10, 100]) * MILLISECOND,
         disorder_ms: draws.pick(&[0, 50, DISORDER_MS_MAX]),
-        clock_errors_ms: if draws.one_in(4) && !expires && !cx.is_custom() {
+        clock_errors_ms: if (draws.one_in(4) || needs_wrong_clock) && !expires && !cx.is_custom() {
             CLOCK_ERRORS_MS.to_vec()
         } else {
             Vec::new()

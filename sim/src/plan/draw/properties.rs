@@ -13,6 +13,13 @@ use crate::plan::{Cluster, Properties};
 pub(super) const DELIVERY_TIMEOUT_MS: u64 = 20_000;
 /// How far back their timestamps reach.
 pub(super) const DISORDER_MS_MAX: u64 = 5000;
+const RETENTION_FROM_ARRIVAL: &str = "trialog.retention.from.arrival";
+
+/// Whether remote segments expire by their timestamps alone, and so in any order.
+pub(super) fn expires_remote_by_timestamps(properties: &Properties) -> bool {
+    let from_arrival = properties.get(RETENTION_FROM_ARRIVAL);
+    is_tiered(properties) && from_arrival.is_some_and(|value| value == "false")
+}
 
 /// Do `properties` set `name` or a synonym, such as `log.roll.hours` for `log.roll.ms` or for a topic's `segment.ms`?
 pub(in crate::plan) fn is_set_in(properties: &Properties, name: &str) -> bool {
@@ -62,7 +69,7 @@ pub(in crate::plan) fn properties(cx: &Context<'_>, cluster: &Cluster) -> Proper
         drawn.cleaner();
         // As in an upgraded cluster.
         if drawn.one_in(3, "retention by timestamps") {
-            drawn.set("trialog.retention.from.arrival", &[false]);
+            drawn.set(RETENTION_FROM_ARRIVAL, &[false]);
         }
         if drawn.one_in(4, "journal volume") {
             drawn.set("trialog.journal.dir", &["/journal"]);

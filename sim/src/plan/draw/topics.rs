@@ -5,6 +5,7 @@ use trialog_sim_base::ids::TopicNo;
 use trialog_sim_base::limits;
 use trialog_sim_client::admin::NewTopic;
 
+use super::properties::expires_remote_by_timestamps;
 use super::themes::{Emphasis, Theme};
 use super::{Context, Ids, is_set_in};
 use crate::plan::{Cluster, PlanError, Properties};
@@ -146,6 +147,11 @@ fn tier(cx: &Context<'_>, topic: &mut NewTopic, config: &Config) {
         ("local.retention.ms", draws.pick(&["-2", "1000"])),
     ] {
         configs.insert(name.to_owned(), value.to_owned());
+    }
+    // Its segments expire within the run, except those with a timestamp from a clock that is ahead.
+    if topic.id == TRIMMED[1] && !cx.is_custom() && expires_remote_by_timestamps(config.set()) {
+        configs.insert("retention.ms".to_owned(), "2000".to_owned());
+        configs.remove("retention.bytes");
     }
     // It must have objects before its deletion.
     if topic.id == DELETED {
