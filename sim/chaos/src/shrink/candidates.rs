@@ -11,6 +11,8 @@ type Faults = Vec<TimedFault>;
 
 /// The time of a moved plan's first fault. By then, most applications have records in progress.
 pub const EARLY: u64 = 2 * SECOND;
+/// By then, most are past their start too, at which batches are small and pauses long.
+const SETTLED: u64 = 6 * SECOND;
 /// A moved fault begins at most this long after the end of the one before.
 const GAP_MAX: u64 = 4 * SECOND;
 /// So many suspects are tried alone.
@@ -84,10 +86,15 @@ pub fn reductions(faults: &[TimedFault]) -> Vec<Faults> {
     plans
 }
 
-/// The plans to try if `faults` reproduces only now and then. Each aims one fault differently: at
-/// another condition, or at another request that the `original` run has met.
+/// The plans to try if `faults` reproduces only now and then. The first comes later. Each other one
+/// aims a fault at another condition, or at another request that the `original` run has met.
 pub fn variations(faults: &[TimedFault], original: &[TimedFault]) -> Vec<Faults> {
-    let mut plans = Vec::new();
+    let delay = SETTLED.saturating_sub(start(faults));
+    let later = faults.iter().map(|fault| TimedFault {
+        at: Some(time(fault) + delay),
+        ..fault.clone()
+    });
+    let mut plans = vec![Vec::from_iter(later)];
     for (index, fault) in faults.iter().enumerate().filter(|_| faults.len() <= 2) {
         let Some(anchor) = &fault.on else {
             continue;

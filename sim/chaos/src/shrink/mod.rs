@@ -52,7 +52,7 @@ enum Derivation {
     Reduction,
     /// A candidate without its needless conditions. It is preferred to that candidate.
     Simplification,
-    /// An unreliable candidate with another aim.
+    /// An unreliable candidate with another aim or time. A later time does not count against it.
     Variation,
     /// An unreliable candidate twice.
     Repetition,
@@ -211,7 +211,10 @@ impl Shrinker {
 
     fn preference(&self, index: usize) -> (usize, u64, usize, bool, usize) {
         let candidate = &self.candidates[index];
-        let start = candidates::start(&candidate.faults).max(candidates::EARLY);
+        let start = match candidate.derivation {
+            Derivation::Variation => candidates::EARLY,
+            _ => candidates::start(&candidate.faults).max(candidates::EARLY),
+        };
         let unreliable = self.candidates.iter().filter(|other| other.is_unreliable());
         let size = match candidate.derivation {
             Derivation::Repetition if unreliable.count() >= UNRELIABLE_MAX => {

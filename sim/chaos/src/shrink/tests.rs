@@ -118,6 +118,20 @@ fn an_unreliable_kill_gets_the_condition_that_makes_it_harmful() {
 }
 
 #[test]
+fn a_fault_that_is_unreliable_while_the_application_starts_comes_later() {
+    let (best, total) = shrink(&[13], 8, |faults, runs| {
+        let mut kills = faults.iter().filter(|fault| fault.kind == KILL);
+        kills.any(|kill| runs % 2 == 0 || kill.at >= Some(5 * SECOND))
+    });
+    let best = best.unwrap();
+    assert_eq!(
+        words(&best),
+        ["after 6.0 s, kill an instance at the next fetch"]
+    );
+    assert!(best.reproductions == 10 && total <= 25, "{total}");
+}
+
+#[test]
 fn a_fault_that_stays_unreliable_comes_twice() {
     let (best, _) = shrink(&[13], 8, |faults, runs| count(faults, KILL) > runs % 2);
     let best = best.unwrap();
