@@ -67,7 +67,7 @@ pub const TABLE: &[(Action, usize, u64)] = &[
     (World::fill_replica_disk, 1, 3),
     (World::elect_during_request, 2, 2),
     (World::skip_states, 2, 2),
-    (World::skip_state_before_election, 1, 2),
+    (World::skip_state_before_election, 3, 2),
 ];
 
 impl World {

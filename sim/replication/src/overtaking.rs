@@ -73,8 +73,8 @@ impl World {
         let (first, second) = self.prepare_damage()?;
         self.protected_logs(second)?;
         let previous = self.min_isr(newest(&self.env.machines)?);
-        let min_isr = self.draws.pick(&[1, 1, 2]);
-        self.set_min_isr(min_isr)?;
+        // The election then clears the ELR, so only the skipped state names the witnesses.
+        self.set_min_isr(1)?;
         self.commit_batch()?;
         self.crash_all(Fault::ProcessCrash, |_, node| match node {
             _ if node == first => LATENESS,

@@ -14,7 +14,8 @@ bank! {
     TrustRemoteMaxTimestamp: on 1 [TimestampLookup],
 
     /// A new leader skips its segment in which the uploads of its predecessor end.
-    SkipPartlyUploadedSegment: on 3 [Progress, Tiered, Retained],
+    SkipPartlyUploadedSegment: on 3 [Progress, Tiered, Retained]
+        missed "the uploads only stall, and a later leader can upload the skipped segment before the run ends",
 
     /// The uploaded part of a log ends before a copy that overlaps the previous one, so its leader
     /// uploads that segment again and again.
