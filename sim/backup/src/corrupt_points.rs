@@ -34,7 +34,8 @@ impl World {
         if !has_continued(self) {
             self.kill();
             self.objects.abandoned_points = abandoned_before;
-        } else if !self.may_restore_abandoned_point() {
+        } else if !self.may_restore_abandoned_point() || !self.objects.stored.contains_key(&key) {
+            // An expiry may have deleted it meanwhile.
             return Ok(());
         }
         self.note(&format!("{key} is intact again"));
