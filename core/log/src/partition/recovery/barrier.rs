@@ -236,11 +236,11 @@ fn is_complete(data: &Contents, evidence: &Evidence) -> bool {
         && older_segments.all(|segment| segment.file.is_none())
 }
 
-/// A roll or a stop writes a producer snapshot at the log end, and a kill can precede its sync.
+/// A roll or a stop writes a producer snapshot at the log end, and a kill can precede its sync. A
+/// segment at that offset proves no sync, because a stop also writes the snapshot that it lacks.
 fn has_snapshot_of_killed_process(data: &Contents, evidence: &Evidence) -> bool {
-    let end = data.offsets.end;
     let follows_crash = !evidence.is_clean() && evidence.truncation().is_none();
-    follows_crash && data.segment(end).is_none() && data.snapshots.contains(&end)
+    follows_crash && data.snapshots.contains(&data.offsets.end)
 }
 
 fn needs_round(data: &Contents, evidence: &Evidence) -> bool {
