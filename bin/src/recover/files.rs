@@ -43,7 +43,11 @@ pub fn lock_for_reading(dir: &Path) -> Result<Option<File>, Failure> {
 
 fn take_lock(dir: &Path, file: File, operation: FlockOperation) -> Result<File, Failure> {
     match fcntl_lock(&file, operation) {
-        Ok(()) => Ok(file),
+        Ok(()) => {
+            let file = file.into();
+            trialog_net::disk::await_earlier_writes(dir, &file).map_err(Failure::failed)?;
+            Ok(file.into())
+        }
         Err(Errno::AGAIN | Errno::ACCESS) => Err(Failure::failed(format_args!(
             "a running node holds the lock of {}. Stop it first.",
             dir.display()

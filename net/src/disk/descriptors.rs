@@ -29,7 +29,7 @@ pub(super) const FILE_MODE: Mode = Mode::from_raw_mode(0o644);
 pub(super) const FILE: OFlags = OFlags::RDWR.union(OFlags::CLOEXEC);
 pub(super) const DIRECTORY: OFlags = OFlags::DIRECTORY.union(OFlags::CLOEXEC);
 pub(super) const NEW: OFlags = OFlags::CREATE.union(OFlags::EXCL);
-/// The `O_DIRECT` descriptors that a log directory keeps open.
+/// The `O_DIRECT` descriptors that stay open for one journal.
 pub(super) const DIRECT_MAX: usize = 2;
 
 /// The open descriptors of one log directory. Descriptors that are in use may exceed `capacity`: a few for each thread.
@@ -70,6 +70,7 @@ struct LogDir {
     cache: Cache,
     /// `O_DIRECT` descriptors by key, oldest first. They are not in the cache, where a free slot may cost a sync of another file.
     direct: Mutex<Vec<(u64, Arc<OwnedFd>)>>,
+    direct_max: usize,
     /// Held for reading while a handle opens its path, and for writing while a path changes.
     paths: RwLock<()>,
     sync_failed: AtomicBool,
@@ -126,12 +127,13 @@ impl Cache {
 }
 
 impl Handle {
-    /// The handle of a log directory.
+    /// The handle of a log directory, or of a volume with so many `journals`.
     pub(super) fn root(
         index: usize,
         descriptor: OwnedFd,
         device: Dev,
         cache_size: usize,
+        journals: usize,
     ) -> Arc<Handle> {
         let descriptor = Arc::new(descriptor);
         let log_dir = Arc::new(LogDir {
@@ -146,6 +148,7 @@ impl Handle {
                 }),
             },
             direct: Mutex::default(),
+            direct_max: DIRECT_MAX * journals,
             paths: RwLock::default(),
             sync_failed: AtomicBool::new(false),
         });
@@ -171,21 +174,28 @@ impl Handle {
     /// A descriptor with `O_DIRECT`. Fails if the file system has no direct I/O, or the file no path.
     pub(super) fn direct_descriptor(&self) -> Result<Arc<OwnedFd>, Errno> {
         let log_dir = &self.log_dir;
-        if let Some((_, open)) = lock(&log_dir.direct)
-            .iter()
-            .find(|(key, _)| *key == self.key)
-        {
-            return Ok(Arc::clone(open));
+        if let Some(open) = self.find_direct(&lock(&log_dir.direct)) {
+            return Ok(open);
         }
         let _paths = log_dir.paths.read();
         let flags = self.flags | platform::current().direct_flag().ok_or(Errno::INVAL)?;
         let path = self.path().ok_or(Errno::NOENT)?;
         let descriptor = Arc::new(self.open_at(&path, flags)?);
         let mut direct = lock(&log_dir.direct);
-        let _closed_after_unlock = (direct.len() >= DIRECT_MAX).then(|| direct.remove(0));
+        let _closed_after_unlock = (direct.len() >= log_dir.direct_max).then(|| direct.remove(0));
         direct.push((self.key, Arc::clone(&descriptor)));
         drop(direct);
         Ok(descriptor)
+    }
+
+    /// That descriptor, if it is open and no other thread holds its lock. Never waits.
+    pub(super) fn cached_direct_descriptor(&self) -> Option<Arc<OwnedFd>> {
+        self.find_direct(&self.log_dir.direct.try_lock().ok()?)
+    }
+
+    fn find_direct(&self, direct: &[(u64, Arc<OwnedFd>)]) -> Option<Arc<OwnedFd>> {
+        let (_, open) = direct.iter().find(|(key, _)| *key == self.key)?;
+        Some(Arc::clone(open))
     }
 
     /// A descriptor for one direct read, which displaces none of the journal. `None` if this process has removed the file.

@@ -3,14 +3,17 @@
 //! It is safe on ext4 and XFS since Linux 5.17, which reports every writeback error. FUSE and network file systems may ignore it. It is fast
 //! while the machine has little dirty data, because it also writes the files of other programs.
 
+use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use rustix::fs::Dev;
+use rustix::fs::{Dev, FlockOperation, flock};
 use rustix::io::{Errno, retry_on_intr};
 
+use super::descriptors::Handle;
+use crate::platform::write_ring::WriteRing;
 use crate::platform::{self, FileSystemKind};
 use crate::pool::lock;
 
@@ -38,10 +41,9 @@ pub(super) struct FileSystem {
 
 impl FileSystem {
     pub(super) fn new(lock_file: OwnedFd) -> Result<FileSystem, Errno> {
-        let release = platform::read_proc("sys/kernel/osrelease").unwrap_or_default();
         let kind = platform::current().file_system_kind(&lock_file);
         let is_known = matches!(kind, Some(FileSystemKind::Ext4 | FileSystemKind::Xfs));
-        let safe = kernel_version(&release) >= Some(KERNEL_MIN) && is_known;
+        let safe = kernel_version() >= Some(KERNEL_MIN) && is_known;
         Ok(FileSystem {
             device: rustix::fs::fstat(&lock_file)?.st_dev,
             is_ext4: kind == Some(FileSystemKind::Ext4),
@@ -63,6 +65,18 @@ impl FileSystem {
     /// Whether a direct write with `RWF_DSYNC` is known to be durable. FUSE may leave the flag to a server that ignores it.
     pub(super) fn honors_dsync(&self) -> bool {
         self.honors_dsync
+    }
+
+    /// The same for `file`, which a symbolic link may have put on another file system.
+    pub(super) fn honors_dsync_of(&self, file: &Handle) -> bool {
+        self.honors_dsync && file.device() == self.device
+    }
+
+    /// A ring whose writes the next start [waits for](super::lock).
+    pub(super) fn write_ring(&self) -> io::Result<Box<dyn WriteRing>> {
+        let file = lock(&self.lock_file);
+        flock(&*file, FlockOperation::NonBlockingLockShared)?;
+        platform::current().write_ring(&file)
     }
 
     /// Whether [`FileSystem::sync`] is worth trying. Never blocks.
@@ -122,7 +136,8 @@ impl FileSystem {
     }
 }
 
-fn kernel_version(release: &str) -> Option<(u32, u32)> {
+pub(super) fn kernel_version() -> Option<(u32, u32)> {
+    let release = platform::read_proc("sys/kernel/osrelease")?;
     let mut numbers = release.split(|c: char| !c.is_ascii_digit());
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }

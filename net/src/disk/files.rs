@@ -1,29 +1,26 @@
 //! The files of the operating system: resolves the ids of each operation, and routes it to the threads of its log directory.
 //!
-//! This code runs on the stepping thread, so after [`FileDisk::open`] it makes no system call on a file. It never drops the last reference
-//! to a handle either, since that closes the descriptor.
+//! This code runs on the stepping thread, so after [`FileDisk::open`] its only system calls are those of the
+//! [commit ring](super::commit_ring). It never drops the last reference to a handle either, since that closes the descriptor.
 
 use std::fmt;
 use std::io;
-use std::os::fd::OwnedFd;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
-use rustix::fs::{Dev, FlockOperation, Mode, OFlags};
-use rustix::io::Errno;
+use rustix::fs::Dev;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use trialog_core::ids::{DirId, FileId};
 use trialog_core::io::{DiskDone, DiskError, DiskOp};
 
-use super::descriptors::{DIRECTORY, FILE_MODE, Handle};
+use super::descriptors::Handle;
 use super::entries::{Action, EntryTask};
-use super::file_system::FileSystem;
+use super::lock::open_and_lock;
 use super::log_dir::{DiskOptions, LogDirThreads};
 use super::outcome::{Opened, Outcome, Outcomes};
 use super::reads::Read;
 use super::scheduler::Scheduler;
-use super::synced_writes::SyncedWrite;
 use super::syncs::SyncTask;
 use super::writes::Write;
 use super::{Completion, Disk, Submission};
@@ -39,6 +36,8 @@ pub enum OpenError {
     Directory(PathBuf, io::Error),
     /// Another process uses it.
     Locked(PathBuf),
+    /// A write of the previous process is still in flight.
+    Stalled(PathBuf),
     /// The threads did not start.
     Threads(io::Error),
 }
@@ -54,6 +53,11 @@ impl fmt::Display for OpenError {
             OpenError::Locked(path) => write!(
                 f,
                 "the log directory {} is in use by another broker (it holds the lock on {0}/.lock). Stop that broker, or change `log.dirs` or `trialog.journal.dir`",
+                path.display()
+            ),
+            OpenError::Stalled(path) => write!(
+                f,
+                "the disk of {} has not completed a write of the previous process for a minute, or another program has a `flock` on {0}/.lock. Check the kernel log for disk errors, and `lslocks`",
                 path.display()
             ),
             OpenError::Threads(cause) => write!(
@@ -98,26 +102,35 @@ impl FileDisk {
         descriptors_max: usize,
         options: DiskOptions,
     ) -> Result<FileDisk, OpenError> {
-        let journal = journal.map(|root| (root, descriptors_max / 16));
-        let for_logs = descriptors_max - journal.map_or(0, |(_, descriptors)| descriptors);
-        let roots = roots.iter().map(|root| (root, for_logs / roots.len()));
-        let (sender, outcomes) = unbounded_channel();
-        let sender = Outcomes(sender);
-        let (mut dirs, mut log_dirs, mut failed) = (IdMap::default(), Vec::new(), Vec::new());
-        let mut schedulers = IdMap::<Dev, Arc<Scheduler>>::default();
-        for ((id, path), descriptors) in roots.chain(journal) {
+        let log_dir_count = roots.len();
+        let journal = journal.map(|root| (root, descriptors_max / 16, log_dir_count));
+        let for_logs = descriptors_max - journal.map_or(0, |(_, descriptors, _)| descriptors);
+        let roots = roots.iter().map(|root| (root, for_logs / log_dir_count, 1));
+        // No ring exists yet, so a directory that is listed twice does not wait for itself.
+        let (mut locked, mut failed) = (Vec::new(), Vec::new());
+        for ((id, path), descriptors, journals) in roots.chain(journal) {
             match open_and_lock(path) {
-                Ok((dir, device, file_system)) => {
-                    let cache_size = descriptors.max(1);
-                    dirs.insert(*id, Handle::root(log_dirs.len(), dir, device, cache_size));
-                    let scheduler = Arc::clone(schedulers.entry(device).or_default());
-                    let threads =
-                        LogDirThreads::start(options, cache_size, file_system, scheduler, &sender);
-                    log_dirs.push(threads.map_err(OpenError::Threads)?);
+                Ok(opened) => locked.push((*id, opened, descriptors.max(1), journals)),
+                Err(error @ (OpenError::Directory(..) | OpenError::Stalled(_))) => {
+                    failed.push(error)
                 }
-                Err(error @ OpenError::Directory(..)) => failed.push(error),
                 Err(error) => return Err(error),
             }
+        }
+        let (sender, outcomes) = unbounded_channel();
+        let sender = Outcomes(sender);
+        let (mut dirs, mut log_dirs) = (IdMap::default(), Vec::new());
+        let mut schedulers = IdMap::<Dev, Arc<Scheduler>>::default();
+        let count = locked.len();
+        for (id, (dir, device, file_system), cache_size, journals) in locked {
+            dirs.insert(
+                id,
+                Handle::root(log_dirs.len(), dir, device, cache_size, journals),
+            );
+            let scheduler = Arc::clone(schedulers.entry(device).or_default());
+            let threads =
+                LogDirThreads::start(options, count, cache_size, file_system, scheduler, &sender);
+            log_dirs.push(threads.map_err(OpenError::Threads)?);
         }
         if dirs.is_empty() && !failed.is_empty() {
             return Err(failed.remove(0));
@@ -192,15 +205,15 @@ impl FileDisk {
             DiskOp::WriteSynced { file, at, data } => {
                 let file = self.file(file)?;
                 let threads = self.threads(&file);
-                threads.synced_writes.of(priority).tasks.push(SyncedWrite {
-                    write: Write {
+                threads.stage_synced_write(
+                    priority,
+                    Write {
                         token,
                         file,
                         at,
                         data,
                     },
-                    urgent: threads.scheduler.start_sync(priority),
-                });
+                );
                 return Some(());
             }
             DiskOp::Read {
@@ -259,8 +272,12 @@ impl Disk for FileDisk {
     }
 
     fn poll(&mut self, cx: &mut Context<'_>, done: &mut Vec<Completion>) -> Poll<()> {
+        let known = done.len();
+        for log_dir in &mut self.log_dirs {
+            log_dir.poll_commit_ring(cx, done);
+        }
         let mut batches = Vec::new();
-        ready!(self.outcomes.poll_recv_many(cx, &mut batches, BATCHES_MAX));
+        let _ = self.outcomes.poll_recv_many(cx, &mut batches, BATCHES_MAX);
         for outcome in batches.into_iter().flatten() {
             match outcome.opened {
                 Some(Opened::File(id, file)) => _ = self.files.insert(id, file),
@@ -269,21 +286,10 @@ impl Disk for FileDisk {
             }
             done.push((outcome.token, outcome.result));
         }
-        Poll::Ready(())
-    }
-}
-
-/// Opens a log directory and takes Kafka's POSIX lock on its `.lock`, so that either broker keeps the other out. Also returns the
-/// directory's device number.
-fn open_and_lock(path: &Path) -> Result<(OwnedFd, Dev, FileSystem), OpenError> {
-    let failed = |errno: Errno| OpenError::Directory(path.into(), errno.into());
-    let dir = rustix::fs::open(path, DIRECTORY, Mode::empty()).map_err(failed)?;
-    let device = rustix::fs::fstat(&dir).map_err(failed)?.st_dev;
-    let flags = OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC;
-    let file = rustix::fs::openat(&dir, ".lock", flags, FILE_MODE).map_err(failed)?;
-    match rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => Ok((dir, device, FileSystem::new(file).map_err(failed)?)),
-        Err(Errno::AGAIN | Errno::ACCESS) => Err(OpenError::Locked(path.into())),
-        Err(errno) => Err(failed(errno)),
+        if done.len() > known {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
     }
 }

@@ -4,20 +4,23 @@
 
 use std::io;
 use std::sync::Arc;
+use std::task::Context;
 
 use trialog_core::io::DiskPriority::{self, Background, Bulk, Bypass, Commit, Metadata, Writeback};
 
+use super::Completion;
+use super::commit_ring::CommitRing;
 use super::descriptors::{DIRECT_MAX, Handle};
 use super::dirty_pages::DirtyPages;
 use super::engine::{Backend, Engine, EngineConfig};
 use super::entries::{EntryTask, EntryWorker};
-use super::file_system::FileSystem;
+use super::file_system::{FileSystem, kernel_version};
 use super::flusher::Flusher;
 use super::outcome::Outcomes;
 use super::reads::{Read, Reader};
 use super::reclaim::Reclaimer;
 use super::scheduler::Scheduler;
-use super::synced_writes::{SyncedWrite, SyncedWriter};
+use super::synced_writes::{SyncedTask, SyncedWrite, SyncedWriter};
 use super::syncs::{SyncTask, Syncer};
 use super::writes::{Write, Writer};
 use crate::platform::Priority;
@@ -29,6 +32,9 @@ const RING_THREADS: usize = 3;
 const SMALL_POOL: usize = 4;
 /// Writes to fewer files use plain system calls, because the file system may hand them to a kernel worker.
 const RING_WRITES_MIN: usize = 8;
+/// Older kernels run one thread's direct writes in turn if their inodes hash alike, even in different
+/// rings. A frozen log directory could then block another.
+const PARALLEL_WRITES_KERNEL_MIN: (u32, u32) = (6, 6);
 
 /// How the disk performs its I/O.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +53,7 @@ impl DiskOptions {
     pub fn descriptors_per_dir(&self) -> usize {
         match self.backend {
             Backend::Threads => 2 + DIRECT_MAX,
-            Backend::Uring { .. } => 2 + DIRECT_MAX + 2 * self.pool_size() + 3 * self.write_threads,
+            Backend::Uring { .. } => 3 + DIRECT_MAX + 2 * self.pool_size() + 3 * self.write_threads,
         }
     }
 
@@ -70,8 +76,9 @@ pub(super) struct ByPriority<T>(Vec<(DiskPriority, T)>);
 
 pub(super) struct LogDirThreads {
     pub(super) scheduler: Arc<Scheduler>,
+    commit_ring: Option<CommitRing>,
     pub(super) entries: Staged<EntryTask>,
-    pub(super) synced_writes: ByPriority<Staged<SyncedWrite>>,
+    synced_writes: ByPriority<Staged<SyncedTask>>,
     pub(super) reads: ByPriority<Staged<Read>>,
     writes: ByPriority<Vec<Staged<Write>>>,
     _reclaims: Pool<Arc<Handle>>,
@@ -92,8 +99,10 @@ struct Shared {
 }
 
 impl LogDirThreads {
+    /// Starts the threads for one of the node's `root_count` log directories and journal volumes.
     pub(super) fn start(
         options: DiskOptions,
+        root_count: usize,
         cache_size: usize,
         file_system: FileSystem,
         scheduler: Arc<Scheduler>,
@@ -111,6 +120,7 @@ impl LogDirThreads {
             Reclaimer(Arc::clone(&scheduler))
         })?;
         Ok(LogDirThreads {
+            commit_ring: shared.commit_ring(root_count),
             entries: shared.clone().entries(Arc::clone(&reclaims.queue))?,
             synced_writes: shared.start(&[Metadata, Writeback], Shared::synced_writes)?,
             reads: shared.start(&[Metadata, Commit, Background], Shared::reads)?,
@@ -131,6 +141,26 @@ impl LogDirThreads {
         let hash = write.file.key().wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
         let thread = hash as usize % threads.len();
         threads[thread].tasks.push(write);
+    }
+
+    /// Starts the write in the commit ring if that can take it, and stages it otherwise.
+    pub(super) fn stage_synced_write(&mut self, priority: DiskPriority, write: Write) {
+        let urgent = self.scheduler.start_sync(priority);
+        let task = SyncedWrite { write, urgent };
+        let for_threads = &mut self.synced_writes.of(priority).tasks;
+        match &mut self.commit_ring {
+            Some(ring) => ring.start(task, for_threads),
+            None => for_threads.push(SyncedTask::Write(task)),
+        }
+    }
+
+    /// Appends the writes that the commit ring has finished to `done`. It wakes `cx` for the others.
+    pub(super) fn poll_commit_ring(&mut self, cx: &mut Context<'_>, done: &mut Vec<Completion>) {
+        if let Some(ring) = &mut self.commit_ring {
+            let threads = self.synced_writes.of(Commit);
+            ring.poll(cx, done, &mut threads.tasks);
+            threads.flush();
+        }
     }
 
     /// Hands the staged tasks to the threads.
@@ -155,6 +185,19 @@ impl Shared {
         started.collect::<io::Result<_>>().map(ByPriority)
     }
 
+    fn commit_ring(&self, root_count: usize) -> Option<CommitRing> {
+        let is_isolated = root_count == 1 || kernel_version() >= Some(PARALLEL_WRITES_KERNEL_MIN);
+        if self.options.backend == Backend::Threads
+            || !self.file_system.honors_dsync()
+            || !is_isolated
+        {
+            return None;
+        }
+        CommitRing::new(&self.file_system)
+            .inspect_err(|error| tracing::warn!("Cannot create an io_uring: {error}. The commits of one log directory use threads instead. Check `ulimit -l` and `ulimit -n`."))
+            .ok()
+    }
+
     fn entries(self, reclaims: Arc<Queue<Arc<Handle>>>) -> io::Result<Staged<EntryTask>> {
         Staged::start("trialog-entries", 1, Commit, move || EntryWorker {
             dirty: Arc::clone(&self.dirty),
@@ -164,7 +207,7 @@ impl Shared {
         })
     }
 
-    fn synced_writes(self, priority: DiskPriority) -> io::Result<Staged<SyncedWrite>> {
+    fn synced_writes(self, priority: DiskPriority) -> io::Result<Staged<SyncedTask>> {
         // A journal volume has the rounds of all log directories.
         let threads = self.options.io_threads.max(SMALL_POOL);
         Staged::start("trialog-journal", threads, priority, move || {

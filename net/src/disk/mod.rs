@@ -8,8 +8,10 @@ use std::task::{Context, Poll};
 use trialog_core::io::{DiskDone, DiskError, DiskOp, DiskPriority, Token};
 
 pub use engine::Backend;
+pub use lock::await_earlier_writes;
 pub use log_dir::DiskOptions;
 
+mod commit_ring;
 mod descriptors;
 mod direct_reads;
 mod dirty_pages;
@@ -19,6 +21,7 @@ mod file_system;
 pub mod files;
 pub mod fingerprint;
 mod flusher;
+mod lock;
 mod log_dir;
 mod outcome;
 mod preallocation;

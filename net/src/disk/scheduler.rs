@@ -2,8 +2,9 @@
 //!
 //! This module has the lock and the clock, and decides nothing.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use trialog_core::io::DiskPriority;
 use trialog_core::mutant::Mutants;
@@ -17,9 +18,10 @@ use crate::pool::lock;
 pub(super) const OPERATION_BYTES: u64 = 32 << 10;
 
 pub(super) struct Scheduler {
-    /// By kind, the syncs that have started since the lock was last taken. The stepping thread counts
-    /// them, so it takes no lock that a thread with a low CPU priority may hold.
-    new_syncs: [AtomicU64; 2],
+    /// By kind of sync.
+    unreported: [UnreportedSyncs; 2],
+    /// The threads that wait on [`Scheduler::changed`].
+    waiting: AtomicUsize,
     /// The policy's window, for threads that hold another lock.
     window_bytes: AtomicU64,
     origin: std::time::Instant,
@@ -30,10 +32,18 @@ pub(super) struct Scheduler {
 #[derive(Default)]
 struct State {
     policy: policy::Scheduler,
-    /// The threads that wait on [`Scheduler::changed`].
-    waiting: usize,
-    /// The policy's count of changes when those threads were last notified.
+    /// The policy's count of changes when the waiting threads were last notified.
     notified_changes: u64,
+}
+
+/// The syncs that have started or ended since the lock was last taken. The stepping thread counts
+/// them, so it takes no lock that a thread with a low CPU priority may hold.
+#[derive(Default)]
+struct UnreportedSyncs {
+    started: AtomicU64,
+    ended: AtomicU64,
+    /// After [`Scheduler::origin`].
+    last_end_micros: AtomicU64,
 }
 
 /// A sync that requests wait for. It ends when this is dropped.
@@ -46,7 +56,8 @@ impl Default for Scheduler {
     fn default() -> Scheduler {
         let state = State::default();
         Scheduler {
-            new_syncs: Default::default(),
+            unreported: Default::default(),
+            waiting: AtomicUsize::new(0),
             window_bytes: AtomicU64::new(state.policy.window_bytes()),
             origin: std::time::Instant::now(),
             state: Mutex::new(state),
@@ -59,7 +70,7 @@ impl Scheduler {
     /// Counts a sync that transfers yield to. `None` for one of a lower priority.
     pub(super) fn start_sync(self: &Arc<Self>, priority: DiskPriority) -> Option<UrgentSync> {
         let kind = policy::UrgentSync::of(priority)?;
-        self.new_syncs[kind as usize].fetch_add(1, Ordering::SeqCst);
+        (self.unreported[kind as usize].started).fetch_add(1, Ordering::SeqCst);
         Some(UrgentSync(Arc::clone(self), kind))
     }
 
@@ -125,32 +136,50 @@ impl Scheduler {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.report_new_syncs(lock(&self.state))
+        self.report_syncs(lock(&self.state))
     }
 
+    /// A sync ends without the lock. If it does so between the last look here and the wait itself,
+    /// the wait lasts until its deadline, which for a sync is at most 20 ms away.
     fn await_change<'a>(
         &self,
         mut state: MutexGuard<'a, State>,
         deadline: Instant,
     ) -> MutexGuard<'a, State> {
-        state.waiting += 1;
-        let waited = self.changed.wait_timeout(state, deadline - self.now());
-        let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        state.waiting -= 1;
-        self.report_new_syncs(state)
+        let timeout = deadline - self.now();
+        self.waiting.fetch_add(1, Ordering::SeqCst);
+        if (self.unreported.iter()).all(|syncs| syncs.ended.load(Ordering::SeqCst) == 0) {
+            let waited = self.changed.wait_timeout(state, timeout);
+            (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        }
+        self.waiting.fetch_sub(1, Ordering::SeqCst);
+        self.report_syncs(state)
     }
 
-    fn report_new_syncs<'a>(&self, mut state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
+    fn report_syncs<'a>(&self, mut state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
         for kind in policy::UrgentSync::ALL {
-            let count = self.new_syncs[kind as usize].swap(0, Ordering::SeqCst);
-            state.policy.on_syncs_started(kind, count);
+            let syncs = &self.unreported[kind as usize];
+            // In this order, the start of each sync that has ended is counted too.
+            let ended = syncs.ended.swap(0, Ordering::SeqCst);
+            let started = syncs.started.swap(0, Ordering::SeqCst);
+            let last_end = Duration::from_micros(syncs.last_end_micros.load(Ordering::SeqCst));
+            state.policy.on_syncs_started(kind, started);
+            for _ in 0..ended {
+                state.policy.on_sync_ended(Instant(0) + last_end, kind);
+            }
         }
         state
     }
 
     fn notify(&self, state: &mut State) {
         let changes = state.policy.changes();
-        if std::mem::replace(&mut state.notified_changes, changes) != changes && state.waiting > 0 {
+        if std::mem::replace(&mut state.notified_changes, changes) != changes {
+            self.wake_waiting();
+        }
+    }
+
+    fn wake_waiting(&self) {
+        if self.waiting.load(Ordering::SeqCst) > 0 {
             self.changed.notify_all();
         }
     }
@@ -159,9 +188,11 @@ impl Scheduler {
 impl Drop for UrgentSync {
     fn drop(&mut self) {
         let UrgentSync(scheduler, kind) = self;
-        let mut state = scheduler.lock();
-        state.policy.on_sync_ended(scheduler.now(), *kind);
-        scheduler.notify(&mut state);
+        let syncs = &scheduler.unreported[*kind as usize];
+        let now_micros = scheduler.origin.elapsed().as_micros() as u64;
+        syncs.last_end_micros.store(now_micros, Ordering::SeqCst);
+        syncs.ended.fetch_add(1, Ordering::SeqCst);
+        scheduler.wake_waiting();
     }
 }
 
@@ -178,8 +209,6 @@ impl Drop for Permit<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]
@@ -190,6 +219,17 @@ mod tests {
         let _commit = scheduler.start_sync(DiskPriority::Commit);
         assert!(scheduler.read_bytes_max(DiskPriority::Bulk).is_some());
         assert_eq!(scheduler.read_bytes_max(DiskPriority::Commit), None);
+    }
+
+    #[test]
+    fn a_sync_ends_while_another_thread_holds_the_lock_and_keeps_its_time() {
+        let scheduler = Arc::<Scheduler>::default();
+        let state = scheduler.lock();
+        drop(scheduler.start_sync(DiskPriority::Commit));
+        drop(state);
+        // Producers count as active for 50 ms after the end, not after the report.
+        std::thread::sleep(Duration::from_millis(60));
+        assert_eq!(scheduler.read_bytes_max(DiskPriority::Bulk), None);
     }
 
     #[test]

@@ -1,14 +1,13 @@
 //! The threads for `WriteSynced`. They run nothing else, so a commit never waits in a queue behind another file's write or sync.
 //!
-//! Both backends use one blocking `pwritev2` here. A ring would save no hand-off: the kernel gives a write that updates the file's times to a
-//! worker, and the flush to another. The stepping thread cannot submit it either, because that may block on a frozen file system.
+//! Each write is one blocking `pwritev2`. With io_uring, the [commit ring](super::commit_ring) takes the small commits instead.
 
 use std::collections::VecDeque;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use rustix::io::{Errno, retry_on_intr};
-use trialog_core::io::{DIRECT_ALIGNMENT, DiskDone, Parts};
+use trialog_core::io::{DIRECT_ALIGNMENT, DiskDone};
 
 use super::descriptors::Handle;
 use super::file_system::FileSystem;
@@ -16,10 +15,19 @@ use super::outcome::{Outcome, Outcomes};
 use super::scheduler::{Scheduler, UrgentSync};
 use super::writes::Write;
 use crate::platform;
+use crate::platform::write_ring::AlignedBuffer;
 use crate::pool::{Queue, Worker};
 
 /// A larger buffer is freed after its write.
 const BUFFER_BYTES_MAX: usize = 9 << 20;
+
+pub(super) enum SyncedTask {
+    Write(SyncedWrite),
+    /// The commit ring had the last reference, and a close can block.
+    CloseDescriptor(OwnedFd),
+    /// Likewise.
+    CloseFile(Handle),
+}
 
 pub(super) struct SyncedWrite {
     pub(super) write: Write,
@@ -31,28 +39,29 @@ pub(super) struct SyncedWriter {
     file_system: Arc<FileSystem>,
     scheduler: Arc<Scheduler>,
     outcomes: Outcomes,
-    buffer: Vec<u8>,
+    buffer: AlignedBuffer,
     /// Cleared when the file system rejects `O_DIRECT`.
     tries_direct: bool,
 }
 
-impl Worker<SyncedWrite> for SyncedWriter {
-    fn batch_size(&self, _queued: &VecDeque<SyncedWrite>) -> usize {
+impl Worker<SyncedTask> for SyncedWriter {
+    fn batch_size(&self, _queued: &VecDeque<SyncedTask>) -> usize {
         1
     }
 
-    fn run(&mut self, tasks: Vec<SyncedWrite>, _queue: &Arc<Queue<SyncedWrite>>) {
-        let done = tasks.into_iter().map(|task| {
-            if task.urgent.is_none() {
-                self.scheduler.pace();
+    fn run(&mut self, tasks: Vec<SyncedTask>, _queue: &Arc<Queue<SyncedTask>>) {
+        for task in tasks {
+            match task {
+                SyncedTask::Write(task) => {
+                    let outcome = self.complete(task);
+                    self.outcomes.send(vec![outcome]);
+                }
+                SyncedTask::CloseDescriptor(descriptor) => drop(descriptor),
+                SyncedTask::CloseFile(file) => drop(file),
             }
-            let result = self.write(&task.write);
-            Outcome::new(task.write.token, result.map(|()| DiskDone::Synced))
-        });
-        let done = done.collect();
-        self.outcomes.send(done);
+        }
         if self.buffer.capacity() > BUFFER_BYTES_MAX {
-            self.buffer = Vec::new();
+            self.buffer = AlignedBuffer::default();
         }
     }
 }
@@ -67,17 +76,24 @@ impl SyncedWriter {
             file_system,
             scheduler,
             outcomes,
-            buffer: Vec::new(),
+            buffer: AlignedBuffer::default(),
             tries_direct: true,
         }
     }
 
+    fn complete(&mut self, task: SyncedWrite) -> Outcome {
+        if task.urgent.is_none() {
+            self.scheduler.pace();
+        }
+        let result = self.write(&task.write);
+        Outcome::new(task.write.token, result.map(|()| DiskDone::Synced))
+    }
+
     fn write(&mut self, write: &Write) -> Result<(), Errno> {
         let Write { file, at, data, .. } = write;
-        let bytes = gather(&mut self.buffer, data);
-        let is_aligned = at.is_multiple_of(DIRECT_ALIGNMENT as u64)
-            && bytes.len().is_multiple_of(DIRECT_ALIGNMENT);
-        if is_aligned && self.tries_direct {
+        self.buffer.fill(data);
+        let bytes = self.buffer.bytes();
+        if is_aligned(write) && self.tries_direct {
             match file.direct_descriptor() {
                 Ok(direct) => match write_direct(&self.file_system, file, &direct, *at, bytes) {
                     // The device needs a larger alignment, or the rest of a short write is not aligned.
@@ -96,6 +112,11 @@ impl SyncedWriter {
     }
 }
 
+pub(super) fn is_aligned(write: &Write) -> bool {
+    write.at.is_multiple_of(DIRECT_ALIGNMENT as u64)
+        && write.data.len().is_multiple_of(DIRECT_ALIGNMENT)
+}
+
 fn write_direct(
     file_system: &FileSystem,
     file: &Handle,
@@ -103,28 +124,21 @@ fn write_direct(
     at: u64,
     bytes: &[u8],
 ) -> Result<(), Errno> {
-    if !file_system.honors_dsync() || file.device() != file_system.device() {
+    if !file_system.honors_dsync_of(file) {
         write_all(at, bytes, |at, rest| rustix::io::pwrite(direct, rest, at))?;
         return file.mark_range_synced(retry_on_intr(|| platform::current().sync_data(direct)));
     }
     let write = |at, rest: &[u8]| platform::current().write_synced(direct, rest, at);
-    match write_all(at, bytes, write) {
-        result @ (Ok(()) | Err(Errno::IO)) => file.mark_range_synced(result),
+    record_direct_write(file, write_all(at, bytes, write))
+}
+
+/// Records the result of a write with `RWF_DSYNC` as that of a sync. Never waits.
+pub(super) fn record_direct_write(file: &Handle, result: Result<(), Errno>) -> Result<(), Errno> {
+    match result {
+        Ok(()) | Err(Errno::IO) => file.mark_range_synced(result),
         // Such as a full disk, which puts no other data in doubt.
         Err(errno) => Err(errno),
     }
-}
-
-/// Copies `data` to an aligned address in `buffer`.
-fn gather<'a>(buffer: &'a mut Vec<u8>, data: &Parts) -> &'a [u8] {
-    buffer.clear();
-    buffer.reserve_exact(data.len().next_power_of_two() + DIRECT_ALIGNMENT);
-    let start = buffer.as_ptr().addr().wrapping_neg() % DIRECT_ALIGNMENT;
-    buffer.resize(start, 0);
-    for slice in data.slices() {
-        buffer.extend_from_slice(slice);
-    }
-    &buffer[start..]
 }
 
 fn write_all(

@@ -36,6 +36,7 @@ macro_rules! with_both_backends {
 
 with_both_backends! {
     writes_of_one_batch_land_where_they_belong,
+    synced_writes_of_every_shape_land_where_they_belong,
     entries_of_a_directory_change_in_the_order_of_issue,
     what_is_not_open_fails,
     a_directory_that_cannot_be_opened_fails_alone,
@@ -202,6 +203,33 @@ async fn writes_of_one_batch_land_where_they_belong(backend: Backend) {
     assert_eq!(bench.one(read(b, 0, 9)).await, bytes(b"\0\0\0\0late"));
 }
 
+/// More of them than the commit ring takes, with large and unaligned ones, and a close behind them.
+async fn synced_writes_of_every_shape_land_where_they_belong(backend: Backend) {
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let mut bench = Bench::over(backend, &[(ROOT, home.path().into())]);
+    let file = bench.create(ROOT, "a", 1).await;
+    let mut expected = Vec::new();
+    let mut append = |len| {
+        let (at, content) = (expected.len(), vec![(expected.len() % 251) as u8; len]);
+        expected.extend_from_slice(&content);
+        DiskOp::WriteSynced {
+            file,
+            at: at as u64,
+            data: Parts::from(Bytes::from(content)),
+        }
+    };
+    bench.must(append(4096)).await;
+    let lengths = [4096; 40].into_iter().chain([1 << 20, 8192, 100, 4096]);
+    let mut ops: Vec<_> = lengths.map(append).collect();
+    ops.push(DiskOp::Close { file });
+    let mut results = bench.all(ops).await;
+    assert_eq!(results.pop(), Some(Ok(DiskDone::Done)));
+    assert_eq!(results, vec![Ok(DiskDone::Synced); 44]);
+    drop(bench);
+    assert_eq!(descriptors_below(home.path()), 0);
+    assert!(std::fs::read(home.path().join("a")).expect("it exists") == expected);
+}
+
 async fn entries_of_a_directory_change_in_the_order_of_issue(backend: Backend) {
     let home = tempfile::tempdir().expect("a temporary directory");
     let mut bench = Bench::over(backend, &[(ROOT, home.path().into())]);
@@ -299,15 +327,16 @@ fn a_directory_that_is_in_use_is_rejected() {
     )
     .expect("free");
     let me = std::env::current_exe().expect("the test itself");
-    let status = std::process::Command::new(me)
+    let output = std::process::Command::new(me)
         .args([
             "--exact",
-            "disk::tests::a_directory_that_is_in_use_is_refused",
+            "disk::tests::a_directory_that_is_in_use_is_rejected",
         ])
         .env(DIRECTORY, dir.path())
-        .status()
+        .output()
         .expect("it runs");
-    assert!(status.success());
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(report.contains(" 1 passed"), "{report}");
 }
 
 /// How many descriptors this process has below `dir`.

@@ -10,6 +10,7 @@ pub mod resolver;
 pub mod ring;
 #[cfg(all(test, target_os = "linux"))]
 mod tests;
+pub mod write_ring;
 
 use std::io;
 use std::ops::Range;
@@ -27,6 +28,7 @@ use self::linux::Linux as Native;
 #[cfg(not(target_os = "linux"))]
 use self::portable::Portable as Native;
 use self::ring::Ring;
+use self::write_ring::WriteRing;
 
 static CURRENT: OnceLock<&dyn Platform> = OnceLock::new();
 
@@ -141,6 +143,12 @@ pub trait Platform: Sync {
     /// A ring for the calling thread. At most `workers_max` of its operations block at a time.
     fn ring(&self, _workers_max: usize) -> io::Result<Box<dyn Ring>> {
         Err(io::Error::other("only portable system calls are in use"))
+    }
+
+    /// A ring for an event loop. It keeps `held` open until its last write has ended, even if the
+    /// process is killed.
+    fn write_ring(&self, _held: &OwnedFd) -> io::Result<Box<dyn WriteRing>> {
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     /// The file system that holds `file`.

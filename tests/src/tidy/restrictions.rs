@@ -57,6 +57,7 @@ const RESTRICTED: &[Restricted] = &[
             "net/src/platform/linux/priority.rs",
             "net/src/platform/linux/sockets.rs",
             "net/src/platform/linux/uring.rs",
+            "net/src/platform/linux/write_uring.rs",
             "net/src/platform/mod.rs",
             "net/src/platform/resolver.rs",
         ],

@@ -4,6 +4,7 @@ mod orphans;
 mod priority;
 mod sockets;
 mod uring;
+mod write_uring;
 
 use std::io::{self, IoSlice};
 use std::num::NonZeroU64;
@@ -19,7 +20,7 @@ use rustix::io::{Errno, ReadWriteFlags};
 use rustix::net::sockopt::socket_peercred;
 use rustix::process::{Pid, PidfdFlags, Signal, Uid, geteuid, pidfd_open};
 
-use super::{BufferTuning, FileSystemKind, Platform, Priority, Ring};
+use super::{BufferTuning, FileSystemKind, Platform, Priority, Ring, WriteRing};
 
 const EXT4: FsWord = 0xEF53;
 const XFS: FsWord = 0x5846_5342;
@@ -76,6 +77,10 @@ impl Platform for Linux {
 
     fn ring(&self, workers_max: usize) -> io::Result<Box<dyn Ring>> {
         Ok(Box::new(uring::Uring::new(workers_max)?))
+    }
+
+    fn write_ring(&self, held: &OwnedFd) -> io::Result<Box<dyn WriteRing>> {
+        Ok(Box::new(write_uring::WriteUring::new(held)?))
     }
 
     fn file_system_kind(&self, file: &OwnedFd) -> Option<FileSystemKind> {

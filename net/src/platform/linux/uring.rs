@@ -11,7 +11,7 @@ use std::os::fd::AsRawFd;
 use std::time::Duration;
 
 use io_uring::types::{Fd, FsyncFlags};
-use io_uring::{IoUring, Probe, opcode, squeue};
+use io_uring::{IoUring, Probe, cqueue, opcode, squeue};
 use rustix::io::Errno;
 
 use crate::platform::ring::{ENTRIES, Operation, Ring};
@@ -51,25 +51,9 @@ impl Uring {
     fn wait(&mut self, results: &mut [Result<usize, Errno>]) {
         let mut pending = results.len();
         while pending > 0 {
-            if let Err(error) = self.0.submit_and_wait(pending) {
-                match Errno::from_io_error(&error) {
-                    Some(Errno::INTR) => {}
-                    Some(Errno::AGAIN | Errno::BUSY | Errno::NOMEM) => {
-                        std::thread::sleep(Duration::from_millis(1))
-                    }
-                    _ => {
-                        tracing::error!(
-                            "io_uring failed: {error}. Restart the node with --io tokio."
-                        );
-                        // Unwinding would free buffers that the kernel may still use.
-                        std::process::abort();
-                    }
-                }
-            }
+            await_completions(&self.0, pending);
             for completion in self.0.completion() {
-                let code = completion.result();
-                results[completion.user_data() as usize] =
-                    usize::try_from(code).map_err(|_| Errno::from_raw_os_error(-code));
+                results[completion.user_data() as usize] = result_of(&completion);
                 pending -= 1;
             }
         }
@@ -101,6 +85,33 @@ impl Ring for Uring {
         }
         results
     }
+}
+
+/// Submits the queue, and waits for `count` completions. It may return earlier.
+pub(super) fn await_completions(ring: &IoUring, count: usize) {
+    if let Err(error) = ring.submit_and_wait(count)
+        && error.kind() != io::ErrorKind::Interrupted
+    {
+        abort_unless_transient(&error);
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
+/// Unwinding instead would free buffers that the kernel may still use.
+pub(super) fn abort_unless_transient(error: &io::Error) {
+    let errno = Errno::from_io_error(error);
+    if !matches!(
+        errno,
+        Some(Errno::INTR | Errno::AGAIN | Errno::BUSY | Errno::NOMEM)
+    ) {
+        tracing::error!("io_uring failed: {error}. Restart the node with --io tokio.");
+        std::process::abort();
+    }
+}
+
+pub(super) fn result_of(completion: &cqueue::Entry) -> Result<usize, Errno> {
+    let code = completion.result();
+    usize::try_from(code).map_err(|_| Errno::from_raw_os_error(-code))
 }
 
 fn entry(operation: &mut Operation<'_>) -> squeue::Entry {
