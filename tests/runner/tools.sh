@@ -129,9 +129,9 @@ install_fuse() {
 }
 
 install_loop() {
-  command -v mkfs.ext4 || debian loop e2fsprogs
-  [ "$(id -u)" = 0 ] && [ -w /dev/loop-control ] && command -v mkfs.ext4 ||
-    missing[loop]="an ext4 image cannot be mounted: run as root, with loop devices and e2fsprogs"
+  command -v mkfs.ext4 && command -v mkfs.xfs || debian loop e2fsprogs xfsprogs
+  [ "$(id -u)" = 0 ] && [ -w /dev/loop-control ] && command -v mkfs.ext4 && command -v mkfs.xfs ||
+    missing[loop]="ext4 and XFS images cannot be mounted: run as root, with loop devices, e2fsprogs and xfsprogs"
 }
 
 install_buildah() { command -v buildah || debian buildah buildah ca-certificates; }

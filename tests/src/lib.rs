@@ -36,6 +36,8 @@ pub mod ledger;
 pub mod links;
 #[cfg(feature = "processes")]
 pub mod load;
+#[cfg(feature = "processes")]
+pub mod loop_device;
 pub mod memory_disk;
 #[cfg(feature = "processes")]
 pub mod metrics;

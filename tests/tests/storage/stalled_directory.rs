@@ -1,19 +1,30 @@
-//! A log directory whose device stops responding: the broker keeps its session and serves its other directory.
+//! A log directory whose device stops responding, or whose file system is frozen: the broker keeps its session and serves its other directory.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use kafka_protocol::records::Compression;
 use trialog_tests::broker::{Kind, Setup};
 use trialog_tests::client::{Client, PLAIN, PRODUCE, batch, produce_request};
 use trialog_tests::crashfs::CrashFs;
+use trialog_tests::loop_device::{FileSystem, Mount};
 use trialog_tests::wait::until;
 
 /// Each directory gets more partitions than it has threads.
 const PARTITIONS: i32 = 24;
+/// Records of each partition before the stall. After the first, they go through the journal.
+const RECORDS: i64 = 3;
 const SESSION_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A killed broker cannot exit while the file system holds its requests, so a failing test must release them too.
 pub struct Stall<'a>(pub &'a CrashFs);
+
+impl Stall<'_> {
+    fn begin(fs: &CrashFs) -> Stall<'_> {
+        fs.hold_after(0);
+        Stall(fs)
+    }
+}
 
 impl Drop for Stall<'_> {
     fn drop(&mut self) {
@@ -24,15 +35,52 @@ impl Drop for Stall<'_> {
 #[test]
 #[ignore = "needs fuse"]
 fn a_stalled_directory_is_isolated() {
-    std::thread::scope(|scope| {
-        scope.spawn(|| stall_one_directory(|setup| setup));
-        stall_one_directory(Setup::with_second_driver);
+    with_both_drivers(|with_driver| {
+        let fs = CrashFs::mount().expect("FUSE is available");
+        stall_one_directory(with_driver, &fs.path(), || Stall::begin(&fs));
     });
 }
 
-fn stall_one_directory(with_driver: fn(Setup) -> Setup) {
+#[test]
+#[ignore = "needs loop"]
+fn a_frozen_ext4_or_xfs_is_isolated() {
+    for kind in [FileSystem::Ext4, FileSystem::Xfs] {
+        with_both_drivers(|with_driver| {
+            let home = tempfile::tempdir().unwrap();
+            let image = home.path().join("image");
+            kind.format(&image);
+            let mount = Mount::new(&image, &home.path().join("volume"));
+            stall_one_directory(with_driver, mount.path(), || mount.freeze());
+        });
+    }
+}
+
+#[test]
+#[ignore = "needs fuse, loop"]
+fn a_stalled_device_below_ext4_is_isolated() {
+    with_both_drivers(|with_driver| {
+        let (home, fs) = (tempfile::tempdir().unwrap(), CrashFs::mount().unwrap());
+        let image = fs.path().join("image");
+        FileSystem::Ext4.format(&image);
+        let mount = Mount::new(&image, &home.path().join("volume"));
+        stall_one_directory(with_driver, mount.path(), || Stall::begin(&fs));
+    });
+}
+
+fn with_both_drivers(test: impl Fn(fn(Setup) -> Setup) + Sync) {
+    std::thread::scope(|scope| {
+        scope.spawn(|| test(|setup| setup));
+        test(Setup::with_second_driver);
+    });
+}
+
+/// `volume` is stalled until the result of `stall` is dropped.
+fn stall_one_directory<S>(
+    with_driver: fn(Setup) -> Setup,
+    volume: &Path,
+    stall: impl FnOnce() -> S,
+) {
     let home = tempfile::tempdir().unwrap();
-    let fs = CrashFs::mount().expect("FUSE is available");
     let node = |name| {
         let home = home.path().join(name);
         Setup::new(Kind::Trialog, &home, &home.join("data"))
@@ -55,7 +103,7 @@ fn stall_one_directory(with_driver: fn(Setup) -> Setup) {
         )
         .with(
             "log.dirs",
-            &format!("{},{}/data", healthy_dir.display(), fs.path().display()),
+            &format!("{},{}/data", healthy_dir.display(), volume.display()),
         );
     let [_controller, broker] = [controller, broker].map(|setup| {
         setup.format();
@@ -63,14 +111,15 @@ fn stall_one_directory(with_driver: fn(Setup) -> Setup) {
     });
     let mut client = broker.client();
     client.create_topic("t", PARTITIONS, &[]).unwrap();
-    client.touch("t", PARTITIONS).unwrap();
+    for _ in 0..RECORDS {
+        client.touch("t", PARTITIONS).unwrap();
+    }
     let (healthy, stalled): (Vec<i32>, Vec<i32>) =
         (0..PARTITIONS).partition(|index| healthy_dir.join(format!("t-{index}")).exists());
     assert!(healthy.len() > 8 && stalled.len() > 8, "{stalled:?}");
     let leaders_before = leaders(&mut client);
 
-    let stall = Stall(&fs);
-    fs.hold_after(0);
+    let stall = stall();
     let record = batch(&[b"value".to_vec()], PLAIN, Compression::None);
     let mut blocked = broker.client();
     let send = |&index| {
@@ -105,7 +154,7 @@ fn stall_one_directory(with_driver: fn(Setup) -> Setup) {
 
     drop(stall);
     for request in requests {
-        assert_eq!(blocked.produced(request).unwrap(), (0, 1));
+        assert_eq!(blocked.produced(request).unwrap(), (0, RECORDS));
     }
 }
 
