@@ -66,7 +66,8 @@ pub trait Store: Host {
     fn read(&mut self, key: &str, range: Range<u64>) -> Result<Found<Bytes>>;
     /// Writes or replaces an object.
     fn put(&mut self, key: &str, data: Parts) -> Result<()>;
-    /// As [`Store::put`], but gives up soon, because the store may be read-only.
+    /// As [`Store::put`], for a store that may be read-only. The error is retriable unless the store
+    /// has denied the write, and the object may then exist.
     fn try_put(&mut self, key: &str, data: Parts) -> Result<()>;
     /// Writes an object unless it exists. Returns what the key then holds.
     fn put_new(&mut self, key: &str, data: Bytes) -> Result<Bytes>;

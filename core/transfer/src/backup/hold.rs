@@ -14,6 +14,10 @@ const FOLDER: &str = "holds";
 /// The hold of a killed restore lasts this long, so that the restore can continue.
 const LIFETIME_MS: i64 = 24 * 3_600_000;
 const RENEWAL_INTERVAL_MS: i64 = 3_600_000;
+/// After a failed write, the restore works this many times as long as the write took, and then
+/// tries again. So a store that keeps failing only writes does not stall it.
+const RETRY_BACKOFF_FACTOR: i64 = 10;
+const RETRY_BACKOFF_MIN_MS: i64 = 1000;
 
 /// The object `holds/POINT-DEADLINE-OWNER-DEADLINE`. Its name says everything. The first deadline is
 /// on the clock of the restore, and the second on the backup's timeline.
@@ -22,7 +26,8 @@ pub struct Hold {
     /// The same in each run of one restore.
     owner: u64,
     renew_at_ms: i64,
-    is_stored: bool,
+    /// A write has succeeded, or its outcome is unknown.
+    may_exist: bool,
 }
 
 /// A hold in the store.
@@ -53,7 +58,7 @@ impl Hold {
             point,
             owner,
             renew_at_ms: i64::MIN,
-            is_stored: false,
+            may_exist: false,
         };
         hold.renew(store);
         catalog::require_readable(store, point)?;
@@ -65,7 +70,8 @@ impl Hold {
         if store.uptime_ms() < self.renew_at_ms {
             return;
         }
-        self.renew_at_ms = store.uptime_ms() + RENEWAL_INTERVAL_MS;
+        let started_ms = store.uptime_ms();
+        self.renew_at_ms = started_ms + RENEWAL_INTERVAL_MS;
         let (point, deadline_ms) = (self.point, store.now_ms() + LIFETIME_MS);
         // Nothing expires while the newest point is unusable.
         let newest = catalog::numbers(store).and_then(|numbers| catalog::newest(store, &numbers));
@@ -78,18 +84,26 @@ impl Hold {
             "{FOLDER}/{point:012}-{deadline_ms}-{:016x}-{timeline_deadline_ms}",
             self.owner
         );
-        match store.try_put(&key, b"trialog-backup 2 hold\n".to_vec().into()) {
-            Ok(()) => self.is_stored = true,
-            Err(error) => store.warn(&format!(
-                "{}. Without that hold, `trialog backup expire` can delete point {point} during the restore",
-                error.message
-            )),
+        let Err(error) = store.try_put(&key, b"trialog-backup 2 hold\n".to_vec().into()) else {
+            self.may_exist = true;
+            return;
+        };
+        if error.is_retriable {
+            self.may_exist = true;
+            let failed_ms = store.uptime_ms();
+            let backoff_ms = RETRY_BACKOFF_FACTOR * (failed_ms - started_ms);
+            self.renew_at_ms =
+                failed_ms + backoff_ms.clamp(RETRY_BACKOFF_MIN_MS, RENEWAL_INTERVAL_MS);
         }
+        store.warn(&format!(
+            "{}. Without that hold, `trialog backup expire` can delete point {point} during the restore",
+            error.message
+        ));
     }
 
     /// Removes the holds of all runs of this restore. If that fails, they lapse.
     pub fn release(self, store: &mut dyn Store) {
-        if !self.is_stored {
+        if !self.may_exist {
             return;
         }
         let own = list(store)
