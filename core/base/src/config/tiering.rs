@@ -168,14 +168,15 @@ pub(super) fn url_problem(config: &Config) -> Option<&'static str> {
     let is_enabled = config.remote_log_storage_system_enable();
     let Some(url) = config.trialog_remote_url() else {
         return (is_enabled && config.roles().broker).then_some(
-            "remote.log.storage.system.enable=true needs an object store for tiered storage: set trialog.remote.url to s3://BUCKET/PREFIX or file:///DIRECTORY",
+            "remote.log.storage.system.enable=true needs an object store for tiered storage: set trialog.remote.url to s3://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///DIRECTORY",
         );
     };
     let is_bucket =
         |path: &str| !path.is_empty() && !path.starts_with('/') && !path.contains(['@', '?', ':']);
-    if !url.starts_with("file:///") && !url.strip_prefix("s3://").is_some_and(is_bucket) {
+    let bucket = url.strip_prefix("s3://").or(url.strip_prefix("az://"));
+    if !url.starts_with("file:///") && !bucket.is_some_and(is_bucket) {
         return Some(
-            "trialog.remote.url must be s3://BUCKET/PREFIX or file:///DIRECTORY. Pass the endpoint and the credentials in the AWS_* environment variables",
+            "trialog.remote.url must be s3://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///DIRECTORY. Pass the endpoint and the credentials in the AWS_* or AZURE_* environment variables",
         );
     }
     (!is_enabled).then_some("trialog.remote.url needs remote.log.storage.system.enable=true")
