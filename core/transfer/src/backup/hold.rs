@@ -134,3 +134,6 @@ pub fn list(store: &mut dyn Store) -> Result<Vec<Listed>> {
     });
     Ok(holds.collect())
 }
+
+#[cfg(test)]
+mod tests;
