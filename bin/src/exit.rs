@@ -84,9 +84,10 @@ pub fn at_panic(last: impl Fn() + Send + Sync + 'static) {
 /// Prints what clap says: help is no failure.
 pub fn usage(mut error: clap::Error) -> ExitCode {
     use clap::error::{ContextKind, ContextValue};
-    // The value of a client property or of an S3 setting may be a password.
+    // The value of a client property or of a store's setting may be a password.
     let flag = error.get(ContextKind::InvalidArg).map(ToString::to_string);
-    if flag.is_some_and(|flag| flag.starts_with("--command-property") || flag.starts_with("--s3")) {
+    let secret_flags = ["--command-property", "--s3", "--azure"];
+    if flag.is_some_and(|flag| secret_flags.iter().any(|secret| flag.starts_with(secret))) {
         error.insert(
             ContextKind::InvalidValue,
             ContextValue::String("[hidden]".to_owned()),

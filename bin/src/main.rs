@@ -99,7 +99,7 @@ enum Command {
     /// --from and --from-config describe the source. --bootstrap-server, --command-config and -X
     /// describe the Trialog cluster that gets the topics.
     Mirror(transfer::mirror::Args),
-    /// Back up a cluster to S3 or a directory, and manage the backup. Works with Apache Kafka, too.
+    /// Back up a cluster to S3, Azure or a directory, and manage the backup. Works with Apache Kafka, too.
     Backup(transfer::backup::Args),
     /// Restore a cluster or some topics from a backup, with the same offsets.
     ///

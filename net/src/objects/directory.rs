@@ -105,7 +105,7 @@ fn classify(cause: io::Error) -> Failure {
     Failure {
         error: match cause.kind() {
             ErrorKind::NotFound => ObjectError::NotFound,
-            ErrorKind::PermissionDenied => ObjectError::Denied,
+            ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => ObjectError::Denied,
             _ => ObjectError::Failed,
         },
         cause: cause.to_string(),

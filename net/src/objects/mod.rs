@@ -1,10 +1,10 @@
-//! Carries out the requests of tiered storage on its own threads, against a directory or an S3-compatible store. It never retries.
-//! Commands use the same stores through [`bucket`].
+//! Carries out the requests of tiered storage on its own threads, against a directory, S3 or Azure Blob Storage.
+//! It never retries. Commands use the same stores through [`bucket`].
 
 pub mod bucket;
+mod cloud;
 mod directory;
 mod failure;
-mod s3;
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -16,9 +16,10 @@ use trialog_core::config::Config;
 use trialog_core::io::{Input, Token};
 use trialog_core::object::{ObjectDone, ObjectOp, ObjectRequest};
 
+use cloud::Cloud;
+pub use cloud::Service;
 use directory::Directory;
 use failure::{Failure, FailureLog};
-use s3::S3;
 
 const THREAD_NAME: &str = "trialog-objects";
 
@@ -36,7 +37,7 @@ struct Client {
 
 enum Store {
     Directory(Directory),
-    S3(S3),
+    Cloud(Cloud),
 }
 
 /// The result of a write that replaces no object.
@@ -48,8 +49,19 @@ enum Creation {
     Unsupported,
 }
 
+/// The response to one request of a listing.
+enum Page {
+    Names {
+        names: Vec<String>,
+        /// The token of the next page, if there is one.
+        next: Option<String>,
+    },
+    /// The store no longer accepts the token of this page.
+    TokenRejected(Failure),
+}
+
 impl Objects {
-    /// Prepares the client for `trialog.remote.url`. It sends no request, so a node starts while S3 is down.
+    /// Prepares the client for `trialog.remote.url`. It sends no request, so a node starts while the store is down.
     /// Call it after the process has set its panic hook.
     ///
     /// # Errors
@@ -61,9 +73,12 @@ impl Objects {
         else {
             return Ok(Objects(None));
         };
-        let store = match url.strip_prefix("file://") {
-            Some(path) => Directory::open(path, config.log_dirs()).map(Store::Directory),
-            None => S3::open(config, url.trim_start_matches("s3://")).map(Store::S3),
+        let store = match Service::of(url) {
+            Some((service, location)) => Cloud::open(config, service, location).map(Store::Cloud),
+            None => {
+                let path = url.strip_prefix("file://").expect("the URL was checked");
+                Directory::open(path, config.log_dirs()).map(Store::Directory)
+            }
         };
         let store = Arc::new(
             store.map_err(|cause| format!("cannot use trialog.remote.url={url}: {cause}."))?,
@@ -122,7 +137,7 @@ impl Store {
         let path = Path::parse(key).map_err(|_| Failure::other("the key is invalid"))?;
         match self {
             Store::Directory(directory) => directory.run(&path, op).await,
-            Store::S3(s3) => s3.run(&path, op).await,
+            Store::Cloud(cloud) => cloud.run(&path, op).await,
         }
     }
 }

@@ -115,6 +115,7 @@ startupTimeoutSeconds: 21600
 terminationGracePeriodSeconds: 120
 
 podAnnotations: {}
+# A workload identity of AKS needs azure.workload.identity/use: "true".
 podLabels: {}
 nodeSelector: {}
 tolerations: []

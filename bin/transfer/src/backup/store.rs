@@ -17,8 +17,6 @@ use crate::report::{OUTAGE_GRACE, Reporter, Reporting};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
-/// How long a write is retried that the caller can do without.
-const OPTIONAL_TIMEOUT: Duration = Duration::from_millis(200);
 const UPLOADS_MAX: usize = 3;
 const DELETIONS_MAX: usize = 16;
 /// Older reads were announced by an operation that has failed.
@@ -95,8 +93,13 @@ crate::report::impl_host!(Store);
 
 impl io::Store for Store {
     fn list(&mut self, folder: &str) -> Result<Vec<String>> {
-        self.requests
-            .run("list", folder, |bucket| bucket.list(folder))
+        // Each page has its own retries and its own timeout.
+        let mut listing = self.requests.bucket.list(folder);
+        loop {
+            if let Some(names) = self.requests.run("list", folder, |_| listing.advance())? {
+                return Ok(names);
+            }
+        }
     }
 
     fn exists(&mut self, key: &str) -> Result<bool> {
@@ -130,12 +133,12 @@ impl io::Store for Store {
     }
 
     fn try_put(&mut self, key: &str, data: Parts) -> Result<()> {
-        Requests {
-            timeout: OPTIONAL_TIMEOUT,
-            is_patient: false,
-            ..self.requests.clone()
-        }
-        .put(key, &data)
+        let put = |bucket: &Bucket| bucket.put(key, data.clone());
+        let result = self.requests.retry("write", key, false, put);
+        result.map_err(|error| Error {
+            is_retriable: error.kind == ErrorKind::Failed,
+            ..failed("write", key, &error)
+        })
     }
 
     fn put_new(&mut self, key: &str, data: Bytes) -> Result<Bytes> {
@@ -200,12 +203,10 @@ impl Requests {
         &self,
         verb: &str,
         key: &str,
-        attempt: impl Fn(&Bucket) -> std::result::Result<T, BucketError>,
+        attempt: impl FnMut(&Bucket) -> std::result::Result<T, BucketError>,
     ) -> Result<T> {
         self.retry(verb, key, self.is_patient, attempt)
-            .map_err(|error| {
-                Error::fatal(format_args!("cannot {verb} {key} of the backup: {error}"))
-            })
+            .map_err(|error| failed(verb, key, &error))
     }
 
     fn retry<T>(
@@ -213,16 +214,19 @@ impl Requests {
         verb: &str,
         key: &str,
         is_patient: bool,
-        attempt: impl Fn(&Bucket) -> std::result::Result<T, BucketError>,
+        mut attempt: impl FnMut(&Bucket) -> std::result::Result<T, BucketError>,
     ) -> std::result::Result<T, BucketError> {
         let (started, mut backoff) = (Instant::now(), BACKOFF_MIN);
+        let mut first_failure = None;
         loop {
             let error = match attempt(&self.bucket) {
                 Ok(value) => return Ok(value),
                 Err(error) => error,
             };
             let is_retriable = error.kind == ErrorKind::Failed;
-            if !is_patient && (!is_retriable || started.elapsed() >= self.timeout) {
+            // One attempt can take longer than the timeout, so that starts at the first failure.
+            let failing_for = first_failure.get_or_insert_with(Instant::now).elapsed();
+            if !is_patient && (!is_retriable || failing_for >= self.timeout) {
                 return Err(error);
             }
             if !is_retriable || started.elapsed() >= OUTAGE_GRACE {
@@ -234,6 +238,10 @@ impl Requests {
             backoff = BACKOFF_MAX.min(backoff * 2);
         }
     }
+}
+
+fn failed(verb: &str, key: &str, error: &BucketError) -> Error {
+    Error::fatal(format_args!("cannot {verb} {key} of the backup: {error}"))
 }
 
 fn join<T>(job: JoinHandle<T>) -> T {

@@ -1,4 +1,4 @@
-//! Runs a bucket's requests to S3 on the store's threads, with timeouts for a slow link.
+//! Runs a bucket's requests to S3 or Azure on the store's threads, with timeouts for a slow link.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,14 +13,14 @@ use trialog_core::object::ObjectOp;
 use trialog_core::wire::Parts;
 
 use super::Store;
+use crate::objects::cloud::Cloud;
 use crate::objects::failure::Failure;
-use crate::objects::s3::S3;
-use crate::objects::{Creation, THREAD_NAME};
+use crate::objects::{Creation, Page, Service, THREAD_NAME};
 
 /// For a request without data, and for each pause in a read.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
-/// For all pages together.
-const LIST_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+/// For one page, which may be large.
+const LIST_TIMEOUT: Duration = Duration::from_secs(2 * 60);
 /// Bounds even a transfer that makes progress.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2 * 3600);
 /// The library does not report the progress of a write, so its timeout follows from this rate. TCP
@@ -36,24 +36,23 @@ static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
         .build()
 });
 
-pub struct BlockingS3 {
-    s3: Arc<S3>,
+pub struct BlockingCloud {
+    cloud: Arc<Cloud>,
     runtime: &'static Runtime,
 }
 
-impl BlockingS3 {
+impl BlockingCloud {
     /// `location` is `BUCKET/PREFIX`.
-    pub fn open(location: &str, settings: &BTreeMap<String, String>) -> Result<BlockingS3, String> {
-        if location.contains(['@', '?', ':']) {
-            return Err(
-                "the URL must be s3://BUCKET/PREFIX. Pass the endpoint and the credentials in the AWS_* environment variables".to_owned(),
-            );
-        }
-        let s3 = Arc::new(S3::new(location, settings, TRANSFER_TIMEOUT)?);
+    pub fn open(
+        service: Service,
+        location: &str,
+        settings: &BTreeMap<String, String>,
+    ) -> Result<BlockingCloud, String> {
+        let cloud = Arc::new(Cloud::new(service, location, settings, TRANSFER_TIMEOUT)?);
         let runtime = LazyLock::force(&RUNTIME)
             .as_ref()
-            .map_err(|error| format!("cannot start the threads of the S3 client: {error}"))?;
-        Ok(BlockingS3 { s3, runtime })
+            .map_err(|error| format!("cannot start the threads of the store's client: {error}"))?;
+        Ok(BlockingCloud { cloud, runtime })
     }
 
     /// The request does not run on the calling thread, where a panic would end the process.
@@ -69,42 +68,45 @@ impl BlockingS3 {
         });
         receiver
             .recv()
-            .map_err(|_| Failure::other("the S3 client panicked"))?
+            .map_err(|_| Failure::other("the store's client panicked"))?
             .map_err(|_| Failure::timed_out(timeout))?
     }
 }
 
-impl Store for BlockingS3 {
+impl Store for BlockingCloud {
     fn run(&self, key: Path, op: ObjectOp) -> Result<(), Failure> {
-        let s3 = self.s3.clone();
-        self.wait(RESPONSE_TIMEOUT, async move { s3.run(&key, op).await })
+        let cloud = self.cloud.clone();
+        self.wait(RESPONSE_TIMEOUT, async move { cloud.run(&key, op).await })
             .map(drop)
     }
 
     fn put(&self, key: Path, data: Parts) -> Result<(), Failure> {
-        let s3 = self.s3.clone();
+        let cloud = self.cloud.clone();
         self.wait(write_timeout(&data), async move {
-            s3.run(&key, ObjectOp::Put(data)).await.map(drop)
+            cloud.run(&key, ObjectOp::Put(data)).await.map(drop)
         })
     }
 
     fn put_new(&self, key: Path, data: Parts) -> Result<Creation, Failure> {
-        let s3 = self.s3.clone();
+        let cloud = self.cloud.clone();
         self.wait(write_timeout(&data), async move {
-            s3.put_new(&key, &data).await
+            cloud.put_new(&key, &data).await
         })
     }
 
     fn get(&self, key: Path, range: Range<u64>) -> Result<Bytes, Failure> {
-        let s3 = self.s3.clone();
+        let cloud = self.cloud.clone();
         self.wait(TRANSFER_TIMEOUT, async move {
-            s3.read(&key, range, RESPONSE_TIMEOUT).await
+            cloud.read(&key, range, RESPONSE_TIMEOUT).await
         })
     }
 
-    fn list(&self, folder: Path) -> Result<Vec<String>, Failure> {
-        let s3 = self.s3.clone();
-        self.wait(LIST_TIMEOUT, async move { s3.list(&folder).await })
+    fn list(&self, folder: Path, token: Option<String>) -> Result<Page, Failure> {
+        let cloud = self.cloud.clone();
+        self.wait(
+            LIST_TIMEOUT,
+            async move { cloud.list(&folder, token).await },
+        )
     }
 }
 

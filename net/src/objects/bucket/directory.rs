@@ -18,12 +18,12 @@ use trialog_core::object::ObjectOp;
 use trialog_core::wire::Parts;
 
 use super::{Access, Store};
-use crate::objects::Creation;
 use crate::objects::directory::{
     create_below, in_root, is_unique_staging_name, read_within, run_in_root, sync_directories,
     unique_staging_path, write,
 };
 use crate::objects::failure::Failure;
+use crate::objects::{Creation, Page};
 
 /// A temporary file that has not changed for this long is removed. If its writer is still running,
 /// that write fails.
@@ -129,10 +129,11 @@ impl Store for BlockingDirectory {
         })
     }
 
-    fn list(&self, folder: Key) -> Result<Vec<String>, Failure> {
+    fn list(&self, folder: Key, _: Option<String>) -> Result<Page, Failure> {
         let folder = self.root.join(folder.as_ref());
         self.sweep(&folder);
-        in_root(&self.root, || file_names(&folder))
+        let names = in_root(&self.root, || file_names(&folder))?;
+        Ok(Page::Names { names, next: None })
     }
 }
 

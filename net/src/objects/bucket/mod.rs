@@ -3,8 +3,9 @@
 //! An object appears completely or not at all. After a write has failed with
 //! [`ErrorKind::Failed`], its outcome is unknown, and it may still take effect.
 
+mod cloud;
 mod directory;
-mod s3;
+mod listing;
 #[cfg(test)]
 mod tests;
 
@@ -18,13 +19,13 @@ use object_store::path::Path;
 use trialog_core::object::{ObjectError, ObjectOp};
 use trialog_core::wire::Parts;
 
-use super::Creation;
-use super::directory::is_unique_staging_name;
 use super::failure::Failure;
+use super::{Creation, Page, Service};
+use cloud::BlockingCloud;
 use directory::BlockingDirectory;
-use s3::BlockingS3;
+pub use listing::Listing;
 
-/// A prefix in an S3 bucket, or a directory. Several threads may use it at once.
+/// A prefix in an S3 bucket or an Azure container, or a directory. Several threads may use it at once.
 #[derive(Clone)]
 pub struct Bucket {
     store: Arc<dyn Store>,
@@ -65,11 +66,11 @@ pub enum ErrorKind {
 }
 
 impl Bucket {
-    /// Opens `s3://BUCKET[/PREFIX]`, `file:///PATH` or a plain path. It sends no request to S3.
-    /// Call it after the process has set its panic hook.
+    /// Opens `s3://BUCKET[/PREFIX]`, `az://CONTAINER[/PREFIX]`, `file:///PATH` or a plain path. It
+    /// sends no request. Call it after the process has set its panic hook.
     ///
-    /// `settings` override the `AWS_*` environment variables, and are named after them: `endpoint`,
-    /// `region`, `allow.http` and so on. With [`Access::Write`], a missing directory is created,
+    /// `settings` override the `AWS_*` or `AZURE_*` environment variables, and are named after them:
+    /// `endpoint`, `allow.http` and so on. With [`Access::Write`], a missing directory is created,
     /// but not its parents, which may be a mount that is down.
     ///
     /// # Errors
@@ -79,16 +80,16 @@ impl Bucket {
         settings: &BTreeMap<String, String>,
         access: Access,
     ) -> Result<Bucket, String> {
+        if let Some((service, location)) = Service::of(url) {
+            let store = Arc::new(BlockingCloud::open(service, location, settings)?);
+            return Ok(Bucket { store, access });
+        }
         let root = match url.split_once("://") {
-            Some(("s3", location)) => {
-                let store = Arc::new(BlockingS3::open(location, settings)?);
-                return Ok(Bucket { store, access });
-            }
             Some(("file", path)) if path.starts_with('/') => path,
             None if !url.is_empty() => url,
             _ => {
                 return Err(
-                    "the URL must be s3://BUCKET/PREFIX, file:///DIRECTORY or a path".to_owned(),
+                    "the URL must be s3://BUCKET/PREFIX, az://CONTAINER/PREFIX, file:///DIRECTORY or a path".to_owned(),
                 );
             }
         };
@@ -161,19 +162,11 @@ impl Bucket {
         }
     }
 
-    /// The sorted names of the objects directly in `folder`, without its subfolders. A missing
-    /// folder is empty, and `""` is the root.
-    ///
-    /// # Errors
-    /// If the store fails or denies it, or the bucket or the root is missing.
-    pub fn list(&self, folder: &str) -> Result<Vec<String>, BucketError> {
-        let folder = Path::parse(folder)
-            .map_err(|_| BucketError::new(ErrorKind::Failed, "the folder is invalid"))?;
-        let mut names = self.store.list(folder).map_err(error_of)?;
-        // S3 has temporary files too if a directory was copied there.
-        names.retain(|name| !is_unique_staging_name(name));
-        names.sort_unstable();
-        Ok(names)
+    /// Starts to list the objects directly in `folder`, without its subfolders. A missing folder is
+    /// empty, and `""` is the root.
+    #[must_use]
+    pub fn list(&self, folder: &str) -> Listing {
+        Listing::new(self.clone(), folder)
     }
 
     /// Removes the object if it exists.
@@ -222,7 +215,8 @@ trait Store: Send + Sync {
     fn put_new(&self, key: Path, data: Parts) -> Result<Creation, Failure>;
     /// `range` is not empty.
     fn get(&self, key: Path, range: Range<u64>) -> Result<Bytes, Failure>;
-    fn list(&self, folder: Path) -> Result<Vec<String>, Failure>;
+    /// The first page has no token.
+    fn list(&self, folder: Path, token: Option<String>) -> Result<Page, Failure>;
 }
 
 /// A key may come from a stored object, so it must not leave the root or name a temporary file.

@@ -21,6 +21,11 @@ fn data(text: &str) -> Parts {
     Bytes::copy_from_slice(text.as_bytes()).into()
 }
 
+fn list(bucket: &Bucket, folder: &str) -> Result<Vec<String>, BucketError> {
+    let names = bucket.list(folder).advance()?;
+    Ok(names.expect("a directory has one page"))
+}
+
 fn kind<T>(result: Result<T, BucketError>) -> Result<T, ErrorKind> {
     result.map_err(|error| error.kind)
 }
@@ -30,14 +35,14 @@ fn objects_are_replaced_listed_and_deleted() {
     let home = tempfile::tempdir().expect("a directory");
     let url = format!("file://{}", home.path().display());
     let bucket = Bucket::open(&url, &BTreeMap::new(), Access::Write).expect("a bucket");
-    assert!(bucket.list("points").expect("a listing").is_empty());
+    assert!(list(&bucket, "points").expect("a listing").is_empty());
     for key in ["points/2", "points/1", "points/3", "points/a/4", "top"] {
         bucket.put(key, data("old")).expect("a write");
     }
     bucket.put("points/1", data("new")).expect("a write");
     assert_eq!(bucket.get("points/1", 0..9).expect("a read"), "new");
-    assert_eq!(bucket.list("points").expect("a listing"), ["1", "2", "3"]);
-    assert_eq!(bucket.list("").expect("a listing"), ["top"]);
+    assert_eq!(list(&bucket, "points").expect("a listing"), ["1", "2", "3"]);
+    assert_eq!(list(&bucket, "").expect("a listing"), ["top"]);
     assert_eq!(kind(bucket.exists("points/1")), Ok(true));
     for key in ["points/1", "points/1", "absent/1"] {
         bucket.delete(key).expect("a deletion");
@@ -92,7 +97,7 @@ fn only_opening_for_writes_creates_the_root() {
         bucket.put_new("a/key", data("a")),
         bucket.get("a/key", 0..1).map(drop),
         bucket.exists("a/key").map(drop),
-        bucket.list("a").map(drop),
+        list(&bucket, "a").map(drop),
         bucket.delete("a/key"),
     ];
     assert_eq!(results.map(kind), [Err(ErrorKind::Failed); 6]);
@@ -127,7 +132,10 @@ fn only_a_writer_removes_abandoned_files() {
     }
     fs::write(&recent, "").expect("a file");
     let reader = open(home.path(), Access::Read).expect("a bucket");
-    assert_eq!(reader.list("").expect("a listing"), ["key", "photo.upload"]);
+    assert_eq!(
+        list(&reader, "").expect("a listing"),
+        ["key", "photo.upload"]
+    );
     assert!(abandoned.exists());
     let writer = open(home.path(), Access::Write).expect("a bucket");
     writer.put("other", data("a")).expect("a write");
@@ -142,7 +150,7 @@ fn a_key_stays_within_the_root() {
     for key in ["", "../key", "a/../../key", "key.upload"] {
         assert_eq!(kind(bucket.put(key, data("a"))), Err(ErrorKind::Failed));
     }
-    assert_eq!(kind(bucket.list("..")), Err(ErrorKind::Failed));
+    assert_eq!(kind(list(&bucket, "..")), Err(ErrorKind::Failed));
     assert_eq!(fs::read_dir(home.path()).expect("a listing").count(), 1);
 }
 
@@ -156,6 +164,17 @@ fn wrong_urls_and_settings_are_rejected_without_their_values() {
         ("s3://", "region", "the bucket's name"),
         ("s3://bucket", "color", "`color` is not a setting"),
         ("s3://bucket", "endpoint", "`endpoint` must be a URL"),
+        (
+            "az://container?sig=secret",
+            "account",
+            "the URL must be az://",
+        ),
+        ("az://Container", "account", "the container's name"),
+        (
+            "az://container",
+            "region",
+            "`region` is not a setting of Azure",
+        ),
         (".", "region", "a directory has no settings"),
     ] {
         let settings = BTreeMap::from([(name.to_owned(), "secret".to_owned())]);

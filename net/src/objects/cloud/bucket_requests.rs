@@ -1,4 +1,4 @@
-//! The requests to S3 that only commands send: conditional writes, long reads and listings.
+//! The requests that only commands send: conditional writes, long reads and listings.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -6,24 +6,30 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
-use object_store::path::Path;
-use object_store::{Error, GetOptions, ObjectStore, PutMode};
+use object_store::list::PaginatedListOptions;
+use object_store::path::{DELIMITER, Path};
+use object_store::{Error, GetOptions, PutMode};
 use tokio::time::timeout;
 use trialog_core::wire::Parts;
 
-use super::{S3, explain, panics, payload, responses, root_cause};
-use crate::objects::Creation;
+use super::responses::Outcome;
+use super::{Cloud, explain, panics, payload, responses, root_cause};
 use crate::objects::failure::Failure;
+use crate::objects::{Creation, Page};
 
-impl S3 {
+/// Azure would send 5,000.
+const PAGE_KEYS_MAX: usize = 1000;
+
+impl Cloud {
     pub(in crate::objects) async fn put_new(
         &self,
-        path: &Path,
+        key: &Path,
         data: &Parts,
     ) -> Result<Creation, Failure> {
+        let path = self.path_of(key);
         let send = || {
             let (store, _) = self.writer();
-            let put = store.put_opts(path, payload(data), PutMode::Create.into());
+            let put = store.put_opts(&path, payload(data), PutMode::Create.into());
             panics::catch(responses::observe(put))
         };
         let (mut result, mut outcome) = send().await?;
@@ -36,8 +42,13 @@ impl S3 {
         }
         match (result, outcome) {
             (Ok(_), _) => Ok(Creation::Created),
-            (Err(_), Some(outcome)) if outcome.is_key_taken => Ok(Creation::Exists),
-            (Err(_), Some(outcome)) if outcome.is_unsupported => Ok(Creation::Unsupported),
+            (
+                Err(_),
+                Some(Outcome {
+                    creation: Some(creation),
+                    ..
+                }),
+            ) => Ok(creation),
             (Err(Error::NotImplemented { .. }), _) => Ok(Creation::Unsupported),
             (Err(error), outcome) => Err(explain(&error, outcome)),
         }
@@ -47,7 +58,7 @@ impl S3 {
     /// that part is unknown, so the timeout applies to each pause of the server.
     pub async fn read(
         &self,
-        path: &Path,
+        key: &Path,
         range: Range<u64>,
         idle_timeout: Duration,
     ) -> Result<Bytes, Failure> {
@@ -56,7 +67,8 @@ impl S3 {
             Failure::other(format!("the server sent nothing for {seconds} s"))
         };
         let options = GetOptions::new().with_range(Some(range));
-        let get = panics::catch(responses::observe(self.plain.get_opts(path, options)));
+        let path = self.path_of(key);
+        let get = panics::catch(responses::observe(self.plain.get_opts(&path, options)));
         let response = match timeout(idle_timeout, get).await.map_err(|_| stalled())?? {
             (Ok(response), _) => response,
             (Err(_), Some(outcome)) if outcome.is_empty => return Ok(Bytes::new()),
@@ -85,15 +97,36 @@ impl S3 {
         Ok(bytes.into())
     }
 
-    /// The names of the objects directly in `folder`, from all pages.
-    pub async fn list(&self, folder: &Path) -> Result<Vec<String>, Failure> {
-        let list = self.plain.list_with_delimiter(Some(folder));
-        let (result, outcome) = panics::catch(responses::observe(list)).await?;
-        let listing = result.map_err(|error| explain(&error, outcome))?;
-        let names = (listing.objects.iter())
+    /// A page of the objects directly in `folder`. The first page has no token.
+    pub(in crate::objects) async fn list(
+        &self,
+        folder: &Path,
+        token: Option<String>,
+    ) -> Result<Page, Failure> {
+        let folder = self.path_of(folder);
+        let prefix = (!folder.as_ref().is_empty()).then(|| format!("{folder}{DELIMITER}"));
+        let has_token = token.is_some();
+        let options = PaginatedListOptions {
+            delimiter: Some(DELIMITER.into()),
+            max_keys: Some(PAGE_KEYS_MAX),
+            page_token: token,
+            ..PaginatedListOptions::default()
+        };
+        let list = self.plain.list_paginated(prefix.as_deref(), options);
+        let page = match panics::catch(responses::observe(list)).await? {
+            (Ok(page), _) => page,
+            (Err(_), Some(outcome)) if has_token && outcome.is_bad_request => {
+                return Ok(Page::TokenRejected(outcome.failure));
+            }
+            (Err(error), outcome) => return Err(explain(&error, outcome)),
+        };
+        let names = (page.result.objects.iter())
             // Some tools mark a folder with an empty object of its name.
-            .filter(|object| object.location != *folder)
+            .filter(|object| object.location != folder)
             .filter_map(|object| object.location.filename());
-        Ok(names.map(str::to_owned).collect())
+        Ok(Page::Names {
+            names: names.map(str::to_owned).collect(),
+            next: page.page_token.filter(|token| !token.is_empty()),
+        })
     }
 }

@@ -5,6 +5,7 @@
 //! none, and applies the same options.
 
 use std::fmt::Display;
+use std::{env, fs};
 
 use object_store::client::{HttpClient, HttpConnector};
 use object_store::{ClientConfigKey as Key, ClientOptions, Error, Result};
@@ -15,22 +16,34 @@ use reqwest::redirect::Policy;
 use reqwest::{Certificate, ClientBuilder, NoProxy, Proxy};
 
 use super::responses::Inspector;
-use super::root_cause;
+use super::{Service, root_cause};
 
 /// The `store` of an [`Error::Generic`] whose source is a message for the operator.
 pub const ERROR_TAG: &str = "connector";
 
 #[derive(Debug)]
 pub struct Connector {
+    service: Service,
     /// Trusted in addition to the system's.
-    pub roots: Vec<Certificate>,
+    roots: Vec<Certificate>,
     /// The store's endpoint has no TLS.
-    pub is_plaintext: bool,
+    is_plaintext: bool,
+}
+
+impl Connector {
+    pub fn new(service: Service, is_plaintext: bool) -> Result<Connector, String> {
+        Ok(Connector {
+            service,
+            roots: ca_bundle(&format!("{}CA_BUNDLE", service.variable_prefix()))?,
+            is_plaintext,
+        })
+    }
 }
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> Result<HttpClient> {
-        let options = Options(options);
+        let service = self.service;
+        let options = Options { options, service };
         let roots = || self.roots.iter().cloned();
         let mut client = if options.is_on(Key::NoSystemCertificates)? {
             options.builder()?.tls_certs_only(roots()).build()
@@ -43,11 +56,12 @@ impl HttpConnector for Connector {
         }
         let client = client.map_err(|cause| {
             error(format_args!(
-                "cannot set up TLS: {}. Install the system's CA certificates, or name valid ones in AWS_CA_BUNDLE",
-                root_cause(&cause)
+                "cannot set up TLS: {}. Install the system's CA certificates, or name valid ones in {}CA_BUNDLE",
+                root_cause(&cause),
+                service.variable_prefix()
             ))
         })?;
-        Ok(HttpClient::new(Inspector(client)))
+        Ok(HttpClient::new(Inspector { client, service }))
     }
 }
 
@@ -60,7 +74,10 @@ pub fn parse_flag(text: &str) -> Option<bool> {
     }
 }
 
-struct Options<'a>(&'a ClientOptions);
+struct Options<'a> {
+    options: &'a ClientOptions,
+    service: Service,
+}
 
 impl Options<'_> {
     fn builder(&self) -> Result<ClientBuilder> {
@@ -114,7 +131,7 @@ impl Options<'_> {
             builder = builder.pool_max_idle_per_host(count);
         }
         if let Some(proxy) = self.parse(Key::ProxyUrl, |url| Proxy::all(url).ok())? {
-            let excludes = self.0.get_config_value(&Key::ProxyExcludes);
+            let excludes = self.options.get_config_value(&Key::ProxyExcludes);
             let root = self.parse(Key::ProxyCaCertificate, |pem| {
                 Certificate::from_pem(pem.as_bytes()).ok()
             })?;
@@ -131,11 +148,27 @@ impl Options<'_> {
 
     fn parse<T>(&self, key: Key, parse: impl Fn(&str) -> Option<T>) -> Result<Option<T>> {
         let name = key.as_ref().to_ascii_uppercase();
-        let invalid = || error(format_args!("AWS_{name} has an invalid value"));
-        let text = self.0.get_config_value(&key);
+        let prefix = self.service.variable_prefix();
+        let invalid = || error(format_args!("{prefix}{name} has an invalid value"));
+        let text = self.options.get_config_value(&key);
         text.map(|text| parse(&text).ok_or_else(invalid))
             .transpose()
     }
+}
+
+fn ca_bundle(variable: &str) -> Result<Vec<Certificate>, String> {
+    let path = env::var_os(variable).unwrap_or_default();
+    let path = path
+        .to_str()
+        .map_or(path.as_os_str(), |path| path.trim().as_ref());
+    if path.is_empty() {
+        return Ok(Vec::new());
+    }
+    let pem = fs::read(path).map_err(|error| format!("cannot read {variable}: {error}"))?;
+    let roots = Certificate::from_pem_bundle(&pem).ok();
+    roots
+        .filter(|roots| !roots.is_empty())
+        .ok_or_else(|| format!("{variable} must name a file of PEM certificates"))
 }
 
 fn error(message: impl Display) -> Error {

@@ -1,10 +1,14 @@
-//! An S3-compatible server as the object store, through the library `object_store`.
+//! S3 or Azure Blob Storage as the object store, through the library `object_store`. The two differ
+//! only in their settings ([`s3`], [`azure`]) and in their error codes ([`responses`]).
 
+mod azure;
 mod bucket_requests;
 mod connector;
 mod panics;
 mod responses;
-mod settings;
+mod s3;
+mod service;
+mod variables;
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -13,65 +17,88 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use object_store::aws::{AmazonS3, Checksum};
+use object_store::aws::Checksum;
+use object_store::list::PaginatedListStore;
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
-use object_store::prefix::PrefixStore;
-use object_store::{GetOptions, ObjectStore, ObjectStoreExt, PutPayload};
+use object_store::{GetOptions, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig};
 use trialog_core::config::Config;
 use trialog_core::object::{ObjectDone, ObjectError, ObjectOp};
 use trialog_core::wire::Parts;
 
 use super::failure::Failure;
 use responses::Outcome;
+pub use service::Service;
 
-/// S3 rejects smaller parts, except the last.
-const PART_BYTES_MIN: i64 = 5 << 20;
 /// Precedes the id of an upload that was created with checksums. No id from XML has this character.
 const CHECKSUM_TAG: &str = "\0";
 
-/// A bucket with Object Lock needs a checksum with each write, and some other servers reject one.
-/// So writes have none until the server demands it.
-pub struct S3 {
-    plain: PrefixStore<AmazonS3>,
-    with_checksums: PrefixStore<AmazonS3>,
+/// A prefix in a bucket of S3, or in a container of Azure.
+pub struct Cloud {
+    prefix: Path,
+    plain: Box<dyn Client>,
+    /// Only for S3. A bucket with Object Lock needs a checksum with each write, and some other
+    /// servers reject one. So writes have none until the server demands it.
+    with_checksums: Option<Box<dyn Client>>,
     needs_checksums: AtomicBool,
 }
 
-impl S3 {
+/// The library's client of either service. It takes paths that include the prefix.
+trait Client: ObjectStore + MultipartStore + PaginatedListStore {}
+
+impl<T: ObjectStore + MultipartStore + PaginatedListStore> Client for T {}
+
+impl Cloud {
     /// `location` is `BUCKET/PREFIX`.
-    pub fn open(config: &Config, location: &str) -> Result<S3, String> {
-        if config.trialog_remote_part_bytes() < PART_BYTES_MIN {
+    pub fn open(config: &Config, service: Service, location: &str) -> Result<Cloud, String> {
+        let part_bytes_min = service.part_bytes_min();
+        if config.trialog_remote_part_bytes() < part_bytes_min {
             return Err(format!(
-                "S3 needs a trialog.remote.part.bytes of at least {PART_BYTES_MIN}"
+                "{service} needs a trialog.remote.part.bytes of at least {part_bytes_min}"
             ));
         }
         let timeout = Duration::from_millis(2 * config.trialog_remote_request_timeout_ms() as u64);
-        S3::new(location, &BTreeMap::new(), timeout)
+        Cloud::new(service, location, &BTreeMap::new(), timeout)
     }
 
     /// `settings` override the environment. No HTTP exchange outlasts `timeout`.
     pub fn new(
+        service: Service,
         location: &str,
         settings: &BTreeMap<String, String>,
         timeout: Duration,
-    ) -> Result<S3, String> {
+    ) -> Result<Cloud, String> {
+        if location.contains(['@', '?', ':']) {
+            return Err(format!(
+                "the URL must be {}. Pass the endpoint and the credentials in the {}* environment variables",
+                service.url_form(),
+                service.variable_prefix()
+            ));
+        }
         // It fails only if a provider is installed already.
         #[allow(deprecated, reason = "the listeners use ring too")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
-        let plain = settings::client(bucket, settings, timeout, None)?;
-        let with_checksums = settings::client(bucket, settings, timeout, Some(Checksum::SHA256))?;
+        let (plain, with_checksums): (Box<dyn Client>, Option<Box<dyn Client>>) = match service {
+            Service::S3 => {
+                let client = |checksum| s3::client(bucket, settings, timeout, checksum);
+                let plain = Box::new(client(None)?);
+                (plain, Some(Box::new(client(Some(Checksum::SHA256))?)))
+            }
+            Service::Azure => (Box::new(azure::client(bucket, settings, timeout)?), None),
+        };
         panics::install_hook();
-        Ok(S3 {
-            plain: PrefixStore::new(plain, prefix),
-            with_checksums: PrefixStore::new(with_checksums, prefix),
+        Ok(Cloud {
+            prefix: Path::from(prefix),
+            plain,
+            with_checksums,
             needs_checksums: AtomicBool::new(false),
         })
     }
 
-    pub async fn run(&self, path: &Path, op: ObjectOp) -> Result<ObjectDone, Failure> {
-        let send = || panics::catch(responses::observe(self.send(path, &op)));
+    pub async fn run(&self, key: &Path, op: ObjectOp) -> Result<ObjectDone, Failure> {
+        let path = self.path_of(key);
+        let send = || panics::catch(responses::observe(self.send(&path, &op)));
         let (mut result, mut outcome) = send().await?;
         if let Some(rejected) = outcome.as_mut().filter(|outcome| outcome.needs_checksum) {
             self.needs_checksums.store(true, Ordering::Relaxed);
@@ -142,20 +169,24 @@ impl S3 {
         Ok(ObjectDone::Done)
     }
 
+    fn path_of(&self, key: &Path) -> Path {
+        self.prefix.parts().chain(key.parts()).collect()
+    }
+
     /// The client for a new write, and the tag of its uploads.
-    fn writer(&self) -> (&PrefixStore<AmazonS3>, &'static str) {
-        if self.needs_checksums.load(Ordering::Relaxed) {
-            (&self.with_checksums, CHECKSUM_TAG)
-        } else {
-            (&self.plain, "")
+    fn writer(&self) -> (&dyn Client, &'static str) {
+        match self.with_checksums.as_deref() {
+            Some(client) if self.needs_checksums.load(Ordering::Relaxed) => (client, CHECKSUM_TAG),
+            _ => (&*self.plain, ""),
         }
     }
 
     /// The client that has created an upload, and the server's id of it.
-    fn creator_of(&self, upload: &str) -> (&PrefixStore<AmazonS3>, String) {
-        match upload.strip_prefix(CHECKSUM_TAG) {
-            Some(id) => (&self.with_checksums, id.to_owned()),
-            None => (&self.plain, upload.to_owned()),
+    fn creator_of(&self, upload: &str) -> (&dyn Client, String) {
+        let tagged = upload.strip_prefix(CHECKSUM_TAG);
+        match self.with_checksums.as_deref().zip(tagged) {
+            Some((client, id)) => (client, id.to_owned()),
+            None => (&*self.plain, upload.to_owned()),
         }
     }
 
@@ -168,6 +199,14 @@ impl S3 {
         // An unread body would close the connection.
         response.bytes().await?;
         Ok(size)
+    }
+}
+
+/// The callers decide when to retry.
+fn no_retries() -> RetryConfig {
+    RetryConfig {
+        max_retries: 0,
+        ..RetryConfig::default()
     }
 }
 

@@ -1,4 +1,4 @@
-//! Limits a panic of the S3 library to its request.
+//! Limits a panic of the store's library to its request.
 //!
 //! The library unwraps values that servers send, such as upload ids and temporary credentials. Its
 //! threads hold none of the node's state, so such a panic breaks no invariant.
@@ -36,6 +36,6 @@ pub fn install_hook() {
 pub async fn catch<T>(request: impl Future<Output = T>) -> Result<T, Failure> {
     AssertUnwindSafe(request).catch_unwind().await.map_err(|_| {
         let location = LOCATION.take().unwrap_or_default();
-        Failure::other(format!("the S3 client panicked at {location}"))
+        Failure::other(format!("the store's client panicked at {location}"))
     })
 }
