@@ -71,6 +71,17 @@ install_helm() { command -v helm || conda helm helm kubernetes-helm; }
 install_seaweedfs() { command -v weed || conda seaweedfs weed seaweedfs; }
 install_site() { { command -v mdbook && command -v lychee; } || conda site mdbook mdbook=0.5 lychee=0.23; }
 
+# Later versions need a newer Node.js than 20.
+install_azurite() {
+  local home=.cache/azurite
+  [ -f $home/.complete ] && return
+  command -v npm || debian azurite nodejs npm
+  [ -z "${missing[azurite]:-}" ] || return
+  mkdir -p $home
+  npm install --loglevel error --no-audit --no-fund --ignore-scripts --prefix $home azurite@3.35.0 && touch $home/.complete ||
+    missing[azurite]="Azurite did not install: it takes Node.js 20 or newer, and npm that reaches a registry"
+}
+
 install_nextest() {
   command -v cargo-nextest || conda nextest cargo-nextest cargo-nextest
   [ -n "${missing[nextest]:-}" ] || cargo nextest show-config version || missing[nextest]="cargo-nextest is too old"

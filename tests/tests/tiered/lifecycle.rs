@@ -1,5 +1,6 @@
-//! Tiered storage on real nodes: with a directory, with an S3 server, and in exchange with Apache Kafka.
+//! Tiered storage on real nodes: with a directory, with an S3 server, with Azurite, and in exchange with Apache Kafka.
 
+mod azure;
 mod mistakes;
 pub mod store;
 

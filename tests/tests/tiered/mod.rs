@@ -1,5 +1,6 @@
 //! Tiered storage and backups on real nodes.
 
+mod azure;
 pub mod backup;
 mod cache;
 mod full_disk;

@@ -116,7 +116,7 @@ fn a_panic_of_the_library_fails_one_request() {
     });
     let setup = setup(&mock);
     let mut topic = TieredTopic::start(&setup, "t", TWO_PARTS);
-    topic.await_log("the S3 client panicked at");
+    topic.await_log("the store's client panicked at");
     topic
         .cli
         .text("topic create other -p 1 -X remote.storage.enable=true -X segment.ms=1");

@@ -2,6 +2,7 @@
 
 mod access;
 mod apache_kafka;
+mod azure;
 mod cuts;
 mod damage;
 mod disaster;

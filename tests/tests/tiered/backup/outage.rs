@@ -1,5 +1,8 @@
 //! The commands retry while S3 fails, and their metrics show that they are behind.
 
+use std::thread;
+use std::time::Duration;
+
 use trialog_tests::wait::until;
 
 use super::harness::{Backup, Metrics, Service, Topics, now_ms, result, start_node};
@@ -112,6 +115,45 @@ fn a_restore_and_a_verification_retry_their_reads_and_write_only_a_hold() {
     assert_eq!(read_only.wait(), 0);
     assert!(read_only.stderr().contains("Without that hold"));
     node.assert_numbered("unheld", 0..3);
+}
+
+#[test]
+fn a_listing_ends_although_every_other_page_is_throttled() {
+    let (mock, node) = (Mock::http(), start_node());
+    let backup = Backup::s3(&mock.endpoint());
+    node.create_numbered("t", 1);
+    // The mock has three names on a page.
+    for _ in 0..4 {
+        backup.run_once(&node);
+    }
+    let mut is_throttled = false;
+    mock.inject(move |request| {
+        is_throttled ^= request.operation == Operation::List;
+        (is_throttled && request.operation == Operation::List)
+            .then(|| Response::error(request, 503, "SlowDown"))
+    });
+    assert_eq!(backup.json("backup verify")["point"], 4);
+}
+
+#[test]
+fn a_restore_has_its_hold_after_a_slow_failure() {
+    let (mock, node) = (Mock::http(), start_node());
+    let backup = Backup::s3(&mock.endpoint());
+    node.create_numbered("t", 3);
+    backup.run_once(&node);
+    let mut failure = Some(Duration::from_millis(400));
+    mock.inject(move |request| {
+        thread::sleep(failure.take_if(|_| request.operation == Operation::Put)?);
+        Some(Response::error(request, 503, "SlowDown"))
+    });
+    let mut restore = backup.spawn_restore(&node, "--topic t --as restored");
+    assert_eq!(restore.wait(), 0);
+    assert!(!restore.stderr().contains("Without that hold"));
+    for (operation, count) in [(Operation::Put, 2), (Operation::Delete, 1)] {
+        let mut requests = mock.requests(operation);
+        requests.retain(|request| request.path.contains("/holds/"));
+        assert_eq!(requests.len(), count, "{operation:?}");
+    }
 }
 
 fn seconds_since(time_ms: i64) -> f64 {

@@ -151,16 +151,16 @@ fn a_source_may_list_no_replicas_and_no_idle_groups_and_keep_tombstones_for_ever
 #[test]
 fn a_store_without_conditional_writes_works_with_a_warning() {
     let (mock, node) = (Mock::http(), start_node());
-    mock.inject(|request| {
-        request
-            .headers
-            .contains_key("if-none-match")
-            .then(|| Response::error(request, 501, "NotImplemented"))
-    });
     let backup = Backup::s3(&mock.endpoint());
     node.create_numbered("t", 2);
-    let mut run = backup.spawn_once(&node);
-    assert_eq!(run.wait(), 0);
-    assert!(run.stderr().contains("no conditional writes"));
-    backup.json("backup verify");
+    for (point, status) in [(1, 501), (2, 400)] {
+        mock.inject(move |request| {
+            let is_conditional = request.headers.contains_key("if-none-match");
+            is_conditional.then(|| Response::error(request, status, "NotImplemented"))
+        });
+        let mut run = backup.spawn_once(&node);
+        assert_eq!(run.wait(), 0);
+        assert!(run.stderr().contains("no conditional writes"));
+        assert_eq!(backup.json("backup verify")["point"], point);
+    }
 }

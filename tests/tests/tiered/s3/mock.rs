@@ -1,5 +1,5 @@
 //! An S3 server on the loopback interface, whose responses a test can replace. It keeps its objects
-//! in memory, and checks no signature.
+//! in memory, and checks no signature. With replaced responses, it also stands in for Azure.
 
 mod tests;
 
@@ -13,6 +13,7 @@ use std::time::Instant;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
+use trialog_net::objects::bucket::{Bucket, BucketError};
 use trialog_tests::tls::fixture;
 
 /// S3 may end a page early. With so few entries, most listings have several pages.
@@ -37,7 +38,7 @@ pub struct Request {
     /// By their names in lower case.
     pub headers: BTreeMap<String, String>,
     pub received_at: Instant,
-    query: BTreeMap<String, String>,
+    pub query: BTreeMap<String, String>,
 }
 
 pub struct Response {
@@ -158,6 +159,16 @@ impl Drop for Mock {
         // The listener's thread wakes up, and ends because the state is gone.
         self.state = Arc::default();
         let _ = TcpStream::connect(self.address);
+    }
+}
+
+/// Reads all pages of a listing, without retries.
+pub fn list(bucket: &Bucket, folder: &str) -> Result<Vec<String>, BucketError> {
+    let mut listing = bucket.list(folder);
+    loop {
+        if let Some(names) = listing.advance()? {
+            return Ok(names);
+        }
     }
 }
 
@@ -310,7 +321,9 @@ fn receive(stream: &mut impl BufRead) -> Option<(Request, Vec<u8>)> {
     let mut body = vec![0; length.parse().ok()?];
     stream.read_exact(&mut body).ok()?;
     let operation = match (method, query.get("uploadId")) {
-        ("GET", None) if query.contains_key("list-type") => Operation::List,
+        ("GET", None) if query.contains_key("delimiter") || query.contains_key("list-type") => {
+            Operation::List
+        }
         ("GET", None) => Operation::Get,
         ("PUT", None) => Operation::Put,
         ("DELETE", None) => Operation::Delete,

@@ -10,11 +10,12 @@ use tempfile::TempDir;
 use trialog_tests::broker::{Broker, binary};
 use trialog_tests::cli::Process;
 
+use crate::tiered::azure::{self, azurite::Azurite};
 use crate::tiered::lifecycle::store::{files, s3_variables};
 
 pub struct Backup {
     url: String,
-    endpoint: Option<String>,
+    variables: Vec<(String, String)>,
     _home: Option<TempDir>,
 }
 
@@ -31,15 +32,27 @@ impl Backup {
     pub fn directory(path: &Path) -> Backup {
         Backup {
             url: path.display().to_string(),
-            endpoint: None,
+            variables: Vec::new(),
             _home: None,
         }
     }
 
     pub fn s3(endpoint: &str) -> Backup {
+        let variables = s3_variables(endpoint).into_iter();
         Backup {
             url: "s3://bucket/backup".to_owned(),
-            endpoint: Some(endpoint.to_owned()),
+            variables: Vec::from_iter(variables.map(|(name, value)| (name.into(), value.into()))),
+            _home: None,
+        }
+    }
+
+    pub fn azure(azurite: &Azurite) -> Backup {
+        let mut variables = azure::variables(&azurite.endpoint);
+        let name = "AZURE_STORAGE_CONNECTION_STRING".to_owned();
+        variables.push((name, azurite.connection_string()));
+        Backup {
+            url: "az://container/backup".to_owned(),
+            variables,
             _home: None,
         }
     }
@@ -52,9 +65,7 @@ impl Backup {
             command.args(["--timeout", "100s"]);
         }
         command.arg("--json").arg(&self.url);
-        if let Some(endpoint) = &self.endpoint {
-            command.envs(s3_variables(endpoint));
-        }
+        command.envs(self.variables.clone());
         Process::spawn(&mut command)
     }
 

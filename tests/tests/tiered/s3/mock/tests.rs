@@ -6,7 +6,7 @@ use bytes::Bytes;
 use trialog_core::wire::Parts;
 use trialog_net::objects::bucket::{Access, Bucket, ErrorKind};
 
-use super::{Mock, Operation, Response};
+use super::{Mock, Operation, Response, list};
 
 /// With static credentials, and a proxy that replaces the environment's, it contacts only the mock.
 fn open(mock: &Mock) -> Bucket {
@@ -35,9 +35,9 @@ fn a_listing_has_all_pages_or_fails() {
     for key in ["a/4", "a/3", "a/2", "a/1", "a/1b/5", "ab/6"] {
         bucket.put(key, data("")).expect("a write");
     }
-    assert_eq!(bucket.list("a").expect("a listing"), ["1", "2", "3", "4"]);
+    assert_eq!(list(&bucket, "a").expect("a listing"), ["1", "2", "3", "4"]);
     assert_eq!(mock.requests(Operation::List).len(), 2);
-    assert!(bucket.list("absent").expect("a listing").is_empty());
+    assert!(list(&bucket, "absent").expect("a listing").is_empty());
     for (status, body) in [
         (404, "<Error><Code>NoSuchBucket</Code></Error>"),
         (200, "<html>Please log in</html>"),
@@ -47,7 +47,34 @@ fn a_listing_has_all_pages_or_fails() {
         ),
     ] {
         mock.inject(move |_| Some(Response::new(status, body)));
-        assert_eq!(bucket.list("a").expect_err(body).kind, ErrorKind::Failed);
+        assert_eq!(list(&bucket, "a").expect_err(body).kind, ErrorKind::Failed);
+    }
+}
+
+#[test]
+fn a_listing_continues_at_a_failed_page_unless_its_token_is_useless() {
+    let repeated = "<IsTruncated>true</IsTruncated><NextContinuationToken>a prefix/a/2</NextContinuationToken>";
+    for (status, requests) in [(503, 4), (400, 6), (200, 6)] {
+        let mock = Mock::http();
+        let bucket = open(&mock);
+        let names = Vec::from_iter((0..8).map(|index| index.to_string()));
+        for name in &names {
+            bucket.put(&format!("a/{name}"), data("")).expect("a write");
+        }
+        let mut count = 0;
+        mock.inject(move |request| {
+            count += 1;
+            (count == 3).then(|| match status {
+                200 => Response::result("ListBucket", repeated),
+                _ => Response::error(request, status, "Mock"),
+            })
+        });
+        let mut listing = bucket.list("a");
+        let results = [(); 4].map(|()| listing.advance().map_err(|error| error.kind));
+        // The pages that it reads again are no progress, so they extend no timeout.
+        let expected = [Ok(None), Ok(None), Err(ErrorKind::Failed), Ok(Some(names))];
+        assert_eq!(results, expected, "{status}");
+        assert_eq!(mock.requests(Operation::List).len(), requests, "{status}");
     }
 }
 
@@ -62,13 +89,27 @@ fn a_conditional_write_replaces_nothing() {
     for (status, code, kind) in [
         (409, "ConditionalRequestConflict", ErrorKind::Failed),
         (403, "AccessDenied", ErrorKind::Denied),
+        (501, "NotImplemented", ErrorKind::Unsupported),
+        (400, "NotImplemented", ErrorKind::Unsupported),
+        (400, "UnsupportedHeader", ErrorKind::Unsupported),
+        // Each message of the mock names the header.
+        (400, "InvalidArgument", ErrorKind::Unsupported),
+        (400, "RequestTimeout", ErrorKind::Failed),
     ] {
         mock.inject(move |request| Some(Response::error(request, status, code)));
         let error = bucket.put_new("other", data("new")).expect_err(code);
-        assert_eq!(error.kind, kind);
+        assert_eq!(error.kind, kind, "{status} {code}");
         assert!(!error.cause.contains("confidential"), "{error}");
     }
-    assert_eq!(mock.requests(Operation::Put).len(), 4);
+    assert_eq!(mock.requests(Operation::Put).len(), 9);
+    mock.inject(|_| {
+        Some(Response::new(
+            400,
+            "<Error><Code>InvalidArgument</Code></Error>",
+        ))
+    });
+    let error = bucket.put_new("other", data("new")).expect_err("an error");
+    assert_eq!(error.kind, ErrorKind::Failed);
 }
 
 #[test]
