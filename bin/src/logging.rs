@@ -89,13 +89,15 @@ fn follow_level<S: 'static>(handle: Handle<EnvFilter, S>, setting: &str) {
 }
 
 /// The filter of a valid `TRIALOG_LOG`, with the value of `trialog.log.level`. The property selects
-/// no library's trace, because that may show secrets.
+/// no library's trace, because that may show secrets. Nor can a client silence the audit trail with it.
 fn filter_at(setting: &str, level: Option<&str>) -> EnvFilter {
+    let audit = level.map(|_| format!("{}=info", events::AUDIT_TARGET));
+    let audit = audit.unwrap_or_default();
     let level = match level {
         Some("trace") => "debug,requests=trace",
         level => level.unwrap_or_default(),
     };
-    EnvFilter::new(format!("info,{setting},{level}"))
+    EnvFilter::new(format!("info,{audit},{setting},{level}"))
 }
 
 /// Escapes the invisible characters in a log line, and writes it. The logger passes each line in one call.

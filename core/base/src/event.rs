@@ -1,5 +1,6 @@
 //! The node's events, as a closed enum. They feed logs, traces, coverage marks, reports and metrics, and affect no decision.
 
+mod audit;
 mod balance;
 mod cleaner;
 mod cluster;
@@ -18,6 +19,7 @@ use trialog_wire::ids::{ConnId, Offset};
 
 use crate::config::quotas::QuotaKind;
 use crate::mark::MarkId;
+pub use audit::{AdminChange, AuditEvent, OffsetReset};
 pub use balance::{BalanceEvent, MoveStage};
 pub use cleaner::CleanerEvent;
 pub use cluster::{BrokerState, ClusterEvent, FailoverReason, FailoverRole, PeerFailure};
@@ -87,6 +89,8 @@ pub enum Event {
         /// The sender, unless that is a broker.
         client: Option<Box<Requester>>,
     },
+    /// A client has made administrative changes.
+    Audit(Box<AuditEvent>),
     /// Data is deleted.
     Deletion(Box<DeletionEvent>),
     /// A change in the cluster.
@@ -183,6 +187,12 @@ pub enum Event {
     Stopping,
     /// A decision of self-healing.
     Balance(Box<BalanceEvent>),
+}
+
+impl From<AuditEvent> for Event {
+    fn from(event: AuditEvent) -> Event {
+        Event::Audit(Box::new(event))
+    }
 }
 
 impl From<DeletionEvent> for Event {

@@ -58,7 +58,7 @@ use crate::chunk::ChunkLimits;
 use crate::config::Channel;
 use crate::config::memory::BudgetUsage;
 use crate::decision::Decisions;
-use crate::event::Event;
+use crate::event::{AdminChange, AuditEvent, Event, Requester};
 use crate::mark::MarkId;
 use crate::mutant::Mutants;
 use crate::object::{ObjectRequest, ObjectResult};
@@ -813,6 +813,16 @@ impl Effects {
     #[inline]
     pub fn event(&mut self, event: Event) {
         self.events.push(event);
+    }
+
+    /// Reports the administrative changes of a request, if it has made any.
+    pub fn audit(
+        &mut self,
+        by: impl FnOnce() -> Requester,
+        changes: impl IntoIterator<Item = AdminChange>,
+    ) {
+        self.events
+            .extend(AuditEvent::new(by, changes).map(Event::from));
     }
 
     /// Records that a rare branch was reached.

@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use trialog_base::decision;
 use trialog_base::decision::Subject;
-use trialog_base::event::{Event, Level, Requester};
+use trialog_base::event::{AuditEvent, Event, Level, Requester};
 use trialog_base::invariant;
 use trialog_base::io::{Component, Cx, Wake};
 use trialog_base::mutate;
@@ -132,6 +132,8 @@ struct Shard<M: Machine> {
     held: VecDeque<Held<M::Response>>,
     /// Actions that wait for the high watermark to reach their offset, in offset order. They never time out.
     held_actions: VecDeque<(Offset, M::Action)>,
+    /// Administrative changes that wait in the same way.
+    held_audit: VecDeque<(Offset, AuditEvent)>,
     /// Topics that were deleted during the load.
     removed: Vec<Str>,
     /// The memory of `machine` and `committed`.
@@ -393,14 +395,15 @@ impl<M: Machine> Coordinator<M> {
         }
         self.trace
             .push_decision(index, cause, &shard.machine, &mut ctx);
-        let (write, replies, actions) = ((ctx.records, ctx.producer), ctx.replies, ctx.actions);
+        let (write, replies) = ((ctx.records, ctx.producer), ctx.replies);
+        let after_commit = (ctx.actions, ctx.audit);
         match shard.next_timer() {
             Some(due) => self.timers.set(index, due),
             None => {
                 self.timers.cancel(&index);
             }
         }
-        self.commit(cx, world, index, write, replies, actions);
+        self.commit(cx, world, index, write, replies, after_commit);
     }
 
     fn commit(
@@ -410,7 +413,7 @@ impl<M: Machine> Coordinator<M> {
         index: PartitionIndex,
         (records, producer): (Vec<Record>, Option<(ProducerId, i16)>),
         replies: Vec<(Waiter, M::Response)>,
-        actions: Vec<M::Action>,
+        (actions, audit): (Vec<M::Action>, Vec<AuditEvent>),
     ) {
         let Some(shard) = self.shards.get_mut(&index) else {
             return;
@@ -473,6 +476,13 @@ impl<M: Machine> Coordinator<M> {
             let waiter = trialog_partition::Waiter::Coordinator(self.component);
             partition.await_acks(Acks::All, shard.end, waiter, cx.mutants)
         });
+        for event in audit {
+            if waits {
+                shard.held_audit.push_back((shard.end, event));
+            } else {
+                cx.out.event(event.into());
+            }
+        }
         for action in actions {
             mutate!(cx.mutants, Mutant::ActBeforeCommit => let waits = false);
             if waits {
@@ -607,11 +617,17 @@ impl<M: Machine> Coordinator<M> {
                 if shard.held.front().is_some_and(|next| next.end <= partition.high_watermark())
                 => break);
         }
-        let is_committed = |(end, _): &mut (Offset, _)| {
-            *end <= partition.high_watermark() && partition.usable(Some(shard.epoch)).is_ok()
+        let is_committed = |end: Offset| {
+            end <= partition.high_watermark() && partition.usable(Some(shard.epoch)).is_ok()
         };
-        while let Some((_, action)) = shard.held_actions.pop_front_if(is_committed) {
+        while let Some((_, action)) = shard
+            .held_actions
+            .pop_front_if(|(end, _)| is_committed(*end))
+        {
             self.actions.push_back(((*index, shard.epoch), action));
+        }
+        while let Some((_, event)) = shard.held_audit.pop_front_if(|(end, _)| is_committed(*end)) {
+            cx.out.event(event.into());
         }
         if shard.load == Some(Load::AwaitingCommit) {
             shard.load = Some(Load::Next);
@@ -664,6 +680,7 @@ impl<M: Machine> Coordinator<M> {
             }
             shard.machine = M::default();
             shard.held_actions.clear();
+            shard.held_audit.clear();
             shard.load = Some(Load::First);
             self.loading.insert(index);
             cx.wake(Trigger::Loading);
@@ -748,6 +765,7 @@ impl<M: Machine> Coordinator<M> {
                 end: Offset(0),
                 held: VecDeque::new(),
                 held_actions: VecDeque::new(),
+                held_audit: VecDeque::new(),
                 removed: Vec::new(),
                 ledger: Ledger::default(),
                 oversized: None,

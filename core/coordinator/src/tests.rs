@@ -89,6 +89,7 @@ pub(super) fn loaded_shard() -> Shard<TestMachine> {
         end: Offset(0),
         held: VecDeque::new(),
         held_actions: VecDeque::new(),
+        held_audit: VecDeque::new(),
         removed: Vec::new(),
         ledger: Ledger::default(),
         oversized: None,

@@ -244,6 +244,7 @@ mod tests {
             version: 1,
             client_id: "c".repeat(client).into(),
             client_host: "/127.0.0.1".into(),
+            earlier_commits_ms: None,
             user: "ANONYMOUS".into(),
         };
         let growth = bench.groups.growth_of(&bench.image, &context, &id, &join);

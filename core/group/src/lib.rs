@@ -28,12 +28,13 @@ pub mod streams;
 pub use instrumentation::{Mark, Mutant};
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::{Bound, RangeInclusive};
 
 use bytes::Bytes;
 use trialog_base::config::limits::Limit;
 use trialog_base::config::memory::Budget;
 use trialog_base::config::{Config, topic_key};
+use trialog_base::event::Requester;
 use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_machine::{Footprint, Growth, IdMap, Machine, Record, Timers, Waiter};
@@ -78,6 +79,19 @@ pub struct RequestContext {
     pub client_host: Str,
     /// The name of the client's principal.
     pub user: Str,
+    /// The wall times between which its connection has sent earlier OffsetCommit requests.
+    pub earlier_commits_ms: Option<RangeInclusive<i64>>,
+}
+
+impl RequestContext {
+    /// The client's identity, for the audit trail.
+    fn requester(&self) -> Requester {
+        Requester {
+            user: self.user.clone(),
+            client_id: self.client_id.clone(),
+            address: self.client_host.trim_start_matches('/').to_owned().into(),
+        }
+    }
 }
 
 /// A request to one group. Data that outlives the request must be copied out of its frame.
@@ -205,7 +219,7 @@ impl Groups {
         match request {
             Request::Share(request) => self.handle_share(ctx, &request_ctx, &request),
             Request::DeleteGroup(id) if self.share.contains(&id) => {
-                self.share(ctx, &id.detached()).delete(request_ctx.waiter)
+                self.share(ctx, &id.detached()).delete(&request_ctx)
             }
             Request::JoinGroup(request) => self.join_group(ctx, request_ctx, request),
             Request::SyncGroup(request) => self.sync_group(ctx, request_ctx, request),

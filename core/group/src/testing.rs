@@ -145,6 +145,7 @@ impl Bench {
             client_id: client_id.into(),
             client_host: Str::from_static("/127.0.0.1"),
             user: Str::from_static("ANONYMOUS"),
+            earlier_commits_ms: None,
         };
         let replies = self.step(|groups, ctx| groups.handle(ctx, request_ctx, request));
         (waiter, replies)

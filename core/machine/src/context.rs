@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use bytes::Bytes;
 use trialog_base::chunk::ChunkLimits;
 use trialog_base::config::Config;
+use trialog_base::event::{AdminChange, AuditEvent, Requester};
 use trialog_base::io::Effects;
 use trialog_base::mark::MarkId;
 use trialog_base::mutant::Mutants;
@@ -78,6 +79,8 @@ pub struct CoordinatorContext<'a, R, A = Infallible> {
     /// Work for the node once everything up to here is committed. An action is dropped if the partition is unloaded before that, so
     /// [`Machine::resume`](super::Machine::resume) must repeat those that are still due.
     pub actions: Vec<A>,
+    /// The administrative changes in `records`. The runtime reports them once they are committed.
+    pub audit: Vec<AuditEvent>,
     /// The producer id and epoch, if `records` belong to a transaction.
     pub producer: Option<(ProducerId, i16)>,
     /// For each id that the call may have changed, the memory of its state that no record shows.
@@ -113,6 +116,7 @@ impl<'a, R, A> CoordinatorContext<'a, R, A> {
             records: Vec::new(),
             replies: Vec::new(),
             actions: Vec::new(),
+            audit: Vec::new(),
             producer: None,
             unstored_bytes: Vec::new(),
             reserve: ReserveAccess::Closed,
@@ -125,6 +129,15 @@ impl<'a, R, A> CoordinatorContext<'a, R, A> {
     /// Responds to a part of a request, once everything up to here is committed.
     pub fn reply(&mut self, waiter: Waiter, response: impl Into<R>) {
         self.replies.push((waiter, response.into()));
+    }
+
+    /// Reports the administrative changes of a request, once everything up to here is committed.
+    pub fn audit(
+        &mut self,
+        by: impl FnOnce() -> Requester,
+        changes: impl IntoIterator<Item = AdminChange>,
+    ) {
+        self.audit.extend(AuditEvent::new(by, changes));
     }
 
     /// A new, unique random id, such as a member id.

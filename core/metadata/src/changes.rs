@@ -96,12 +96,7 @@ fn report_properties<'a>(
     resource: &Resource,
     mut is_new: impl FnMut(&'a str) -> bool,
 ) {
-    let kind = match resource.kind {
-        Resource::TOPIC => "topic",
-        Resource::BROKER => "broker",
-        Resource::GROUP => "group",
-        _ => "client-metrics",
-    };
+    let kind = resource.kind_name();
     for (name, value) in image.config(resource) {
         if let Some(warning) = flush::warning(name, value)
             && name.starts_with("log.") == (resource.kind == Resource::BROKER)

@@ -74,6 +74,17 @@ impl Resource {
             name: Str::EMPTY,
         }
     }
+
+    /// Its type, for log lines. Only these four types have stored properties.
+    #[must_use]
+    pub fn kind_name(&self) -> &'static str {
+        match self.kind {
+            Resource::TOPIC => "topic",
+            Resource::BROKER => "broker",
+            Resource::GROUP => "group",
+            _ => "client-metrics",
+        }
+    }
 }
 
 /// A record contradicts the records before it, so no correct controller wrote this log.

@@ -38,6 +38,14 @@ pub struct AppendedChange {
     pub offset: Offset,
 }
 
+impl AppendedChange {
+    /// Whether `quorum` has committed it, and is still in its epoch.
+    #[must_use]
+    pub fn is_committed(&self, quorum: &Quorum) -> bool {
+        quorum.epoch() == self.epoch && quorum.high_watermark() > self.offset
+    }
+}
+
 /// The state of an AddRaftVoter before its record is appended.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Addition(Stage);
@@ -202,9 +210,17 @@ impl Quorum {
     }
 
     /// Appends `kraft.version` 1 and the set from [`Quorum::upgraded_voters`].
-    pub fn upgrade<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, voters: &VoterSet) {
+    pub fn upgrade<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        voters: &VoterSet,
+    ) -> AppendedChange {
         cx.wake(Trigger::Quorum);
-        self.append_controls(cx, store, version_and_voters(1, voters).into());
+        AppendedChange {
+            epoch: self.state.epoch(),
+            offset: self.append_controls(cx, store, version_and_voters(1, voters).into()),
+        }
     }
 
     fn append_voters<L: MetadataLog>(

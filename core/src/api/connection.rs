@@ -13,6 +13,7 @@ mod throttling;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -109,6 +110,8 @@ struct Connection {
     has_versions: bool,
     /// It has carried a JoinGroup request, and so may carry heartbeats.
     has_joined_group: bool,
+    /// The wall times between which it has carried OffsetCommit requests.
+    commits_ms: Option<RangeInclusive<i64>>,
     /// It has carried a request that only nodes send.
     is_from_node: bool,
     /// When bytes last moved in either direction.
@@ -263,6 +266,7 @@ impl Connections {
             check_at: now + self.limits.idle,
             peer_state: PeerState::Open,
             has_joined_group: false,
+            commits_ms: None,
             is_from_node: false,
             closing: false,
         };

@@ -33,7 +33,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Its identity, for the log of deletions.
+    /// Its identity, for the log.
     pub fn requester(&self) -> Requester {
         Requester {
             user: self.principal.0.clone(),

@@ -4,6 +4,7 @@
 //! `delayed`. Each takes the components that it uses as arguments, which `node/api_table.rs` supplies. Handlers implement no rule of
 //! partitions, groups or metadata.
 
+pub(crate) mod audit;
 pub(crate) mod authorization;
 mod chunks;
 pub(crate) mod cluster;

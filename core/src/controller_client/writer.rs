@@ -1,5 +1,6 @@
 //! Appends the local controller's decisions to the metadata log. Remote and local brokers are both served through it.
 
+use trialog_base::event::AdminChange;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_controller::{Controller, Outcome, QuorumFeatures, VersionedRecord};
@@ -13,6 +14,8 @@ use trialog_wire::{
     UpdateFeaturesResponse,
 };
 
+use crate::api::audit::UncommittedChanges;
+use crate::api::context::RequestContext;
 use crate::instrumentation::Mutant;
 
 /// This node's controller with the metadata log. Borrowed for one call.
@@ -61,8 +64,9 @@ impl MetadataWriter<'_> {
     pub fn update_features(
         &mut self,
         cx: &mut Cx,
+        ctx: &RequestContext,
         request: &UpdateFeaturesRequest,
-        version: i16,
+        changes: &mut UncommittedChanges,
     ) -> Outcome<UpdateFeaturesResponse> {
         let upgraded = self.quorum.upgraded_voters();
         let quorum = QuorumFeatures {
@@ -70,7 +74,9 @@ impl MetadataWriter<'_> {
             voters: self.quorum.voters().ids(),
             upgrade_obstacle: upgraded.as_ref().err().cloned(),
         };
-        let outcome = self.controller.update_features(request, version, &quorum);
+        let outcome = self
+            .controller
+            .update_features(request, ctx.version, &quorum);
         let mut updates = request.feature_updates.iter();
         let update = updates.rfind(|update| update.feature == KRAFT_VERSION);
         if update.is_some_and(|update| update.max_version_level > quorum.kraft_version)
@@ -78,7 +84,13 @@ impl MetadataWriter<'_> {
             && !request.validate_only
             && let Ok(voters) = upgraded
         {
-            self.quorum.upgrade(cx, self.store, &voters);
+            let appended = self.quorum.upgrade(cx, self.store, &voters);
+            let change = AdminChange::Feature {
+                name: KRAFT_VERSION.into(),
+                level: self.quorum.kraft_version(),
+                previous: quorum.kraft_version,
+            };
+            changes.on_control_appended(ctx, appended, change);
         }
         outcome
     }

@@ -130,7 +130,7 @@ api_table! {
         DeleteRecords(Broker, Local, records::DELETE_RECORDS): delete_records::handle(cx, &mut handler_env!(node), &mut node.delayed, ctx, request);
         OffsetForLeaderEpoch(Broker, Local, records::OFFSET_FOR_LEADER_EPOCH): offset_for_leader_epoch::handle(cx, request, &logs!(node)) => respond;
         DescribeLogDirs(Broker, Local, Cluster(Describe)): describe_log_dirs::handle(&request, &node.store, &node.image, &node.config) => respond;
-        AlterReplicaLogDirs(Broker, Local, Cluster(Alter)): alter_replica_log_dirs::handle(cx, &request, &mut logs!(node), &mut node.replicas) => respond;
+        AlterReplicaLogDirs(Broker, Local, Cluster(Alter)): alter_replica_log_dirs::handle(cx, &ctx.client, &request, &mut logs!(node), &mut node.replicas) => respond;
 
         // Producers and transactions
         InitProducerId(Broker, Local, transactions::INIT_PRODUCER_ID): node.init_producer_id(cx, ctx, request);
@@ -241,7 +241,7 @@ api_table! {
         AlterUserScramCredentials(Both, ForwardWrite, Cluster(Alter)): Decision::admin(node.controller.alter_scram_credentials(&request)) => commit;
         UnregisterBroker(Both, ForwardWrite, Cluster(Alter)): Decision::admin(node.controller.unregister_broker(&request)) => commit;
         UnregisterController(Both, ForwardWrite, Cluster(Alter)): Decision::admin(node.controller.unregister_controller(&request)) => commit;
-        UpdateFeatures(Both, ForwardWrite, Cluster(Alter)): Decision::admin(writer!(node).update_features(cx, &request, ctx.version)) => commit;
+        UpdateFeatures(Both, ForwardWrite, Cluster(Alter)): Decision::admin(writer!(node).update_features(cx, &ctx, &request, &mut node.api.commits.changes)) => commit;
 
         // ACLs
         CreateAcls(Both, ForwardWrite, Cluster(Alter)): Decision::admin(node.controller.create_acls(&request, cx.rng)) => commit;

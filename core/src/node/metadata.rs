@@ -158,10 +158,15 @@ impl Node {
         if self.controller.is_active() {
             trialog_metadata::report_unclean_elections(cx, &self.image, &records);
         }
+        let changes = &mut self.api.commits.changes;
+        let admin_batch = changes.on_batch_committed(&self.image, (epoch, last), &records);
         let mut delta = Delta::default();
         let image = &mut self.image;
         if let Err(error) = image.replay(last, epoch, records, &mut delta, cx.mutants) {
             return self.halt(cx, unreadable(&error));
+        }
+        if let Some(batch) = admin_batch {
+            batch.report(cx, &self.image, &delta);
         }
         self.on_changed(cx, delta);
     }
@@ -389,7 +394,10 @@ impl Node {
             let last = writer!(self).append(cx, &records);
             if !self.controller.is_creating() {
                 cx.out.mark(Mark::LargeCreation);
-                let response = self.api.commits.on_creation_appended(last);
+                let response = self
+                    .api
+                    .commits
+                    .on_creation_appended(self.quorum.epoch(), last);
                 self.hold(cx, response);
             }
         } else if let Some(records) = self.controller.resume_directory_failure() {

@@ -289,13 +289,10 @@ impl Node {
                     reply.decode::<AllocateProducerIdsRequest>(),
                 ),
                 Purpose::Registration => self.standby.on_reply(cx, &reply),
-                Purpose::Topics {
-                    names,
-                    is_enveloped,
-                } => env
-                    .handlers
-                    .auto_creation
-                    .on_response(cx, &names, is_enveloped, &reply),
+                Purpose::Topics { names, route } => {
+                    let creation = &mut env.handlers.auto_creation;
+                    creation.on_response(cx, env.logs.image, &names, route, &reply);
+                }
             }
         }
     }

@@ -1,11 +1,10 @@
 //! Runs the controller's topic changes within their client's `controller_mutation_rate`.
 
-use trialog_base::event::{DeletionEvent, Event};
 use trialog_base::io::Cx;
 use trialog_controller::Outcome;
 use trialog_wire::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
-    DeleteTopicsRequest, DeleteTopicsResponse, ErrorCode,
+    DeleteTopicsRequest, DeleteTopicsResponse,
 };
 
 use super::Node;
@@ -41,22 +40,13 @@ impl Node {
 
     pub(super) fn delete_topics(
         &mut self,
-        cx: &mut Cx,
+        cx: &Cx,
         ctx: &RequestContext,
         request: &DeleteTopicsRequest,
     ) -> Outcome<DeleteTopicsResponse> {
         let (mut outcome, millis) = self.conns.limit_mutations(cx.now.mono, ctx, |budget| {
             self.controller.delete_topics(request, ctx.version, budget)
         });
-        for result in &outcome.response.responses {
-            if result.error_code == ErrorCode::NONE {
-                cx.out.event(Event::from(DeletionEvent::TopicRequested {
-                    topic: result.name.clone().unwrap_or_default(),
-                    id: result.topic_id,
-                    by: ctx.client.requester(),
-                }));
-            }
-        }
         outcome.response.throttle_time_ms = millis;
         outcome
     }

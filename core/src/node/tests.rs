@@ -2,6 +2,7 @@
 
 mod acls;
 mod altering;
+mod audit;
 mod batches;
 mod clients;
 mod cluster;

@@ -231,6 +231,7 @@ impl Node {
         let (delayed, env) = (&mut self.delayed, &mut handler_env!(self));
         delayed.notify_all(cx, env, committed, Progress::Reached);
         delayed.fire(cx, env, Key::Quorum);
+        env.handlers.commits.changes.report_controls(cx, env.quorum);
         if env.handlers.metadata_fetch.has_log_changed(env.quorum) {
             delayed.fire(cx, env, Key::MetadataLog);
         }

@@ -19,6 +19,7 @@ macro_rules! log {
     };
 }
 
+mod audit;
 mod balance;
 mod cluster;
 mod deletion;
@@ -27,6 +28,7 @@ mod limiter;
 use std::fmt::Arguments;
 use std::sync::OnceLock;
 
+pub use audit::AUDIT_TARGET;
 use cluster::ClusterLog;
 use limiter::{Limiter, Quota};
 use tokio::time::Instant;
@@ -194,6 +196,7 @@ impl EventLog {
                     address = denial.address.as_str(), api = denial.api.name(), operation, resource_type = denial.resource_type.name(),
                     resource = shorten(&denial.resource), "Denied a request: the ACLs do not allow the operation.");
             }
+            Event::Audit(event) => audit::log(&mut self.limiter, event),
             Event::Balance(event) => balance::log(&mut self.limiter, event),
             Event::Deletion(event) => deletion::log(&mut self.limiter, event),
             Event::Cluster(event) => self.cluster.log(&mut self.limiter, event),

@@ -31,6 +31,7 @@ use codec::{Item, Writer};
 use fragments::Fragments;
 use outline::Outline;
 use redact::Redactor;
+pub(crate) use redact::has_secret;
 pub use redact::is_secret;
 use steps::Moment;
 
@@ -106,7 +107,7 @@ impl Recorder {
         };
         let mut origin = origin.clone();
         for (name, value) in &mut origin.properties {
-            if redact::has_secret(name, value) && !value.trim_ascii().is_empty() {
+            if has_secret(name, value) && !value.trim_ascii().is_empty() {
                 HIDDEN.clone_into(value);
             }
         }

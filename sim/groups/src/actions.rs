@@ -156,6 +156,7 @@ impl World {
                 client_id: format!("c{client}").into(),
                 client_host: "/127.0.0.1".into(),
                 user: "ANONYMOUS".into(),
+                earlier_commits_ms: None,
             })
     }
 

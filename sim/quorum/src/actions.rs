@@ -164,7 +164,7 @@ impl World {
                 node_id(leader)
             ));
             self.call(leader, |process, cx, log| {
-                process.quorum.upgrade(cx, log, &voters)
+                process.quorum.upgrade(cx, log, &voters);
             })?;
         }
         Ok(())

@@ -1,6 +1,7 @@
 //! Nodes as processes, with the tests' own client.
 
 mod access_control;
+mod audit;
 mod authorization;
 mod compose;
 mod disk_usage;

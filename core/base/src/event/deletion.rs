@@ -1,4 +1,4 @@
-//! The events that record who or what has deleted data. Each `log` is `topic-partition`.
+//! The events that record the deletion of data. Each `log` is `topic-partition`.
 
 use std::ops::Range;
 
@@ -9,8 +9,6 @@ use trialog_wire::ids::{Offset, Uuid};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum DeletionEvent {
-    /// The active controller has accepted a DeleteTopics request. Its record is not committed yet.
-    TopicRequested { topic: Str, id: Uuid, by: Requester },
     /// The committed metadata no longer has the topic.
     Topic {
         topic: Str,
@@ -19,12 +17,6 @@ pub enum DeletionEvent {
     },
     /// The partition was reassigned to other brokers.
     Replica { log: String },
-    /// The leader has advanced the log start for a DeleteRecords request.
-    Records {
-        log: String,
-        offsets: Range<Offset>,
-        by: Requester,
-    },
     /// A local segment is deleted.
     Segment {
         log: String,

@@ -1,5 +1,6 @@
 //! The admin APIs of groups: ListGroups, DescribeGroups and DeleteGroups.
 
+use trialog_base::event::AdminChange;
 use trialog_wire::delete_groups_response::DeletableGroupResult;
 use trialog_wire::describe_groups_response::DescribedGroup;
 use trialog_wire::list_groups_response::ListedGroup;
@@ -135,6 +136,8 @@ impl Groups {
             Some(_) => {
                 self.offsets.delete_all(ctx, &name);
                 self.delete_records(ctx, &name);
+                let change = AdminChange::GroupDeleted(name.clone());
+                ctx.audit(|| request_ctx.requester(), [change]);
                 ErrorCode::NONE
             }
         };

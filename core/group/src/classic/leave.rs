@@ -1,6 +1,6 @@
 //! LeaveGroup: members that leave, and static members that an operator removes. KIP-345.
 
-use trialog_base::event::RebalanceReason;
+use trialog_base::event::{AdminChange, RebalanceReason};
 use trialog_wire::leave_group_request::MemberIdentity;
 use trialog_wire::leave_group_response::MemberResponse;
 use trialog_wire::{ErrorCode, LeaveGroupRequest, LeaveGroupResponse, Str};
@@ -10,6 +10,8 @@ use super::{CoordinatorContext, Group, GroupContext, Groups, RequestContext, Res
 /// From this version on, a request lists several members and the response has an error code for each. Earlier versions name one member, and
 /// return its error at the top level.
 const BATCHES_FROM: i16 = 3;
+/// The `reason` that Java's admin client sends unless its caller gives one.
+const ADMIN_REASON: &str = "member was removed by an admin";
 
 impl Groups {
     pub(crate) fn leave_group(
@@ -35,6 +37,18 @@ impl Groups {
             let members = request.members.iter();
             leave_response(members.map(|member| (member, ErrorCode::UNKNOWN_MEMBER_ID)))
         };
+        let results = request.members.iter().zip(&response.members);
+        let removed = results
+            .filter(|(member, result)| is_removal(member) && result.error_code == ErrorCode::NONE)
+            .map(|(member, _)| AdminChange::MemberRemoved {
+                group: request.group_id.clone(),
+                member: (member.group_instance_id.as_ref())
+                    .unwrap_or(&member.member_id)
+                    .clone(),
+            });
+        if response.error_code == ErrorCode::NONE {
+            ctx.audit(|| request_ctx.requester(), removed);
+        }
         if request_ctx.version < BATCHES_FROM {
             let members = std::mem::take(&mut response.members);
             if let Some(only) = members.first() {
@@ -43,6 +57,11 @@ impl Groups {
         }
         ctx.reply(request_ctx.waiter, Response::LeaveGroup(response));
     }
+}
+
+/// Whether an operator sends this, and not the member itself, which knows its id.
+fn is_removal(member: &MemberIdentity) -> bool {
+    member.member_id.is_empty() || member.reason.as_deref() == Some(ADMIN_REASON)
 }
 
 /// A response with one result per member.

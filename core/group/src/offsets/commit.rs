@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use trialog_base::event::AdminChange;
 use trialog_base::mutate;
 use trialog_metadata::{Image, Topic};
 use trialog_wire::ids::{ProducerId, Uuid};
@@ -185,6 +186,9 @@ impl Groups {
         if !topics.is_empty() {
             self.report_commit(ctx, &request, rejection);
         }
+        if rejection.is_none() {
+            self.audit_resets(ctx, &request_ctx, &request, &topics);
+        }
         for topic in topics {
             let partitions = match rejection {
                 Some(error) => topic
@@ -201,6 +205,32 @@ impl Groups {
             ..Default::default()
         };
         ctx.reply(request_ctx.waiter, Response::OffsetCommit(response));
+    }
+
+    /// Call before the offsets are written.
+    fn audit_resets(
+        &self,
+        ctx: &mut CoordinatorContext,
+        sender: &RequestContext,
+        request: &OffsetCommitRequest,
+        topics: &[CheckedTopic],
+    ) {
+        if request.generation_id_or_member_epoch >= 0 || ctx.producer.is_some() {
+            return;
+        }
+        let group = &request.group_id;
+        let changes = topics.iter().filter_map(|topic| {
+            let named = (topic.name.as_str(), topic.topic_id);
+            let reset = |commit| self.offsets.reset_by(sender, group, named, commit);
+            let offsets = Vec::from_iter(topic.written(ctx).filter_map(reset));
+            (!offsets.is_empty()).then(|| AdminChange::OffsetsReset {
+                group: group.clone(),
+                topic: topic.name.clone(),
+                offsets,
+            })
+        });
+        let changes = Vec::from_iter(changes);
+        ctx.audit(|| sender.requester(), changes);
     }
 
     /// Checks that the member can commit. A non-transactional commit also restarts the session of a classic member.

@@ -2,7 +2,9 @@
 
 use trialog_base::decision;
 use trialog_base::decision::Subject;
+use trialog_base::event::AdminChange;
 use trialog_base::mutate;
+use trialog_wire::ids::PartitionIndex;
 use trialog_wire::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
 use trialog_wire::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
@@ -24,7 +26,8 @@ impl Groups {
         let response = match self.check_offset_delete(&request.group_id) {
             Ok(()) => {
                 let group = &self.groups[&request.group_id];
-                self.offsets.delete_in_topics(ctx, group, &request)
+                self.offsets
+                    .delete_in_topics(ctx, &request_ctx, group, &request)
             }
             Err(error_code) => OffsetDeleteResponse {
                 error_code,
@@ -50,6 +53,7 @@ impl Offsets {
     fn delete_in_topics(
         &mut self,
         ctx: &mut CoordinatorContext,
+        sender: &RequestContext,
         state: &Group,
         request: &OffsetDeleteRequest,
     ) -> OffsetDeleteResponse {
@@ -74,24 +78,33 @@ impl Offsets {
                 .partition(|partition| exists(topic, partition));
             let unknown = unknown.into_iter().map(|partition| (partition, false));
             let all = unknown.chain(known.into_iter().map(|partition| (partition, true)));
-            let partitions = all.map(|(partition, exists)| OffsetDeleteResponsePartition {
-                partition_index: partition.partition_index,
-                error_code: if exists {
-                    self.delete_offset(
-                        ctx,
-                        state,
-                        &request.group_id,
-                        &topic.name,
-                        partition.partition_index,
-                    )
+            let (group, mut deleted) = (&request.group_id, Vec::new());
+            let partitions = Vec::from_iter(all.map(|(partition, exists)| {
+                let partition_index = partition.partition_index;
+                let was_committed = self.has_committed(group, &topic.name, partition_index);
+                let error_code = if exists {
+                    self.delete_offset(ctx, state, group, &topic.name, partition_index)
                 } else {
                     ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
-                },
-                ..Default::default()
+                };
+                if was_committed && error_code == ErrorCode::NONE {
+                    deleted.push(PartitionIndex(partition_index));
+                }
+                OffsetDeleteResponsePartition {
+                    partition_index,
+                    error_code,
+                    ..Default::default()
+                }
+            }));
+            let change = (!deleted.is_empty()).then(|| AdminChange::OffsetsDeleted {
+                group: group.clone(),
+                topic: topic.name.clone(),
+                partitions: Some(deleted),
             });
+            ctx.audit(|| sender.requester(), change);
             OffsetDeleteResponseTopic {
                 name: topic.name.clone(),
-                partitions: partitions.collect(),
+                partitions,
                 ..Default::default()
             }
         });

@@ -2,15 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_base::event::{Event, Level, RebalanceReason};
+use trialog_base::event::{AdminChange, Event, Level, OffsetReset, RebalanceReason};
 use trialog_base::mutate;
-use trialog_machine::Waiter;
 use trialog_wire::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition, AlterShareGroupOffsetsResponseTopic,
 };
 use trialog_wire::delete_groups_response::DeletableGroupResult;
 use trialog_wire::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic;
-use trialog_wire::ids::Uuid;
+use trialog_wire::ids::{Offset, PartitionIndex, Uuid};
 use trialog_wire::list_groups_response::ListedGroup;
 use trialog_wire::share_group_describe_response::{
     Assignment, DescribedGroup, Member, TopicPartitions,
@@ -20,13 +19,13 @@ use trialog_wire::{
     DeleteShareGroupOffsetsResponse, ErrorCode, Str,
 };
 
-use super::partitions::{Stored, check_repeated_id};
+use super::partitions::{AdminRequest, Stored, check_repeated_id};
 use super::records::Entry;
 use super::{
     INITIAL_EPOCH, Rejection, Request, Response, ShareContext, ShareGroup, ShareGroups, assignor,
     by_topic,
 };
-use crate::{CoordinatorContext, Groups, Mutant};
+use crate::{CoordinatorContext, Groups, Mutant, RequestContext};
 
 const TYPE: &str = "share";
 /// Admin clients retry after this code.
@@ -156,7 +155,7 @@ impl ShareGroups {
 impl ShareContext<'_, '_> {
     pub(super) fn alter_offsets(
         &mut self,
-        waiter: Waiter,
+        sender: &RequestContext,
         request: &AlterShareGroupOffsetsRequest,
     ) -> Result<(), Rejection> {
         let group = self.share.groups.get(self.id);
@@ -167,7 +166,9 @@ impl ShareContext<'_, '_> {
         }
         let (mut response, mut starts) =
             (AlterShareGroupOffsetsResponse::default(), BTreeMap::new());
+        let mut changes = Vec::new();
         for requested in &request.topics {
+            let mut offsets = Vec::new();
             let topic = self.ctx.image.topics.by_name(&requested.topic_name);
             let partitions = requested.partitions.iter().map(|partition| {
                 let partition_index = partition.partition_index;
@@ -176,7 +177,13 @@ impl ShareContext<'_, '_> {
                     topic.filter(|topic| topic.partitions.contains_key(&partition_index))
                 {
                     stored.start_initializing(topic, partition_index);
-                    starts.insert((topic.id, partition_index), partition.start_offset.max(-1));
+                    let start = partition.start_offset.max(-1);
+                    starts.insert((topic.id, partition_index), start);
+                    offsets.push(OffsetReset {
+                        partition: PartitionIndex(partition_index),
+                        offset: Offset(start),
+                        previous: None,
+                    });
                     error_code = ErrorCode::NONE;
                 }
                 AlterShareGroupOffsetsResponsePartition {
@@ -193,27 +200,34 @@ impl ShareContext<'_, '_> {
                     partitions: partitions.collect(),
                     ..Default::default()
                 });
+            changes.extend((!offsets.is_empty()).then(|| AdminChange::OffsetsReset {
+                group: self.id.clone(),
+                topic: requested.topic_name.clone(),
+                offsets,
+            }));
         }
         check_repeated_id(self.id, starts.len())?;
         if starts.is_empty() {
-            self.ctx.reply(waiter, Response::AlterOffsets(response));
+            self.ctx
+                .reply(sender.waiter, Response::AlterOffsets(response));
             return Ok(());
         }
         // KAFKA-20910: the new state epoch fences the leaders that have loaded the old state.
         let next_epoch = epoch.saturating_add(1);
         mutate!(self.ctx.mutants, Mutant::ResetShareGroupInSameEpoch => let next_epoch = epoch);
         self.put_epoch(next_epoch);
-        self.initialize_state(
-            &stored,
-            starts,
-            Some((waiter, Response::AlterOffsets(response).into())),
-        );
+        let request = AdminRequest {
+            sender: sender.clone(),
+            response: Response::AlterOffsets(response).into(),
+            changes,
+        };
+        self.initialize_state(&stored, starts, Some(request));
         Ok(())
     }
 
     pub(super) fn delete_offsets(
         &mut self,
-        waiter: Waiter,
+        sender: &RequestContext,
         request: &DeleteShareGroupOffsetsRequest,
     ) -> Result<(), Rejection> {
         let mut stored = self.share.groups[self.id].stored_for_change()?;
@@ -241,15 +255,24 @@ impl ShareContext<'_, '_> {
                 });
         }
         stored.start_deleting(&topics);
-        self.delete_state(
-            &stored,
-            Some((waiter, Response::DeleteOffsets(response).into())),
-        );
+        let deleted = topics.iter().filter_map(|topic| {
+            Some(AdminChange::OffsetsDeleted {
+                group: self.id.clone(),
+                topic: self.ctx.image.topics.by_id(*topic)?.name.clone(),
+                partitions: None,
+            })
+        });
+        let request = AdminRequest {
+            sender: sender.clone(),
+            response: Response::DeleteOffsets(response).into(),
+            changes: deleted.collect(),
+        };
+        self.delete_state(&stored, Some(request));
         Ok(())
     }
 
     /// Deletes the state of an existing share group, and then the group.
-    pub(crate) fn delete(&mut self, waiter: Waiter) {
+    pub(crate) fn delete(&mut self, sender: &RequestContext) {
         let response = crate::Response::DeleteGroup(DeletableGroupResult {
             group_id: self.id.clone(),
             ..Default::default()
@@ -257,19 +280,24 @@ impl ShareContext<'_, '_> {
         match self.share.groups[self.id].stored_for_change() {
             Ok(mut stored) => {
                 stored.start_deleting(&stored.names.keys().copied().collect());
-                self.delete_state(&stored, Some((waiter, response)));
+                let request = AdminRequest {
+                    sender: sender.clone(),
+                    response,
+                    changes: vec![AdminChange::GroupDeleted(self.id.clone())],
+                };
+                self.delete_state(&stored, Some(request));
             }
-            Err((error, _)) => self.ctx.reply(waiter, response.fail(error)),
+            Err((error, _)) => self.ctx.reply(sender.waiter, response.fail(error)),
         }
     }
 
     /// Writes the tombstones of a group whose state is deleted, unless a member has joined meanwhile.
-    pub(super) fn remove_group(&mut self, success: crate::Response) -> crate::Response {
+    pub(super) fn remove_group(&mut self) -> Result<(), ErrorCode> {
         if !self.share.groups[self.id].members.is_empty() {
-            return success.fail(ErrorCode::NON_EMPTY_GROUP);
+            return Err(ErrorCode::NON_EMPTY_GROUP);
         }
         self.put_tombstones();
-        success
+        Ok(())
     }
 
     fn put_tombstones(&mut self) {

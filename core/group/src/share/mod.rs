@@ -238,10 +238,10 @@ impl Groups {
                     Ok(())
                 }
                 Request::AlterOffsets(request) => {
-                    self.share(ctx, id).alter_offsets(waiter, request)
+                    self.share(ctx, id).alter_offsets(request_ctx, request)
                 }
                 Request::DeleteOffsets(request) => {
-                    self.share(ctx, id).delete_offsets(waiter, request)
+                    self.share(ctx, id).delete_offsets(request_ctx, request)
                 }
             });
         if let Err((error, message)) = result {

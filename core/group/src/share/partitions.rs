@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use trialog_base::event::AdminChange;
 use trialog_base::mutate;
-use trialog_machine::Waiter;
 use trialog_metadata::{Image, Topic};
 use trialog_wire::ids::Uuid;
 use trialog_wire::{ErrorCode, Str};
@@ -15,7 +15,7 @@ use trialog_wire::{ErrorCode, Str};
 use super::records::Entry;
 use super::{Partitions, Rejection, ShareContext, ShareGroup, ShareGroups, Timer};
 use crate::instrumentation::Mutant;
-use crate::{CoordinatorContext, Groups, Response};
+use crate::{CoordinatorContext, Groups, RequestContext, Response};
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// The backoff after a share coordinator was full, which lasts until an operator acts.
@@ -128,8 +128,16 @@ pub(super) struct Change {
     missing: usize,
     succeeded: Partitions,
     error: Option<ErrorCode>,
-    /// The admin request that has started it, and its response on success.
-    request: Option<(Waiter, Response)>,
+    /// The admin request that has started it.
+    request: Option<AdminRequest>,
+}
+
+/// An admin request, with its response and its changes if it succeeds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct AdminRequest {
+    pub sender: RequestContext,
+    pub response: Response,
+    pub changes: Vec<AdminChange>,
 }
 
 impl Groups {
@@ -211,7 +219,7 @@ impl ShareContext<'_, '_> {
         &mut self,
         stored: &Stored,
         starts: BTreeMap<(Uuid, i32), i64>,
-        request: Option<(Waiter, Response)>,
+        request: Option<AdminRequest>,
     ) {
         let state_epoch = self.share.groups[self.id].epoch;
         let calls = starts
@@ -222,7 +230,7 @@ impl ShareContext<'_, '_> {
     }
 
     /// Writes `stored`, and then deletes the state of its deleting topics.
-    pub(super) fn delete_state(&mut self, stored: &Stored, request: Option<(Waiter, Response)>) {
+    pub(super) fn delete_state(&mut self, stored: &Stored, request: Option<AdminRequest>) {
         let topics = stored
             .deleting
             .iter()
@@ -243,7 +251,7 @@ impl ShareContext<'_, '_> {
         &mut self,
         is_deletion: bool,
         calls: Vec<((Uuid, i32), StateChange)>,
-        request: Option<(Waiter, Response)>,
+        request: Option<AdminRequest>,
     ) {
         let id = self.ctx.new_id();
         let change = Change {
@@ -301,13 +309,21 @@ impl ShareContext<'_, '_> {
             Timer::Partitions(self.id.clone()).into(),
             self.ctx.now.mono + pause,
         );
-        if let Some((waiter, response)) = change.request {
-            let response = match response {
-                _ if change.error.is_some() => response.fail(ErrorCode::COORDINATOR_NOT_AVAILABLE),
-                Response::DeleteGroup(_) => self.remove_group(response),
-                _ => response,
+        if let Some(request) = change.request {
+            let result = match request.response {
+                _ if change.error.is_some() => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),
+                Response::DeleteGroup(_) => self.remove_group(),
+                _ => Ok(()),
             };
-            self.ctx.reply(waiter, response);
+            let response = match result {
+                Ok(()) => {
+                    let sender = || request.sender.requester();
+                    self.ctx.audit(sender, request.changes);
+                    request.response
+                }
+                Err(error) => request.response.fail(error),
+            };
+            self.ctx.reply(request.sender.waiter, response);
         }
     }
 
@@ -339,9 +355,9 @@ impl ShareGroup {
     /// Fails the admin request that waits for the change in progress, if there is one.
     fn fail_request(&mut self, ctx: &mut CoordinatorContext, error: ErrorCode) {
         if let Some(change) = &mut self.change
-            && let Some((waiter, response)) = change.request.take()
+            && let Some(request) = change.request.take()
         {
-            ctx.reply(waiter, response.fail(error));
+            ctx.reply(request.sender.waiter, request.response.fail(error));
         }
     }
 }

@@ -1,12 +1,14 @@
 //! The requests that a connection may send, according to its authentication. `api/sasl` runs the exchange.
 
+use std::ops::RangeInclusive;
+
 use bytes::{BufMut, Bytes};
 use trialog_base::acl::Operation;
 use trialog_base::config::Config;
 use trialog_base::io::{CloseWhy, Cx, Effect};
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
-use trialog_base::time::Instant;
+use trialog_base::time::{Instant, WallMs};
 use trialog_metadata::Image;
 use trialog_sasl::Mechanism;
 use trialog_wire::ids::ConnId;
@@ -100,6 +102,15 @@ impl Connections {
             let limit = self.limits.frame_bytes;
             cx.out.push(Effect::FrameLimit { conn, limit });
         }
+    }
+
+    /// Notes an OffsetCommit. Returns the wall times between which the connection has sent earlier ones.
+    pub fn note_commit(&mut self, conn: ConnId, now: WallMs) -> Option<RangeInclusive<i64>> {
+        let period = &mut self.connections.get_mut(&conn)?.commits_ms;
+        let (first, last) = period
+            .clone()
+            .map_or((now.0, now.0), RangeInclusive::into_inner);
+        period.replace(first.min(now.0)..=last.max(now.0))
     }
 
     /// Remembers that the connection is a node's, if the `response` to its request shows that.

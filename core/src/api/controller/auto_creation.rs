@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use trialog_base::config::{BrokerKey, Config, broker_key};
-use trialog_base::event::{Event, Level};
+use trialog_base::event::{Event, Level, Requester};
 use trialog_base::io::Cx;
 use trialog_base::trigger::Trigger;
 use trialog_controller::is_internal_topic;
@@ -16,7 +16,8 @@ use trialog_wire::{
     CreateTopicsRequest, EnvelopeRequest, ErrorCode, Str, decode_response, request_frame,
 };
 
-use super::{Purpose, envelope};
+use super::{CreationRoute, Purpose, envelope};
+use crate::api::audit;
 use crate::api::connection::Connections;
 use crate::api::context::Client;
 use crate::controller_client::{ControllerClient, Reply};
@@ -137,35 +138,55 @@ impl AutoCreation {
             }
             let names = request.topics.iter().map(|topic| topic.name.clone());
             let names = names.collect();
-            let purpose = |is_enveloped| Purpose::Topics {
-                names,
-                is_enveloped,
-            };
-            let sender = sender.filter(|_| {
-                config.authorizer().is_some() && client.active() != Some(client.node())
-            });
-            match sender.and_then(|sender| in_envelope(&sender, &request)) {
-                Some(envelope) => client.send(cx, purpose(true), envelope, TIMEOUT),
-                None => client.send(cx, purpose(false), request, TIMEOUT),
+            let purpose = |route| Purpose::Topics { names, route };
+            if client.active() == Some(client.node()) {
+                let broker = || Requester {
+                    user: Str::EMPTY,
+                    client_id: format!("broker-{}", client.node()).into(),
+                    address: Str::EMPTY,
+                };
+                let by = sender.map_or_else(broker, |sender| sender.requester());
+                client.send(cx, purpose(CreationRoute::Local(by)), request, TIMEOUT);
+            } else if let Some(envelope) = sender.and_then(|sender| in_envelope(&sender, &request))
+            {
+                client.send(cx, purpose(CreationRoute::Enveloped), envelope, TIMEOUT);
+            } else {
+                client.send(cx, purpose(CreationRoute::Direct), request, TIMEOUT);
             }
         }
     }
 
     /// The creation of `names` has succeeded or failed.
-    pub fn on_response(&mut self, cx: &mut Cx, names: &[Str], is_enveloped: bool, reply: &Reply) {
+    pub fn on_response(
+        &mut self,
+        cx: &mut Cx,
+        image: &Image,
+        names: &[Str],
+        route: CreationRoute,
+        reply: &Reply,
+    ) {
         for name in names {
             self.pending.remove(name);
         }
-        let response = match is_enveloped {
-            true => reply.decode::<EnvelopeRequest>().and_then(|envelope| {
+        let response = match route {
+            CreationRoute::Enveloped => reply.decode::<EnvelopeRequest>().and_then(|envelope| {
                 let decoded = decode_response::<CreateTopicsRequest>(
                     envelope.response_data?,
                     ENVELOPED_VERSION,
                 );
                 Some(decoded.ok()?.1)
             }),
-            false => reply.decode::<CreateTopicsRequest>(),
+            CreationRoute::Local(_) | CreationRoute::Direct => {
+                reply.decode::<CreateTopicsRequest>()
+            }
         };
+        if let CreationRoute::Local(by) = route {
+            let results = response.iter().flat_map(|response| &response.topics);
+            let created = results.filter(|result| result.error_code == ErrorCode::NONE);
+            let created = created.filter_map(|result| image.topics.by_id(result.topic_id));
+            let changes = created.map(|topic| audit::topic_created(image, topic));
+            cx.out.audit(|| by, changes);
+        }
         for topic in response.into_iter().flat_map(|response| response.topics) {
             self.note_result(
                 cx,
@@ -195,7 +216,7 @@ impl AutoCreation {
     }
 }
 
-/// A remote controller checks the client's rights, so that the broker's principal does not need Create.
+/// A remote controller checks the client's rights, so that the broker's principal does not need Create. It also logs the client.
 fn in_envelope(client: &Client, request: &CreateTopicsRequest) -> Option<EnvelopeRequest> {
     let frame = request_frame(ENVELOPED_VERSION, 0, Some(client.id.clone()), request).ok()?;
     Some(envelope::wrap(client, frame.to_bytes().slice(4..)))

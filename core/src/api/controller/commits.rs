@@ -8,7 +8,7 @@ use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_controller::Outcome;
-use trialog_wire::ids::{NodeId, Offset};
+use trialog_wire::ids::{LeaderEpoch, NodeId, Offset};
 use trialog_wire::{
     BrokerHeartbeatResponse, BrokerRegistrationRequest, CreatePartitionsResponse,
     CreateTopicsResponse, ErrorCode, Message, Str,
@@ -16,6 +16,7 @@ use trialog_wire::{
 
 use super::new_logs::{HeldResponse, send_when_open};
 use super::rejection::explain_features;
+use crate::api::audit::UncommittedChanges;
 use crate::api::connection::{Connections, Response};
 use crate::api::context::RequestContext;
 use crate::api::delayed::{DelayedOperation, DelayedOperations, Key, Progress};
@@ -155,6 +156,8 @@ impl DelayedOperation for Uncommitted {
 /// The responses whose records the controller has not finished writing.
 #[derive(Clone, Debug, Default)]
 pub struct Commits {
+    /// For the audit trail.
+    pub changes: UncommittedChanges,
     /// The large creation whose records the controller is still writing.
     creation: Option<HeldResponse>,
     /// Broker registrations whose records the controller is still writing.
@@ -191,7 +194,11 @@ impl Commits {
                 return None;
             }
             Barrier::Leadership if outcome.records.is_empty() => writer.confirm_leadership(cx),
-            Barrier::Leadership | Barrier::Commit => writer.append(cx, &outcome.records),
+            Barrier::Leadership => writer.append(cx, &outcome.records).inspect(|last| {
+                let epoch = writer.quorum.epoch();
+                self.changes.on_batch_appended(&held.ctx, epoch, *last);
+            }),
+            Barrier::Commit => writer.append(cx, &outcome.records),
         };
         Some(Uncommitted { held, last })
     }
@@ -241,8 +248,16 @@ impl Commits {
     }
 
     /// The last record of a large creation was appended at `last`.
-    pub fn on_creation_appended(&mut self, last: Option<Offset>) -> Option<Uncommitted> {
-        self.creation.take().map(|held| Uncommitted { held, last })
+    pub fn on_creation_appended(
+        &mut self,
+        epoch: LeaderEpoch,
+        last: Option<Offset>,
+    ) -> Option<Uncommitted> {
+        let held = self.creation.take()?;
+        if let Some(last) = last {
+            self.changes.on_batch_appended(&held.ctx, epoch, last);
+        }
+        Some(Uncommitted { held, last })
     }
 
     /// This node is no longer the active controller. Its uncommitted decisions may or may not survive, so their connections are closed.

@@ -10,6 +10,7 @@ mod new_logs;
 pub mod read_only_election;
 mod rejection;
 
+use trialog_base::event::Requester;
 use trialog_wire::Str;
 use trialog_wire::ids::RequestId;
 
@@ -23,5 +24,19 @@ pub enum Purpose {
     /// To register this standby controller.
     Registration,
     /// To create these topics automatically.
-    Topics { names: Vec<Str>, is_enveloped: bool },
+    Topics {
+        names: Vec<Str>,
+        route: CreationRoute,
+    },
+}
+
+/// How an automatic creation reaches the controller.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CreationRoute {
+    /// The controller is in this node. It does not learn for which client the topics are.
+    Local(Requester),
+    /// With the identity of the client.
+    Enveloped,
+    /// With the identity of this broker.
+    Direct,
 }

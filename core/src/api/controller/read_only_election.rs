@@ -5,11 +5,12 @@
 //! leader's broker therefore handles a request that names only such partitions. The ELR stays, so an
 //! absent replica that returns before the next commit can still take over.
 
+use trialog_base::event::AdminChange;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_partition::LocalLogs;
 use trialog_wire::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
-use trialog_wire::ids::{LogId, PartitionIndex};
+use trialog_wire::ids::{LogId, NodeId, PartitionIndex};
 use trialog_wire::{ElectLeadersRequest, ElectLeadersResponse};
 
 use crate::api::configs::alter::Screened;
@@ -33,6 +34,16 @@ pub fn screen(
     }
     let waiting = read_only_logs(logs, request).filter(|waiting| !waiting.is_empty())?;
     mutate!(cx.mutants, Mutant::IgnoreElectionWhileReadOnly => return None);
+    let this = NodeId(logs.config.node_id());
+    let elected = waiting.iter().filter_map(|log| logs.partitions.of(*log));
+    let elected = elected.map(|partition| AdminChange::Election {
+        topic: partition.topic.clone(),
+        partition: partition.index,
+        leader: this,
+        previous: this,
+        is_unclean: true,
+    });
+    cx.out.audit(|| ctx.client.requester(), elected);
     for log in waiting {
         logs.end_wait_for_replicas(cx, log);
     }

@@ -14,8 +14,8 @@ use trialog_base::mutate;
 use trialog_coordinator::{Submitter, Waiter, partition_for};
 use trialog_group::{Groups, Request, Response};
 use trialog_metadata::OFFSETS_TOPIC;
-use trialog_wire::Str;
 use trialog_wire::ids::PartitionIndex;
+use trialog_wire::{ApiKey, Str};
 
 use split::{Shape, Targets};
 
@@ -65,6 +65,10 @@ impl CoordinatorApi for Shape {
         let (config, client) = (env.logs.config, &ctx.client.requester());
         let limit = (config.limit(Limit::Groups)).min(config.limit(Limit::CommittedOffsets));
         let limit = env.coordinators.groups.part_of(env.logs.image, limit);
+        let earlier_commits_ms = match ctx.api {
+            ApiKey::OffsetCommit => env.conns.note_commit(ctx.conn, cx.now.wall),
+            _ => None,
+        };
         for (partition, waiter, request) in parts {
             mutate!(cx.mutants, Mutant::IgnoreBatchedRequireStable if waiter.part > 0
                 => let request = match request.clone() {
@@ -80,6 +84,7 @@ impl CoordinatorApi for Shape {
                 client_id: ctx.client.id.clone(),
                 client_host: client_host.clone(),
                 user: ctx.client.principal.0.clone(),
+                earlier_commits_ms: earlier_commits_ms.clone(),
             };
             let group = request.group_id().cloned().unwrap_or_default();
             let id_request = IdRequest {

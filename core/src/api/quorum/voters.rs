@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use trialog_base::event::AdminChange;
 use trialog_base::io::Cx;
 use trialog_log::LogStore;
 use trialog_quorum::{AppendedChange, Quorum, Rejection, ReplicaKey, Voter, endpoints_of};
@@ -38,6 +39,10 @@ pub fn add(
             let (id, awaits_commit) = (ctx.id, request.ack_when_committed);
             let addition = Addition {
                 ctx,
+                change: AdminChange::VoterAdded(
+                    NodeId(request.voter_id),
+                    request.voter_directory_id,
+                ),
                 awaits_commit,
                 result: None,
             };
@@ -57,7 +62,13 @@ pub fn remove(
     let key = ReplicaKey::new(request.voter_id, request.voter_directory_id);
     let checked = check_cluster_id(env.logs.store, request.cluster_id.as_ref());
     match checked.and_then(|()| env.quorum.remove_voter(cx, env.logs.store, key)) {
-        Ok(change) => UncommittedChange { ctx, change }.start(cx, env, delayed),
+        Ok(change) => {
+            let removal =
+                AdminChange::VoterRemoved(NodeId(request.voter_id), request.voter_directory_id);
+            let changes = &mut env.handlers.commits.changes;
+            changes.on_control_appended(&ctx, change, removal);
+            UncommittedChange { ctx, change }.start(cx, env, delayed);
+        }
         Err(rejection) => respond(cx, env.conns, &ctx, Some(rejection)),
     }
 }
@@ -66,6 +77,7 @@ pub fn remove(
 #[derive(Clone, Debug)]
 struct Addition {
     ctx: RequestContext,
+    change: AdminChange,
     awaits_commit: bool,
     result: Option<Result<AppendedChange, Rejection>>,
 }
@@ -82,6 +94,10 @@ impl DelayedOperation for Addition {
 
     fn complete(self: Box<Self>, cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {
         let ctx = self.ctx;
+        if let Some(Ok(appended)) = self.result {
+            let changes = &mut env.handlers.commits.changes;
+            changes.on_control_appended(&ctx, appended, self.change);
+        }
         match self.result.expect("an addition completes with its result") {
             Ok(change) if self.awaits_commit => {
                 UncommittedChange { ctx, change }.start(cx, env, delayed)
@@ -107,12 +123,10 @@ impl UncommittedChange {
         }
     }
 
-    fn is_committed(&self, quorum: &Quorum) -> bool {
-        quorum.epoch() == self.change.epoch && quorum.high_watermark() > self.change.offset
-    }
-
     fn is_decided(&self, quorum: &Quorum) -> bool {
-        self.is_committed(quorum) || quorum.epoch() != self.change.epoch || !quorum.is_leading()
+        self.change.is_committed(quorum)
+            || quorum.epoch() != self.change.epoch
+            || !quorum.is_leading()
     }
 }
 
@@ -130,7 +144,7 @@ impl DelayedOperation for UncommittedChange {
             true => (ErrorCode::NOT_LEADER_OR_FOLLOWER, "The leader changed"),
             false => (ErrorCode::REQUEST_TIMED_OUT, "The request timed out"),
         };
-        let rejection = (!self.is_committed(env.quorum)).then(|| Rejection {
+        let rejection = (!self.change.is_committed(env.quorum)).then(|| Rejection {
             code,
             message: format!("{cause} before the change was committed. It may still take effect."),
         });

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use trialog_base::event::AdminChange;
 use trialog_base::io::Cx;
 use trialog_partition::{LocalLogs, Replicas};
 use trialog_wire::alter_replica_log_dirs_response::{
@@ -12,17 +13,20 @@ use trialog_wire::alter_replica_log_dirs_response::{
 use trialog_wire::ids::PartitionIndex;
 use trialog_wire::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, ErrorCode, Str};
 
+use crate::api::context::Client;
+
 /// The longest `topic-partition` whose future directory has a valid name. KAFKA-4893.
 const LOG_NAME_MAX: usize = 215;
 
 pub fn handle(
     cx: &mut Cx,
+    client: &Client,
     request: &AlterReplicaLogDirsRequest,
     logs: &mut LocalLogs,
     replicas: &mut Replicas,
 ) -> AlterReplicaLogDirsResponse {
     respond(request, |topic, index, path| {
-        let result = alter(cx, logs, replicas, topic, index, path);
+        let result = alter(cx, client, logs, replicas, topic, index, path);
         result.err().unwrap_or(ErrorCode::NONE)
     })
 }
@@ -64,6 +68,7 @@ pub fn respond(
 /// The checks come in Kafka's order.
 fn alter(
     cx: &mut Cx,
+    client: &Client,
     logs: &mut LocalLogs,
     replicas: &mut Replicas,
     topic: &Str,
@@ -99,6 +104,19 @@ fn alter(
     let broker = logs.image.brokers.get(&logs.config.node_id());
     if view.dir != dir && broker.is_none_or(|broker| broker.log_dirs.is_empty()) {
         return Err(ErrorCode::UNSUPPORTED_VERSION);
+    }
+    if logs
+        .store
+        .move_of(log)
+        .map_or(view.dir, |current| current.dir)
+        != dir
+    {
+        let change = AdminChange::LogDirectory {
+            topic: topic.clone(),
+            partition: index,
+            path: path.to_owned().into(),
+        };
+        cx.out.audit(|| client.requester(), [change]);
     }
     logs.store.move_log(cx, log, dir);
     Ok(())

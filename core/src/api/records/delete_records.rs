@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use trialog_base::config::tiering::METADATA_TOPIC;
-use trialog_base::event::{DeletionEvent, Event};
+use trialog_base::event::AdminChange;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_controller::is_internal_topic;
@@ -206,11 +206,11 @@ fn advance_start(
     let started = logs.store.delete_records(cx, log, to);
     started.map_err(|error| ErrorCode(error.code()))?;
     if start < to {
-        cx.out.event(Event::from(DeletionEvent::Records {
+        let change = AdminChange::RecordsDeleted {
             log: format!("{topic}-{index}"),
             offsets: start..to,
-            by: client.requester(),
-        }));
+        };
+        cx.out.audit(|| client.requester(), [change]);
     }
     Ok(Deletion::Later(log, to))
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use trialog_base::decision;
 use trialog_base::decision::Subject;
+use trialog_base::event::AdminChange;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_base::time::WallMs;
@@ -53,7 +54,7 @@ pub fn handle(
     request: WriteTxnMarkersRequest,
 ) {
     let (logs, groups) = (&mut env.logs, &mut env.coordinators.groups);
-    let id = ctx.id;
+    let (id, is_from_admin) = (ctx.id, !is_coordinator(&ctx.client.id));
     let mut wait = MarkersWait {
         ctx,
         response: WriteTxnMarkersResponse::default(),
@@ -68,6 +69,15 @@ pub fn handle(
             let mut results = Vec::with_capacity(partitions.len());
             for index in partitions {
                 let written = write_marker(cx, logs, groups, &marker, &(topic.clone(), index.0));
+                if is_from_admin && written.is_ok_and(|(_, end)| end > Offset(0)) {
+                    let change = AdminChange::TransactionEnded {
+                        topic: topic.clone(),
+                        partition: index,
+                        producer: ProducerId(marker.producer_id),
+                        is_commit: marker.transaction_result,
+                    };
+                    cx.out.audit(|| wait.ctx.client.requester(), [change]);
+                }
                 let watch = written.ok().and_then(|(log, end)| {
                     let partition = logs.partitions.of(log)?;
                     partition.watch_for_acks(Acks::All, end, cx.mutants)
@@ -213,6 +223,12 @@ fn result_during_import(
     }
     let partition = logs.partitions.of(log)?;
     partition.usable(None).is_ok().then_some(Ok(()))
+}
+
+/// Only the client id distinguishes a coordinator's request from an administrator's. Trialog's is
+/// `broker-1-txn`, and Kafka's `broker-1-txn-marker-sender`.
+fn is_coordinator(client_id: &str) -> bool {
+    client_id.starts_with("broker-") && client_id.contains("-txn")
 }
 
 /// The partitions that a marker goes to, each once.

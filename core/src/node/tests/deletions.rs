@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use trialog_base::event::{DeletionEvent, DeletionReason, Event, Requester};
+use trialog_base::event::{
+    AdminChange, AuditEvent, DeletionEvent, DeletionReason, Event, Requester,
+};
 use trialog_wire::create_topics_request::CreatableTopicConfig;
 use trialog_wire::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use trialog_wire::ids::Offset;
@@ -22,6 +24,7 @@ fn each_deletion_reports_its_client_or_its_reason() {
     ]);
     let conn = world.connect();
     let id = create_topic(&mut world, conn, "t", 1);
+    world.events.clear();
     world.call(conn, 13, &produce(-1, id, 0, &["a", "b"]));
     let request = DeleteRecordsRequest {
         topics: vec![DeleteRecordsTopic {
@@ -48,33 +51,37 @@ fn each_deletion_reports_its_client_or_its_reason() {
         client_id: "test".into(),
         address: "127.0.0.1".into(),
     };
+    let requested = |change| {
+        Event::from(AuditEvent {
+            by: by.clone(),
+            changes: vec![change],
+        })
+    };
     let expected = [
-        DeletionEvent::Records {
+        requested(AdminChange::RecordsDeleted {
             log: "t-0".into(),
             offsets: Offset(0)..Offset(1),
-            by: by.clone(),
-        },
-        DeletionEvent::Segment {
+        }),
+        Event::from(DeletionEvent::Segment {
             log: "t-0".into(),
             offsets: Offset(0)..Offset(2),
             bytes: batch(&["a", "b"]).len() as u64,
             reason: DeletionReason::Retention("retention.ms", 1_000),
-        },
-        DeletionEvent::TopicRequested {
+        }),
+        requested(AdminChange::TopicDeleted {
             topic: "t".into(),
             id,
-            by,
-        },
-        DeletionEvent::Topic {
+        }),
+        Event::from(DeletionEvent::Topic {
             topic: "t".into(),
             id,
             partitions: 1,
-        },
+        }),
     ];
     world
         .events
-        .retain(|event| matches!(event, Event::Deletion(_)));
-    assert_eq!(world.events, expected.map(Event::from));
+        .retain(|event| matches!(event, Event::Deletion(_) | Event::Audit(_)));
+    assert_eq!(world.events, expected);
 }
 
 /// It compares the entire state of each node, so it also covers the tables that are added later.

@@ -46,7 +46,7 @@ pub fn is_secret(property: &str) -> bool {
 }
 
 /// As [`is_secret`], and true for a URL that may hold a password.
-pub(in crate::recorder) fn has_secret(property: &str, value: &str) -> bool {
+pub(crate) fn has_secret(property: &str, value: &str) -> bool {
     is_secret(property) || url::is_secret(property, value)
 }
 

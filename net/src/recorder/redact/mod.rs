@@ -30,7 +30,7 @@ use trialog_core::work::{JobResult, PreparedProduce};
 use files::Files;
 use frames::Connections;
 use mask::zeros;
-pub(super) use metadata::has_secret;
+pub(crate) use metadata::has_secret;
 pub use metadata::is_secret;
 
 /// Tracks what each file and connection carries.

@@ -1,11 +1,13 @@
 //! The requests of operators and partition leaders to the controller about replicas, sent through every node.
 
+use trialog_base::event::AdminChange;
 use trialog_wire::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
 use trialog_wire::alter_partition_request::{BrokerState, PartitionData, TopicData};
 use trialog_wire::describe_topic_partitions_request::{Cursor, TopicRequest};
 use trialog_wire::elect_leaders_request::TopicPartitions;
+use trialog_wire::ids::PartitionIndex;
 use trialog_wire::{
     AlterPartitionReassignmentsRequest, AlterPartitionRequest, DescribeLogDirsRequest,
     DescribeTopicPartitionsRequest, ElectLeadersRequest, ListPartitionReassignmentsRequest,
@@ -48,8 +50,10 @@ fn operators_order_replicas_and_elect_leaders_through_every_node() {
     let mut cluster = Cluster::new();
     cluster.all_ready();
     let id = cluster.replicated();
+    cluster.take_changes();
     for at in 0..3 {
-        let mut replicas = cluster.partition(id).replicas;
+        let before = cluster.partition(id);
+        let mut replicas = before.replicas.clone();
         replicas.rotate_left(1);
         let reassign = AlterPartitionReassignmentsRequest {
             timeout_ms: 10_000,
@@ -89,6 +93,22 @@ fn operators_order_replicas_and_elect_leaders_through_every_node() {
             (now.replicas.clone(), now.leader.0),
             (replicas, now.replicas[0])
         );
+        let changes = [
+            AdminChange::Reassignment {
+                topic: "t".into(),
+                partition: PartitionIndex(0),
+                replicas: now.replicas,
+                previous: before.replicas,
+            },
+            AdminChange::Election {
+                topic: "t".into(),
+                partition: PartitionIndex(0),
+                leader: now.leader,
+                previous: before.leader,
+                is_unclean: false,
+            },
+        ];
+        assert_eq!(cluster.take_changes(), changes);
     }
 }
 

@@ -1,6 +1,8 @@
 //! Changes of the voter set (KIP-853).
 
+use trialog_base::event::AdminChange;
 use trialog_quorum::Quorum;
+use trialog_wire::ids::NodeId;
 use trialog_wire::update_features_request::FeatureUpdateKey;
 use trialog_wire::{
     AddRaftVoterRequest, RemoveRaftVoterRequest, UnregisterControllerRequest,
@@ -146,6 +148,9 @@ impl Cluster {
 fn a_standalone_node_grows_and_the_others_outlive_it() {
     let mut cluster = Cluster::grown();
     assert_eq!(cluster.add(0, 1), ErrorCode::DUPLICATE_VOTER);
+    let keys = [1, 2].map(|at| cluster.quorum(at).replica_key());
+    let added = keys.map(|key| AdminChange::VoterAdded(key.id, key.directory));
+    assert_eq!(cluster.take_changes(), added);
     cluster.create(0, "t", 1);
     (0..3).for_each(|at| cluster.kill(at));
     (1..3).for_each(|at| cluster.start(at));
@@ -158,11 +163,15 @@ fn a_standalone_node_grows_and_the_others_outlive_it() {
 fn leaders_remove_themselves_until_one_voter_is_left() {
     let mut cluster = Cluster::grown();
     let mut voters = vec![1, 2, 3];
+    cluster.take_changes();
     while voters.len() > 1 {
         let leader = cluster.leader().expect("a leader");
         assert_eq!(cluster.remove(2, leader), ErrorCode::NONE);
         voters.retain(|id| *id != leader as i32 + 1);
         cluster.await_voters(&voters);
+        let key = cluster.quorum(leader).replica_key();
+        let removed = AdminChange::VoterRemoved(key.id, key.directory);
+        assert_eq!(cluster.take_changes(), [removed]);
     }
     let last = cluster.leader().expect("a leader");
     assert_eq!(cluster.remove(0, last), ErrorCode::INVALID_REQUEST);
@@ -172,6 +181,7 @@ fn leaders_remove_themselves_until_one_voter_is_left() {
 #[test]
 fn an_uncommitted_change_blocks_the_next_and_can_be_truncated() {
     let mut cluster = Cluster::grown();
+    cluster.take_changes();
     cluster.isolate(0);
     for at in [2, 1] {
         let request = cluster.removal(0, at);
@@ -181,6 +191,7 @@ fn an_uncommitted_change_blocks_the_next_and_can_be_truncated() {
     assert!(cluster.until(TIMEOUT, |cluster| cluster.leader().is_some()));
     cluster.isolated.clear();
     cluster.await_voters(&[1, 2, 3]);
+    assert_eq!(cluster.take_changes(), []);
 }
 
 /// Node 2 needs the vote of node 1, whose log is longer. So node 1 must stand although it is no voter by that log.
@@ -257,7 +268,12 @@ fn a_static_quorum_is_upgraded_once_every_voter_has_reported() {
     cluster.start(first);
     cluster.pass(5);
     assert_eq!(cluster.upgrade(via, "kraft.version"), None);
-    cluster.pass(1);
+    let upgrade = AdminChange::Feature {
+        name: "kraft.version".into(),
+        level: 1,
+        previous: 0,
+    };
+    assert_eq!(cluster.take_changes(), [upgrade]);
     assert_eq!(cluster.remove(via, first), ErrorCode::NONE);
     let others: Vec<i32> = (1..=3).filter(|id| *id != first as i32 + 1).collect();
     (0..3).for_each(|at| cluster.kill(at));
@@ -269,6 +285,7 @@ fn a_static_quorum_is_upgraded_once_every_voter_has_reported() {
 fn a_feature_changes_only_if_every_voter_is_registered() {
     let mut cluster = Cluster::grown();
     cluster.pass(2);
+    cluster.take_changes();
     cluster.kill(2);
     let request = UnregisterControllerRequest {
         controller_id: 3,
@@ -277,6 +294,8 @@ fn a_feature_changes_only_if_every_voter_is_registered() {
     for expected in [ErrorCode::NONE, ErrorCode::CONTROLLER_ID_NOT_REGISTERED] {
         assert_eq!(cluster.call(1, 0, &request).error_code, expected);
     }
+    let unregistered = AdminChange::ControllerUnregistered(NodeId(3));
+    assert_eq!(cluster.take_changes(), [unregistered]);
     let error = cluster.upgrade(1, "group.version").expect("rejected");
     assert!(error.contains("controller 3 has not registered"), "{error}");
     cluster.start(2);
