@@ -20,13 +20,13 @@ jobs:
     env:
       RUSTUP_TOOLCHAIN: "1.95"
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: cargo build --locked --release -p trialog
       # A seed replays only on the code that ran it.
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: trialog
           path: target/release/trialog
@@ -51,7 +51,7 @@ jobs:
       DURATION: ${{ inputs.duration || '4h' }}
       WORLDS: ${{ matrix.worlds }}
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: trialog
       - run: chmod +x trialog && echo "$PWD" >> "$GITHUB_PATH"
@@ -59,7 +59,7 @@ jobs:
         timeout-minutes: 330
       - if: ${{ !cancelled() }}
         run: sed 's/^/    /' summary.txt | tee -a "$GITHUB_STEP_SUMMARY"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: ${{ !cancelled() }}
         with:
           name: soak-${{ strategy.job-index }}-${{ github.run_attempt }}

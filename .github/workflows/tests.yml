@@ -24,24 +24,24 @@ jobs:
       image: rust:1.95-bookworm
       options: --privileged --volume /dev:/dev
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # The upgrade test builds the previous release.
           fetch-depth: 0
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
       # Debian has no Helm, and its Go is too old.
-      - uses: azure/setup-helm@v4
-      - uses: actions/setup-go@v5
+      - uses: azure/setup-helm@v5
+      - uses: actions/setup-go@v7
         with:
           go-version: "1.26"
           cache: false
       # It installs nextest, SeaweedFS, and the tools that build the manual's site.
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       # .ci/run decides what it may reuse, so any earlier entry is safe. A release starts from nothing.
-      - uses: actions/cache@v4
+      - uses: actions/cache@v5
         if: ${{ !inputs.all }}
         with:
           path: |
@@ -50,7 +50,7 @@ jobs:
           key: ci-${{ github.sha }}
           restore-keys: ci-
       - run: .ci/run ${{ inputs.all && '--all' || '' }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: test-logs-${{ github.run_attempt }}
@@ -60,12 +60,31 @@ jobs:
 
   macos:
     runs-on: macos-15
-    timeout-minutes: 30
+    timeout-minutes: 45
     env:
       RUSTUP_TOOLCHAIN: "1.95"
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: cargo check --locked -p trialog
+      - run: cargo build --locked --no-default-features
+      - name: Run the README's quick start
+        timeout-minutes: 5
+        shell: bash
+        run: |
+          export PATH="$PATH:$PWD/target/debug"
+          trialog dev > "$RUNNER_TEMP/dev.out" &
+          node=$!
+          until grep -qs '^bootstrap.servers=' "$RUNNER_TEMP/dev.out"; do
+            kill -0 "$node"
+            sleep 1
+          done
+          awk '/^trialog topic create greetings/ { found = 1 } found && !/^(trialog|seq) / { exit } found' README.md |
+            tee "$RUNNER_TEMP/quick-start"
+          bash -eo pipefail "$RUNNER_TEMP/quick-start" | tee "$RUNNER_TEMP/quick-start.out"
+          test "$(grep -c 'hello ' "$RUNNER_TEMP/quick-start.out")" = 10
+          grep 'Lag: 990$' "$RUNNER_TEMP/quick-start.out"
+          kill "$node"
+          wait "$node"
