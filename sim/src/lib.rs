@@ -18,6 +18,7 @@ pub use trialog_sim_base::{
     Invariant, Subject, Verdict, Violation, choice, clock, damage, disk, faults, names,
 };
 pub use trialog_sim_client::admin::properties::changeable_properties;
+pub use trialog_sim_client::committer;
 pub use trialog_sim_hosted as hosted;
 pub use trialog_sim_model::rollback::Cause;
 pub use trialog_sim_model::{coverage, exemptions};

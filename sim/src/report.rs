@@ -6,6 +6,7 @@ use trialog_core::mark::Mark;
 use trialog_core::mutant::Mutant;
 use trialog_sim_base::{Verdict, Violation};
 use trialog_sim_check::Risk;
+use trialog_sim_client::committer::{Commits, Kind};
 use trialog_sim_model::coverage::Coverage;
 use trialog_sim_model::exemptions::{Exemption, Usage};
 
@@ -47,6 +48,8 @@ pub struct Report {
     pub untested: Option<&'static str>,
     /// The losses, outages and redeliveries that violate no invariant.
     pub risk: Risk,
+    /// What each committer of the plan has measured.
+    pub commits: Vec<(Kind, Commits)>,
     /// The exemptions that the checkers have used.
     pub exemptions: BTreeMap<Exemption, Usage>,
     /// The outcome.

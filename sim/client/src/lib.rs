@@ -8,6 +8,7 @@
 pub mod admin;
 pub mod api_probe;
 pub mod caller;
+pub mod committer;
 pub mod consumer;
 pub mod gap_importer;
 pub mod generator;

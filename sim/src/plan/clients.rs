@@ -11,6 +11,7 @@ use trialog_sim_client::admin::properties::{self, Properties};
 use trialog_sim_client::admin::quotas::{self, FETCH, PRODUCE, Quotas, REQUEST};
 use trialog_sim_client::admin::replication::{self, Replication};
 use trialog_sim_client::admin::{self, Admin, NewTopic, Topics};
+use trialog_sim_client::committer::{self, Committer};
 use trialog_sim_client::consumer::{self, Consumer};
 use trialog_sim_client::group::assignor::Strategy;
 use trialog_sim_client::group::fuzzer::{self, GroupFuzzer};
@@ -58,6 +59,9 @@ pub struct Clients {
     /// Clients that use new ids all the time.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub churners: Vec<job::Settings>,
+    /// Applications that measure the outages and losses of coordinators.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub committers: Vec<committer::Settings>,
     /// Mirrors or restores, each of a topic of its own.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub importers: Vec<importer::Settings>,
@@ -158,6 +162,7 @@ impl Clients {
                 .collect(),
             self.importers.iter().map(|client| client.id).collect(),
             self.churners.iter().map(|client| client.id).collect(),
+            self.committers.iter().map(|client| client.id).collect(),
             self.producers.iter().map(|producer| producer.id).collect(),
             self.bystanders.iter().map(|client| client.id).collect(),
         ]
@@ -200,6 +205,7 @@ impl Clients {
         self.malformed.retain(|client| !ids.contains(&client.id));
         self.bystanders.retain(|client| !ids.contains(&client.id));
         self.churners.retain(|client| !ids.contains(&client.id));
+        self.committers.retain(|client| !ids.contains(&client.id));
         self.importers.retain(|client| !ids.contains(&client.id));
         self.groups
             .retain_mut(|group| any_left(&mut group.members, |member| !ids.contains(&member.id)));
@@ -221,6 +227,7 @@ impl Clients {
             .retain_mut(|application| any_left(&mut application.topics, keep_topic));
         self.bystanders.retain(|client| keep_topic(&client.topic));
         self.churners.retain(|client| keep_topic(&client.topic));
+        self.committers.retain(|client| keep(&client.partition));
         self.admin.trimmed_topics.retain(keep_topic);
         self.admin.deleted_topics.retain(keep_topic);
     }
@@ -320,6 +327,9 @@ impl Clients {
             for settings in list {
                 clients.push((settings.id, Box::new(Jobs::new(settings.clone(), role))));
             }
+        }
+        for settings in &self.committers {
+            clients.push((settings.id, Box::new(Committer::new(settings.clone()))));
         }
         for settings in &self.importers {
             clients.push((settings.id, Box::new(Importer::new(settings.clone()))));

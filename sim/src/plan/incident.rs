@@ -2,6 +2,7 @@
 //!
 //! The cluster has at least three controllers and four brokers, on equal hardware. One topic has the brokers' default settings, except that it
 //! keeps every record. It is created once all brokers serve, so every rack has a leader. Each of its partitions has two producers of its own, so the outage of one does not delay another.
+//! Each partition's leader also coordinates a consumer group, a transactional producer and a share group.
 
 use serde_json::{Value, json};
 use trialog_core::balance::Reason;
@@ -9,6 +10,7 @@ use trialog_core::config::replication;
 use trialog_core::config::{BrokerKey, broker_key, table};
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::text::lookup;
+use trialog_sim_client::committer::Kind;
 use trialog_sim_env::plan::validate::REPLICA_COUNTS;
 
 use super::{Document, NODES_MAX, Plan, Properties};
@@ -31,8 +33,14 @@ const DELIVERY_TIMEOUT: u64 = 120;
 /// The target of an incident on one broker.
 const LEADER: &str = "leader:topic-0-0";
 
+/// Beyond [`REPLICA_COUNTS`], the properties that the committers need brokers for.
+const STATE_REPLICA_COUNTS: [BrokerKey<i64>; 2] = [
+    broker_key::TRANSACTION_STATE_LOG_REPLICATION_FACTOR,
+    broker_key::SHARE_COORDINATOR_STATE_TOPIC_REPLICATION_FACTOR,
+];
+
 /// An event that a cluster should expect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Incident {
     /// A leader is killed, and restarts later.
     BrokerDies,
@@ -97,7 +105,8 @@ impl Incident {
     #[must_use]
     pub fn document(self, properties: &Properties, has_racks: bool) -> Document {
         let count = |key: BrokerKey<i64>| properties.get(key.name)?.parse::<usize>().ok();
-        let replicas_max = REPLICA_COUNTS.into_iter().filter_map(count).max();
+        let keys = REPLICA_COUNTS.into_iter().chain(STATE_REPLICA_COUNTS);
+        let replicas_max = keys.filter_map(count).max();
         let (brokers, controllers, racks) = self.shape(replicas_max.unwrap_or(0));
         let replicas = count(broker_key::DEFAULT_REPLICATION_FACTOR);
         let faults = self.faults(brokers, replicas.unwrap_or(replication::FACTOR));
@@ -112,6 +121,8 @@ impl Incident {
             .is_none_or(|ms| ms as u64 >= DELIVERY_TIMEOUT * 1000);
         let producers = (0..PARTITIONS)
             .flat_map(|index| [deduplicates, false].map(|idempotent| producer(index, idempotent)));
+        let committers =
+            (0..PARTITIONS).flat_map(|index| Kind::ALL.map(|kind| committer(index, kind)));
         let mut configs =
             json!({"cleanup.policy": "delete", "retention.ms": -1, "retention.bytes": -1});
         let mut needed = json!({});
@@ -140,10 +151,23 @@ impl Incident {
             }],
             "clients": {
                 "producers": Vec::from_iter(producers),
+                "committers": Vec::from_iter(committers),
                 "admin": {"interval": "5s", "awaits_brokers": true, "connection": connection()},
             },
             "faults": Vec::from_iter(faults.iter().map(Step::to_json)),
         }))
+    }
+
+    /// The sizes of the coordinators' topics, which replace those of a configuration. With fewer
+    /// partitions an incident could miss all coordinators, and more would only cost time.
+    pub fn state_partitions() -> impl Iterator<Item = (String, String)> {
+        let keys = [
+            broker_key::OFFSETS_TOPIC_NUM_PARTITIONS,
+            broker_key::TRANSACTION_STATE_LOG_NUM_PARTITIONS,
+            broker_key::SHARE_COORDINATOR_STATE_TOPIC_NUM_PARTITIONS,
+        ];
+        keys.into_iter()
+            .map(|key| (key.name.to_owned(), PARTITIONS.to_string()))
     }
 
     /// The property that replaces one of `properties`, because the incident compresses time.
@@ -312,6 +336,15 @@ fn producer(partition: usize, idempotent: bool) -> Value {
         "disorder_ms": 0,
         "compression": "none",
         "bumps_epoch": false,
+        "connection": connection(),
+    })
+}
+
+fn committer(partition: usize, kind: Kind) -> Value {
+    json!({
+        "kind": kind,
+        "partition": format!("topic-0-{partition}"),
+        "interval": "500ms",
         "connection": connection(),
     })
 }

@@ -141,6 +141,12 @@ pub(super) fn clients(plan: &Plan, config: &Config) -> Checked {
         field.within("id", client.id, 1..=CLIENT_IDS - 1)?;
         field.within("interval", client.interval, millis(1, 60_000))?;
     }
+    for (index, committer) in clients.committers.iter().enumerate() {
+        let field = field.get("committers").at(index);
+        client(&field, committer.id, committer.connection, 0)?;
+        field.within("interval", committer.interval, millis(10, 5000))?;
+        partitions(&field, "partition", &[committer.partition], plan)?;
+    }
     for (index, importer) in clients.importers.iter().enumerate() {
         importers::importer(&field.get("importers").at(index), importer, plan, config)?;
     }

@@ -216,6 +216,9 @@ impl World {
             seed: env.seed,
             minimum: self.minimum,
             risk: env.host.checker.risk().clone(),
+            commits: (env.host.clients.committers())
+                .map(|committer| (committer.kind(), committer.commits()))
+                .collect(),
             exemptions: env.host.checker.exemptions(),
             property_changes: env
                 .actor::<actors::property_changes::PropertyChanges>()

@@ -9,7 +9,7 @@ use trialog_sim_base::ids::{TopicNo, TopicPartition};
 use trialog_sim_base::text::{self, Nanos};
 use trialog_sim_client::admin::{self, NewTopic, TaskKind};
 use trialog_sim_client::job::Role;
-use trialog_sim_client::{consumer, producer};
+use trialog_sim_client::{committer, consumer, producer};
 use trialog_sim_env::plan::MetadataVersion;
 use trialog_sim_env::plan::document::Field;
 
@@ -53,6 +53,7 @@ pub(in crate::plan) fn clients(
         "malformed",
         "bystanders",
         "churners",
+        "committers",
         "importers",
         "quota_admins",
         "replication_admins",
@@ -94,6 +95,7 @@ pub(in crate::plan) fn clients(
     let malformed = themed("malformed", probing, &themes, &[0, 1, 1], &[0, 0, 1])?;
     let bystanders = list("bystanders", &[0])?;
     let churners = list("churners", &[0])?;
+    let committers = list("committers", &[0])?;
     let importers = importers::items(cx)?;
     // A throttled retry can arrive after its producer has expired. It is then a duplicate in Kafka too (`ProducerStateManager.isProducerExpired`).
     let has_quotas = !cx.is_custom() && !producers_expire(config.set());
@@ -150,6 +152,7 @@ pub(in crate::plan) fn clients(
             &malformed,
             &bystanders,
             &churners,
+            &committers,
             &importers,
             &quota_admins,
             &replication_admins,
@@ -312,6 +315,9 @@ pub(in crate::plan) fn clients(
             .unwrap_or_else(|| event_budget(cx)),
         importers: each(&importers, |item| {
             importers::importer(cx, item, &mut ids, config)
+        })?,
+        committers: each(&committers, |item| {
+            item.over(draw_committer(cx, ids.of(item, 40), &partitions), &[])
         })?,
         bystanders,
         churners,
@@ -495,6 +501,18 @@ fn draw_producer(
         connection: connection(cx, &mut draws, producer_age_max(codec)),
     };
     item.over(drawn, &["acks", "idempotent"])
+}
+
+fn draw_committer(cx: &Context<'_>, id: u64, partitions: &[TopicPartition]) -> committer::Settings {
+    let mut draws = cx.draws("client", id);
+    let first = TopicPartition { topic: 0, index: 0 };
+    committer::Settings {
+        id: id as usize,
+        kind: draws.pick(&committer::Kind::ALL),
+        partition: draws.choose(partitions).copied().unwrap_or(first),
+        interval: Nanos(500 * MILLISECOND),
+        connection: connection(cx, &mut draws, 0),
+    }
 }
 
 fn draw_consumer(cx: &Context<'_>, id: u64, partitions: &[TopicPartition]) -> consumer::Settings {

@@ -8,6 +8,7 @@ use trialog_sim_base::names::topic_name;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_check_cluster::replicas;
+use trialog_sim_client::Client;
 use trialog_sim_client::consumer::Consumer;
 use trialog_sim_client::pipeline::reader::Reader;
 use trialog_sim_env::inject::inject;
@@ -131,9 +132,11 @@ impl Ending {
                 env.host.checker.finish();
                 audit(env);
                 env.with(|disks: &mut FiniteDisks, env| disks.audit(env));
-                env.host
-                    .checker
-                    .count_losses(self.expect == Some(Expect::NoLoss));
+                let forbids_losses = self.expect == Some(Expect::NoLoss);
+                env.host.checker.count_losses(forbids_losses);
+                if forbids_losses {
+                    report_lost_state(env);
+                }
                 env.stage = Stage::Over;
             }
             Stage::Drain { .. } | Stage::LastRead { .. } => {
@@ -218,6 +221,16 @@ pub fn phase_end(env: &Env, since: u64) -> Obligation {
             broker_key::GROUP_INITIAL_REBALANCE_DELAY_MS,
             3,
         ))
+}
+
+fn report_lost_state(env: &mut Env) {
+    let lost = (env.host.clients.committers())
+        .find(|committer| committer.commits().has_lost_state)
+        .map(Client::name);
+    if let Some(name) = lost {
+        let message = format!("a coordinator has lost the acknowledged state of {name}");
+        env.host.checker.violate(Invariant::PermittedLoss, message);
+    }
 }
 
 fn report_unfinished(env: &mut Env, overdue: Overdue) {

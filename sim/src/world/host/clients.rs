@@ -8,6 +8,7 @@ use trialog_sim_base::Subject;
 use trialog_sim_base::choice::{Choices, Subsystem};
 use trialog_sim_base::clock::{EPOCH_MS, MILLISECOND};
 use trialog_sim_base::net::{ClientId, MachineId, Outcome, ToClient};
+use trialog_sim_client::committer::Committer;
 use trialog_sim_client::group::GroupConsumer;
 use trialog_sim_client::{Client, Cx, Line, NetAction};
 use trialog_sim_env::Event;
@@ -69,6 +70,10 @@ impl Clients {
             .iter_mut()
             .flatten()
             .map(|slot| &mut *slot.client)
+    }
+
+    pub fn committers(&self) -> impl Iterator<Item = &Committer> {
+        self.iter().filter_map(|(_, client)| client.downcast_ref())
     }
 
     /// The client that a connection belongs to.
