@@ -29,6 +29,7 @@ mod signals;
 #[cfg(feature = "simulator")]
 mod sim;
 mod start;
+mod state_topics;
 mod status;
 mod systemd;
 mod tools;

@@ -22,7 +22,7 @@ use crate::output::counted;
 
 /// A node that has not fetched metadata for this long is lagging; a controller-only node counts as down. Nodes fetch
 /// twice a second.
-const SILENT_MS: i64 = 3_000;
+pub const SILENT_MS: i64 = 3_000;
 /// So many partitions are named; the others are counted.
 pub const NAMED_MAX: usize = 5;
 const UNCLEAN_ADVICE: &str = " If the in-sync replicas are lost for good, `trialog cluster elect --unclean` elects others, and loses the records that they lack.";

@@ -5,6 +5,7 @@
 mod balance;
 mod clocks;
 mod cluster;
+mod coordinators;
 mod disks;
 mod importing;
 mod memory;
@@ -45,9 +46,13 @@ use trialog_core::wire::{
 use crate::exit::{self, Failure};
 use crate::imports::{self, Sources};
 use crate::output::plain;
+use crate::state_topics;
 use crate::tools::options::Bootstrap;
 use balance::Balance;
 use cluster::Cluster;
+#[cfg(feature = "simulator")]
+pub use cluster::SILENT_MS;
+pub use mixed::is_kafka;
 use replication::OverriddenMinIsr;
 
 /// The timeout of each request.
@@ -88,6 +93,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     clocks::check(&mut cluster, &probes);
     replicas::check(&mut cluster, &probes);
     replication::check(&mut cluster, &responses, &probes);
+    coordinators::check(&mut cluster, &responses, &probes);
     strays::check(&mut cluster, &probes);
     importing::check(&mut cluster, &responses, &probes);
     cluster.balance =
@@ -127,6 +133,7 @@ pub struct Probe {
     concerns: Vec<ConcernReport>,
     strays: StrayReport,
     min_isr: Option<OverriddenMinIsr>,
+    state_topics: state_topics::Settings,
     balance: Option<Settings>,
     imports: Option<Sources>,
     suspensions: Vec<trialog_transfer::restore::Suspension>,
@@ -140,7 +147,7 @@ pub struct Responses {
     cluster: DescribeClusterResponse,
     /// The active controller's description of the metadata log, or why it is unavailable.
     quorum: Result<describe_quorum_response::PartitionData, String>,
-    /// `min.insync.replicas` of the topics that lack a replica.
+    /// `min.insync.replicas` of the state topics, and of the topics that lack a replica.
     min_in_sync: BTreeMap<Str, usize>,
     /// The state of self-healing just after `metadata`, if a partition lacks a replica.
     balance_state: State,
@@ -216,7 +223,9 @@ fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<P
         topics: Some(Vec::new()),
         ..Default::default()
     });
-    let is_kafka = id.is_some_and(|id| mixed::is_kafka(&mut broker, id));
+    let is_kafka = id.is_some_and(|id| is_kafka(&mut broker, id));
+    let state_topics = id.filter(|_| response.is_ok());
+    let state_topics = state_topics.map(|id| state_topics::Settings::read(&mut broker, id));
     let id = id.filter(|_| !is_kafka && response.is_ok());
     let [clock, disks, memory, replicas] = [
         clock_report::request,
@@ -259,6 +268,7 @@ fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<P
             .and_then(stray_report::read)
             .unwrap_or_default(),
         min_isr: min_isr.as_ref().and_then(OverriddenMinIsr::read),
+        state_topics: state_topics.unwrap_or_default(),
         balance,
         imports,
         suspensions: suspensions.unwrap_or_default(),
@@ -333,17 +343,19 @@ fn balance_state(broker: &mut Connection, metadata: &MetadataResponse) -> Result
         .state)
 }
 
-/// How many replicas must be in sync for acks=all, for each topic that lacks some.
+/// How many replicas must be in sync for acks=all, for each state topic and each topic that lacks some.
 fn min_in_sync(
     client: &mut Connection,
     metadata: &MetadataResponse,
 ) -> Result<BTreeMap<Str, usize>, String> {
-    let lacking = metadata.topics.iter().filter(|topic| lacks_replica(topic));
-    let lacking: BTreeSet<&Str> = lacking.filter_map(|topic| topic.name.as_ref()).collect();
-    if lacking.is_empty() {
+    let topics = metadata.topics.iter().filter(|topic| {
+        lacks_replica(topic) || topic.name.as_deref().is_some_and(state_topics::contains)
+    });
+    let names: BTreeSet<&Str> = topics.filter_map(|topic| topic.name.as_ref()).collect();
+    if names.is_empty() {
         return Ok(BTreeMap::new());
     }
-    let resources = lacking.into_iter().map(|name| DescribeConfigsResource {
+    let resources = names.into_iter().map(|name| DescribeConfigsResource {
         resource_type: TOPIC,
         resource_name: name.clone(),
         configuration_keys: Some(vec![MIN_IN_SYNC.into()]),

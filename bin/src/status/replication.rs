@@ -15,6 +15,7 @@ use trialog_core::wire::{DescribeConfigsRequest, DescribeConfigsResponse};
 use super::cluster::{Cluster, NAMED_MAX, Problem};
 use super::{Probes, Responses};
 use crate::output::{counted, plain};
+use crate::state_topics;
 
 /// A broker's `min.insync.replicas`, where a lower one in the metadata overrides its file.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -74,6 +75,8 @@ fn single_replicas(responses: &Responses) -> Option<Problem> {
         partitions.any(|partition| partition.replica_nodes.len() == 1)
     });
     let mut names = Vec::from_iter(topics.filter_map(|topic| topic.name.as_deref()));
+    // `coordinators` reports those.
+    names.retain(|name| !state_topics::contains(name));
     let count = names.len();
     if count == 0 || responses.cluster.brokers.len() < FACTOR {
         return None;

@@ -14,9 +14,12 @@ pub fn json(cluster: &Cluster) -> Result<String, Failure> {
 
 /// A headline, the nodes, the partitions in sum, and where something is wrong, what to do.
 pub fn text(cluster: &Cluster) -> String {
-    let how = match cluster.problems.len() {
-        0 => "healthy".to_owned(),
-        count => counted(count, "problem"),
+    let notes = cluster.notes.iter();
+    let warnings = notes.filter(|note| note.what.starts_with("Warning:"));
+    let how = match (cluster.problems.len(), warnings.count()) {
+        (0, 0) => "healthy".to_owned(),
+        (0, count) => format!("healthy, with {}", counted(count, "warning")),
+        (count, _) => counted(count, "problem"),
     };
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_header([

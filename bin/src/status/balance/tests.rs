@@ -37,6 +37,7 @@ fn report(settings: Settings, fenced: Option<i32>, replicas: &[&[i32]]) -> Balan
     let probe = Probe {
         clock: None,
         min_isr: None,
+        state_topics: Default::default(),
         log_dirs: Vec::new(),
         is_kafka: false,
         budgets: Vec::new(),
