@@ -40,7 +40,12 @@ pub enum Command {
     Run(run::Args),
     /// Run fresh seeds of all worlds for hours, and save one shrunk failure for each cause.
     Soak(soak::Args),
-    /// Put configurations through the same incidents, and compare their lost records, write outages and duplicates.
+    /// Show what a running cluster loses with each broker or rack, or compare configurations in the same incidents.
+    ///
+    /// Without files, it reads the cluster of --bootstrap-server, which may run Apache Kafka, and changes nothing there.
+    ///
+    /// Exit codes: 0 complete, even with a loss that the settings permit; 1 a violated invariant; 2 something was not tested, ACLs may
+    /// hide something, or no broker responds.
     Risk(risk::Args),
     /// Run a seed or plan again with its event log, or re-execute a recording of a real node or of a chaos run.
     Replay(replay::Args),
@@ -191,6 +196,22 @@ pub fn nodes(text: &str) -> Result<usize, String> {
         .ok()
         .filter(|nodes| (1..=NODES_MAX).contains(nodes));
     nodes.ok_or_else(|| format!("a simulation has 1 to {NODES_MAX} nodes"))
+}
+
+/// Breaks `text` into lines of at most `columns`, unless a word is longer.
+fn wrap(text: &str, columns: usize, first_indent: &str, later_indent: &str) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split_whitespace() {
+        match lines.last_mut() {
+            Some(line) if line.chars().count() + word.chars().count() < columns => {
+                line.push(' ');
+                line.push_str(word);
+            }
+            Some(_) => lines.push(format!("{later_indent}{word}")),
+            None => lines.push(format!("{first_indent}{word}")),
+        }
+    }
+    lines
 }
 
 fn again(replay: &str) -> String {

@@ -1,17 +1,24 @@
 //! `trialog sim risk`: puts configurations through the same incidents, and prints what each run has measured.
+//! Without files, `live` reports on a running cluster instead.
 
+mod commits;
+mod live;
 mod outcome;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use comfy_table::ContentArrangement;
 use trialog_client::properties::Override;
 use trialog_core::config::broker_key;
+use trialog_sim::committer::Kind;
 use trialog_sim::plan::Incident;
 
-use super::source::Source;
+use super::source::{Planner, Source};
 use super::{Seeds, pool, print, summary};
 use crate::exit::{self, Failure};
+use crate::tools::options::Options;
+use commits::Commits;
 use outcome::{Outcome, Status};
 
 /// More records than an incident writes. Kafka's own default, the largest number, counts as unset.
@@ -25,48 +32,70 @@ const TWO_BROKERS_NOTE: &str = "two-brokers-die: 30 s stand for the hour between
 /// The arguments of `trialog sim risk`.
 #[derive(clap::Args)]
 pub struct Args {
-    /// The server.properties files to compare.
-    #[arg(required = true, value_name = "FILE")]
+    /// The server.properties files to compare. Without any, the command reads a running cluster.
+    #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Set a broker property in all files, or `acks` for the producers. Repeatable.
     #[arg(short = 'X', value_name = "NAME=VALUE")]
     overrides: Vec<Override>,
     /// Acknowledge records without fsync, as Apache Kafka does, unless a file or -X sets
     /// log.flush.interval.messages.
-    #[arg(long)]
+    #[arg(long, requires = "files")]
     kafka_flushing: bool,
     /// Use Apache Kafka's defaults, one replica and a minimum ISR of 1, unless a file or -X sets
     /// default.replication.factor or min.insync.replicas.
-    #[arg(long)]
+    #[arg(long, requires = "files")]
     kafka_replication: bool,
     /// Only these incidents, separated by commas: broker-dies, disk-lost, rack-lost, power-fails,
     /// network-splits, rolling-restart, broker-then-broker, broker-then-disk, broker-then-power,
     /// two-brokers-die, store-outage.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     incident: Vec<Incident>,
-    /// Run each incident with the seeds from A to B, and report the worst figures.
-    #[arg(long, value_name = "A..B", default_value = "1..3")]
-    seeds: Seeds,
+    /// Run each incident with the seeds from A to B, and report the worst figures. Default: 1..3 for files, and 1..1 for a cluster.
+    #[arg(long, value_name = "A..B")]
+    seeds: Option<Seeds>,
     /// Number of threads; results do not depend on it. Default: one per core.
     #[arg(long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..))]
     jobs: Option<u16>,
-    /// One JSON object per incident and file on stdout.
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    options: Options,
 }
 
-/// The exit code is 1 if an invariant was violated, else 2 if an incident was not tested. A permitted loss is no failure.
-pub fn run(args: &Args) -> Result<(), Failure> {
-    let mut incidents = Incident::ALL.to_vec();
-    incidents.retain(|incident| args.incident.is_empty() || args.incident.contains(incident));
-    let outcomes = measure(args, &incidents)?;
-    match args.json {
-        true => outcomes
-            .iter()
-            .try_for_each(|outcome| exit::print(serde_json::json!(outcome)))?,
-        false => print(text(args, &outcomes))?,
+/// One incident with one configuration.
+struct Cell {
+    incident: Incident,
+    /// The name of the configuration.
+    label: String,
+    planner: Planner,
+}
+
+impl Args {
+    fn selects(&self, incident: Incident) -> bool {
+        self.incident.is_empty() || self.incident.contains(&incident)
     }
-    let code = match outcomes.iter().map(|outcome| outcome.status).max() {
+
+    fn seeds_of_files(&self) -> Seeds {
+        self.seeds.unwrap_or(Seeds { first: 1, last: 3 })
+    }
+}
+
+/// The exit code is 1 if an invariant was violated, else 2 if something was not tested. A permitted loss is no failure.
+pub fn run(args: &Args) -> Result<(), Failure> {
+    let status = match (args.files.is_empty(), args.overrides.first()) {
+        (true, None) => live::run(args)?,
+        (true, Some(_)) => {
+            return Err(Failure::usage(
+                "here -X sets a broker property in the files to compare, and there are none. Pass a client property with --command-property.",
+            ));
+        }
+        (false, _) if args.options.names_cluster() => {
+            return Err(Failure::usage(
+                "pass either files to compare, or the --bootstrap-server of a cluster to read.",
+            ));
+        }
+        (false, _) => compare_files(args)?,
+    };
+    let code = match status {
         Some(Status::Violated) => 1,
         Some(Status::NotTested) => 2,
         Some(Status::Tested) | None => return Ok(()),
@@ -77,15 +106,30 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     })
 }
 
+/// Returns the worst status.
+fn compare_files(args: &Args) -> Result<Option<Status>, Failure> {
+    let mut incidents = Incident::ALL.to_vec();
+    incidents.retain(|incident| args.selects(*incident));
+    let outcomes = measure(args, &incidents)?;
+    match args.options.json {
+        true => outcomes
+            .iter()
+            .try_for_each(|outcome| exit::print(serde_json::json!(outcome)))?,
+        false => print(text(args, &outcomes))?,
+    }
+    Ok(outcomes.iter().map(|outcome| outcome.status).max())
+}
+
 /// The outcomes by incident, and within one by file.
 fn measure(args: &Args, incidents: &[Incident]) -> Result<Vec<Outcome>, Failure> {
-    let Seeds { first, last } = args.seeds;
+    let seeds = args.seeds_of_files();
     let mut are_tiered = true;
     let mut planners = Vec::new();
     for file in &args.files {
-        let mut planner = Source::of_incident(incidents[0], file, &args.overrides).planner()?;
+        let mut planner =
+            Source::of_incident(incidents[0], Some(file), &args.overrides).planner()?;
         let example = planner
-            .draw(first)
+            .draw(seeds.first)
             .map_err(|Failure { code, message }| Failure {
                 code,
                 message: format!("{}: {message}", file.display()),
@@ -110,7 +154,7 @@ fn measure(args: &Args, incidents: &[Incident]) -> Result<Vec<Outcome>, Failure>
             let mut overrides = args.overrides.clone();
             overrides.retain(|flag| kafka.iter().all(|default| default.name() != flag.name()));
             overrides.extend(kafka);
-            planner = Source::of_incident(incidents[0], file, &overrides).planner()?;
+            planner = Source::of_incident(incidents[0], Some(file), &overrides).planner()?;
         }
         planners.push((file, planner));
     }
@@ -120,36 +164,45 @@ fn measure(args: &Args, incidents: &[Incident]) -> Result<Vec<Outcome>, Failure>
             continue;
         }
         for (file, planner) in &planners {
-            cells.push((incident, file, planner.with_incident(incident)));
+            cells.push(Cell {
+                incident,
+                label: file.display().to_string(),
+                planner: planner.with_incident(incident),
+            });
         }
     }
+    run_cells(&cells, seeds, args.jobs)
+}
+
+/// The outcome of each cell.
+fn run_cells(cells: &[Cell], seeds: Seeds, jobs: Option<u16>) -> Result<Vec<Outcome>, Failure> {
+    let Seeds { first, last } = seeds;
     let runs = (last - first)
         .saturating_add(1)
         .saturating_mul(cells.len() as u64);
     let progress = pool::progress(runs, "{bar:30} {pos}/{len} runs, {eta} left");
     let runs = (0..cells.len()).flat_map(|cell| (first..=last).map(move |seed| (cell, seed)));
     let run = |(cell, seed): (usize, u64)| {
-        let (incident, file, planner) = &cells[cell];
+        let Cell {
+            incident,
+            label,
+            planner,
+        } = &cells[cell];
         let loaded = planner.draw(seed)?;
         let report = pool::timed(seed, || trialog_sim::run_plan(&loaded.plan)).report;
-        Ok((cell, Outcome::new(*incident, file, &loaded, &report)))
+        Ok((cell, Outcome::new(*incident, label, &loaded, &report)))
     };
     pool::silence_panics();
     let (mut outcomes, mut failure) = (Vec::<Outcome>::new(), None);
-    pool::ordered(
-        runs,
-        pool::jobs(args.jobs),
-        run,
-        |result: Result<_, Failure>| {
-            progress.inc(1);
-            match result {
-                Ok((cell, outcome)) if cell < outcomes.len() => outcomes[cell].merge(outcome),
-                Ok((_, outcome)) => outcomes.push(outcome),
-                Err(error) => failure = Some(error),
-            }
-            failure.is_none()
-        },
-    );
+    pool::ordered(runs, pool::jobs(jobs), run, |result: Result<_, Failure>| {
+        progress.inc(1);
+        match result {
+            Ok((cell, outcome)) if cell < outcomes.len() => outcomes[cell].merge(outcome),
+            Ok((_, outcome)) => outcomes.push(outcome),
+            Err(error) => failure = Some(error),
+        }
+        failure.is_none()
+    });
     progress.finish_and_clear();
     failure.map_or(Ok(outcomes), Err)
 }
@@ -166,7 +219,7 @@ fn text(args: &Args, outcomes: &[Outcome]) -> String {
         let cells = row.iter().map(Outcome::cell);
         table.add_row([row[0].incident.to_owned()].into_iter().chain(cells));
     }
-    let Seeds { first, last } = args.seeds;
+    let Seeds { first, last } = args.seeds_of_files();
     let unset = if args.kafka_replication {
         "Kafka's single replica"
     } else {
@@ -188,7 +241,13 @@ fn text(args: &Args, outcomes: &[Outcome]) -> String {
         "A power failure without a loss rests on fsync: unless log.flush.* relaxes it, Trialog syncs records before it acknowledges\n\
          them. Apache Kafka by default does not. --kafka-flushing shows this table with Kafka's flushing.".to_owned()
     };
-    let mut sections = vec![table.trim_fmt(), legend, duplicates.to_owned(), flushing];
+    let mut sections = vec![table.trim_fmt(), legend];
+    for column in 0..args.files.len() {
+        sections.extend(commits_text(&Vec::from_iter(
+            rows().map(|row| &row[column]),
+        )));
+    }
+    sections.extend([duplicates.to_owned(), flushing]);
     if outcomes
         .iter()
         .any(|outcome| outcome.incident == Incident::TwoBrokersDie.name())
@@ -198,4 +257,26 @@ fn text(args: &Args, outcomes: &[Outcome]) -> String {
     sections.extend(outcomes.iter().filter_map(Outcome::advice));
     sections.extend(outcomes.iter().filter_map(Outcome::explanation));
     sections.join("\n\n")
+}
+
+/// The table of one file's groups and transactions, and the settings that weaken them.
+fn commits_text(outcomes: &[&Outcome]) -> Option<String> {
+    let tested = Vec::from_iter(outcomes.iter().filter(|each| !each.commits().is_empty()));
+    let file = &tested.first()?.file;
+    let users = Kind::ALL.map(|kind| commits::state_topic(kind).users);
+    let mut table = summary::table(&Vec::from_iter(["incident"].into_iter().chain(users)));
+    table.set_content_arrangement(ContentArrangement::Disabled);
+    for outcome in &tested {
+        let cells = outcome.commits().iter().map(Commits::cell);
+        table.add_row([outcome.incident.to_owned()].into_iter().chain(cells));
+    }
+    let commits = tested.iter().flat_map(|outcome| outcome.commits());
+    let warnings = commits.filter_map(|commits| Some((commits.kind, commits.warning.as_ref()?)));
+    let warnings = BTreeSet::from_iter(warnings).into_iter();
+    let warnings = warnings.map(|(_, warning)| format!("\nWarning: {warning}."));
+    Some(format!(
+        "The longest time without a commit, with {file}:\n{}{}",
+        table.trim_fmt(),
+        String::from_iter(warnings)
+    ))
 }

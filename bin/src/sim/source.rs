@@ -71,10 +71,14 @@ pub struct Loaded {
 
 impl Source {
     /// The options of an incident with this configuration.
-    pub fn of_incident(incident: Incident, config: &Path, overrides: &[Override]) -> Source {
+    pub fn of_incident(
+        incident: Incident,
+        config: Option<&Path>,
+        overrides: &[Override],
+    ) -> Source {
         Source {
             incident: Some(incident),
-            config: Some(config.to_owned()),
+            config: config.map(Path::to_owned),
             overrides: overrides.to_vec(),
             ..Source::default()
         }
@@ -236,6 +240,7 @@ impl Planner {
         let mut overrides = self.source.overridden_properties();
         properties.extend(overrides.clone());
         overrides.extend(incident.compressed_property(&properties));
+        overrides.extend(Incident::state_partitions());
         Planner {
             source: Source {
                 incident: Some(incident),

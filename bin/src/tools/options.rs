@@ -123,6 +123,19 @@ impl Options {
             .map_err(|error| connection_failure(error, "--bootstrap-server"))
     }
 
+    /// See [`Bootstrap::flags`].
+    #[cfg(feature = "simulator")]
+    pub fn flags(&self) -> String {
+        self.bootstrap.flags()
+    }
+
+    /// Whether the command line, and not just the environment, names a cluster or a client property.
+    #[cfg(feature = "simulator")]
+    pub fn names_cluster(&self) -> bool {
+        let properties = &self.bootstrap.properties;
+        properties.has_bootstrap_flag || !properties.values.is_empty()
+    }
+
     /// Prints `result` as one line of JSON, or else its `text`.
     pub fn print<T: serde::Serialize>(
         &self,

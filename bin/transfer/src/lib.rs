@@ -23,7 +23,7 @@ mod router;
 mod target;
 mod topics;
 
-pub use hidden::explain as explain_hidden;
+pub use hidden::{explain as explain_hidden, find as find_hidden};
 pub use report::Observer;
 pub use trialog_transfer_core::io::{self, Progress};
 pub use trialog_transfer_core::{Pattern, Placement, Selection};

@@ -97,6 +97,7 @@ fn commands_log_in_and_manage_users_and_acls() {
     let node = Listeners::start(broker::target());
     manage_users_and_acls(&node);
     explain_failures(&node);
+    report_what_acls_hide_from_risk(&node);
 }
 
 #[test]
@@ -105,6 +106,7 @@ fn secure_commands_work_against_apache_kafka() {
     let node = Listeners::start(Kind::Kafka);
     manage_users_and_acls(&node);
     explain_failures(&node);
+    report_what_acls_hide_from_risk(&node);
 }
 
 fn manage_users_and_acls(node: &Listeners) {
@@ -343,4 +345,33 @@ fn mistakes_are_reported_before_connecting() {
     ] {
         cli.spawn(command).fails(64, message);
     }
+}
+
+fn report_what_acls_hide_from_risk(node: &Listeners) {
+    let admin = Cli(node.broker.bootstrap());
+    admin.pipe("user set auditor", "secret\n");
+    admin.text("topic create audited");
+    admin.text("transaction fence audited");
+    let auditor = node.user(&node.sasl, &scram("secret").replace("alice", "auditor"));
+    // No class has this incident, so nothing is simulated.
+    let expect_gaps = |expected: &[&str]| {
+        until("the report has these gaps", || {
+            let mut risk = auditor.spawn("sim risk --incident broker-dies");
+            let code = risk.wait();
+            let words = Vec::from_iter(risk.stdout().split_whitespace().map(str::to_owned));
+            let text = words.join(" ");
+            code == if expected.is_empty() { 0 } else { 2 }
+                && text.matches("INCOMPLETE").count() == expected.len()
+                && expected.iter().all(|gap| text.contains(gap))
+        });
+    };
+    let grant = |what: &str| admin.text(&format!("acl add --principal auditor {what}"));
+    expect_gaps(&["topics that match '.*'", "__consumer_offsets", "the voters"]);
+    grant("--topic * --cluster --operation describe");
+    expect_gaps(&["the properties of", "transactional ids"]);
+    grant("--topic * --operation describe-configs");
+    grant("--transactional-id * --operation describe");
+    expect_gaps(&[]);
+    grant("--deny --topic audited --operation describe");
+    expect_gaps(&["topics that match 'audited'"]);
 }

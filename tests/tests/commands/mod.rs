@@ -15,5 +15,6 @@ mod portable;
 mod record;
 mod recover;
 pub mod recover_partitions;
+mod risk;
 mod security;
 mod stalled_moves;

@@ -199,6 +199,17 @@ fn the_defaults_lose_nothing_in_any_incident() {
     assert_eq!(cells.len(), 10);
     for cell in cells {
         assert_eq!(cell["figures"]["lost_records"], 0, "{cell}");
+        for commits in cell["figures"]["commits"].as_array().expect("commits") {
+            let outage_ms = commits["longest_outage_ms"].as_u64().expect("tested");
+            assert!(
+                cell["incident"] != "broker-dies" || outage_ms < 5000,
+                "{cell}"
+            );
+            assert!(
+                commits["lost_state"] == false && commits["setting"].is_null(),
+                "{cell}"
+            );
+        }
     }
 }
 
@@ -314,4 +325,44 @@ fn the_table_names_the_setting_that_permits_a_loss() {
     home.write("bad.properties", "default.replication.factor=9");
     let (_, err) = home.run(78, "trialog sim risk a.properties bad.properties");
     assert!(err.contains("bad.properties: "), "{err}");
+}
+
+#[test]
+fn weak_state_topics_stop_groups_and_transactions_although_no_record_is_lost() {
+    let home = Home::new();
+    let settings = [
+        "offsets.topic.replication.factor=1",
+        "transaction.state.log.replication.factor=1",
+        "share.coordinator.state.topic.replication.factor=1",
+    ];
+    home.write(
+        "weak.properties",
+        &format!("{SAFE}\n{}", settings.join("\n")),
+    );
+    let cells = home.json(
+        0,
+        "risk weak.properties --incident broker-dies,disk-lost --seeds 1..1",
+    );
+    for (kind, setting) in settings.into_iter().enumerate() {
+        let [dead, lost] = [0, 1].map(|cell| &cells[cell]["figures"]["commits"][kind]);
+        assert!(dead["longest_outage_ms"].as_u64() > Some(29_000), "{dead}");
+        assert_eq!([&dead["lost_state"], &lost["lost_state"]], [false, true]);
+        assert_eq!([&dead["setting"], &lost["setting"]], [setting; 2]);
+    }
+    assert_eq!(cells[1]["figures"]["lost_records"], 0);
+    let replay = cells[1]["replay"].as_str().expect("a command");
+    let (_, explanation) = home.run(1, &format!("{replay} > events"));
+    assert!(
+        explanation.contains("has lost the acknowledged state"),
+        "{explanation}"
+    );
+
+    home.write("strict.properties", "transaction.state.log.min.isr=3");
+    let (out, _) = home.run(
+        0,
+        "trialog sim risk strict.properties --incident broker-dies --seeds 1..1",
+    );
+    let warning = "with transaction.state.log.min.isr=3, one dead broker stops transactions";
+    assert!(out.contains(warning), "{out}");
+    assert_eq!(out.matches("Warning:").count(), 1, "{out}");
 }

@@ -64,15 +64,5 @@ fn invariants(mutant: Mutant) -> Vec<&'static str> {
 }
 
 fn wrap(text: &str) -> Vec<String> {
-    let mut lines: Vec<String> = Vec::new();
-    for word in text.split_whitespace() {
-        match lines.last_mut() {
-            Some(line) if line.chars().count() + word.chars().count() < COLUMNS => {
-                line.push(' ');
-                line.push_str(word);
-            }
-            _ => lines.push(format!("{INDENT}{word}")),
-        }
-    }
-    lines
+    crate::sim::wrap(text, COLUMNS, INDENT, INDENT)
 }

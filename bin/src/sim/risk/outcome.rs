@@ -1,14 +1,14 @@
 //! What one incident did to one configuration. Every figure comes from the report of a run.
 
-use std::path::Path;
-
 use serde::Serialize;
 use trialog_core::config::broker_key;
 use trialog_sim::Cause;
 use trialog_sim::clock::MILLISECOND;
+use trialog_sim::committer::Kind;
 use trialog_sim::plan::{Incident, PlannedFault};
 use trialog_sim::{Plan, Report};
 
+use super::commits::Commits;
 use crate::sim::again;
 use crate::sim::source::Loaded;
 
@@ -28,12 +28,12 @@ pub struct Outcome {
     pub file: String,
     pub status: Status,
     /// Why there are no figures.
-    reason: Option<String>,
+    pub reason: Option<String>,
     figures: Option<Figures>,
     /// The setting that would let the cluster heal during the incident.
     advice: Option<&'static str>,
     /// The command that replays the violation, the untested run, or the largest loss.
-    replay: String,
+    pub replay: String,
 }
 
 #[derive(Serialize)]
@@ -44,6 +44,8 @@ struct Figures {
     losses: Vec<Loss>,
     longest_write_outage_ms: u64,
     duplicate_records: u64,
+    /// One for each kind.
+    commits: [Commits; 3],
 }
 
 #[derive(Serialize)]
@@ -56,7 +58,7 @@ struct Loss {
 
 impl Outcome {
     /// The outcome of one seed.
-    pub fn new(incident: Incident, file: &Path, loaded: &Loaded, report: &Report) -> Outcome {
+    pub fn new(incident: Incident, file: &str, loaded: &Loaded, report: &Report) -> Outcome {
         let (status, reason) = match (&report.violation, why_untested(&loaded.plan, report)) {
             (Some(violation), _) => {
                 let reason = format!("{}: {}", violation.invariant.name(), violation.message);
@@ -66,12 +68,10 @@ impl Outcome {
             (None, None) => (Status::Tested, None),
         };
         let figures = (status == Status::Tested).then(|| Figures::new(&loaded.plan, report));
-        let has_loss = figures
-            .as_ref()
-            .is_some_and(|figures| figures.lost_records > 0);
+        let has_loss = figures.as_ref().is_some_and(Figures::has_loss);
         Outcome {
             incident: incident.name(),
-            file: file.display().to_string(),
+            file: file.to_owned(),
             status,
             reason,
             figures,
@@ -85,7 +85,7 @@ impl Outcome {
         let rank = |outcome: &Outcome| {
             (
                 outcome.status,
-                outcome.figures.as_ref().map(|figures| figures.lost_records),
+                (outcome.figures.as_ref()).map(|each| (each.lost_records, each.has_loss())),
             )
         };
         if rank(&other) > rank(self) {
@@ -96,7 +96,25 @@ impl Outcome {
                 .longest_write_outage_ms
                 .max(other.longest_write_outage_ms);
             worst.duplicate_records = worst.duplicate_records.max(other.duplicate_records);
+            for (worst, other) in worst.commits.iter_mut().zip(other.commits) {
+                worst.merge(other);
+            }
         }
+    }
+
+    /// The acknowledged and the lost records, in the seed with the largest loss.
+    pub fn records(&self) -> (u64, u64) {
+        let figures = self.figures.as_ref();
+        figures.map_or((0, 0), |each| {
+            (each.acknowledged_records, each.lost_records)
+        })
+    }
+
+    /// Empty unless the incident was tested.
+    pub fn commits(&self) -> &[Commits] {
+        self.figures
+            .as_ref()
+            .map_or(&[], |figures| &figures.commits)
     }
 
     /// Its text in the table.
@@ -124,17 +142,21 @@ impl Outcome {
     /// The paragraph below the table, unless the incident was tested and lost nothing.
     pub fn explanation(&self) -> Option<String> {
         let what = match &self.figures {
-            Some(figures) if figures.losses.is_empty() => return None,
+            Some(figures) if !figures.has_loss() => return None,
             Some(figures) => {
                 let losses = figures
                     .losses
                     .iter()
                     .map(|loss| format!("{} lost, as {} permits", loss.records, loss.setting));
-                format!(
-                    "of {} acknowledged records, {}",
-                    figures.acknowledged_records,
-                    Vec::from_iter(losses).join("; ")
-                )
+                let records = (figures.lost_records > 0).then(|| {
+                    format!(
+                        "of {} acknowledged records, {}",
+                        figures.acknowledged_records,
+                        Vec::from_iter(losses).join("; ")
+                    )
+                });
+                let states = figures.commits.iter().filter_map(Commits::loss);
+                Vec::from_iter(records.into_iter().chain(states)).join(";\n  ")
             }
             None => format!("{}: {}", self.cell(), self.reason.as_ref()?),
         };
@@ -163,7 +185,12 @@ impl Figures {
                 .outage
                 .map_or(0, |outage| outage.duration / MILLISECOND),
             duplicate_records: risk.duplicates,
+            commits: Kind::ALL.map(|kind| Commits::new(kind, plan, report)),
         }
+    }
+
+    fn has_loss(&self) -> bool {
+        self.lost_records > 0 || self.commits.iter().any(|commits| commits.lost_state)
     }
 }
 
@@ -186,7 +213,7 @@ fn why_untested(plan: &Plan, report: &Report) -> Option<String> {
 }
 
 /// The settings behind a cause, as the user would write them.
-fn setting(cause: Cause, plan: &Plan) -> String {
+pub fn setting(cause: Cause, plan: &Plan) -> String {
     let written = |name: &str| Some(format!("{name}={}", plan.properties.get(name)?));
     let count = |name: &str| written(name).unwrap_or_else(|| format!("{name}=1 (the default)"));
     match cause {

@@ -19,7 +19,8 @@ pub struct ClientProperties {
 impl clap::Args for ClientProperties {
     fn augment_args(command: Command) -> Command {
         if !command.has_subcommands() {
-            return command.arg(flag().short('X'));
+            let flag = flag_of(&command);
+            return command.arg(flag);
         }
         // A global flag receives the values of the subcommand. They would replace any given before it, so it accepts none itself.
         let reject = |_: &str| Err::<Override, _>("put this flag after the subcommand");
@@ -51,13 +52,18 @@ impl clap::FromArgMatches for ClientProperties {
 }
 
 fn add_to_subcommand(command: Command) -> Command {
-    let is_taken = command
-        .get_arguments()
-        .any(|argument| argument.get_short() == Some('X'));
-    let flag = if is_taken { flag() } else { flag().short('X') };
+    let flag = flag_of(&command);
     command
         .mut_subcommands(add_to_subcommand)
         .arg(flag.help_heading("Common options"))
+}
+
+/// The flag, with its short name unless `command` uses that.
+fn flag_of(command: &Command) -> Arg {
+    let is_taken = command
+        .get_arguments()
+        .any(|argument| argument.get_short() == Some('X'));
+    if is_taken { flag() } else { flag().short('X') }
 }
 
 fn flag() -> Arg {
