@@ -3,12 +3,19 @@ groups:
   - name: trialog
     rules:
       # A coordinator exports the lag only of partitions that it replicates. This adds the others from their leaders' offsets.
+      # The offset -1 means that the group has no commit there, so its lag counts from the log start.
       - record: kafka_consumergroup_lag
         expr: |
           clamp_min(
             max by (job, topic, partition) (kafka_topic_partition_current_offset)
             - on (job, topic, partition) group_right
-            max by (job, consumergroup, topic, partition) (kafka_consumergroup_current_offset >= 0),
+            (
+              max by (job, consumergroup, topic, partition) (kafka_consumergroup_current_offset >= 0)
+              or
+              max by (job, consumergroup, topic, partition) (kafka_consumergroup_current_offset) * 0
+              + on (job, topic, partition) group_left
+              max by (job, topic, partition) (kafka_topic_partition_oldest_offset)
+            ),
             0
           )
           unless on (job, consumergroup, topic, partition) kafka_consumergroup_lag{instance!=""}

@@ -14,6 +14,7 @@ mod exit;
 mod format;
 mod health;
 mod imports;
+mod lag;
 mod listeners;
 mod logging;
 mod output;
@@ -33,6 +34,7 @@ mod state_topics;
 mod status;
 mod systemd;
 mod tools;
+mod top;
 mod transfer;
 mod usage;
 
@@ -77,6 +79,10 @@ enum Command {
     ///
     /// Exit codes: 0 healthy, 1 problems found, 2 no broker responds.
     Status(status::Args),
+    /// Watch the busiest clients, partitions and groups, with their throttling and lag. With Apache Kafka, it shows offsets and lag.
+    ///
+    /// It refreshes until you press q. Without a terminal, or with --json, it prints one sample.
+    Top(top::Args),
     /// Check that one node is ready, through its --metrics address. This is the container image's health check.
     ///
     /// Exit codes: 0 ready, 1 not ready or no response.
@@ -202,6 +208,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::RandomUuid => exit::print(format::random_id()),
         Command::Start(args) => start::run(&args),
         Command::Status(args) => status::run(&args),
+        Command::Top(args) => top::run(&args),
         Command::Health(args) => health::run(&args),
         Command::Recover(args) => recover::run(&args),
         Command::Dump(args) => dump::run(&args),

@@ -37,6 +37,8 @@ pub struct Client {
     coordinators: BTreeMap<Str, String>,
     /// The API of the last request. An authorization error in its response does not say which operation was denied.
     last_api: ApiKey,
+    /// Set within [`Client::once`].
+    is_single_attempt: bool,
 }
 
 /// Partitions by the address of their leader.
@@ -84,6 +86,7 @@ impl Client {
             leaders: BTreeMap::new(),
             coordinators: BTreeMap::new(),
             last_api: ApiKey::ApiVersions,
+            is_single_attempt: false,
         }
     }
 
@@ -96,6 +99,14 @@ impl Client {
                 Err(error) => self.recover(&mut backoff, error)?,
             }
         }
+    }
+
+    /// Runs `operations` without retries, for a caller that prefers a partial result to a wait.
+    pub fn once<T>(&mut self, operations: impl FnOnce(&mut Client) -> T) -> T {
+        let outer = std::mem::replace(&mut self.is_single_attempt, true);
+        let result = operations(self);
+        self.is_single_attempt = outer;
+        result
     }
 
     /// How long an operation is retried.
@@ -116,7 +127,11 @@ impl Client {
     /// Prepares the next attempt after `error`, or returns the error if there is none.
     pub fn recover(&mut self, backoff: &mut Backoff, error: Error) -> Result<()> {
         self.reset_routes();
-        backoff.wait(self.explain(error))
+        let error = self.explain(error);
+        if self.is_single_attempt {
+            return Err(error);
+        }
+        backoff.wait(error)
     }
 
     /// Forgets the leaders and coordinators, so that the next request looks them up again.

@@ -16,10 +16,14 @@ const PARTITION_BYTES_MAX: i32 = 1 << 20;
 const RESPONSE_BYTES_MAX: i32 = 16 << 20;
 /// A poll waits for all leaders, so an idle leader delays the records of the others by at most this.
 const IDLE_WAIT_MS: i32 = 200;
+/// The limits of a partition and of a response for [`peek`]. The first batch of a response may exceed them.
+const PEEK_BYTES_MAX: (i32, i32) = (32 << 10, 1 << 20);
 
 /// The state that carries over from one poll to the next.
 pub struct Fetcher {
     isolation: Isolation,
+    /// The most bytes of one partition, and of one response.
+    bytes_max: (i32, i32),
     /// Whether the last poll returned nothing.
     is_idle: bool,
     /// Rotates the partition order, so that full responses starve no partition.
@@ -35,6 +39,10 @@ pub struct Fetched {
     pub batches: Vec<FetchedBatch>,
     /// Partitions whose position is outside the log.
     pub out_of_range: Vec<TopicPartition>,
+    /// Partitions that the ACLs do not allow the client to read.
+    pub denied: Vec<TopicPartition>,
+    /// The bytes of each partition that has returned any.
+    pub sizes: Vec<(TopicPartition, u64)>,
 }
 
 /// One batch, still compressed. It may begin before the fetch position.
@@ -46,11 +54,23 @@ pub struct FetchedBatch {
     pub is_visible: bool,
 }
 
+/// Fetches a little of each partition with `read_committed`. Omits those that fail.
+pub fn peek(client: &mut Client, positions: &Offsets) -> Fetched {
+    let fetcher = Fetcher {
+        bytes_max: PEEK_BYTES_MAX,
+        ..Fetcher::new(Isolation::ReadCommitted)
+    };
+    let mut fetched = Fetched::default();
+    let _ = fetcher.fetch(client, positions, &mut fetched);
+    fetched
+}
+
 impl Fetcher {
     /// A fetcher that reads at the given isolation level.
     pub fn new(isolation: Isolation) -> Fetcher {
         Fetcher {
             isolation,
+            bytes_max: (PARTITION_BYTES_MAX, RESPONSE_BYTES_MAX),
             is_idle: false,
             polls: 0,
             backoff: None,
@@ -110,14 +130,14 @@ impl Fetcher {
         FetchRequest {
             max_wait_ms: if self.is_idle { IDLE_WAIT_MS } else { 0 },
             min_bytes: 1,
-            max_bytes: RESPONSE_BYTES_MAX,
+            max_bytes: self.bytes_max.1,
             isolation_level: self.isolation as i8,
             topics: by_topic(
                 &partitions,
                 |partition| FetchPartition {
                     partition: partition.index,
                     fetch_offset: positions[partition],
-                    partition_max_bytes: PARTITION_BYTES_MAX,
+                    partition_max_bytes: self.bytes_max.0,
                     ..Default::default()
                 },
                 |topic, partitions| FetchTopic {
@@ -137,12 +157,19 @@ impl Fetched {
             self.out_of_range.push(partition.clone());
             return Ok(());
         }
+        if data.error_code == ErrorCode::TOPIC_AUTHORIZATION_FAILED {
+            self.denied.push(partition.clone());
+        }
         Error::check(data.error_code, None, format_args!("fetch {partition}"))?;
+        let records = data.records.unwrap_or_default().to_bytes();
+        if !records.is_empty() {
+            self.sizes.push((partition.clone(), records.len() as u64));
+        }
         // Brokers list aborted transactions only for read_committed fetches.
         let mut aborted = data.aborted_transactions.unwrap_or_default();
         aborted.sort_by_key(|transaction| std::cmp::Reverse(transaction.first_offset));
         let mut aborting = BTreeSet::new();
-        for view in batch::batches(&data.records.unwrap_or_default().to_bytes()) {
+        for view in batch::batches(&records) {
             let view = match view {
                 Ok(view) => view,
                 // A response may end within a batch.

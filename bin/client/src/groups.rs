@@ -21,6 +21,8 @@ use super::{admin, assignor, share_groups, streams_groups};
 pub struct Description {
     /// `classic`, `consumer`, `share` or `streams`.
     pub group_type: &'static str,
+    /// As in ListGroups: `consumer`, `share`, `streams`, `connect`, or empty if it never had members.
+    pub protocol_type: Str,
     pub state: Str,
     pub assignor: Str,
     pub members: Vec<MemberDescription>,
@@ -62,21 +64,41 @@ pub fn list(client: &mut Client) -> Result<Vec<ListedGroup>> {
     client.retry(|client| {
         let mut groups = BTreeMap::new();
         for broker in client.brokers()?.values() {
-            let response = client.call(broker, &ListGroupsRequest::default())?;
-            Error::check(
-                response.error_code,
-                None,
-                format_args!("list the groups of {broker}"),
-            )?;
-            groups.extend(
-                response
-                    .groups
-                    .into_iter()
-                    .map(|group| (group.group_id.clone(), group)),
-            );
+            let listed = list_of(client, broker)?.into_iter();
+            groups.extend(listed.map(|group| (group.group_id.clone(), group)));
         }
         Ok(groups.into_values().collect())
     })
+}
+
+/// The groups that `broker` coordinates, in one attempt.
+pub fn list_of(client: &mut Client, broker: &str) -> Result<Vec<ListedGroup>> {
+    let response = client.call(broker, &ListGroupsRequest::default())?;
+    Error::check(
+        response.error_code,
+        None,
+        format_args!("list the groups of {broker}"),
+    )?;
+    Ok(response.groups)
+}
+
+/// The [`Description::group_type`] of a listed group.
+#[must_use]
+pub fn type_of(group: &ListedGroup) -> String {
+    // Brokers that know only classic groups omit the type.
+    if group.group_type.is_empty() {
+        "classic".to_owned()
+    } else {
+        group.group_type.to_lowercase()
+    }
+}
+
+/// Describes a listed group, unless it has no members.
+pub fn describe_members(client: &mut Client, group: &ListedGroup) -> Result<Option<Description>> {
+    if group.group_state == "Empty" {
+        return Ok(None);
+    }
+    describe(client, &group.group_id)
 }
 
 /// Describes a group, or returns `None` if it does not exist.
@@ -131,6 +153,7 @@ fn describe_classic(client: &mut Client, id: &Str) -> Result<Option<Description>
         state: group.group_state,
         assignor: group.protocol_data,
         members: members.collect(),
+        protocol_type: group.protocol_type,
     }))
 }
 
@@ -178,6 +201,7 @@ fn describe_consumer(client: &mut Client, id: &Str) -> Result<Option<Description
     });
     Ok(Some(Description {
         group_type: "consumer",
+        protocol_type: assignor::PROTOCOL_TYPE.into(),
         state: group.group_state,
         assignor: group.assignor_name,
         members: members.collect(),

@@ -150,17 +150,24 @@ pub fn list_available(
     partitions: &[TopicPartition],
     timestamp: i64,
 ) -> Offsets {
+    list_isolated(client, partitions, timestamp, Isolation::ReadUncommitted)
+}
+
+/// The last stable offsets for a report, with the same omissions as [`list_available`].
+pub fn list_stable(client: &mut Client, partitions: &[TopicPartition]) -> Offsets {
+    list_isolated(client, partitions, LATEST, Isolation::ReadCommitted)
+}
+
+fn list_isolated(
+    client: &mut Client,
+    partitions: &[TopicPartition],
+    timestamp: i64,
+    isolation: Isolation,
+) -> Offsets {
     let mut found = Offsets::new();
     // Only an error from a live broker is worth waiting for: it is about to lead, or knows the new leader.
     let _ = client.retry(|client| {
-        list_missing(
-            client,
-            partitions,
-            timestamp,
-            Isolation::ReadUncommitted,
-            &mut found,
-        )
-        .map_err(|error| Error {
+        list_missing(client, partitions, timestamp, isolation, &mut found).map_err(|error| Error {
             is_retriable: error.code.is_retriable(),
             ..error
         })

@@ -55,6 +55,7 @@ pub(super) fn describe(client: &mut Client, id: &Str) -> Result<Option<Descripti
     });
     Ok(Some(Description {
         group_type: TYPE,
+        protocol_type: TYPE.into(),
         state: group.group_state,
         assignor: group.assignor_name,
         members: members.collect(),

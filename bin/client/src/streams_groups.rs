@@ -49,6 +49,7 @@ pub(super) fn describe(client: &mut Client, id: &Str) -> Result<Option<Descripti
     let inputs = task_inputs(client, &subtopologies)?;
     Ok(Some(Description {
         group_type: "streams",
+        protocol_type: "streams".into(),
         state: group.group_state,
         assignor: group.assignor_name.unwrap_or_default(),
         members: group

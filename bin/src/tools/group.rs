@@ -2,19 +2,21 @@
 
 mod config;
 mod reset;
+mod stuck;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::Serialize;
 use serde_json::json;
-use trialog_client::offsets::{self, LATEST};
+use trialog_client::offsets::{self, EARLIEST, LATEST};
 use trialog_client::streams_groups::Thread;
-use trialog_client::{Client, Offsets, TopicPartition};
-use trialog_client::{groups, share_groups};
-use trialog_core::wire::Str;
+use trialog_client::{Client, Offsets, TopicPartition, groups};
+use trialog_core::wire::{ErrorCode, Str};
 
 use super::options::{Options, name};
 use crate::exit::Failure;
+use crate::lag::{Progress, StuckAfter, Topics, distinct};
 use crate::output::{counted, joined, or_dash, plain, table};
 
 /// The arguments of `trialog group`.
@@ -30,10 +32,12 @@ pub struct Args {
 enum Command {
     /// List the groups, with their total lag.
     List,
-    /// Show the members of groups, and their lag in each partition.
+    /// Show the members of groups, their lag in each partition, and whether they are stuck.
     Describe {
         #[arg(required = true, value_name = "GROUP", value_parser = name)]
         groups: Vec<Str>,
+        #[command(flatten)]
+        stuck_after: StuckAfter,
     },
     /// Set the committed offsets, or a share group's start offsets, while the group has no members.
     Reset(reset::Args),
@@ -61,6 +65,8 @@ struct Description {
     assignor: String,
     members: Vec<Member>,
     partitions: Vec<Partition>,
+    #[serde(flatten)]
+    stuck: stuck::Verdict,
 }
 
 #[derive(Serialize)]
@@ -98,8 +104,11 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
             });
             table(["group", "type", "state", "lag"], rows)
         }),
-        Command::Describe { groups: ids } => options.print_each(ids, "\n\n", |group| {
-            let description = describe(client, group)?;
+        Command::Describe {
+            groups: ids,
+            stuck_after,
+        } => options.print_each(ids, "\n\n", |group| {
+            let description = describe(client, group, stuck_after.time)?;
             Ok((description.text(), description))
         }),
         Command::Reset(args) => reset::run(client, args, options),
@@ -142,35 +151,36 @@ fn existing(client: &mut Client, group: &Str) -> Result<groups::Description, Fai
 }
 
 fn list(client: &mut Client) -> Result<Vec<Summary>, Failure> {
-    let mut listed = Vec::new();
-    for group in groups::list(client)? {
-        let progress = Progress::of(client, &group.group_id, &group.group_type)?;
-        listed.push((group, progress));
+    let listed = groups::list(client)?;
+    let mut all = Vec::new();
+    for group in &listed {
+        let description = match groups::describe_members(client, group) {
+            // The ACLs hide a topic of its members. The lag is that of the other topics.
+            Err(error) if error.code == ErrorCode::TOPIC_AUTHORIZATION_FAILED => None,
+            description => description?,
+        };
+        let (id, protocol_type) = (&group.group_id, &group.protocol_type);
+        all.push(Progress::read(
+            client,
+            id,
+            protocol_type,
+            description.as_ref(),
+        )?);
     }
-    let partitions = distinct(
-        listed
-            .iter()
-            .flat_map(|(_, progress)| progress.committed.keys()),
-    );
-    let ends = offsets::list_available(client, &partitions, LATEST);
-    let summaries = listed.iter().map(|(group, progress)| Summary {
+    let (starts, ends) = complete(client, &mut all)?;
+    let summaries = listed.iter().zip(&all).map(|(group, progress)| Summary {
         group: group.group_id.to_string(),
-        // Brokers that know only classic groups omit the type.
-        r#type: if group.group_type.is_empty() {
-            "classic".into()
-        } else {
-            group.group_type.to_lowercase()
-        },
+        r#type: groups::type_of(group),
         state: group.group_state.to_string(),
-        lag: progress.total_lag(&ends),
+        lag: progress.total(|key| progress.lag(key, &starts, &ends)),
     });
     Ok(summaries.collect())
 }
 
-fn describe(client: &mut Client, id: &Str) -> Result<Description, Failure> {
+fn describe(client: &mut Client, id: &Str, stuck_after: Duration) -> Result<Description, Failure> {
     let group = existing(client, id)?;
-    let progress = Progress::of(client, id, group.group_type)?;
-    let committed = &progress.committed;
+    let mut progress = Progress::read(client, id, &group.protocol_type, Some(&group))?;
+    let (starts, ends) = complete(client, std::slice::from_mut(&mut progress))?;
     let owners: BTreeMap<&TopicPartition, &Str> = group
         .members
         .iter()
@@ -181,18 +191,16 @@ fn describe(client: &mut Client, id: &Str) -> Result<Description, Failure> {
                 .map(|partition| (partition, &member.id))
         })
         .collect();
-    let partitions = distinct(committed.keys().chain(owners.keys().copied()));
-    let ends = offsets::list_available(client, &partitions, LATEST);
-    let partitions = partitions.iter().map(|key| Partition {
+    let partitions = progress.partitions.iter().map(|key| Partition {
         topic: key.topic.to_string(),
         partition: key.index,
-        committed_offset: committed.get(key).copied(),
+        committed_offset: progress.committed.get(key).copied(),
         end_offset: ends.get(key).copied(),
-        lag: progress.lag(key, &ends),
+        lag: progress.lag(key, &starts, &ends),
         // A partition of a share group has no single owner.
         member: owners
             .get(key)
-            .filter(|_| progress.lags.is_none())
+            .filter(|_| progress.share_lags.is_none())
             .map(ToString::to_string),
     });
     let members = group.members.iter().map(|member| Member {
@@ -207,64 +215,28 @@ fn describe(client: &mut Client, id: &Str) -> Result<Description, Failure> {
             group: id.to_string(),
             r#type: group.group_type.to_owned(),
             state: group.state.to_string(),
-            lag: progress.total_lag(&ends),
+            lag: progress.total(|key| progress.lag(key, &starts, &ends)),
         },
         assignor: group.assignor.to_string(),
         members: members.collect(),
         partitions: partitions.collect(),
+        stuck: stuck::find(client, id, &progress, &ends, stuck_after),
     })
 }
 
-fn distinct<'a>(partitions: impl Iterator<Item = &'a TopicPartition>) -> Vec<TopicPartition> {
-    BTreeSet::from_iter(partitions)
-        .into_iter()
-        .cloned()
-        .collect()
-}
-
-/// How far a group has come.
-struct Progress {
-    /// For a share group, its start offsets.
-    committed: Offsets,
-    /// A share group completes records out of order, so only the brokers know its lag.
-    lags: Option<Offsets>,
-}
-
-impl Progress {
-    fn of(client: &mut Client, id: &Str, group_type: &str) -> Result<Progress, Failure> {
-        if group_type.eq_ignore_ascii_case(share_groups::TYPE) {
-            let (committed, lags) = share_groups::offsets(client, id)?;
-            return Ok(Progress {
-                committed,
-                lags: Some(lags),
-            });
-        }
-        Ok(Progress {
-            committed: groups::committed(client, id, false)?,
-            lags: None,
-        })
-    }
-
-    fn lag(&self, partition: &TopicPartition, ends: &Offsets) -> Option<i64> {
-        match &self.lags {
-            Some(lags) => lags.get(partition).copied(),
-            None => Some(
-                ends.get(partition)?
-                    .saturating_sub(*self.committed.get(partition)?)
-                    .max(0),
-            ),
-        }
-    }
-
-    /// `None` if the group has no offsets, or the end of a partition is unknown.
-    fn total_lag(&self, ends: &Offsets) -> Option<i64> {
-        self.committed
-            .keys()
-            .try_fold(0_i64, |total, partition| {
-                Some(total.saturating_add(self.lag(partition, ends)?))
-            })
-            .filter(|_| !self.committed.is_empty())
-    }
+/// Adds the partitions that `groups` read without a commit. Returns the log starts of those, and the
+/// ends of all.
+fn complete(client: &mut Client, groups: &mut [Progress]) -> Result<(Offsets, Offsets), Failure> {
+    let topics = Topics::read(client, groups.iter())?;
+    groups.iter_mut().for_each(|group| group.complete(&topics));
+    let partitions = distinct(groups.iter().flat_map(|group| &group.partitions));
+    let ends = offsets::list_available(client, &partitions, LATEST);
+    let uncommitted = groups.iter().flat_map(Progress::uncommitted);
+    let uncommitted = distinct(uncommitted.filter(|key| ends.contains_key(key)));
+    Ok((
+        offsets::list_available(client, &uncommitted, EARLIEST),
+        ends,
+    ))
 }
 
 impl Description {
@@ -282,6 +254,9 @@ impl Description {
             plain(state),
             or_dash(*lag)
         )];
+        if let Some(verdict) = self.stuck.text() {
+            sections[0] += &format!("\nStuck: {verdict}");
+        }
         if !self.partitions.is_empty() {
             let rows = self.partitions.iter().map(|row| {
                 [

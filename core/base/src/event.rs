@@ -3,6 +3,7 @@
 mod audit;
 mod balance;
 mod cleaner;
+mod clients;
 mod cluster;
 mod deletion;
 mod denial;
@@ -22,6 +23,7 @@ use crate::mark::MarkId;
 pub use audit::{AdminChange, AuditEvent, OffsetReset};
 pub use balance::{BalanceEvent, MoveStage};
 pub use cleaner::CleanerEvent;
+pub use clients::{ClientEvent, ClientLoad};
 pub use cluster::{BrokerState, ClusterEvent, FailoverReason, FailoverRole, PeerFailure};
 pub use deletion::{DeletionEvent, DeletionReason, Requester};
 pub use denial::Denial;
@@ -78,6 +80,8 @@ pub enum Event {
         /// How long the client has to wait.
         delay: Duration,
     },
+    /// A client is busy or throttled.
+    Client(Box<ClientEvent>),
     /// The authorizer denied a request, or a part of it.
     Denied(Box<Denial>),
     /// A request was rejected, because it would have added a producer id, a transactional id or a group beyond a limit.

@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 pub mod append;
+mod counters;
 pub mod eligibility;
 pub mod fetch;
 pub mod follower;
@@ -35,6 +36,7 @@ use trialog_wire::ids::{LogId, PartitionIndex, Uuid};
 use repair::Repairs;
 use verification::Examinations;
 
+pub use counters::PartitionCounters;
 pub use instrumentation::{Mark, Mutant};
 pub use isr_changes::IsrChanges;
 pub use local_logs::LocalLogs;

@@ -12,6 +12,7 @@ use trialog_base::time::Instant;
 use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset, PartitionIndex, Uuid};
 use trialog_wire::{ErrorCode, Str};
 
+use crate::counters::PartitionCounters;
 use crate::verification::{Comparison, Standing};
 use crate::watchers::Watchers;
 use leader::Leadership;
@@ -84,6 +85,8 @@ pub struct Partition {
     durable_start: Offset,
     /// The requests, coordinators and fetch sessions that wait for this partition.
     pub watchers: Watchers,
+    /// The traffic of its clients.
+    pub counters: PartitionCounters,
 }
 
 /// The state of the log, as the store's events have reported it.
@@ -128,6 +131,7 @@ impl Partition {
             acknowledged: Offset(0),
             durable_start: Offset(0),
             watchers: Watchers::default(),
+            counters: PartitionCounters::default(),
         }
     }
 

@@ -5,6 +5,7 @@
 //! therefore use at most the budget plus one frame per connection. This module never decodes a body.
 
 mod access;
+mod activity;
 mod completion;
 mod half_close;
 mod queries;
@@ -30,6 +31,7 @@ use trialog_base::work::Received;
 use trialog_wire::ids::{ConnId, ListenerId, RequestId};
 use trialog_wire::{ApiKey, Reader, RequestHeader, Str};
 
+use activity::{RowHandle, Sender};
 use queries::Query;
 use throttling::Throttles;
 
@@ -40,6 +42,7 @@ use super::response_memory::{Charge, ResponseMemory, SMALL_BYTES_MAX};
 use crate::instrumentation::{Mark, Mutant};
 
 pub use access::Access;
+pub use activity::Activity;
 pub use completion::Response;
 pub use throttling::FetchAllowance;
 
@@ -97,6 +100,8 @@ struct Connection {
     /// The sender, with the client id of its latest request.
     client: Client,
     access: Access,
+    /// Where `client` is counted. A change of `client` resets it.
+    activity_row: RowHandle,
     /// Frames that have not started, with their arrival times, oldest first.
     queued: VecDeque<(Received, Instant)>,
     /// Started requests, by ascending id.
@@ -146,6 +151,14 @@ impl Connection {
         !self.is_gone() && !self.closing
     }
 
+    fn sender(&mut self) -> Sender<'_> {
+        Sender {
+            client: &self.client,
+            is_logged_in: self.access.is_granted(),
+            handle: &mut self.activity_row,
+        }
+    }
+
     fn owes_responses(&self) -> bool {
         !self.queued.is_empty() || !self.running.is_empty() || self.unsent > 0
     }
@@ -177,6 +190,7 @@ pub struct Connections {
     produces: Reservations,
     pub memory: ResponseMemory,
     pub id_reserve: IdReserve,
+    pub activity: Activity,
     /// The number of queued requests.
     waiting: usize,
     quotas: ConnectionQuotas,
@@ -217,6 +231,7 @@ impl Connections {
             produces: Reservations::new(pipelined_bytes),
             memory: ResponseMemory::new(config),
             id_reserve: IdReserve::default(),
+            activity: Activity::default(),
             waiting: 0,
             quotas: ConnectionQuotas::new(config),
             throttles: Throttles::new(config),
@@ -256,6 +271,7 @@ impl Connections {
             peer,
             client,
             access: login_limit.map_or(Access::Open, |_| Access::Handshake),
+            activity_row: RowHandle::default(),
             queued: VecDeque::new(),
             running: VecDeque::new(),
             unsent: 0,
@@ -584,6 +600,7 @@ impl Connections {
         let client_id = header.client_id.unwrap_or_default();
         if connection.client.id != client_id {
             connection.client.id = client_id.detached();
+            connection.activity_row = RowHandle::default();
         }
         connection.has_joined_group |= header.api == ApiKey::JoinGroup;
         let ctx = RequestContext {

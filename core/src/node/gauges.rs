@@ -5,6 +5,8 @@
 mod budgets;
 mod share;
 
+use std::collections::BTreeSet;
+
 use trialog_base::balance;
 use trialog_base::config::limits::Limit;
 use trialog_coordinator::Usage;
@@ -68,10 +70,12 @@ pub struct Gauges {
     pub replicas: Vec<ReplicaGauges>,
     /// The member count of each group that this node coordinates.
     pub groups: Vec<(Str, usize)>,
-    /// The committed offsets of those groups.
+    /// The committed offsets of those groups, and the partitions of their topics that have none.
     pub offsets: Vec<OffsetGauges>,
     /// Share groups.
     pub share: ShareGauges,
+    /// The rows of `offsets` without a commit. One that arrives during the scan must not add another.
+    uncommitted: BTreeSet<OffsetKey>,
 }
 
 /// The state of a log directory.
@@ -167,9 +171,10 @@ pub struct LeaderGauges {
 pub struct OffsetGauges {
     /// The group, topic and partition.
     pub key: OffsetKey,
-    /// The offset.
+    /// The offset; -1 without a commit.
     pub offset: i64,
-    /// The distance to the high watermark. Known only if this node has an in-sync replica of the partition.
+    /// The distance to the high watermark, without a commit from the log start. Known only if this
+    /// node has an in-sync replica of the partition.
     pub lag: Option<i64>,
 }
 
@@ -256,6 +261,7 @@ impl Scan {
             groups: Vec::new(),
             offsets: Vec::new(),
             share: ShareGauges::start(node),
+            uncommitted: BTreeSet::new(),
         };
         Scan {
             gauges,
@@ -274,14 +280,15 @@ impl Scan {
         let mut budget = CHUNK;
         while budget > 0 && !self.is_done() {
             budget -= 1;
-            self.cursor = self.gauges.read_next(node, &self.cursor);
+            self.cursor = self.gauges.read_next(node, &self.cursor, &mut budget);
         }
     }
 }
 
 impl Gauges {
-    /// Reads the item after `cursor`, or moves on to the next kind of item.
-    fn read_next(&mut self, node: &Node, cursor: &Cursor) -> Cursor {
+    /// Reads the item after `cursor`, or moves on to the next kind of item. A group also takes its
+    /// partitions from `budget`.
+    fn read_next(&mut self, node: &Node, cursor: &Cursor, budget: &mut usize) -> Cursor {
         match cursor {
             Cursor::Partitions(name, index) => match partition_after(node, name, *index) {
                 Some((topic, index, partition)) => {
@@ -290,12 +297,13 @@ impl Gauges {
                 }
                 None => shard_after(node, PartitionIndex(-1)),
             },
-            Cursor::Groups(index, last) => match shard(node, *index)
-                .and_then(|groups| groups.member_counts_after(last.as_ref()).next())
-            {
-                Some((id, members)) => {
+            Cursor::Groups(index, last) => match shard(node, *index).and_then(|groups| {
+                Some((groups, groups.member_counts_after(last.as_ref()).next()?))
+            }) {
+                Some((groups, (id, members))) => {
                     self.totals
                         .add_row(&mut self.groups, id, (id.clone(), members));
+                    *budget = budget.saturating_sub(self.add_uncommitted(node, groups, id));
                     Cursor::Groups(*index, Some(id.clone()))
                 }
                 None => Cursor::Offsets(*index, (Str::EMPTY, Str::EMPTY, -1)),
@@ -303,13 +311,9 @@ impl Gauges {
             Cursor::Offsets(index, last) => {
                 match shard(node, *index).and_then(|groups| groups.offsets_after(last).next()) {
                     Some((key, offset)) => {
-                        let end = local_high_watermark(node, &key.1, key.2).filter(|_| offset >= 0);
-                        let row = OffsetGauges {
-                            key: key.clone(),
-                            offset,
-                            lag: end.map(|end| (end.0 - offset).max(0)),
-                        };
-                        self.totals.add_row(&mut self.offsets, &key.0, row);
+                        if !self.uncommitted.contains(&key) {
+                            self.add_offset(node, &key, offset);
+                        }
                         Cursor::Offsets(*index, key)
                     }
                     None => shard_after(node, *index),
@@ -321,6 +325,38 @@ impl Gauges {
                 .map_or(Cursor::Done, Cursor::Share),
             Cursor::Done => Cursor::Done,
         }
+    }
+
+    /// Adds the partitions that a group reads and has no offset for. Returns how many it has examined.
+    fn add_uncommitted(&mut self, node: &Node, groups: &Groups, id: &Str) -> usize {
+        let names = groups.consumed_topics(id).into_iter();
+        let mut examined = 0;
+        for topic in names.filter_map(|name| node.image().topics.by_name(name)) {
+            examined += topic.partitions.len();
+            for index in topic.partitions.keys() {
+                if !groups.has_offset(id, &topic.name, *index) {
+                    let key = (id.clone(), topic.name.clone(), *index);
+                    self.add_offset(node, &key, -1);
+                    if self.offsets.last().is_some_and(|row| row.key == key) {
+                        self.uncommitted.insert(key);
+                    }
+                }
+            }
+        }
+        examined
+    }
+
+    fn add_offset(&mut self, node: &Node, key: &OffsetKey, offset: i64) {
+        let lag = local_offsets(node, &key.1, key.2).map(|(start, end)| {
+            let position = if offset < 0 { start.0 } else { offset };
+            (end.0 - position).max(0)
+        });
+        let row = OffsetGauges {
+            key: key.clone(),
+            offset,
+            lag,
+        };
+        self.totals.add_row(&mut self.offsets, &key.0, row);
     }
 
     fn add_partition(&mut self, node: &Node, topic: &Topic, index: i32, partition: &Partition) {
@@ -460,7 +496,8 @@ fn shard_after(node: &Node, last: PartitionIndex) -> Cursor {
     })
 }
 
-fn local_high_watermark(node: &Node, topic: &str, index: i32) -> Option<Offset> {
+/// The log start offset and the high watermark, if this node has an in-sync replica.
+fn local_offsets(node: &Node, topic: &str, index: i32) -> Option<(Offset, Offset)> {
     let local = node
         .partitions()
         .find(node.image().topics.id(topic)?, PartitionIndex(index))?;
@@ -468,5 +505,6 @@ fn local_high_watermark(node: &Node, topic: &str, index: i32) -> Option<Offset> 
         .assignment()
         .isr
         .contains(&NodeId(node.config().node_id()));
-    (local.is_open() && is_in_sync).then(|| local.high_watermark())
+    let start = node.store().log_start(local.log)?;
+    (local.is_open() && is_in_sync).then(|| (start, local.high_watermark()))
 }

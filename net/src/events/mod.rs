@@ -21,6 +21,7 @@ macro_rules! log {
 
 mod audit;
 mod balance;
+mod clients;
 mod cluster;
 mod deletion;
 mod limiter;
@@ -199,6 +200,7 @@ impl EventLog {
             Event::Audit(event) => audit::log(&mut self.limiter, event),
             Event::Balance(event) => balance::log(&mut self.limiter, event),
             Event::Deletion(event) => deletion::log(&mut self.limiter, event),
+            Event::Client(event) => clients::log(&mut self.limiter, event),
             Event::Cluster(event) => self.cluster.log(&mut self.limiter, event),
             Event::Group(group, event) => self.log_group(shorten(group), event),
             Event::Share(event) => self.log_share(event),

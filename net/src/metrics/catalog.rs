@@ -749,12 +749,12 @@ impl Snapshot {
         )?;
         out.gauges(
             "kafka_consumergroup_current_offset",
-            "Committed offset.",
+            "Committed offset, or -1 if the group reads the partition and has none.",
             offsets.iter().map(|row| (offset_labels(row), row.offset)),
         )?;
         out.gauges(
             "kafka_consumergroup_lag",
-            "High watermark minus committed offset. Complete only with the recording rule.",
+            "High watermark minus committed offset, or minus the log start without a commit. Complete only with the recording rule.",
             offsets
                 .iter()
                 .filter_map(|row| Some((offset_labels(row), row.lag?))),

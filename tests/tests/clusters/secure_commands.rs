@@ -1,11 +1,15 @@
-//! `--command-config`, `trialog user` and `trialog acl`, against Trialog and against Apache Kafka.
+//! `--command-config`, `trialog user`, `trialog acl` and the permissions of `trialog top`, against Trialog and against Apache Kafka.
 
 use std::process::Command;
 
-use serde_json::json;
+use serde_json::{Value, json};
+use trialog_core::api::{activity_report, progress_report};
+use trialog_core::wire::ErrorCode;
 use trialog_tests::broker::{self, Broker, Kind, Setup, binary, free_address};
 use trialog_tests::cli::{Cli, Process};
+use trialog_tests::client::Client;
 use trialog_tests::tls;
+use trialog_tests::transactional::call;
 use trialog_tests::wait::until;
 
 const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
@@ -98,6 +102,68 @@ fn commands_log_in_and_manage_users_and_acls() {
     manage_users_and_acls(&node);
     explain_failures(&node);
     report_what_acls_hide_from_risk(&node);
+}
+
+#[test]
+fn top_names_users_and_shows_only_what_the_acls_allow() {
+    let node = Listeners::start(Kind::Trialog);
+    let (admin, alice) = (node.broker.cli(), node.user(&node.sasl, &scram("secret")));
+    admin.pipe("user set alice", "secret\n");
+    for topic in ["open", "hidden"] {
+        admin.text(&format!("topic create {topic} -p 1"));
+        admin.pipe(&format!("produce {topic}"), "a\nb\n");
+    }
+    admin.text("group reset billing --topic open,hidden --to 1");
+    let top = || -> Value { serde_json::from_str(&alice.pipe("top -i 100ms --json", "")).unwrap() };
+    let sample = top();
+    assert_eq!(sample["clients"], Value::Null);
+    assert!(
+        sample["notes"]
+            .to_string()
+            .contains("Describe on the cluster"),
+        "{sample}"
+    );
+
+    admin.text("acl add --principal alice --operation describe --cluster");
+    admin.text("acl add --principal alice --operation describe --topic open --group billing");
+    let sample = top();
+    assert_eq!(sample["clients"][0]["user"], "alice");
+    assert_eq!(sample["groups"][0]["lag"], 1);
+    assert_eq!(sample["groups"][0]["lag_seconds"], Value::Null);
+    assert!(
+        sample["notes"]
+            .to_string()
+            .contains("Read on the topic: open"),
+        "{sample}"
+    );
+    assert!(!sample.to_string().contains("hidden"), "{sample}");
+
+    admin.text("acl add --principal alice --operation read --topic open");
+    let sample = top();
+    assert!(sample["groups"][0]["lag_seconds"].is_u64(), "{sample}");
+    assert_eq!(sample["notes"], json!([]));
+
+    // The broker itself withholds the names, and grants the reports nothing else.
+    let mut client = Client::connect_tls(&node.ssl, &tls::context(Some("alice"))).unwrap();
+    for request in [
+        activity_report::request(1),
+        progress_report::request(&"billing".into()),
+    ] {
+        let response = format!("{:?}", call(&mut client, 4, &request));
+        assert!(
+            response.contains("open") && !response.contains("hidden"),
+            "{response}"
+        );
+        let mut properties = request;
+        properties.resources[0].configuration_keys = None;
+        let result = &call(&mut client, 4, &properties).results[0];
+        assert!(result.error_code != ErrorCode::NONE && result.configs.is_empty());
+    }
+    let response = call(&mut client, 4, &progress_report::request(&"other".into()));
+    assert_eq!(
+        response.results[0].error_code,
+        ErrorCode::GROUP_AUTHORIZATION_FAILED
+    );
 }
 
 #[test]

@@ -18,3 +18,4 @@ pub mod recover_partitions;
 mod risk;
 mod security;
 mod stalled_moves;
+mod top;

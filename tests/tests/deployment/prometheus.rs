@@ -156,6 +156,12 @@ fn every_query_returns_data_and_a_killed_node_fires_alerts() {
     cli.text("consume single -n 1 -g \"\\\n\x1b");
     // The coordinator replicates one of the three partitions. The recording rule adds the other two.
     prometheus.expect(r#"sum(kafka_consumergroup_lag{consumergroup="\"\\\n\\u{1b}"}) == 5 and count(kafka_consumergroup_lag) == 3"#);
+    // The same holds for partitions without a commit.
+    cli.text("topic alter single --partitions 6");
+    for partition in 3..6 {
+        cli.pipe(&format!("produce single -p {partition}"), "a\n");
+    }
+    prometheus.expect("sum(kafka_consumergroup_lag) == 8 and count(kafka_consumergroup_lag) == 6");
     // Rates need traffic after the first scrape.
     cli.pipe("produce single -p 0", "c\n");
     cli.pipe("produce replicated", "d\n");

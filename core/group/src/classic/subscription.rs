@@ -27,6 +27,11 @@ impl ClassicGroup {
         }
     }
 
+    /// The topics that its members are known to be subscribed to.
+    pub(crate) fn known_topics(&self) -> impl Iterator<Item = &Str> {
+        self.topics.iter().flatten()
+    }
+
     /// The union of the members' subscriptions; `None` if the members are not consumers, or a subscription cannot be decoded.
     pub(super) fn subscribed_topics(&self) -> Option<BTreeSet<Str>> {
         if !self.has_consumers() {

@@ -134,6 +134,14 @@ impl ConsumerGroup {
         self.members.len()
     }
 
+    pub(crate) fn assigned_at(&self) -> i64 {
+        self.assigned_at
+    }
+
+    pub(crate) fn subscribed_topics(&self) -> impl Iterator<Item = &Str> {
+        self.topics.names()
+    }
+
     /// `Empty`, `Assigning`, `Reconciling` or `Stable`.
     #[must_use]
     pub fn state(&self) -> &'static str {

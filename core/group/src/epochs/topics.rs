@@ -25,6 +25,10 @@ impl Topics {
         self.subscribed.contains_key(name)
     }
 
+    pub(crate) fn names(&self) -> impl Iterator<Item = &Str> {
+        self.subscribed.keys()
+    }
+
     /// The group's existing copy of `name`, or a new copy.
     pub(crate) fn interned(&self, name: &Str) -> Str {
         let known = self.subscribed.get_key_value(name.as_str());

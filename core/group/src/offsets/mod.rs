@@ -13,6 +13,7 @@ pub(super) mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_base::time::WallMs;
 use trialog_wire::ids::{ProducerId, Uuid};
 use trialog_wire::{OffsetCommitKey, OffsetCommitValue, Str};
 
@@ -60,6 +61,9 @@ struct Committed {
     /// [`Uuid::ZERO`] if the record has none.
     topic_id: Uuid,
     leader_epoch: i32,
+    /// The time of the first of the replayed commits that repeat `offset`, in seconds since 1970.
+    /// Compaction can make it later. It only serves reports, and fits into the padding.
+    unchanged_since_s: u32,
 }
 
 impl Committed {
@@ -72,6 +76,7 @@ impl Committed {
             metadata: (!value.metadata.is_empty()).then(|| Box::new(value.metadata.clone())),
             topic_id: value.topic_id,
             leader_epoch: value.leader_epoch,
+            unchanged_since_s: u32::try_from(value.commit_timestamp / 1000).unwrap_or(u32::MAX),
         }
     }
 
@@ -131,6 +136,28 @@ impl Offsets {
             .map(|(key, committed)| (key, committed.offset))
     }
 
+    /// The topic, partition and committed offset of each of `group`'s, and since when it is that.
+    pub(super) fn committed_since(
+        &self,
+        group: &str,
+    ) -> impl Iterator<Item = (&Str, i32, i64, WallMs)> {
+        let topics = self.committed.group(group).into_iter().flatten();
+        topics.flat_map(|(topic, partitions)| {
+            partitions.iter().map(move |(partition, committed)| {
+                let since = WallMs(i64::from(committed.unchanged_since_s) * 1000);
+                (topic, *partition, committed.offset, since)
+            })
+        })
+    }
+
+    /// The topics in which `group` has a committed offset.
+    pub(super) fn committed_topics(&self, group: &str) -> impl Iterator<Item = &Str> {
+        self.committed
+            .group(group)
+            .into_iter()
+            .flat_map(BTreeMap::keys)
+    }
+
     /// Replays an offset record. `producer` is set for a transactional record, which takes effect only if the transaction commits.
     pub fn replay(
         &mut self,
@@ -166,9 +193,14 @@ impl Offsets {
         }
     }
 
-    fn set(&mut self, group: &Str, topic: &Str, partition: i32, offset: Committed) {
+    fn set(&mut self, group: &Str, topic: &Str, partition: i32, mut offset: Committed) {
         let after = offset.short_metadata_bytes();
-        let replaced = std::mem::replace(self.committed.entry(group, topic, partition), offset);
+        let entry = self.committed.entry(group, topic, partition);
+        let is_new = entry.sequence == 0;
+        if !is_new && (entry.offset, entry.topic_id) == (offset.offset, offset.topic_id) {
+            offset.unchanged_since_s = entry.unchanged_since_s;
+        }
+        let replaced = std::mem::replace(entry, offset);
         let before = replaced.short_metadata_bytes();
         self.short_metadata_bytes.replace(group, before, after);
     }

@@ -111,6 +111,16 @@ impl StreamsGroup {
         self.members.len()
     }
 
+    pub(crate) fn assigned_at(&self) -> i64 {
+        self.assignment.assignment_timestamp
+    }
+
+    /// The source and repartition topics.
+    pub(crate) fn input_topics(&self) -> impl Iterator<Item = &Str> {
+        let subtopologies = self.topology.iter().flat_map(|all| all.subtopologies());
+        subtopologies.flat_map(topology::inputs)
+    }
+
     /// `Empty`, `NotReady`, `Assigning`, `Reconciling` or `Stable`.
     pub(crate) fn state(&self) -> &'static str {
         let topology_epoch = self.topology.as_ref().map(|topology| topology.epoch());

@@ -20,7 +20,9 @@ use trialog_wire::{ErrorCode, Str, alter_configs_response, incremental_alter_con
 
 use super::denied::Order;
 use super::{Cluster, Gate, Permission, Rule};
-use crate::api::configs::{clock_report, describe, software_report};
+use crate::api::configs::{
+    activity_report, clock_report, describe, progress_report, software_report,
+};
 use crate::api::delegation_tokens;
 use crate::instrumentation::Mutant;
 
@@ -56,12 +58,16 @@ pub const DESCRIBE_CONFIGS: Rule<trialog_wire::DescribeConfigsRequest> = Rule(
         {
             return Ok(());
         }
+        // These reports hold no property.
+        let is_report = activity_report::is_requested(request, node_id)
+            || progress_report::requested(request).is_some();
+        let operation = if is_report { Describe } else { DescribeConfigs };
         // With an unknown resource type, the handler fails every resource.
         if describe::request_error(request).is_none() {
             gate.remove(&mut request.resources, Order::Last, |gate, resource| {
                 let error_code = check_resource(
                     gate,
-                    DescribeConfigs,
+                    operation,
                     resource.resource_type,
                     &resource.resource_name,
                 )

@@ -1,5 +1,6 @@
 //! APIs that read and change the properties of topics, brokers, groups and client-metrics subscriptions.
 
+pub mod activity_report;
 pub mod alter;
 pub mod clock_report;
 pub mod describe;
@@ -9,6 +10,7 @@ pub mod disk_report;
 pub mod import_support;
 pub mod list_resources;
 pub mod memory_report;
+pub mod progress_report;
 pub mod replica_report;
 mod report;
 pub mod software_report;

@@ -14,9 +14,8 @@ use trialog_sasl::Mechanism;
 use trialog_wire::ids::ConnId;
 use trialog_wire::{ApiKey, Reader, RequestHeader};
 
-use super::throttling::is_from_node;
-use super::{Connections, Response};
-use crate::api::context::{Principal, RequestContext};
+use super::{Connections, RowHandle};
+use crate::api::context::Principal;
 use crate::instrumentation::Mutant;
 
 /// The stage of a connection's authentication.
@@ -113,16 +112,6 @@ impl Connections {
         period.replace(first.min(now.0)..=last.max(now.0))
     }
 
-    /// Remembers that the connection is a node's, if the `response` to its request shows that.
-    pub(super) fn note_node_request(&mut self, ctx: &RequestContext, response: &Response) {
-        if let Response::Frame(_, errors) = response
-            && is_from_node(ctx, errors)
-            && let Some(connection) = self.connections.get_mut(&ctx.conn)
-        {
-            connection.is_from_node = true;
-        }
-    }
-
     /// Closes the connections of the clients whose user has no SCRAM credential any more.
     ///
     /// Those between nodes stay, or a mistaken deletion would stop the cluster before it can be
@@ -163,6 +152,7 @@ impl Connections {
     pub fn set_principal(&mut self, conn: ConnId, name: String) {
         if let Some(connection) = self.connections.get_mut(&conn) {
             connection.client.principal = Principal(name.into());
+            connection.activity_row = RowHandle::default();
         }
     }
 

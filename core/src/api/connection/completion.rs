@@ -12,6 +12,7 @@ use trialog_wire::{
 
 use super::Connections;
 use super::queries::is_query;
+use super::throttling::is_from_node;
 use crate::api::context::RequestContext;
 use crate::api::response_memory::{Charge, Payload};
 use crate::instrumentation::{Mark, Mutant};
@@ -173,7 +174,7 @@ impl Connections {
             response = Response::Close(CloseWhy::ResponseBudget);
         }
         self.charge_response(cx, ctx, &mut response);
-        self.note_node_request(ctx, &response);
+        self.note_sender(cx, ctx, &response);
         let response = response.wrap(cx, ctx);
         let (bytes, errors) = match &response {
             Response::Frame(frame, errors) => (frame.len(), *errors),
@@ -191,6 +192,28 @@ impl Connections {
             errors,
         }));
         self.finish(cx, ctx.conn, ctx.id, response, charge);
+    }
+
+    /// Remembers that the connection is a node's, if the `response` to its request shows that.
+    /// Otherwise counts the request for its client.
+    fn note_sender(&mut self, cx: &mut Cx, ctx: &RequestContext, response: &Response) {
+        let Some(connection) = self.connections.get_mut(&ctx.conn) else {
+            return;
+        };
+        let bytes_out = match response {
+            Response::Frame(_, errors) if is_from_node(ctx, errors) => {
+                connection.is_from_node = true;
+                return;
+            }
+            Response::Frame(frame, _) => frame.len() as u64,
+            Response::None | Response::Close(_) => 0,
+        };
+        // The broker that forwards a request counts it.
+        if !ctx.on_controller_listener && !ctx.from_replica {
+            let (sender, bytes_in) = (connection.sender(), ctx.size_bytes.into());
+            self.activity
+                .count_request(cx.now.mono, sender, bytes_in, bytes_out, cx.out);
+        }
     }
 
     /// Stores a response, and sends those that no earlier request holds back. Only a frame without a valid header, which has no

@@ -115,6 +115,9 @@ impl Connections {
             let value = image.quotas.get(changed).copied();
             self.throttles.quotas.set(&changed.0, &changed.1, value);
         }
+        if !delta.quotas.is_empty() {
+            self.activity.end_throttles(now);
+        }
         while !delta.quotas.is_empty()
             && let Some(&(end, conn)) = self.throttles.ends.last()
             && end > now
@@ -282,11 +285,14 @@ impl Connections {
         report(conn, kind, delay, out);
         if !delay.is_zero()
             && delay > self.throttles.remaining(now, conn)
-            && self
-                .connections
-                .get(&conn)
-                .is_some_and(|open| !open.is_gone())
+            && let Some(connection) = self.connections.get_mut(&conn)
+            && !connection.is_gone()
         {
+            // A new connection has no user yet, and the warning at its close names its address.
+            if kind != QuotaKind::Connection {
+                self.activity
+                    .count_throttle(now, connection.sender(), kind, delay, out);
+            }
             self.throttles.pause_until(conn, now + delay);
             self.update_pause(conn, out);
         }

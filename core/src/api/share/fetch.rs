@@ -398,6 +398,10 @@ impl PendingFetch {
                     .map(|range| range.last_offset - range.first_offset + 1)
                     .sum::<i64>();
                 (demand.bytes, demand.at_least_one) = (demand.bytes.saturating_sub(bytes), false);
+                let index = PartitionIndex(key.partition);
+                if let Some(local) = env.logs.partitions.find_mut(key.topic, index) {
+                    local.counters.count_fetch(bytes as u64);
+                }
                 cx.out.event(Event::Traffic {
                     topic: topic.name.clone(),
                     flow: Flow::Consumed,

@@ -28,7 +28,7 @@ const PARTITION_ERRORS_UNTIL: i16 = 12;
 /// Builds the response from the partitions' results, and reports their bytes.
 pub(super) fn build(
     cx: &mut Cx,
-    logs: &LocalLogs,
+    logs: &mut LocalLogs,
     ctx: &RequestContext,
     reader: Reader,
     session_id: i32,
@@ -52,6 +52,13 @@ pub(super) fn build(
         for result in results {
             if let Some(topic) = topic {
                 report_traffic(cx, &topic.name, flow, result);
+                if flow == Flow::Consumed
+                    && !ctx.checks_stray
+                    && !result.records.is_empty()
+                    && let Some(local) = logs.partitions.find_mut(topic.id, result.key.partition)
+                {
+                    local.counters.count_fetch(result.records.len() as u64);
+                }
             }
             let records = std::mem::take(&mut result.records);
             let mut partition = partition_data(ctx.version, reader, result, records);

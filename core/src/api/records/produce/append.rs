@@ -162,7 +162,8 @@ fn try_append(
     let appended = appended.map_err(|error| Outcome::rejected(error, log_start))?;
     if appended.duplicate {
         cx.out.mark(trialog_log::Mark::DuplicateBatch);
-    } else if let Some(partition) = logs.partitions.of(log) {
+    } else if let Some(partition) = logs.partitions.of_mut(log) {
+        partition.counters.count_produce(bytes);
         cx.out.event(Event::Traffic {
             topic: partition.topic.clone(),
             flow: Flow::Produced,

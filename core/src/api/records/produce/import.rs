@@ -91,6 +91,9 @@ impl Import {
                 .last
                 .next();
         }
+        if let Some(partition) = logs.partitions.of_mut(log) {
+            partition.counters.count_produce(self.block.len() as u64);
+        }
         let counts = self.scanned.batches.iter().map(|batch| batch.header.count);
         cx.out.event(Event::Traffic {
             topic,

@@ -1,0 +1,43 @@
+//! Tells a stuck group from a slow one.
+//!
+//! A group is stuck in a partition if a member owns it, a record waits in it, and the group has
+//! neither committed another offset there nor rebalanced, all for the time of `--stuck-after`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use trialog_client::{Client, TopicPartition};
+use trialog_core::api::progress_report;
+use trialog_core::wire::Str;
+
+use super::Progress;
+use crate::tools::options::timeout;
+
+/// The flag that defines a stuck group.
+#[derive(clap::Args)]
+pub struct StuckAfter {
+    /// Mark a group as stuck once a record has waited this long for a member that commits no progress. Keep it above the commit interval of your consumers.
+    // Kafka Connect commits every 60 s.
+    #[arg(long = "stuck-after", value_name = "DURATION", default_value = "90s", value_parser = timeout)]
+    pub time: Duration,
+}
+
+/// For each assigned partition, the time without a new offset or a rebalance. `None` if the
+/// coordinator does not report that, as in Apache Kafka.
+pub fn stalled(
+    client: &mut Client,
+    id: &Str,
+    group: &Progress,
+) -> Option<BTreeMap<TopicPartition, Duration>> {
+    let response = client.call_coordinator(id, &progress_report::request(id));
+    let report = progress_report::read(&response.ok()?)?;
+    let assigned = group.assigned.iter();
+    let mut times = BTreeMap::from_iter(assigned.map(|key| (key.clone(), report.assigned_for)));
+    for offset in &report.offsets {
+        let key = TopicPartition::new(&offset.topic, offset.partition);
+        if let Some(time) = times.get_mut(&key) {
+            *time = offset.unchanged_for.min(*time);
+        }
+    }
+    Some(times)
+}

@@ -1,0 +1,101 @@
+//! The verdict of `group describe` on whether a group is stuck, from a single look at it.
+
+use std::time::Duration;
+
+use serde::Serialize;
+use trialog_client::{Client, Offsets, TopicPartition};
+use trialog_core::wire::Str;
+
+use crate::lag::{self, Backlog, Lookahead, Progress, Readable};
+use crate::output::{plain, some_of};
+
+#[derive(Serialize)]
+pub struct Verdict {
+    /// `None` if that is unknown.
+    stuck: Option<bool>,
+    stuck_partitions: Vec<String>,
+    /// The least time for which they have been stuck.
+    #[serde(skip)]
+    time: Duration,
+    /// Why `stuck` is unknown although the group commits nothing; otherwise empty.
+    #[serde(skip)]
+    obstacle: &'static str,
+}
+
+/// `ends` are the high watermarks of the group's partitions.
+pub fn find(
+    client: &mut Client,
+    id: &Str,
+    group: &Progress,
+    ends: &Offsets,
+    stuck_after: Duration,
+) -> Verdict {
+    let mut verdict = Verdict {
+        stuck: Some(false),
+        stuck_partitions: Vec::new(),
+        time: Duration::MAX,
+        obstacle: "",
+    };
+    let is_behind = |key: &&TopicPartition| {
+        let committed = group.committed.get(key).unwrap_or(&0);
+        ends.get(key).is_some_and(|end| end > committed)
+    };
+    let mut suspects = lag::distinct(group.assigned.iter().filter(is_behind));
+    if suspects.is_empty() || group.share_lags.is_some() {
+        return verdict;
+    }
+    let Some(stalled) = lag::stalled(client, id, group) else {
+        verdict.stuck = None;
+        return verdict;
+    };
+    suspects.retain(|key| stalled[key] >= stuck_after);
+    let readable = Readable::read(client, &suspects);
+    let unread = suspects
+        .iter()
+        .filter_map(|key| readable.unread(group, key));
+    let positions = Vec::from_iter(unread.map(|(position, _)| position));
+    let mut lookahead = Lookahead::default();
+    lookahead.scan(client, &readable, &positions);
+    for position in &positions {
+        match lookahead.backlog(&readable, position) {
+            Some(backlog) if backlog.is_older_than(stuck_after) => {
+                verdict.stuck_partitions.push(position.0.to_string());
+                let age = backlog.age().unwrap_or_default();
+                verdict.time = verdict.time.min(age).min(stalled[&position.0]);
+            }
+            Some(Backlog::Unexamined(_)) => {
+                verdict.stuck = None;
+                verdict.obstacle = if lookahead.denied.is_empty() {
+                    "the next records could not be fetched"
+                } else {
+                    "it takes Read on the topic to tell records from transaction markers"
+                };
+            }
+            Some(Backlog::Empty | Backlog::Records { .. }) | None => {}
+        }
+    }
+    if !verdict.stuck_partitions.is_empty() {
+        verdict.stuck = Some(true);
+    }
+    verdict
+}
+
+impl Verdict {
+    /// `None` unless the group is stuck, or commits nothing and may be.
+    pub fn text(&self) -> Option<String> {
+        if self.stuck == Some(true) {
+            let time = humantime::format_duration(Duration::from_secs(self.time.as_secs()));
+            let partitions = plain(&some_of(&self.stuck_partitions));
+            Some(format!(
+                "records have waited {time} for a commit in {partitions}"
+            ))
+        } else if self.obstacle.is_empty() {
+            None
+        } else {
+            Some(format!(
+                "unknown. It commits nothing, but {}.",
+                self.obstacle
+            ))
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! The rate, lag and stuck partitions of each group, over a series of samples.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use serde::Serialize;
+use trialog_client::{Client, Offsets, TopicPartition, groups};
+use trialog_core::wire::Str;
+
+use super::per_second;
+use super::sample::Sample;
+use crate::lag::{self, Backlog, Lookahead, Progress, Readable};
+
+/// Consumers commit every few seconds, so their rate is measured over up to this time.
+const RATE_WINDOW: Duration = Duration::from_secs(30);
+/// Of the partitions in which a group has advanced, only the most lagging are examined.
+const EXAMINED_PER_GROUP: usize = 4;
+
+#[derive(Serialize)]
+pub struct GroupRow {
+    pub group: String,
+    pub r#type: String,
+    pub state: String,
+    pub members: Option<usize>,
+    /// How fast its committed offsets advance.
+    pub records_per_second: Option<f64>,
+    pub lag: Option<i64>,
+    /// The age of the oldest record that waits.
+    pub lag_seconds: Option<u64>,
+    pub stuck_partitions: Vec<String>,
+}
+
+/// What earlier samples have shown of the groups.
+pub struct GroupWatch {
+    stuck_after: Duration,
+    pub lookahead: Lookahead,
+    histories: BTreeMap<Str, History>,
+}
+
+#[derive(Default)]
+struct History {
+    /// The start and length of recent intervals, and the offsets that the group advanced in each.
+    advances: VecDeque<(Instant, Duration, u64)>,
+    /// How long a record has been seen to wait for a member, since the partition's last commit.
+    /// Unlike the coordinator's report, it covers Apache Kafka and a group that keeps rebalancing.
+    waits: BTreeMap<TopicPartition, Duration>,
+}
+
+impl GroupWatch {
+    pub fn new(stuck_after: Duration) -> GroupWatch {
+        GroupWatch {
+            stuck_after,
+            lookahead: Lookahead::default(),
+            histories: BTreeMap::new(),
+        }
+    }
+
+    pub fn rows(&mut self, client: &mut Client, before: &Sample, after: &Sample) -> Vec<GroupRow> {
+        self.look_ahead(client, before, after);
+        self.histories.retain(|id, _| after.groups.contains_key(id));
+        let mut rows = Vec::new();
+        for (id, group) in &after.groups {
+            let mut row = GroupRow {
+                group: id.to_string(),
+                r#type: groups::type_of(&group.listed),
+                state: group.listed.group_state.to_string(),
+                members: group.members,
+                records_per_second: None,
+                lag: None,
+                lag_seconds: None,
+                stuck_partitions: Vec::new(),
+            };
+            if let Some(progress) = &group.progress {
+                let backlogs = self.backlogs(progress, &after.readable);
+                row.lag = progress.total(|key| match &progress.share_lags {
+                    Some(lags) => lags.get(key).copied(),
+                    None => Some(backlogs.get(key)?.count()),
+                });
+                row.lag_seconds = lag_seconds(row.lag, &backlogs);
+                let history = self.histories.entry(id.clone()).or_default();
+                if let Some(earlier) = committed(before, id) {
+                    let interval = (before.time, after.time - before.time);
+                    row.records_per_second = Some(history.add_advance(interval, earlier, progress));
+                    history.add_waits(interval.1, earlier, progress, &backlogs);
+                }
+                row.stuck_partitions = self.stuck(client, id, progress, &backlogs);
+            }
+            rows.push(row);
+        }
+        rows.sort_by_key(|row| {
+            let is_stuck = !row.stuck_partitions.is_empty();
+            let has_members = row.members.is_some_and(|members| members > 0);
+            let rate = row.records_per_second.unwrap_or_default().ceil() as u64;
+            Reverse((is_stuck, has_members || rate > 0, row.lag, rate))
+        });
+        rows
+    }
+
+    /// Examines the partitions without progress first, because they may be stuck.
+    fn look_ahead(&mut self, client: &mut Client, before: &Sample, after: &Sample) {
+        let (mut standing, mut advancing) = (Vec::new(), Vec::new());
+        for (id, group) in &after.groups {
+            let Some(progress) = group.progress.as_ref().filter(|it| it.share_lags.is_none())
+            else {
+                continue;
+            };
+            let partitions = progress.partitions.iter();
+            let unread = partitions.filter_map(|key| after.readable.unread(progress, key));
+            let mut unread = Vec::from_iter(unread.filter(|(_, count)| *count > 0));
+            unread.sort_by_key(|(_, count)| Reverse(*count));
+            let earlier = committed(before, id).unwrap_or(&progress.committed);
+            let limit = advancing.len() + EXAMINED_PER_GROUP;
+            for (position, _) in unread {
+                if earlier.get(&position.0) == progress.committed.get(&position.0) {
+                    standing.push(position);
+                } else if advancing.len() < limit {
+                    advancing.push(position);
+                }
+            }
+        }
+        self.lookahead
+            .retain(&standing.iter().chain(&advancing).collect());
+        self.lookahead.scan(client, &after.readable, &standing);
+        self.lookahead.scan(client, &after.readable, &advancing);
+    }
+
+    /// Empty for a share group.
+    fn backlogs(&self, group: &Progress, readable: &Readable) -> BTreeMap<TopicPartition, Backlog> {
+        let partitions = group
+            .partitions
+            .iter()
+            .filter(|_| group.share_lags.is_none());
+        BTreeMap::from_iter(partitions.filter_map(|key| {
+            let (position, _) = readable.unread(group, key)?;
+            Some((key.clone(), self.lookahead.backlog(readable, &position)?))
+        }))
+    }
+
+    fn stuck(
+        &self,
+        client: &mut Client,
+        id: &Str,
+        group: &Progress,
+        backlogs: &BTreeMap<TopicPartition, Backlog>,
+    ) -> Vec<String> {
+        let is_long = |time: Option<&Duration>| time.is_some_and(|time| *time >= self.stuck_after);
+        let is_old = |key: &TopicPartition| {
+            let backlog = backlogs.get(key);
+            backlog.is_some_and(|backlog| backlog.is_older_than(self.stuck_after))
+        };
+        let mut stalled = BTreeMap::new();
+        if group.assigned.iter().any(is_old) {
+            stalled = lag::stalled(client, id, group).unwrap_or_default();
+        }
+        let waits = &self.histories[id].waits;
+        let assigned = group.assigned.iter();
+        let stuck = assigned
+            .filter(|key| is_long(waits.get(key)) || (is_old(key) && is_long(stalled.get(key))));
+        stuck.map(ToString::to_string).collect()
+    }
+}
+
+impl History {
+    /// Returns the rate over the recent intervals. A rewind counts as no advance.
+    fn add_advance(
+        &mut self,
+        (start, time): (Instant, Duration),
+        earlier: &Offsets,
+        group: &Progress,
+    ) -> f64 {
+        let advances = group.committed.iter().filter_map(|(key, offset)| {
+            u64::try_from(offset.saturating_sub(*earlier.get(key)?)).ok()
+        });
+        let advance = advances.fold(0, u64::saturating_add);
+        self.advances
+            .retain(|(old, ..)| start + time - *old <= RATE_WINDOW);
+        self.advances.push_back((start, time, advance));
+        let advances = self.advances.iter().map(|(.., advance)| *advance);
+        let time = self.advances.iter().map(|(_, time, _)| *time).sum();
+        per_second(advances.fold(0, u64::saturating_add), time)
+    }
+
+    fn add_waits(
+        &mut self,
+        time: Duration,
+        earlier: &Offsets,
+        group: &Progress,
+        backlogs: &BTreeMap<TopicPartition, Backlog>,
+    ) {
+        let waits = backlogs.iter().filter(|(key, backlog)| {
+            matches!(backlog, Backlog::Records { .. })
+                && earlier.get(key) == group.committed.get(key)
+        });
+        let waits = waits.map(|(key, _)| {
+            let waited = match self.waits.get(key) {
+                Some(waited) if group.assigned.contains(key) => *waited + time,
+                Some(waited) => *waited,
+                None => Duration::ZERO,
+            };
+            (key.clone(), waited)
+        });
+        self.waits = waits.collect();
+    }
+}
+
+fn committed<'a>(sample: &'a Sample, id: &Str) -> Option<&'a Offsets> {
+    Some(&sample.groups.get(id)?.progress.as_ref()?.committed)
+}
+
+/// `None` if records may wait, and none of them has been examined.
+fn lag_seconds(lag: Option<i64>, backlogs: &BTreeMap<TopicPartition, Backlog>) -> Option<u64> {
+    if lag == Some(0) {
+        return Some(0);
+    }
+    let ages = backlogs.values().filter_map(|backlog| backlog.age());
+    ages.max().map(|age| age.as_secs())
+}
