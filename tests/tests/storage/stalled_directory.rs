@@ -37,7 +37,7 @@ impl Drop for Stall<'_> {
 fn a_stalled_directory_is_isolated() {
     with_both_drivers(|with_driver| {
         let fs = CrashFs::mount().expect("FUSE is available");
-        stall_one_directory(with_driver, &fs.path(), || Stall::begin(&fs));
+        stall_one_directory(with_driver, &fs.path(), 1, || Stall::begin(&fs));
     });
 }
 
@@ -50,7 +50,7 @@ fn a_frozen_ext4_or_xfs_is_isolated() {
             let image = home.path().join("image");
             kind.format(&image);
             let mount = Mount::new(&image, &home.path().join("volume"));
-            stall_one_directory(with_driver, mount.path(), || mount.freeze());
+            stall_one_directory(with_driver, mount.path(), 1, || mount.freeze());
         });
     }
 }
@@ -63,7 +63,8 @@ fn a_stalled_device_below_ext4_is_isolated() {
         let image = fs.path().join("image");
         FileSystem::Ext4.format(&image);
         let mount = Mount::new(&image, &home.path().join("volume"));
-        stall_one_directory(with_driver, mount.path(), || Stall::begin(&fs));
+        // The page cache still takes the records, which suffices for `acks=1`.
+        stall_one_directory(with_driver, mount.path(), -1, || Stall::begin(&fs));
     });
 }
 
@@ -74,10 +75,11 @@ fn with_both_drivers(test: impl Fn(fn(Setup) -> Setup) + Sync) {
     });
 }
 
-/// `volume` is stalled until the result of `stall` is dropped.
+/// `volume` is stalled until the result of `stall` is dropped. Until then, no write with `acks` succeeds.
 fn stall_one_directory<S>(
     with_driver: fn(Setup) -> Setup,
     volume: &Path,
+    acks: i16,
     stall: impl FnOnce() -> S,
 ) {
     let home = tempfile::tempdir().unwrap();
@@ -124,7 +126,7 @@ fn stall_one_directory<S>(
     let mut blocked = broker.client();
     let send = |&index| {
         blocked
-            .send(PRODUCE, &produce_request("t", index, 1, record.clone()))
+            .send(PRODUCE, &produce_request("t", index, acks, record.clone()))
             .unwrap()
     };
     let requests: Vec<i32> = stalled.iter().map(send).collect();
