@@ -177,8 +177,8 @@ impl Exchange {
         if let Some(region) = region.filter(|region| is_identifier(region)) {
             cause += &format!(". The bucket's region is {region}");
         }
-        // Some servers ignore the range for an empty object.
-        let is_empty_object = status == 200
+        // Some servers ignore the range for an empty object, and Azurite sends an empty range.
+        let has_no_bytes = matches!(status, 200 | 206)
             && header(CONTENT_LENGTH.as_str()) == Some("0")
             && head.headers.contains_key(ETAG);
         let names = |header: &str| document.to_ascii_lowercase().contains(header);
@@ -205,7 +205,7 @@ impl Exchange {
                 error: classify(status, code.unwrap_or_default()),
                 cause,
             },
-            is_empty: head.status == StatusCode::RANGE_NOT_SATISFIABLE || is_empty_object,
+            is_empty: head.status == StatusCode::RANGE_NOT_SATISFIABLE || has_no_bytes,
             // Amazon's error code is only InvalidRequest, and its message names the header.
             needs_checksum: self.service == Service::S3 && status == 400 && names("content-md5"),
             is_bad_request: status == 400,

@@ -58,7 +58,7 @@ fn a_container_behaves_like_a_bucket() {
         bucket.put_new("key", data("abc")).expect("a write");
         let error = bucket.put_new("key", data("new")).expect_err("an object");
         assert_eq!(error.kind, ErrorKind::Exists, "{error}");
-        for (start, end, text) in [(0, u64::MAX, "abc"), (1, 2, "b"), (1, 1, ""), (7, 9, "")] {
+        for (start, end, text) in [(0, u64::MAX, "abc"), (1, 2, "b"), (3, 9, ""), (7, 9, "")] {
             assert_eq!(bucket.get("key", start..end).expect("a read"), text);
         }
         for _ in 0..2 {
