@@ -33,7 +33,7 @@ fn list_points(mock: &Mock, own: &[(&str, &str)], flags: &[&str]) -> String {
 fn start_azure() -> Mock {
     let mock = Mock::http();
     mock.inject(|request| {
-        let path = &request.path;
+        let path = &request.path[1..];
         let body = if request.operation == Operation::List {
             "<EnumerationResults><Blobs/><NextMarker/></EnumerationResults>".to_owned()
         } else {
@@ -46,7 +46,7 @@ fn start_azure() -> Mock {
 
 #[test]
 fn each_kind_of_credentials_is_used() {
-    const LOGIN: &str = "Bearer /login/tenant/oauth2/v2.0/token";
+    const LOGIN: &str = "Bearer login/tenant/oauth2/v2.0/token";
     let (mock, home) = (start_azure(), tempfile::tempdir().expect("a directory"));
     let file = home.path().join("token");
     fs::write(&file, SECRET).expect("a file");
@@ -73,10 +73,10 @@ fn each_kind_of_credentials_is_used() {
             &[client, tenant, ("AZURE_CLIENT_SECRET", SECRET)],
             Some(LOGIN),
         ),
-        (&[client], Some("Bearer /identity")),
+        (&[client], Some("Bearer identity")),
         (
             &[("AZURE_STORAGE_KEY", " "), (string, "")],
-            Some("Bearer /identity"),
+            Some("Bearer identity"),
         ),
         (&[("AZURE_STORAGE_TOKEN", "static")], Some("Bearer static")),
     ];

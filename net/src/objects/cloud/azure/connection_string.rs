@@ -81,24 +81,27 @@ mod tests {
 
     #[test]
     fn the_endpoint_follows_from_the_fields() {
+        let (derived, own) = ("a.blob.cloud.invalid", "c.invalid");
         for (text, expected) in [
             ("AccountName=a;EndpointSuffix=core.windows.net", None),
             (
                 "accountname=a; EndpointSuffix=cloud.invalid;",
-                Some("https://a.blob.cloud.invalid"),
+                Some(format!("https://{derived}")),
             ),
             (
                 "DefaultEndpointsProtocol=http;AccountName=a;EndpointSuffix=cloud.invalid",
-                Some("http://a.blob.cloud.invalid"),
+                Some(format!("http://{derived}")),
             ),
             (
-                "AccountName=a;EndpointSuffix=b;BlobEndpoint=https://c.invalid/;QueueEndpoint=d",
-                Some("https://c.invalid/"),
+                &format!(
+                    "AccountName=a;EndpointSuffix=b;BlobEndpoint=https://{own};QueueEndpoint=d"
+                ),
+                Some(format!("https://{own}")),
             ),
         ] {
             let fields = fields(text).expect(text);
             let endpoint = fields.get(Config::Endpoint);
-            assert_eq!(endpoint.map(|url| url.value.as_str()), expected, "{text}");
+            assert_eq!(endpoint.map(|url| url.value.clone()), expected, "{text}");
         }
     }
 
@@ -111,7 +114,7 @@ mod tests {
             "DefaultEndpointsProtocol=secret",
             "AccountName=a;EndpointSuffix=secret/",
             "AccountName=secret/;EndpointSuffix=b",
-            "BlobEndpoint=https://a.invalid/?sig=secret",
+            "BlobEndpoint=a.invalid/?sig=secret",
         ] {
             let message = fields(text).err().expect(text);
             assert!(!message.contains("sec"), "{message}");
