@@ -7,6 +7,8 @@ use std::fmt::Display;
 
 use tokio::time::Instant;
 use trialog_core::acl::{self, Acl, Operation, ResourceType};
+use trialog_core::config::replication::LOWERED_MIN_ISR;
+use trialog_core::config::topic_key::MIN_INSYNC_REPLICAS;
 use trialog_core::event::{AdminChange, AuditEvent, Level, OffsetReset, Requester};
 use trialog_core::sasl::url::HIDDEN;
 use trialog_core::wire::{F64Bits, Str};
@@ -101,8 +103,14 @@ fn log_change(limiter: &mut Limiter, by: &Requester, change: &AdminChange) {
             replication_factor,
             configs,
         } => {
+            // The controller has added this one.
+            let lowered = (MIN_INSYNC_REPLICAS.name, LOWERED_MIN_ISR);
+            let configs = configs
+                .iter()
+                .map(|(name, value)| (name.as_str(), value.as_str()));
+            let configs = Vec::from_iter(configs.filter(|config| *config != lowered));
             let configs = (!configs.is_empty()).then(|| {
-                list(configs, |(name, value)| {
+                list(&configs, |(name, value)| {
                     format!("{name}={}", shown(name, value))
                 })
             });
