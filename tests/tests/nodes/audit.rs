@@ -45,11 +45,11 @@ fn commands() -> Vec<(String, Value)> {
             json!({"event": "config_changed", "property": "my.plugin.token", "value": "[hidden]"}),
         ),
         (
-            "user set bob",
+            "user set bob --mechanism SCRAM-SHA-512",
             json!({"event": "credential_set", "name": "bob", "replaced": false}),
         ),
         (
-            "user set bob",
+            "user set bob --mechanism SCRAM-SHA-512",
             json!({"event": "credential_set", "name": "bob", "replaced": true}),
         ),
         (

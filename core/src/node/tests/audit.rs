@@ -4,15 +4,18 @@ use std::time::Duration;
 
 use trialog_base::event::{AdminChange, Event, OffsetReset};
 use trialog_wire::create_partitions_request::CreatePartitionsTopic;
-use trialog_wire::ids::{ConnId, Offset, PartitionIndex};
+use trialog_wire::ids::{ConnId, Offset, PartitionIndex, ProducerId};
 use trialog_wire::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use trialog_wire::leave_group_request::MemberIdentity;
 use trialog_wire::metadata_request::MetadataRequestTopic;
 use trialog_wire::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use trialog_wire::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
+use trialog_wire::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use trialog_wire::{
-    CreatePartitionsRequest, CreateTopicsRequest, DeleteGroupsRequest, ErrorCode,
-    FindCoordinatorRequest, IncrementalAlterConfigsRequest, MetadataRequest, OffsetCommitRequest,
-    OffsetDeleteRequest,
+    ConsumerGroupHeartbeatRequest, CreatePartitionsRequest, CreateTopicsRequest,
+    DeleteGroupsRequest, ErrorCode, FindCoordinatorRequest, IncrementalAlterConfigsRequest,
+    LeaveGroupRequest, MetadataRequest, OffsetCommitRequest, OffsetDeleteRequest,
+    WriteTxnMarkersRequest,
 };
 
 use super::clients::{create_topic, topic_request};
@@ -296,4 +299,61 @@ fn only_offsets_and_groups_that_exist_are_reported_as_deleted() {
         AdminChange::GroupDeleted("g".into()),
     ];
     assert_eq!(world.take_changes(), expected);
+}
+
+#[test]
+fn a_removed_member_is_reported_once() {
+    let mut world = coordinator();
+    let conn = world.connect();
+    let join = ConsumerGroupHeartbeatRequest {
+        group_id: "g".into(),
+        member_id: "m".into(),
+        instance_id: Some("worker-1".into()),
+        rebalance_timeout_ms: 10_000,
+        subscribed_topic_names: Some(vec!["t".into()]),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    assert_eq!(world.call(conn, 1, &join).error_code, ErrorCode::NONE);
+    let removal = LeaveGroupRequest {
+        group_id: "g".into(),
+        members: vec![MemberIdentity {
+            group_instance_id: join.instance_id,
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    world.call(conn, 5, &removal);
+    world.call(conn, 5, &removal);
+    let expected = AdminChange::MemberRemoved {
+        group: "g".into(),
+        member: "worker-1".into(),
+    };
+    assert_eq!(world.take_changes(), [expected]);
+}
+
+#[test]
+fn an_administrators_marker_is_reported() {
+    let mut world = coordinator();
+    let conn = world.connect();
+    let abort = WriteTxnMarkersRequest {
+        markers: vec![WritableTxnMarker {
+            producer_id: 7,
+            topics: vec![WritableTxnMarkerTopic {
+                name: "t".into(),
+                partition_indexes: vec![1, 9],
+                ..Default::default()
+            }],
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    world.call(conn, 1, &abort);
+    let expected = AdminChange::TransactionEnded {
+        topic: "t".into(),
+        partition: PartitionIndex(1),
+        producer: ProducerId(7),
+        is_commit: false,
+    };
+    assert_eq!(world.take_changes(), [expected]);
 }
