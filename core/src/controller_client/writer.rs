@@ -1,12 +1,11 @@
 //! Appends the local controller's decisions to the metadata log. Remote and local brokers are both served through it.
 
-use trialog_base::event::AdminChange;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_controller::{Controller, Outcome, QuorumFeatures, VersionedRecord};
 use trialog_log::LogStore;
 use trialog_metadata::features::KRAFT_VERSION;
-use trialog_quorum::Quorum;
+use trialog_quorum::{AppendedChange, Quorum};
 use trialog_wire::ids::{NodeId, Offset};
 use trialog_wire::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, BrokerRegistrationRequest,
@@ -14,8 +13,6 @@ use trialog_wire::{
     UpdateFeaturesResponse,
 };
 
-use crate::api::audit::UncommittedChanges;
-use crate::api::context::RequestContext;
 use crate::instrumentation::Mutant;
 
 /// This node's controller with the metadata log. Borrowed for one call.
@@ -60,23 +57,20 @@ impl MetadataWriter<'_> {
         }
     }
 
-    /// Decides UpdateFeatures. The quorum itself appends a new `kraft.version`.
+    /// Decides UpdateFeatures. The quorum itself appends a new `kraft.version`, which is returned too.
     pub fn update_features(
         &mut self,
         cx: &mut Cx,
-        ctx: &RequestContext,
         request: &UpdateFeaturesRequest,
-        changes: &mut UncommittedChanges,
-    ) -> Outcome<UpdateFeaturesResponse> {
+        version: i16,
+    ) -> (Outcome<UpdateFeaturesResponse>, Option<AppendedChange>) {
         let upgraded = self.quorum.upgraded_voters();
         let quorum = QuorumFeatures {
             kraft_version: self.quorum.kraft_version(),
             voters: self.quorum.voters().ids(),
             upgrade_obstacle: upgraded.as_ref().err().cloned(),
         };
-        let outcome = self
-            .controller
-            .update_features(request, ctx.version, &quorum);
+        let outcome = self.controller.update_features(request, version, &quorum);
         let mut updates = request.feature_updates.iter();
         let update = updates.rfind(|update| update.feature == KRAFT_VERSION);
         if update.is_some_and(|update| update.max_version_level > quorum.kraft_version)
@@ -85,14 +79,9 @@ impl MetadataWriter<'_> {
             && let Ok(voters) = upgraded
         {
             let appended = self.quorum.upgrade(cx, self.store, &voters);
-            let change = AdminChange::Feature {
-                name: KRAFT_VERSION.into(),
-                level: self.quorum.kraft_version(),
-                previous: quorum.kraft_version,
-            };
-            changes.on_control_appended(ctx, appended, change);
+            return (outcome, Some(appended));
         }
-        outcome
+        (outcome, None)
     }
 
     /// Starts to register a broker. Returns the response if the request is rejected.

@@ -244,7 +244,7 @@ api_table! {
         AlterUserScramCredentials(Both, ForwardWrite, Cluster(Alter)): Decision::admin(node.controller.alter_scram_credentials(&request)) => commit;
         UnregisterBroker(Both, ForwardWrite, Cluster(Alter)): Decision::admin(node.controller.unregister_broker(&request)) => commit;
         UnregisterController(Both, ForwardWrite, Cluster(Alter)): Decision::admin(node.controller.unregister_controller(&request)) => commit;
-        UpdateFeatures(Both, ForwardWrite, Cluster(Alter)): Decision::admin(writer!(node).update_features(cx, &ctx, &request, &mut node.api.commits.changes)) => commit;
+        UpdateFeatures(Both, ForwardWrite, Cluster(Alter)): node.api.commits.update_features(cx, &mut writer!(node), &ctx, &request) => commit;
 
         // ACLs
         CreateAcls(Both, ForwardWrite, Cluster(Alter)): Decision::admin(node.controller.create_acls(&request, cx.rng)) => commit;

@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
-use trialog_base::event::{Event, Level};
+use trialog_base::event::{AdminChange, Event, Level};
 use trialog_base::io::{CloseWhy, Cx};
 use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_controller::Outcome;
+use trialog_metadata::features::KRAFT_VERSION;
 use trialog_wire::ids::{LeaderEpoch, NodeId, Offset};
 use trialog_wire::{
     BrokerHeartbeatResponse, BrokerRegistrationRequest, CreatePartitionsResponse,
-    CreateTopicsResponse, ErrorCode, Message, Str,
+    CreateTopicsResponse, ErrorCode, Message, Str, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 
 use super::new_logs::{HeldResponse, send_when_open};
@@ -201,6 +202,27 @@ impl Commits {
             Barrier::Commit => writer.append(cx, &outcome.records),
         };
         Some(Uncommitted { held, last })
+    }
+
+    /// Handles UpdateFeatures.
+    pub fn update_features(
+        &mut self,
+        cx: &mut Cx,
+        writer: &mut MetadataWriter,
+        ctx: &RequestContext,
+        request: &UpdateFeaturesRequest,
+    ) -> Decision<UpdateFeaturesResponse> {
+        let previous = writer.quorum.kraft_version();
+        let (outcome, upgrade) = writer.update_features(cx, request, ctx.version);
+        if let Some(appended) = upgrade {
+            let change = AdminChange::Feature {
+                name: KRAFT_VERSION.into(),
+                level: writer.quorum.kraft_version(),
+                previous,
+            };
+            self.changes.on_control_appended(ctx, appended, change);
+        }
+        Decision::admin(outcome)
     }
 
     /// Handles BrokerRegistration. The broker epoch is known only after the controller has written the registration.
