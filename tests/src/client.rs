@@ -89,6 +89,11 @@ impl Client {
         self.stream.tcp()
     }
 
+    /// Sends a frame that is encoded already, also over TLS.
+    pub fn send_frame(&mut self, frame: &[u8]) -> io::Result<()> {
+        self.stream.write_all(frame)
+    }
+
     /// Sends one request and returns its correlation id.
     pub fn send<R: Request>(&mut self, version: i16, body: &R) -> io::Result<i32> {
         self.send_as(version, version, body)

@@ -1,7 +1,5 @@
 //! A transactional producer that sends single requests in chosen versions, and returns their error codes.
 
-use std::io::Write;
-
 use bytes::Bytes;
 use trialog_core::ids::{ProducerId, Uuid};
 use trialog_core::wire::batch::{
@@ -31,10 +29,7 @@ const TRANSIENT: [ErrorCode; 5] = [
 pub fn call<R: Request>(client: &mut Client, version: i16, request: &R) -> R::Response {
     let frame = wire::request_frame(version, 0, Some("tests".into()), request);
     let frame = frame.expect("a request that fits its version").to_bytes();
-    client
-        .stream()
-        .write_all(&frame)
-        .expect("an open connection");
+    client.send_frame(&frame).expect("an open connection");
     let frame = client.frame().expect("a response");
     wire::decode_response::<R>(frame, version)
         .expect("a valid response")

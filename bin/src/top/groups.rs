@@ -23,6 +23,8 @@ pub struct GroupRow {
     pub r#type: String,
     pub state: String,
     pub members: Option<usize>,
+    /// The number of partitions that it reads.
+    pub partitions: usize,
     /// How fast its committed offsets advance.
     pub records_per_second: Option<f64>,
     pub lag: Option<i64>,
@@ -66,6 +68,7 @@ impl GroupWatch {
                 r#type: groups::type_of(&group.listed),
                 state: group.listed.group_state.to_string(),
                 members: group.members,
+                partitions: group.progress.as_ref().map_or(0, |it| it.partitions.len()),
                 records_per_second: None,
                 lag: None,
                 lag_seconds: None,

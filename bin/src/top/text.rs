@@ -9,7 +9,7 @@ use crate::output::{counted, or_dash, plain};
 
 const GAP: &str = "  ";
 /// No column of names is made narrower.
-const NAME_COLUMNS_MIN: usize = 5;
+const NAME_COLUMNS_MIN: usize = 9;
 /// Without a terminal too: a client may choose a name of 32 KiB.
 const NAME_COLUMNS_MAX: usize = 255;
 
@@ -30,7 +30,7 @@ struct Table {
 
 /// The lines of `frame`, with at most `rows_max` rows in each table.
 pub fn lines(frame: &Frame, size: Size, rows_max: usize) -> Vec<String> {
-    let mut lines = vec![summary(frame)];
+    let mut lines = vec![summary(frame, size.columns)];
     lines.extend(
         frame
             .notes
@@ -74,7 +74,7 @@ pub fn wrapped(text: &str, columns: usize) -> Vec<String> {
     lines
 }
 
-fn summary(frame: &Frame) -> String {
+fn summary(frame: &Frame, columns: usize) -> String {
     let mut parts = vec![frame.time.clone(), counted(frame.brokers, "broker")];
     if let Some(clients) = &frame.clients {
         let mut total = Rates::default();
@@ -83,6 +83,9 @@ fn summary(frame: &Frame) -> String {
         parts.push(format!(
             "{requests} req/s  {bytes_in}/s in  {bytes_out}/s out"
         ));
+    }
+    while parts.len() > 1 && parts.join(GAP).len() > columns {
+        parts.pop();
     }
     parts.join(GAP)
 }
@@ -100,7 +103,8 @@ fn clients(rows: &[ClientRow], rows_max: usize) -> Table {
     Table::new(3, header, rows, rows_max, |row| {
         let names = [&row.user, &row.client_id, &row.host];
         let names = names.map(|name| name.clone().unwrap_or_else(|| "(others)".to_owned()));
-        let percent = (row.throttled > 0.0).then(|| format!("{}%", (row.throttled * 100.0).ceil()));
+        let percent =
+            (row.throttled > 0.0).then(|| format!("{}%", (row.throttled * 100.0).round().max(1.0)));
         [&names[..], &rates(Some(row.rates)), &[or_dash(percent)]].concat()
     })
 }
@@ -127,10 +131,13 @@ fn partitions(rows: &[PartitionRow], has_rates: bool, rows_max: usize) -> Table 
 fn groups(rows: &[GroupRow], rows_max: usize) -> Table {
     let header = vec!["group", "state", "members", "records/s", "lag", "lag time"];
     Table::new(2, header, rows, rows_max, |row| {
-        let is_stuck = !row.stuck_partitions.is_empty();
+        let state = match row.stuck_partitions.len() {
+            0 => row.state.clone(),
+            stuck => format!("STUCK {stuck}/{}", row.partitions),
+        };
         vec![
             row.group.clone(),
-            if is_stuck { "STUCK" } else { &row.state }.to_owned(),
+            state,
             or_dash(row.members),
             or_dash(row.records_per_second.map(|rate| amount(rate, ""))),
             or_dash(row.lag),
@@ -170,11 +177,15 @@ impl Table {
             let widest = rows.iter().map(|row| row[column].width()).max();
             widest.unwrap_or(0).min(NAME_COLUMNS_MAX)
         }));
-        while widths.iter().sum::<usize>() + GAP.len() * (widths.len() - 1) > columns
+        while line_width(&widths) > columns
             && let Some(widest) = widths[..self.name_columns].iter_mut().max()
             && *widest > NAME_COLUMNS_MIN
         {
             *widest -= 1;
+        }
+        // A number that is cut short would be misread.
+        while widths.len() > 1 && line_width(&widths) > columns {
+            widths.pop();
         }
         let line = |row: &Vec<String>| {
             let cells = row
@@ -194,6 +205,10 @@ impl Table {
         };
         rows.iter().map(line).collect()
     }
+}
+
+fn line_width(widths: &[usize]) -> usize {
+    widths.iter().sum::<usize>() + GAP.len() * (widths.len() - 1)
 }
 
 fn rates(rates: Option<Rates>) -> [String; 3] {
@@ -281,6 +296,7 @@ mod tests {
             r#type: "classic".to_owned(),
             state: "Stable".to_owned(),
             members: Some(1),
+            partitions: 2,
             records_per_second: Some(0.0),
             lag: Some(5000),
             lag_seconds: Some(95),
@@ -314,7 +330,7 @@ mod tests {
                 let ends_with = |end| lines.iter().any(|line| line.ends_with(end));
                 assert!(ends_with("123k  1.0MB     0B       100%"), "{lines:#?}");
                 assert!(
-                    ends_with("STUCK        1          0  5000       95s"),
+                    ends_with("STUCK 1/2        1          0  5000       95s"),
                     "{lines:#?}"
                 );
             }

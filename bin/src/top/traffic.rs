@@ -87,7 +87,7 @@ pub fn clients(before: &Sample, after: &Sample) -> Option<Vec<ClientRow>> {
                     time,
                 ));
                 let part = counted.throttled_us as f64 / time.as_micros() as f64;
-                *throttled = throttled.max(part.min(1.0));
+                *throttled = throttled.max((part.min(1.0) * 1000.0).ceil() / 1000.0);
             }
         }
     }

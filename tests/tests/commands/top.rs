@@ -129,7 +129,7 @@ fn a_member_that_is_stuck_before_its_first_commit_has_lag() {
         cli.json(TOP)["groups"][0]["stuck_partitions"],
         json!(["t-0"])
     );
-    assert!(cli.text(TOP).contains("STUCK"));
+    assert!(cli.text(TOP).contains("STUCK 1/2"));
 
     // To repeat an offset is no progress.
     commit(&member, "t", 0, 10);
