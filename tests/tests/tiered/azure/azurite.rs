@@ -8,8 +8,10 @@ use trialog_tests::wait::until;
 
 /// The key of the account `account`.
 pub const KEY: &str = "Y29uZmlkZW50aWFsLWtleS1vZi10aGUtdGVzdHMh";
-/// Grants everything on the account. It is signed with [`KEY`].
-pub const SAS: &str = "sv=2021-12-02&ss=b&srt=sco&sp=rwdlac&se=2999-01-01T00:00:00Z&sig=qs2onftJAYTHG9ZTrBE%2Fhx3vtnf8uBCqiFzVj4ZT%2Fv4%3D";
+/// Grants reads, writes, deletions and listings in the container. It is signed with [`KEY`].
+pub const SAS: &str = "sv=2021-12-02&sr=c&sp=rwdl&se=2999-01-01T00%3A00%3A00Z&sig=uZXwl%2Brr1QLeqrq3YeaUlvDFehyub%2B6PthDlGUrnHbA%3D";
+/// It may create the container. Azurite takes no batch with it, and so no deletion.
+const ACCOUNT_SAS: &str = "sv=2021-12-02&ss=b&srt=sco&sp=rwdlac&se=2999-01-01T00:00:00Z&sig=qs2onftJAYTHG9ZTrBE%2Fhx3vtnf8uBCqiFzVj4ZT%2Fv4%3D";
 
 /// An account with the container `container`. It keeps its blobs in memory.
 pub struct Azurite {
@@ -58,7 +60,7 @@ impl Azurite {
     fn request(&self, method: &str, query: &str) -> String {
         let mut curl = Command::new("curl");
         curl.args(["-sS", "--fail", "--noproxy", "*", "-X", method])
-            .arg(format!("{}/container?{query}&{SAS}", self.endpoint));
+            .arg(format!("{}/container?{query}&{ACCOUNT_SAS}", self.endpoint));
         let mut curl = Process::spawn(&mut curl);
         assert_eq!(curl.wait(), 0);
         curl.stdout()

@@ -66,14 +66,13 @@ fn a_container_behaves_like_a_bucket() {
             let error = bucket.get("key", 0..1).expect_err("no object");
             assert_eq!(error.kind, ErrorKind::NotFound, "{error}");
         }
-
-        // A missing container is an outage, and never a missing object.
-        for error in errors(&open("az://missing", &azurite.endpoint, credentials)) {
-            assert_eq!(error.kind, ErrorKind::Failed, "{error}");
-            assert_no_secret(&error.cause);
-        }
     }
-    let wrong = SAS.replace("sp=rwdlac", "sp=rwdl");
+    // A missing container is an outage, and never a missing object.
+    for error in errors(&open("az://missing", &azurite.endpoint, ("key", KEY))) {
+        assert_eq!(error.kind, ErrorKind::Failed, "{error}");
+        assert_no_secret(&error.cause);
+    }
+    let wrong = SAS.replace("sp=rwdl", "sp=racwdl");
     for error in errors(&open(
         "az://container",
         &azurite.endpoint,
