@@ -8,7 +8,7 @@ groups:
         expr: |
           clamp_min(
             max by (job, topic, partition) (kafka_topic_partition_current_offset)
-            - on (job, topic, partition) group_right
+            - on (job, topic, partition) group_right ()
             (
               max by (job, consumergroup, topic, partition) (kafka_consumergroup_current_offset >= 0)
               or
