@@ -12,10 +12,10 @@ use comfy_table::ContentArrangement;
 use trialog_client::properties::Override;
 use trialog_core::config::broker_key;
 use trialog_sim::committer::Kind;
-use trialog_sim::plan::Incident;
+use trialog_sim::plan::{Incident, Load};
 
 use super::source::{Planner, Source};
-use super::{Seeds, pool, print, summary};
+use super::{Seeds, pool, print, summary, wrap};
 use crate::exit::{self, Failure};
 use crate::tools::options::Options;
 use commits::Commits;
@@ -46,6 +46,9 @@ pub struct Args {
     /// default.replication.factor or min.insync.replicas.
     #[arg(long, requires = "files")]
     kafka_replication: bool,
+    /// Leave out groups and transactions, which saves time.
+    #[arg(long, requires = "files")]
+    records_only: bool,
     /// Only these incidents, separated by commas: broker-dies, disk-lost, rack-lost, power-fails,
     /// network-splits, rolling-restart, broker-then-broker, broker-then-disk, broker-then-power,
     /// two-brokers-die, store-outage.
@@ -123,11 +126,16 @@ fn compare_files(args: &Args) -> Result<Option<Status>, Failure> {
 /// The outcomes by incident, and within one by file.
 fn measure(args: &Args, incidents: &[Incident]) -> Result<Vec<Outcome>, Failure> {
     let seeds = args.seeds_of_files();
+    let load = if args.records_only {
+        Load::Records
+    } else {
+        Load::RecordsAndCommits
+    };
     let mut are_tiered = true;
     let mut planners = Vec::new();
     for file in &args.files {
         let mut planner =
-            Source::of_incident(incidents[0], Some(file), &args.overrides).planner()?;
+            Source::of_incident(incidents[0], Some(file), &args.overrides, load).planner()?;
         let example = planner
             .draw(seeds.first)
             .map_err(|Failure { code, message }| Failure {
@@ -154,7 +162,7 @@ fn measure(args: &Args, incidents: &[Incident]) -> Result<Vec<Outcome>, Failure>
             let mut overrides = args.overrides.clone();
             overrides.retain(|flag| kafka.iter().all(|default| default.name() != flag.name()));
             overrides.extend(kafka);
-            planner = Source::of_incident(incidents[0], Some(file), &overrides).planner()?;
+            planner = Source::of_incident(incidents[0], Some(file), &overrides, load).planner()?;
         }
         planners.push((file, planner));
     }
@@ -273,7 +281,8 @@ fn commits_text(outcomes: &[&Outcome]) -> Option<String> {
     let commits = tested.iter().flat_map(|outcome| outcome.commits());
     let warnings = commits.filter_map(|commits| Some((commits.kind, commits.warning.as_ref()?)));
     let warnings = BTreeSet::from_iter(warnings).into_iter();
-    let warnings = warnings.map(|(_, warning)| format!("\nWarning: {warning}."));
+    let lines = warnings.flat_map(|(_, text)| wrap(&format!("Warning: {text}."), 120, "", "  "));
+    let warnings = lines.map(|line| format!("\n{line}"));
     Some(format!(
         "The longest time without a commit, with {file}:\n{}{}",
         table.trim_fmt(),

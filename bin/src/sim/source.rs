@@ -8,7 +8,7 @@ use trialog_core::config::effective::is_effective;
 use trialog_core::config::{broker_key, properties, table, unknown};
 use trialog_core::mutant::Mutant;
 use trialog_sim::faults::Fault;
-use trialog_sim::plan::{self, Expect, Incident, PlanError, Properties, SavedFailure};
+use trialog_sim::plan::{self, Expect, Incident, Load, PlanError, Properties, SavedFailure};
 use trialog_sim::{Nanos, Plan, Report, Template};
 
 use super::{Span, warn};
@@ -43,6 +43,9 @@ pub struct Source {
     /// One of the incidents of `sim risk`, instead of a plan.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["plan", "nodes", "duration", "faults"])]
     incident: Option<Incident>,
+    /// Run the incident without its groups and transactions.
+    #[arg(long, requires = "incident")]
+    records_only: bool,
     /// Fail if an acknowledged record is lost, even where the configuration permits it.
     #[arg(long, value_parser = ["no-loss"])]
     expect: Option<String>,
@@ -75,9 +78,11 @@ impl Source {
         incident: Incident,
         config: Option<&Path>,
         overrides: &[Override],
+        load: Load,
     ) -> Source {
         Source {
             incident: Some(incident),
+            records_only: load == Load::Records,
             config: config.map(Path::to_owned),
             overrides: overrides.to_vec(),
             ..Source::default()
@@ -210,6 +215,7 @@ impl Source {
             .into_iter()
             .chain(overrides)
             .filter_map(|(flag, value)| Some(format!(" {flag} {}", quoted(&value?))))
+            .chain(self.records_only.then(|| " --records-only".to_owned()))
             .collect()
     }
 
@@ -240,14 +246,19 @@ impl Planner {
         let mut overrides = self.source.overridden_properties();
         properties.extend(overrides.clone());
         overrides.extend(incident.compressed_property(&properties));
-        overrides.extend(Incident::state_partitions());
+        let load = if self.source.records_only {
+            Load::Records
+        } else {
+            overrides.extend(Incident::state_partitions());
+            Load::RecordsAndCommits
+        };
         Planner {
             source: Source {
                 incident: Some(incident),
                 ..self.source.clone()
             },
             template: Template {
-                document: incident.document(&properties, self.has_racks),
+                document: incident.document(&properties, self.has_racks, load),
                 overrides,
                 ..self.template.clone()
             },

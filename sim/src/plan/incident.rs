@@ -67,6 +67,15 @@ pub enum Incident {
     StoreOutage,
 }
 
+/// The clients of an incident.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Load {
+    /// Only producers. Such a run takes less time.
+    Records,
+    /// Also consumer groups, transactions and share groups.
+    RecordsAndCommits,
+}
+
 impl Incident {
     /// Every incident.
     pub const ALL: [Incident; 11] = [
@@ -103,7 +112,7 @@ impl Incident {
 
     /// The plan for brokers with these `properties`. They know their racks only if `has_racks`.
     #[must_use]
-    pub fn document(self, properties: &Properties, has_racks: bool) -> Document {
+    pub fn document(self, properties: &Properties, has_racks: bool, load: Load) -> Document {
         let count = |key: BrokerKey<i64>| properties.get(key.name)?.parse::<usize>().ok();
         let keys = REPLICA_COUNTS.into_iter().chain(STATE_REPLICA_COUNTS);
         let replicas_max = keys.filter_map(count).max();
@@ -121,8 +130,9 @@ impl Incident {
             .is_none_or(|ms| ms as u64 >= DELIVERY_TIMEOUT * 1000);
         let producers = (0..PARTITIONS)
             .flat_map(|index| [deduplicates, false].map(|idempotent| producer(index, idempotent)));
-        let committers =
-            (0..PARTITIONS).flat_map(|index| Kind::ALL.map(|kind| committer(index, kind)));
+        let committers = (0..PARTITIONS)
+            .filter(|_| load == Load::RecordsAndCommits)
+            .flat_map(|index| Kind::ALL.map(|kind| committer(index, kind)));
         let mut configs =
             json!({"cleanup.policy": "delete", "retention.ms": -1, "retention.bytes": -1});
         let mut needed = json!({});
@@ -340,11 +350,12 @@ fn producer(partition: usize, idempotent: bool) -> Value {
     })
 }
 
+/// Those on the usual target commit more often, so that they also notice a fast failover.
 fn committer(partition: usize, kind: Kind) -> Value {
     json!({
         "kind": kind,
         "partition": format!("topic-0-{partition}"),
-        "interval": "500ms",
+        "interval": if partition == 0 { "500ms" } else { "2s" },
         "connection": connection(),
     })
 }

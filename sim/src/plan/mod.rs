@@ -75,7 +75,7 @@ pub use trialog_sim_env::plan::{
 
 pub(crate) use clients::ADMIN;
 pub use clients::{CLIENT_IDS, Clients};
-pub use incident::Incident;
+pub use incident::{Incident, Load};
 pub use old_logs::OldLogs;
 pub use template::Template;
 

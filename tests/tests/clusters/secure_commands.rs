@@ -9,6 +9,7 @@ use trialog_tests::broker::{self, Broker, Kind, Setup, binary, free_address};
 use trialog_tests::cli::{Cli, Process};
 use trialog_tests::client::Client;
 use trialog_tests::tls;
+use trialog_tests::transactional::Transactional;
 use trialog_tests::transactional::call;
 use trialog_tests::wait::until;
 
@@ -49,7 +50,8 @@ impl Listeners {
                 "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             )
             .with("super.users", "User:ANONYMOUS")
-            .with("offsets.topic.num.partitions", "1");
+            .with("offsets.topic.num.partitions", "1")
+            .with("transaction.state.log.num.partitions", "1");
         Listeners {
             broker: setup.format_and_start(),
             sasl,
@@ -417,7 +419,8 @@ fn report_what_acls_hide_from_risk(node: &Listeners) {
     let admin = Cli(node.broker.bootstrap());
     admin.pipe("user set auditor", "secret\n");
     admin.text("topic create audited");
-    admin.text("transaction fence audited");
+    let mut producer = Transactional::connect(&admin.0, "audited", "audited");
+    assert_eq!(producer.init(5, false), ErrorCode::NONE);
     let auditor = node.user(&node.sasl, &scram("secret").replace("alice", "auditor"));
     // No class has this incident, so nothing is simulated.
     let expect_gaps = |expected: &[&str]| {

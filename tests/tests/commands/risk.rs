@@ -79,10 +79,6 @@ fn predict_and_destroy(kind: Kind) {
     }
 
     cluster.restart(VICTIM);
-    if kind == Kind::Kafka {
-        // Its controller keeps a partition offline whose only replica has a new directory.
-        trialog(&["cluster", "elect", "--unclean", "--yes", "-b", &cli.0]);
-    }
     for partition in 0..3 {
         let is_lost = *single == json!([partition]);
         let records = cli.text(&format!(
@@ -171,7 +167,6 @@ fn the_loss_has_a_replay(report: &Value) {
 }
 
 fn the_commands_prevent_it(cli: &Cli, failure: &Value) {
-    // The quorum has lost a voter's disk, which `status` may report.
     until("the node is in sync again", || {
         isr_sizes(cli, "strict") == [3]
     });

@@ -220,7 +220,7 @@ fn one_replica_risks_more_than_three() {
     home.write("three.properties", SAFE);
     let cells = home.json(
         0,
-        "risk one.properties three.properties --kafka-replication --incident broker-dies,disk-lost --seeds 1..1 --jobs 1",
+        "risk one.properties three.properties --kafka-replication --incident broker-dies,disk-lost --seeds 1..1 --jobs 1 --records-only",
     );
     let figure = |cell: usize, name: &str| cells[cell]["figures"][name].as_u64().expect(name);
     let outages = [0, 1].map(|cell| figure(cell, "longest_write_outage_ms"));
@@ -245,7 +245,7 @@ fn unclean_elections_risk_more_than_clean_ones() {
     home.write("unclean.properties", &format!("{SAFE}\n{unclean}"));
     let cells = home.json(
         0,
-        "risk clean.properties unclean.properties --incident broker-then-power --seeds 1..1",
+        "risk clean.properties unclean.properties --incident broker-then-power --seeds 1..1 --records-only",
     );
     assert_eq!(cells[0]["figures"]["lost_records"], 0);
     assert_eq!(cells[1]["figures"]["losses"][0]["setting"], unclean);
@@ -259,7 +259,7 @@ fn self_healing_keeps_writes_going_when_two_brokers_die_an_hour_apart() {
     home.write("on.properties", &format!("{SAFE}\n{healing}"));
     let cells = home.json(
         0,
-        "risk off.properties on.properties --incident two-brokers-die --seeds 1..1",
+        "risk off.properties on.properties --incident two-brokers-die --seeds 1..1 --records-only",
     );
     let figure = |cell: usize, name: &str| cells[cell]["figures"][name].as_u64().expect(name);
     let outages = [0, 1].map(|cell| figure(cell, "longest_write_outage_ms"));
@@ -285,7 +285,7 @@ fn kafkas_flushing_loses_records_in_a_power_failure_unless_the_file_syncs() {
         "synced.properties",
         &format!("{SAFE}\nlog.flush.interval.messages=1\nlog.flush.interval.ms=60000"),
     );
-    let cells = home.json(0, "risk default.properties synced.properties --kafka-flushing --incident power-fails --seeds 1..1");
+    let cells = home.json(0, "risk default.properties synced.properties --kafka-flushing --incident power-fails --seeds 1..1 --records-only");
     assert_eq!(cells[0]["figures"]["losses"][0]["cause"], "loose-flush");
     let replay = cells[0]["replay"].as_str().expect("a command");
     assert!(
@@ -308,16 +308,17 @@ fn the_table_names_the_setting_that_permits_a_loss() {
         "enable.idempotence=true",
         "rests on fsync",
         "as log.flush.interval.ms=60000 permits",
+        "committed offsets lost, as log.flush.interval.ms=60000 permits",
         "replay with: trialog sim replay 1 --incident power-fails -c a.properties --expect no-loss",
     ] {
         assert!(out.contains(expected), "{out}");
     }
     let (two, _) = home.run(
         0,
-        "trialog sim risk a.properties --incident broker-then-disk --seeds 1..1 -X default.replication.factor=2 -X min.insync.replicas=1",
+        "trialog sim risk a.properties --incident broker-then-disk --seeds 1..1 --records-only -X default.replication.factor=2 -X min.insync.replicas=1",
     );
     assert!(two.contains("as min.insync.replicas=1 permits"), "{two}");
-    let (out, _) = home.run(2, &format!("{command} -X acks=0"));
+    let (out, _) = home.run(2, &format!("{command} -X acks=0 --records-only"));
     assert!(
         out.contains("not tested: no record was acknowledged") && !out.contains("0 lost"),
         "{out}"

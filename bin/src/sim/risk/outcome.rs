@@ -44,8 +44,8 @@ struct Figures {
     losses: Vec<Loss>,
     longest_write_outage_ms: u64,
     duplicate_records: u64,
-    /// One for each kind.
-    commits: [Commits; 3],
+    /// One for each kind, unless the incident had only producers.
+    commits: Vec<Commits>,
 }
 
 #[derive(Serialize)]
@@ -185,7 +185,10 @@ impl Figures {
                 .outage
                 .map_or(0, |outage| outage.duration / MILLISECOND),
             duplicate_records: risk.duplicates,
-            commits: Kind::ALL.map(|kind| Commits::new(kind, plan, report)),
+            commits: (Kind::ALL.into_iter())
+                .filter(|_| !report.commits.is_empty())
+                .map(|kind| Commits::new(kind, plan, report))
+                .collect(),
         }
     }
 

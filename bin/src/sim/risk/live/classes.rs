@@ -10,7 +10,7 @@ use serde::Serialize;
 use trialog_client::properties::Override;
 use trialog_core::config::broker_key;
 use trialog_sim::NODES_MAX;
-use trialog_sim::plan::Incident;
+use trialog_sim::plan::{Incident, Load};
 
 use super::impact::{Effect, Impact};
 use super::inventory::{Inventory, Partition, Properties, Software};
@@ -177,7 +177,8 @@ pub fn simulate(
     let mut scenarios = scenarios(cluster, impacts);
     scenarios.retain(|(_, incident, _)| args.selects(*incident));
     let cells = scenarios.iter().map(|(class, incident, _)| {
-        let source = Source::of_incident(*incident, None, &class.overrides());
+        // The state topics belong to classes like all others.
+        let source = Source::of_incident(*incident, None, &class.overrides(), Load::Records);
         Ok(Cell {
             incident: *incident,
             label: class.to_string(),

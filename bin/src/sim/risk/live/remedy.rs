@@ -17,7 +17,7 @@ use crate::output::quoted;
 pub struct Remedy {
     #[serde(skip)]
     action: Action,
-    /// A sentence.
+    /// A sentence without its period.
     pub what: String,
     pub topics: Vec<String>,
     /// Shell commands. There are none if the cluster first needs other machines.
@@ -226,7 +226,7 @@ impl Remedy {
                 )],
             ),
             Action::LowerMinIsr(count) => (
-                "Let writes do without a replica".to_owned(),
+                "Lower the minimum ISR".to_owned(),
                 alter(&format!("min.insync.replicas={count}")),
             ),
             Action::AddBrokers => (

@@ -123,6 +123,10 @@ fn overview(failures: &[Impact]) -> String {
 }
 
 fn details(impact: &Impact, cluster: &Inventory) -> Option<String> {
+    // A rack with one broker shares that broker's paragraph.
+    if matches!(impact.target, Target::Rack(_)) && impact.nodes.len() == 1 {
+        return None;
+    }
     let mut lines = Vec::new();
     match impact.quorum {
         Quorum::Survives => {}
@@ -155,7 +159,12 @@ fn details(impact: &Impact, cluster: &Inventory) -> Option<String> {
     let (groups, ids) = (&impact.groups, &impact.transactional_ids);
     let (title, also) = match &impact.target {
         Target::Power => ("If all nodes lose power at once:".to_owned(), "can"),
-        target => (format!("If {target} is destroyed:"), "stop, and can"),
+        target => {
+            let mut racks = cluster.racks().into_iter();
+            let own = racks.find(|(_, nodes)| nodes.len() == 1 && *nodes == impact.nodes);
+            let rack = own.map_or(String::new(), |(name, _)| format!(" or rack {name}"));
+            (format!("If {target}{rack} is destroyed:"), "stop, and can")
+        }
     };
     lines.extend(list(
         &format!("Groups that {also} lose offsets"),
@@ -178,9 +187,11 @@ fn list(label: &str, names: impl Iterator<Item = String>) -> Option<String> {
 }
 
 fn advice(remedy: &Remedy, targets: &[&Target], flags: &str) -> String {
-    let (mut what, targets) = (remedy.what.clone(), some_of(targets));
-    what[..1].make_ascii_lowercase();
-    let mut text = format!("Against the loss of {targets}: {what}.");
+    let mut text = format!(
+        "{}. That is for the loss of {}.",
+        remedy.what,
+        some_of(targets)
+    );
     let commands = remedy.shortened(TOPICS_MAX, flags).commands;
     if commands != remedy.commands {
         let count = remedy.topics.len();
@@ -188,7 +199,7 @@ fn advice(remedy: &Remedy, targets: &[&Target], flags: &str) -> String {
     } else if commands.is_empty() {
         text += &format!(" It concerns {}.", some_of(&remedy.topics));
     }
-    let commands = commands.iter().map(|each| command(each, 2));
+    let commands = commands.iter().map(|each| command(each, 4));
     Vec::from_iter([paragraph(&text, 0)].into_iter().chain(commands)).join("\n")
 }
 
@@ -213,10 +224,10 @@ fn class(simulations: &[Simulation]) -> String {
                 "lost {} of {} acknowledged records",
                 each.lost_records, each.acknowledged_records
             ),
-            Status::NotTested => format!("was not tested, because {reason}"),
+            Status::NotTested => format!("not tested, because {reason}"),
             Status::Violated => format!("VIOLATED {reason}"),
         };
-        lines.push(paragraph(&format!("{} {result}:", each.incident), 2));
+        lines.push(paragraph(&format!("{}: {result}", each.incident), 2));
         lines.push(command(&each.replay, 4));
     }
     if !harmless.is_empty() {
