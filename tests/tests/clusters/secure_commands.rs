@@ -115,6 +115,7 @@ fn top_names_users_and_shows_only_what_the_acls_allow() {
         admin.text(&format!("topic create {topic} -p 1"));
         admin.pipe(&format!("produce {topic}"), "a\nb\n");
     }
+    admin.text("consume open --group billing --count 1");
     admin.text("group reset billing --topic open,hidden --to 1");
     let top = || -> Value { serde_json::from_str(&alice.pipe("top -i 100ms --json", "")).unwrap() };
     let sample = top();
