@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use object_store::ClientConfigKey;
 use object_store::azure::{AzureConfigKey as Config, MicrosoftAzure, MicrosoftAzureBuilder};
+use reqwest::Url;
 
 use super::connector::{Connector, parse_flag};
 use super::variables::{NAME_RULE, Setting, Syntax, Variable, Variables, is_name};
@@ -211,6 +212,16 @@ impl Variables<Key> {
                 "set AZURE_STORAGE_ACCOUNT or AZURE_STORAGE_CONNECTION_STRING to name the storage account".to_owned(),
             );
         }
+        // The endpoint would win, and only a request with a key would fail there.
+        if let Some((account, endpoint)) = account.zip(endpoint)
+            && account_of(&endpoint.value)
+                .is_some_and(|own| !own.eq_ignore_ascii_case(&account.value))
+        {
+            return Err(format!(
+                "{} and {} name different accounts. Remove one",
+                account.name, endpoint.name
+            ));
+        }
         let servers = [endpoint, self.get(Config::AuthorityHost)];
         match servers.into_iter().flatten().find(|url| url.is_plaintext()) {
             Some(url) if !self.is_on(ALLOW_HTTP) => Err(format!(
@@ -271,4 +282,40 @@ fn check_account(account: &Variable<Key>) -> Result<(), String> {
         "{} must consist of letters and digits",
         account.name
     ))
+}
+
+/// The account that an endpoint of Azure names. A custom domain names none.
+fn account_of(endpoint: &str) -> Option<String> {
+    let url = Url::parse(endpoint).ok()?;
+    let host = url.host_str()?;
+    let is_of_azure = host.contains(".blob.core.") || host.contains(".blob.storage.azure.");
+    // A suffix such as `-secondary` may follow the account.
+    let account = host.split(['.', '-']).next().filter(|_| is_of_azure)?;
+    Some(account.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_endpoint_of_another_account_is_rejected() {
+        for (host, is_accepted) in [
+            ("staging.blob.core.invalid", true),
+            ("staging-secondary.blob.core.invalid", true),
+            ("staging.privatelink.blob.core.invalid", true),
+            ("files.blob.invalid", true),
+            ("production.blob.core.invalid", false),
+            ("production.z1.blob.storage.azure.invalid", false),
+        ] {
+            let variable = |key, value: &str| {
+                Variable::new("V".to_owned(), Key::Library(key), value).expect(value)
+            };
+            let variables = Variables(vec![
+                variable(Config::AccountName, "Staging"),
+                variable(Config::Endpoint, &format!("https://{host}/")),
+            ]);
+            assert_eq!(variables.check_location().is_ok(), is_accepted, "{host}");
+        }
+    }
 }
