@@ -186,14 +186,12 @@ impl Exchange {
             _ if self.kind != Kind::ConditionalWrite => None,
             // Some servers send 304. S3's 409 means only that another write was running, which may fail.
             (304 | 412, _) | (409, "BlobAlreadyExists") => Some(Creation::Exists),
+            // Azure always has conditional writes, so its errors never justify a plain one.
+            _ if self.service == Service::Azure => None,
             (501, _)
             | (
                 400 | 405,
-                "NotImplemented"
-                | "NotSupported"
-                | "UnsupportedOperation"
-                | "UnsupportedHeader"
-                | "ConditionHeadersNotSupported",
+                "NotImplemented" | "NotSupported" | "UnsupportedOperation" | "UnsupportedHeader",
             ) => Some(Creation::Unsupported),
             (400, "InvalidArgument" | "InvalidRequest") if names(IF_NONE_MATCH.as_str()) => {
                 Some(Creation::Unsupported)
@@ -233,7 +231,8 @@ fn classify(status: u16, code: &str) -> ObjectError {
             | "BlobBeingRehydrated"
             | "BlobImmutableDueToPolicy"
             | "BlobImmutableDueToLegalHold"
-            | "BlobUsesCustomerSpecifiedEncryption",
+            | "BlobUsesCustomerSpecifiedEncryption"
+            | "SnapshotsPresent",
         ) => ObjectError::Denied,
         _ => ObjectError::Failed,
     }

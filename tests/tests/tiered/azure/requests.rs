@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use trialog_core::wire::Parts;
 use trialog_net::objects::bucket::{Access, Bucket, BucketError, ErrorKind};
+use trialog_tests::broker::free_address;
 
 use super::azurite::{Azurite, KEY, SAS, assert_no_secret};
 use crate::tiered::s3::mock::{Mock, Response, list};
@@ -17,6 +18,8 @@ fn open(url: &str, endpoint: &str, credentials: (&str, &str)) -> Bucket {
         ("allow.http", "true"),
         ("proxy.url", endpoint),
         ("proxy.excludes", "127.0.0.0/8"),
+        // These requests have no retries, and Azurite may close an idle connection just before one.
+        ("pool.max.idle.per.host", "0"),
         credentials,
     ];
     let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned()));
@@ -94,6 +97,7 @@ fn a_deletion_has_the_result_of_the_request_in_its_batch() {
         (503, "ServerBusy", Err(ErrorKind::Failed)),
         (403, "AuthorizationFailure", Err(ErrorKind::Denied)),
         (409, "BlobImmutableDueToPolicy", Err(ErrorKind::Denied)),
+        (409, "SnapshotsPresent", Err(ErrorKind::Denied)),
     ] {
         let body = format!(
             "--b\r\nContent-ID: 0\r\n\r\nHTTP/1.1 {status} Mock\r\nx-ms-error-code: {code}\r\n\r\n--b--\r\n"
@@ -107,6 +111,17 @@ fn a_deletion_has_the_result_of_the_request_in_its_batch() {
             assert!(error.cause.contains(&cause), "{error}");
         });
         assert_eq!(result.map_err(|error| error.kind), expected, "{code}");
+    }
+}
+
+#[test]
+fn no_error_means_that_azure_lacks_conditional_writes() {
+    let mock = Mock::http();
+    let bucket = open("az://container", &mock.endpoint(), ("sas.token", SAS));
+    for (status, code) in [(501, "NotImplemented"), (400, "UnsupportedHeader")] {
+        mock.inject(move |request| Some(Response::error(request, status, code)));
+        let error = bucket.put_new("key", data("a")).expect_err(code);
+        assert_eq!(error.kind, ErrorKind::Failed, "{error}");
     }
 }
 
@@ -125,8 +140,7 @@ fn a_foreign_page_is_no_result() {
         }
     }
     // The error of a request without a response must not quote its URL.
-    let unreachable = mock.endpoint().replace("http:", "https:");
-    drop(mock);
+    let unreachable = format!("http://{}", free_address());
     for error in errors(&open("az://container", &unreachable, ("sas.token", SAS))) {
         assert!(error.cause.starts_with("no response from"), "{error}");
         assert_no_secret(&error.cause);
