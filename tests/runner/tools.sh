@@ -74,9 +74,10 @@ install_site() { { command -v mdbook && command -v lychee; } || conda site mdboo
 # Later versions need a newer Node.js than 20.
 install_azurite() {
   local home=.cache/azurite
-  [ -f $home/.complete ] && return
-  command -v npm || debian azurite nodejs npm
-  [ -z "${missing[azurite]:-}" ] || return
+  # CI restores .cache on a machine that may lack these programs.
+  command -v node && command -v npm || debian azurite nodejs npm
+  command -v curl || debian azurite curl
+  [ -z "${missing[azurite]:-}" ] && [ ! -f $home/.complete ] || return
   mkdir -p $home
   npm install --loglevel error --no-audit --no-fund --ignore-scripts --prefix $home azurite@3.35.0 && touch $home/.complete ||
     missing[azurite]="Azurite did not install: it takes Node.js 20 or newer, and npm that reaches a registry"

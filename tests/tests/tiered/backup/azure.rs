@@ -27,6 +27,9 @@ fn a_backup_and_its_restore_survive_kills() {
         until("the backup writes", || requests() > before);
         assert_no_secret(&service.process.stdout());
         azurite.process.pause_during(|| drop(service));
+        // Azurite gets to the killed process's requests first. The next process would take a point
+        // that appears after its listing for that of a rival.
+        assert!(azurite.blobs("backup/points/") > 0);
     }
     source.commit("group", "t", 7);
     backup.run_once(&source);
