@@ -71,6 +71,8 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         .map(Path::new)
         .filter(|dir| format::is_formatted(dir));
     let _locks = formatted.map(files::lock).collect::<Result<Vec<_>, _>>()?;
+    let journal_dir = config.journal_dir().map(Path::new);
+    let _journal_lock = journal_dir.map(files::lock_for_reading).transpose()?;
     let id = config.node_id();
     if let Some(owner) =
         format::meta_property(dir, "node.id").filter(|owner| *owner != id.to_string())

@@ -180,8 +180,7 @@ async fn node(serve: Serve) -> Result<(), Failure> {
     let journal_root = journal_dir.map(|path| (DirId(roots.len() as u64), absolute(path)));
     lost_metadata::check(&config)?;
     let tuning = runtime::tune(&config, serve.options.io)?;
-    let for_log_dirs =
-        (roots.len() + journal_root.iter().len()) * tuning.disk.descriptors_per_dir();
+    let for_log_dirs = tuning.disk.descriptors(roots.len(), journal_root.is_some());
     let for_metrics = serve
         .options
         .metrics
@@ -265,7 +264,7 @@ async fn node(serve: Serve) -> Result<(), Failure> {
         never = announce => never,
     };
     // Do not wait for a stalled device: its threads, and the locks on the directories, end with the process.
-    std::mem::forget(disk);
+    disk.abandon();
     match ended {
         Ended::Halted(Halt::Clean) => {
             tracing::info!("Stopped: everything is synced.");

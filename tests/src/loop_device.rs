@@ -2,8 +2,9 @@
 //!
 //! With the image on the [crash file system](crate::crashfs), its device can stall or lose power.
 
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use crate::broker;
@@ -25,8 +26,8 @@ pub enum FileSystem {
 /// A mounted image. Drop it after the nodes that use it.
 pub struct Mount(PathBuf);
 
-/// Thaws the file system when it is dropped.
-pub struct Frozen<'a>(&'a Mount);
+/// A process that thaws the file system when this is dropped, or the test is killed.
+pub struct Frozen(Child);
 
 impl FileSystem {
     /// Creates a small, empty one in `image`.
@@ -56,9 +57,13 @@ impl FileSystem {
 
 impl Mount {
     /// Creates the directory `target` if necessary, and mounts `image` there.
-    pub fn new(image: &Path, target: &Path) -> Mount {
+    pub fn new(kind: FileSystem, image: &Path, target: &Path) -> Mount {
         let mut mount = Command::new("mount");
         mount.args(["-o", "loop,X-mount.mkdir"]);
+        if kind == FileSystem::Xfs {
+            // Another test's mount namespace may still have a copy of the last mount.
+            mount.arg("-onouuid");
+        }
         broker::run(mount.args([image, target]), TIMEOUT);
         Mount(target.to_owned())
     }
@@ -69,9 +74,18 @@ impl Mount {
     }
 
     /// Blocks every change, as a snapshot of the volume does.
-    pub fn freeze(&self) -> Frozen<'_> {
+    pub fn freeze(&self) -> Frozen {
+        let mut thaw = Command::new("sh");
+        thaw.args(["-c", "read line; fsfreeze -u \"$0\""])
+            .arg(&self.0);
+        let frozen = Frozen(
+            thaw.stdin(Stdio::piped())
+                .process_group(0)
+                .spawn()
+                .expect("a shell"),
+        );
         broker::run(Command::new("fsfreeze").arg("-f").arg(&self.0), TIMEOUT);
-        Frozen(self)
+        frozen
     }
 }
 
@@ -79,15 +93,16 @@ impl Drop for Mount {
     /// The ring of a killed node keeps the file system busy for a moment.
     fn drop(&mut self) {
         Wait::within(TIMEOUT).poll(|| {
-            let (status, ..) = broker::finish(Command::new("umount").arg(&self.0), TIMEOUT);
-            status.success().then_some(())
+            let mut umount = Command::new("umount");
+            let (_, _, errors) = broker::finish(umount.arg(&self.0).env("LC_ALL", "C"), TIMEOUT);
+            (!errors.contains("busy")).then_some(())
         });
     }
 }
 
-impl Drop for Frozen<'_> {
+impl Drop for Frozen {
+    /// The wait closes the shell's stdin.
     fn drop(&mut self) {
-        let mut thaw = Command::new("fsfreeze");
-        broker::finish(thaw.arg("-u").arg(self.0.path()), TIMEOUT);
+        let _ = self.0.wait();
     }
 }

@@ -45,7 +45,9 @@ fn take_lock(dir: &Path, file: File, operation: FlockOperation) -> Result<File, 
     match fcntl_lock(&file, operation) {
         Ok(()) => {
             let file = file.into();
-            trialog_net::disk::await_earlier_writes(dir, &file).map_err(Failure::failed)?;
+            let since = std::time::Instant::now();
+            trialog_net::disk::await_earlier_writes(dir, &file, since, crate::exit::say)
+                .map_err(Failure::failed)?;
             Ok(file.into())
         }
         Err(Errno::AGAIN | Errno::ACCESS) => Err(Failure::failed(format_args!(

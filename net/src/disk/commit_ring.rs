@@ -44,6 +44,10 @@ impl CommitRing {
         })
     }
 
+    pub(super) fn is_idle(&self) -> bool {
+        self.in_flight.is_empty()
+    }
+
     /// Starts `task`, or adds it to `for_threads`.
     pub(super) fn start(&mut self, task: SyncedWrite, for_threads: &mut Vec<SyncedTask>) {
         let write = &task.write;
@@ -98,11 +102,12 @@ impl CommitRing {
 }
 
 /// Whether a write of `len` bytes has neither succeeded nor failed. It was short, the device needs a
-/// larger alignment, or the kernel could not start a worker.
+/// larger alignment, or the kernel lacked a worker or memory for the request.
 fn needs_thread(result: Result<usize, Errno>, len: usize) -> bool {
     match result {
         Ok(written) => written < len,
-        Err(Errno::INTR | Errno::AGAIN | Errno::CANCELED | Errno::INVAL | Errno::OPNOTSUPP) => true,
+        Err(Errno::INVAL | Errno::OPNOTSUPP) => true,
+        Err(Errno::INTR | Errno::AGAIN | Errno::CANCELED | Errno::NOMEM) => true,
         Err(_) => false,
     }
 }

@@ -106,10 +106,11 @@ impl FileDisk {
         let journal = journal.map(|root| (root, descriptors_max / 16, log_dir_count));
         let for_logs = descriptors_max - journal.map_or(0, |(_, descriptors, _)| descriptors);
         let roots = roots.iter().map(|root| (root, for_logs / log_dir_count, 1));
+        let started = std::time::Instant::now();
         // No ring exists yet, so a directory that is listed twice does not wait for itself.
         let (mut locked, mut failed) = (Vec::new(), Vec::new());
         for ((id, path), descriptors, journals) in roots.chain(journal) {
-            match open_and_lock(path) {
+            match open_and_lock(path, started) {
                 Ok(opened) => locked.push((*id, opened, descriptors.max(1), journals)),
                 Err(error @ (OpenError::Directory(..) | OpenError::Stalled(_))) => {
                     failed.push(error)
@@ -269,6 +270,11 @@ impl Disk for FileDisk {
             }
         }
         self.log_dirs.iter_mut().for_each(LogDirThreads::flush);
+    }
+
+    fn abandon(mut self: Box<Self>) {
+        (self.log_dirs.iter_mut()).for_each(LogDirThreads::close_idle_commit_ring);
+        std::mem::forget(self);
     }
 
     fn poll(&mut self, cx: &mut Context<'_>, done: &mut Vec<Completion>) -> Poll<()> {

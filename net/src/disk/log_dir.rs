@@ -49,12 +49,18 @@ pub struct DiskOptions {
 
 impl DiskOptions {
     /// The descriptors that a log directory needs besides its cache: itself, its lock, its rings and those for direct I/O.
-    #[must_use]
-    pub fn descriptors_per_dir(&self) -> usize {
+    fn descriptors_per_dir(&self) -> usize {
         match self.backend {
             Backend::Threads => 2 + DIRECT_MAX,
             Backend::Uring { .. } => 3 + DIRECT_MAX + 2 * self.pool_size() + 3 * self.write_threads,
         }
+    }
+
+    /// The same for all `log_dirs`, and a journal volume if there is one.
+    #[must_use]
+    pub fn descriptors(&self, log_dirs: usize, has_journal_volume: bool) -> usize {
+        let for_volume = self.descriptors_per_dir() + DIRECT_MAX * log_dirs.saturating_sub(1);
+        log_dirs * self.descriptors_per_dir() + usize::from(has_journal_volume) * for_volume
     }
 
     fn pool_size(&self) -> usize {
@@ -161,6 +167,11 @@ impl LogDirThreads {
             ring.poll(cx, done, &mut threads.tasks);
             threads.flush();
         }
+    }
+
+    /// After an exit, the kernel would need a moment to free the ring, and keep the file system busy.
+    pub(super) fn close_idle_commit_ring(&mut self) {
+        self.commit_ring.take_if(|ring| ring.is_idle());
     }
 
     /// Hands the staged tasks to the threads.

@@ -48,4 +48,7 @@ pub trait Disk: Send {
 
     /// Appends at least one completion to `done` when there is one, else wakes `cx` later.
     fn poll(&mut self, cx: &mut Context<'_>, done: &mut Vec<Completion>) -> Poll<()>;
+
+    /// Prepares for the exit of the process. Unlike a drop, this never waits for a stalled device.
+    fn abandon(self: Box<Self>) {}
 }

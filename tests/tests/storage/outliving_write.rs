@@ -33,7 +33,7 @@ fn the_next_start_waits_for_the_write_of_a_killed_process() {
     let (home, fs) = (tempfile::tempdir().unwrap(), CrashFs::mount().unwrap());
     let image = fs.path().join("image");
     FileSystem::Ext4.format(&image);
-    let mount = Mount::new(&image, &home.path().join("volume"));
+    let mount = Mount::new(FileSystem::Ext4, &image, &home.path().join("volume"));
     let mut writer = Process::spawn(
         Command::new(std::env::current_exe().unwrap())
             .args(["--exact", NAME, "--include-ignored", "--nocapture"])

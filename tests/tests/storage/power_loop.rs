@@ -2,6 +2,7 @@
 //! through the ring or with `RWF_DSYNC`, and `syncfs` for wide sync rounds and for the barrier that unchanged logs share.
 
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
 
 use trialog_tests::broker::{self, Broker, Kind, Setup};
@@ -34,6 +35,19 @@ fn commits_survive_power_cuts_on_ext4() {
 #[ignore = "needs fuse, loop"]
 fn commits_survive_power_cuts_on_xfs() {
     cut_power_under_load(FileSystem::Xfs);
+}
+
+#[test]
+#[ignore = "needs loop"]
+fn a_volume_can_be_unmounted_right_after_a_clean_stop() {
+    let home = tempfile::tempdir().unwrap();
+    let image = home.path().join("image");
+    FileSystem::Ext4.format(&image);
+    let mount = Mount::new(FileSystem::Ext4, &image, &home.path().join("volume"));
+    let setup = Setup::new(Kind::Trialog, home.path(), &mount.path().join("data"));
+    setup.format();
+    setup.start().stop_cleanly();
+    broker::run(Command::new("umount").arg(mount.path()), TIMEOUT);
 }
 
 #[test]
@@ -112,7 +126,7 @@ fn cut_power_under_load(kind: FileSystem) {
             .starts_with("uring");
         let ring_writes = load.run(&running.bootstrap(), || {
             Wait::within(TIMEOUT).poll(|| (load.requests() >= requests_min).then_some(()));
-            let ring_writes = count_ring_writes(&running);
+            let ring_writes = count_ring_writes(&running, has_ring);
             let plan = if round < 2 {
                 Plan::lost()
             } else {
@@ -129,21 +143,22 @@ fn cut_power_under_load(kind: FileSystem) {
     }
 }
 
-/// The completions of the node's commit rings, which are those with a registered file.
-fn count_ring_writes(node: &Broker) -> u64 {
-    let descriptors = std::fs::read_dir(format!("/proc/{}/fdinfo", node.pid()));
-    let completions = |entry: std::io::Result<std::fs::DirEntry>| {
-        let read = || std::fs::read_to_string(entry.as_ref().ok()?.path()).ok();
-        // The kernel omits the files while a submission holds the ring's lock.
-        let info = (0..10).find_map(|_| read().filter(|info| info.contains("UserFiles:\t1")))?;
+/// The writes of the node's commit ring, which is the ring with a registered file.
+fn count_ring_writes(node: &Broker, has_ring: bool) -> u64 {
+    let writes = |entry: std::io::Result<std::fs::DirEntry>| {
+        let info = std::fs::read_to_string(entry.ok()?.path()).ok()?;
         let tail = info.lines().find_map(|line| line.strip_prefix("CqTail:"))?;
-        tail.trim().parse::<u64>().ok()
+        // The first completion has only started a worker.
+        let writes = tail.trim().parse::<u64>().ok()?.checked_sub(1);
+        writes.filter(|_| info.contains("UserFiles:\t1"))
     };
-    descriptors
-        .into_iter()
-        .flatten()
-        .filter_map(completions)
-        .sum()
+    let find = || {
+        let descriptors = std::fs::read_dir(format!("/proc/{}/fdinfo", node.pid()));
+        descriptors.ok()?.find_map(writes)
+    };
+    // The kernel omits these fields while a submission holds the ring's lock.
+    let timeout = if has_ring { TIMEOUT } else { Duration::ZERO };
+    Wait::within(timeout).poll(find).unwrap_or(0)
 }
 
 impl Volume {
@@ -164,7 +179,11 @@ impl Volume {
     }
 
     fn mount(&mut self) {
-        self.mount = Some(Mount::new(&self.image, &self.home.path().join("volume")));
+        self.mount = Some(Mount::new(
+            self.kind,
+            &self.image,
+            &self.home.path().join("volume"),
+        ));
     }
 
     fn format_node(&self) -> Setup {

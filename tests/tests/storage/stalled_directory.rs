@@ -49,7 +49,7 @@ fn a_frozen_ext4_or_xfs_is_isolated() {
             let home = tempfile::tempdir().unwrap();
             let image = home.path().join("image");
             kind.format(&image);
-            let mount = Mount::new(&image, &home.path().join("volume"));
+            let mount = Mount::new(kind, &image, &home.path().join("volume"));
             stall_one_directory(with_driver, mount.path(), 1, || mount.freeze());
         });
     }
@@ -62,7 +62,7 @@ fn a_stalled_device_below_ext4_is_isolated() {
         let (home, fs) = (tempfile::tempdir().unwrap(), CrashFs::mount().unwrap());
         let image = fs.path().join("image");
         FileSystem::Ext4.format(&image);
-        let mount = Mount::new(&image, &home.path().join("volume"));
+        let mount = Mount::new(FileSystem::Ext4, &image, &home.path().join("volume"));
         // The page cache still takes the records, which suffices for `acks=1`.
         stall_one_directory(with_driver, mount.path(), -1, || Stall::begin(&fs));
     });

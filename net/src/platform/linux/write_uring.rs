@@ -30,8 +30,9 @@ pub(super) struct WriteUring {
 
 impl WriteUring {
     pub(super) fn new(held: &OwnedFd) -> io::Result<WriteUring> {
-        let ring = IoUring::new(WRITES_MAX as u32)?;
+        let mut ring = IoUring::new(WRITES_MAX as u32)?;
         (ring.submitter()).register_iowq_max_workers(&mut [WORKERS_MAX, 0])?;
+        start_worker(&mut ring)?;
         // The kernel releases a registered file only after the ring's last request has ended.
         ring.submitter().register_files(&[held.as_raw_fd()])?;
         Ok(WriteUring {
@@ -110,5 +111,18 @@ impl Drop for WriteUring {
         }
         // The kernel would release the file some milliseconds after the close.
         let _ = self.ring.submitter().unregister_files();
+    }
+}
+
+/// The kernel keeps a thread's last worker, so commits continue when the process may start no more threads.
+fn start_worker(ring: &mut IoUring) -> io::Result<()> {
+    let entry = opcode::Nop::new().build().flags(squeue::Flags::ASYNC);
+    // SAFETY: the entry refers to no memory.
+    unsafe { ring.submission().push(&entry) }.expect("the ring is new");
+    loop {
+        await_completions(ring, 1);
+        if let Some(completion) = ring.completion().next() {
+            return result_of(&completion).map(drop).map_err(Into::into);
+        }
     }
 }
