@@ -80,7 +80,7 @@ install_azurite() {
   [ -z "${missing[azurite]:-}" ] && [ ! -f $home/.complete ] || return
   mkdir -p $home
   npm install --loglevel error --no-audit --no-fund --ignore-scripts --prefix $home azurite@3.35.0 && touch $home/.complete ||
-    missing[azurite]="Azurite did not install: it takes Node.js 20 or newer, and npm that reaches a registry"
+    missing[azurite]="Azurite did not install: it takes Node.js 18 or newer, and npm that reaches a registry"
 }
 
 install_nextest() {
