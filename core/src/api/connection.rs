@@ -115,7 +115,7 @@ struct Connection {
     has_versions: bool,
     /// It has carried a JoinGroup request, and so may carry heartbeats.
     has_joined_group: bool,
-    /// The wall times between which it has carried OffsetCommit requests.
+    /// The wall times between which it has carried OffsetCommit requests, since it last described a group.
     commits_ms: Option<RangeInclusive<i64>>,
     /// It has carried a request that only nodes send.
     is_from_node: bool,

@@ -60,7 +60,10 @@ fn commands() -> Vec<(String, Value)> {
             "quota set --user bob producer_byte_rate=1000",
             json!({"event": "quota_changed", "entity": "user=bob", "quota": "producer_byte_rate", "value": 1000.0}),
         ),
-        ("group reset a\nb -t orders --to start", Value::Null),
+        (
+            "group reset a\nb -t orders --to start",
+            json!({"event": "offsets_reset", "offsets": "0:0"}),
+        ),
         (
             "group reset a\nb -t orders --to end",
             json!({"event": "offsets_reset", "group": "a\nb", "topic": "orders", "offsets": "0:0->1"}),

@@ -137,7 +137,7 @@ pub struct OffsetReset {
     pub partition: PartitionIndex,
     /// The new offset.
     pub offset: Offset,
-    /// `None` for a share group, whose coordinator does not know its offsets.
+    /// `None` if there was none, and for a share group, whose coordinator does not know its offsets.
     pub previous: Option<Offset>,
 }
 

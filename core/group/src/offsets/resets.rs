@@ -3,19 +3,20 @@
 //! An admin tool and a consumer that assigns its own partitions send the same request: a commit
 //! without a member. The coordinator does not know what a client has fetched.
 
+use std::cmp::Ordering;
+
 use trialog_base::event::OffsetReset;
 use trialog_wire::ids::{Offset, PartitionIndex, Uuid};
 use trialog_wire::offset_commit_request::OffsetCommitRequestPartition;
 
-use super::Offsets;
+use super::{Committed, Offsets};
 use crate::RequestContext;
 
 impl Offsets {
     /// The reset that a commit without a member is about to make, if it rewinds or skips.
     ///
-    /// A higher offset skips, unless there is a sign that its sender has read the records: it has
-    /// their leader epoch, or its connection was already committing when the previous offset was
-    /// written.
+    /// A first or higher offset skips, unless there is a sign that its sender has read the records:
+    /// it has their leader epoch, or the sender seems to have written the previous offset too.
     pub(super) fn reset_by(
         &self,
         sender: &RequestContext,
@@ -24,16 +25,27 @@ impl Offsets {
         commit: &OffsetCommitRequestPartition,
     ) -> Option<OffsetReset> {
         let previous = self.committed.get(group, topic, commit.partition_index);
-        let previous = previous.filter(|previous| previous.matches_topic(topic_id))?;
-        let is_continuation = (sender.earlier_commits_ms.as_ref())
-            .is_some_and(|period| period.contains(&previous.commit_timestamp));
-        let has_read = commit.committed_leader_epoch >= 0 || is_continuation;
-        let rewinds = commit.committed_offset < previous.offset;
-        let skips = commit.committed_offset > previous.offset && !has_read;
-        (rewinds || skips).then_some(OffsetReset {
+        let previous = previous.filter(|previous| previous.matches_topic(topic_id));
+        let has_epoch = commit.committed_leader_epoch >= 0;
+        let is_reset = match previous {
+            None => !has_epoch,
+            Some(previous) => match commit.committed_offset.cmp(&previous.offset) {
+                Ordering::Less => true,
+                Ordering::Equal => false,
+                Ordering::Greater => !has_epoch && !may_have_written(sender, previous),
+            },
+        };
+        is_reset.then(|| OffsetReset {
             partition: PartitionIndex(commit.partition_index),
             offset: Offset(commit.committed_offset),
-            previous: Some(Offset(previous.offset)),
+            previous: previous.map(|previous| Offset(previous.offset)),
         })
     }
+}
+
+/// Whether `previous` may be an earlier commit of `sender`, which sends no leader epochs.
+fn may_have_written(sender: &RequestContext, previous: &Committed) -> bool {
+    let period = sender.earlier_commits_ms.as_ref();
+    previous.leader_epoch < 0
+        && period.is_some_and(|period| period.contains(&previous.commit_timestamp))
 }

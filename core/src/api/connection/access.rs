@@ -112,6 +112,13 @@ impl Connections {
         period.replace(first.min(now.0)..=last.max(now.0))
     }
 
+    /// The next OffsetCommit of the connection counts as its first.
+    pub fn forget_commits(&mut self, conn: ConnId) {
+        if let Some(connection) = self.connections.get_mut(&conn) {
+            connection.commits_ms = None;
+        }
+    }
+
     /// Closes the connections of the clients whose user has no SCRAM credential any more.
     ///
     /// Those between nodes stay, or a mistaken deletion would stop the cluster before it can be

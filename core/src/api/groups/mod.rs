@@ -67,6 +67,13 @@ impl CoordinatorApi for Shape {
         let limit = env.coordinators.groups.part_of(env.logs.image, limit);
         let earlier_commits_ms = match ctx.api {
             ApiKey::OffsetCommit => env.conns.note_commit(ctx.conn, cx.now.wall),
+            // A tool checks that a group is empty before each reset. A consumer never does.
+            ApiKey::DescribeGroups
+            | ApiKey::ConsumerGroupDescribe
+            | ApiKey::StreamsGroupDescribe => {
+                env.conns.forget_commits(ctx.conn);
+                None
+            }
             _ => None,
         };
         for (partition, waiter, request) in parts {

@@ -13,9 +13,9 @@ use trialog_wire::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDe
 use trialog_wire::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use trialog_wire::{
     ConsumerGroupHeartbeatRequest, CreatePartitionsRequest, CreateTopicsRequest,
-    DeleteGroupsRequest, ErrorCode, FindCoordinatorRequest, IncrementalAlterConfigsRequest,
-    LeaveGroupRequest, MetadataRequest, OffsetCommitRequest, OffsetDeleteRequest,
-    WriteTxnMarkersRequest,
+    DeleteGroupsRequest, DescribeGroupsRequest, ErrorCode, FindCoordinatorRequest,
+    IncrementalAlterConfigsRequest, LeaveGroupRequest, MetadataRequest, OffsetCommitRequest,
+    OffsetDeleteRequest, WriteTxnMarkersRequest,
 };
 
 use super::clients::{create_topic, topic_request};
@@ -216,14 +216,14 @@ fn commit(world: &mut World, conn: ConnId, request: &OffsetCommitRequest) -> Vec
     world.take_changes()
 }
 
-fn reset(partition: i32, previous: i64, offset: i64) -> [AdminChange; 1] {
-    [AdminChange::OffsetsReset {
+fn reset(partition: i32, previous: Option<i64>, offset: i64) -> Vec<AdminChange> {
+    vec![AdminChange::OffsetsReset {
         group: "g".into(),
         topic: "t".into(),
         offsets: vec![OffsetReset {
             partition: PartitionIndex(partition),
             offset: Offset(offset),
-            previous: Some(Offset(previous)),
+            previous: previous.map(Offset),
         }],
     }]
 }
@@ -232,21 +232,36 @@ fn reset(partition: i32, previous: i64, offset: i64) -> [AdminChange; 1] {
 fn a_commit_without_a_member_is_reported_only_if_it_rewinds_or_skips() {
     let mut world = coordinator();
     let [consumer, restarted, tool] = [(); 3].map(|()| world.connect());
-    for (conn, partition, offset, leader_epoch, previous) in [
-        (consumer, 0, 10, -1, None),
-        (consumer, 1, 10, -1, None),
-        (consumer, 0, 20, -1, None),
-        (consumer, 0, 20, -1, None),
-        (restarted, 0, 30, 0, None),
-        (restarted, 0, 25, 0, Some(30)),
-        (tool, 0, 90, -1, Some(25)),
-        (tool, 1, 90, -1, Some(10)),
-        (tool, 1, 0, -1, Some(90)),
+    for (conn, partition, offset, leader_epoch, expected) in [
+        (consumer, 0, 10, -1, reset(0, None, 10)),
+        (restarted, 1, 10, 0, vec![]),
+        (consumer, 0, 20, -1, vec![]),
+        (consumer, 0, 20, -1, vec![]),
+        (restarted, 0, 30, 0, vec![]),
+        (restarted, 0, 25, 0, reset(0, Some(30), 25)),
+        (tool, 0, 90, -1, reset(0, Some(25), 90)),
+        (tool, 1, 90, -1, reset(1, Some(10), 90)),
+        (restarted, 0, 95, 0, vec![]),
+        (tool, 1, 0, -1, reset(1, Some(90), 0)),
+        (tool, 0, 99, -1, reset(0, Some(95), 99)),
     ] {
         let request = commit_request(partition, offset, leader_epoch);
-        let expected = previous.map(|previous| reset(partition, previous, offset));
-        let expected = Vec::from_iter(expected.into_iter().flatten());
         assert_eq!(commit(&mut world, conn, &request), expected, "{request:?}");
+    }
+}
+
+#[test]
+fn each_skip_of_a_tool_that_keeps_its_connection_is_reported() {
+    let mut world = coordinator();
+    let tool = world.connect();
+    let describe = DescribeGroupsRequest {
+        groups: vec!["g".into()],
+        ..Default::default()
+    };
+    for (previous, offset) in [(None, 10), (Some(10), 20), (Some(20), 30)] {
+        world.call(tool, 5, &describe);
+        let changes = commit(&mut world, tool, &commit_request(0, offset, -1));
+        assert_eq!(changes, reset(0, previous, offset));
     }
 }
 
@@ -263,7 +278,7 @@ fn a_reset_is_reported_only_after_its_commit() {
     world.hold_syncs = false;
     world.settle();
     world.pass(SECOND);
-    assert_eq!(world.take_changes(), reset(0, 10, 0));
+    assert_eq!(world.take_changes(), reset(0, Some(10), 0));
 }
 
 #[test]
