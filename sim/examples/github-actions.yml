@@ -8,9 +8,9 @@ jobs:
   build:
     runs-on: ubuntu-latest
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: cargo build --locked --release -p trialog
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with: { name: trialog, path: target/release/trialog }
   shard:
     needs: build
@@ -22,11 +22,11 @@ jobs:
     env:
       SHARD: ${{ matrix.shard }}
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with: { name: trialog }
       - run: chmod +x trialog && echo "$PWD" >> "$GITHUB_PATH"
       - run: trialog sim run --nodes 3 --seeds 1..2000 --shard "$SHARD/8" --out runs
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: ${{ !cancelled() }}
         with: { name: "runs-${{ matrix.shard }}", path: runs }
   merge:
@@ -34,9 +34,9 @@ jobs:
     if: ${{ !cancelled() }}
     runs-on: ubuntu-latest
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with: { name: trialog }
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with: { pattern: "runs-*", path: runs, merge-multiple: true }
       - run: chmod +x trialog && echo "$PWD" >> "$GITHUB_PATH"
       - run: trialog sim merge runs

@@ -7,11 +7,11 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 20
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: pip install confluent-kafka "${{ vars.TRIALOG_WHEEL }}"
       - run: >
           trialog chaos --seeds 1..8 --until-covered 10m --junit chaos-runs/junit.xml --instances 2 --disrupt kill,pause
           --input orders --feed 10 --processed processed.txt -- python3 early_commit.py --fixed
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: failure()
         with: { name: chaos, path: chaos-runs }
