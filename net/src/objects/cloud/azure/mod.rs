@@ -136,6 +136,10 @@ impl Setting for Key {
         if name == "IDENTITY_ENDPOINT" {
             return Some(Key::Library(Config::MsiEndpoint));
         }
+        // The library reads it too, but it often names another service, which would get the credentials.
+        if name == "AZURE_ENDPOINT" {
+            return None;
+        }
         Key::parse(&name.to_ascii_lowercase()).filter(|_| name.starts_with("AZURE_"))
     }
 
@@ -297,6 +301,13 @@ fn account_of(endpoint: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_endpoint_of_another_service_is_ignored() {
+        let endpoint = Some(Key::Library(Config::Endpoint));
+        assert_eq!(Key::of_variable("AZURE_STORAGE_ENDPOINT"), endpoint);
+        assert_eq!(Key::of_variable("AZURE_ENDPOINT"), None);
+    }
 
     #[test]
     fn an_endpoint_of_another_account_is_rejected() {
