@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::process::Command;
+use std::time::Duration;
 
 use serde_json::{Value, json};
-use trialog_tests::broker::{Kind, binary};
+use trialog_tests::broker::{Kind, binary, finish};
 use trialog_tests::cli::{Cli, Outcome, trialog};
 use trialog_tests::cluster::Cluster;
 use trialog_tests::wait::until;
@@ -40,7 +41,8 @@ fn predict_and_destroy(kind: Kind) {
     an_empty_cluster_stays_empty(&cli);
     fill(&cli);
 
-    let report = cli.json("sim risk --incident disk-lost");
+    let risk = format!("trialog sim risk --incident disk-lost --json -b {}", cli.0);
+    let report: Value = serde_json::from_str(&run(&risk, 0).0).expect("JSON");
     let failure = failure(&report, json!(VICTIM + 1));
     let single = &failure["topics"]["single"]["loses-all"];
     assert_eq!(single.as_array().map(Vec::len), Some(1), "{failure}");
@@ -161,9 +163,9 @@ fn the_loss_has_a_replay(report: &Value) {
         .flatten();
     let topics = BTreeSet::from_iter(topics.filter_map(Value::as_str));
     assert_eq!(topics, ["__consumer_offsets", "single"].into());
-    let replay = run(lossy[0]["replay"].as_str().expect("a command"));
+    let (_, explanation) = run(lossy[0]["replay"].as_str().expect("a command"), 1);
     let lost = format!("lost records: {}", lossy[0]["lost_records"]);
-    assert!(replay.stderr.contains(&lost), "{}", replay.stderr);
+    assert!(explanation.contains(&lost), "{explanation}");
 }
 
 fn the_commands_prevent_it(cli: &Cli, failure: &Value) {
@@ -178,8 +180,7 @@ fn the_commands_prevent_it(cli: &Cli, failure: &Value) {
             } else {
                 ""
             };
-            let outcome = run(&format!("{command}{confirmation}"));
-            assert_eq!(outcome.code, 0, "{outcome:?}");
+            run(&format!("{command}{confirmation}"), 0);
         }
     }
     // No class has this incident, so nothing is simulated.
@@ -189,11 +190,17 @@ fn the_commands_prevent_it(cli: &Cli, failure: &Value) {
     });
 }
 
-/// Runs a command that the report has printed.
-fn run(command: &str) -> Outcome {
+/// Runs a shell command that must exit with `code`, and returns its stdout and stderr. On a loaded
+/// machine, simulations take minutes.
+fn run(command: &str, code: i32) -> (String, String) {
     let arguments = command.strip_prefix("trialog ").expect("our command");
-    let line = format!("\"$0\" {arguments} > /dev/null");
-    Outcome::of(Command::new("sh").args(["-c", &line]).arg(binary()))
+    let mut shell = Command::new("sh");
+    shell
+        .args(["-c", &format!("\"$0\" {arguments}")])
+        .arg(binary());
+    let (status, out, err) = finish(&mut shell, Duration::from_secs(900));
+    assert_eq!(status.code(), Some(code), "{command}\n{err}");
+    (out, err)
 }
 
 #[test]

@@ -180,7 +180,8 @@ fn every_broker_of_an_incident_leads_a_partition() {
     let home = Home::new();
     home.write("one.properties", "default.replication.factor=1");
     for seed in [1, 3] {
-        let replay = format!("replay {seed} --incident rack-lost -c one.properties --to 4s");
+        let replay =
+            format!("replay {seed} --incident rack-lost -c one.properties --records-only --to 4s");
         let events = home.json(0, &replay);
         let created = events.iter().filter(|event| event["type"] == "partition");
         let mut leaders = Vec::from_iter(created.filter_map(|event| event["leader"].as_u64()));

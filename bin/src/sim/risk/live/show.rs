@@ -195,7 +195,7 @@ fn advice(remedy: &Remedy, targets: &[&Target], flags: &str) -> String {
     let commands = remedy.shortened(TOPICS_MAX, flags).commands;
     if commands != remedy.commands {
         let count = remedy.topics.len();
-        text += &format!(" This is for {TOPICS_MAX} of the {count} topics; --json has them all.");
+        text += &format!(" Below are {TOPICS_MAX} of the {count} topics; --json has them all.");
     } else if commands.is_empty() {
         text += &format!(" It concerns {}.", some_of(&remedy.topics));
     }
