@@ -127,6 +127,24 @@ fn top_names_users_and_shows_only_what_the_acls_allow() {
         "{sample}"
     );
 
+    // DescribeConfigs gives no right to the reports, not even if a denied resource hides them.
+    admin.text("acl add --principal alice --operation describe-configs --cluster --group billing");
+    let mut client = Client::connect_tls(&node.ssl, &tls::context(Some("alice"))).unwrap();
+    let reports = [
+        activity_report::request(1),
+        progress_report::request(&"billing".into()),
+    ];
+    for mut request in reports.clone() {
+        let denied = progress_report::request(&"other".into());
+        request.resources.extend(denied.resources);
+        let results = call(&mut client, 4, &request).results;
+        assert_eq!(results[0].error_code, ErrorCode::NONE);
+        assert!(results[0].configs.is_empty(), "{results:?}");
+    }
+    admin.text(
+        "acl remove --principal alice --operation describe-configs --cluster --group billing",
+    );
+
     admin.text("acl add --principal alice --operation describe --cluster");
     admin.text("acl add --principal alice --operation describe --topic open --group billing");
     let sample = top();
@@ -148,10 +166,7 @@ fn top_names_users_and_shows_only_what_the_acls_allow() {
 
     // The broker itself withholds the names, and grants the reports nothing else.
     let mut client = Client::connect_tls(&node.ssl, &tls::context(Some("alice"))).unwrap();
-    for request in [
-        activity_report::request(1),
-        progress_report::request(&"billing".into()),
-    ] {
+    for request in reports {
         let response = format!("{:?}", call(&mut client, 4, &request));
         assert!(
             response.contains("open") && !response.contains("hidden"),

@@ -14,7 +14,7 @@
 
 use std::cmp::Reverse;
 
-use trialog_base::acl::{Access, Operation, ResourceType};
+use trialog_base::acl::{Access, CLUSTER_NAME, Operation, ResourceType};
 use trialog_base::time::Instant;
 use trialog_partition::Partitions;
 use trialog_wire::{DescribeConfigsRequest, DescribeConfigsResponse, Str};
@@ -126,7 +126,8 @@ pub(crate) fn is_requested(request: &DescribeConfigsRequest, node_id: i32) -> bo
     report::handle(request, node_id, KEY, String::new).is_some()
 }
 
-/// `None` for any other request.
+/// `None` for any other request, and without Describe on the cluster. A request that has become one
+/// for the report by losing its denied resources was only checked for DescribeConfigs.
 pub(crate) fn handle(
     request: &DescribeConfigsRequest,
     node_id: i32,
@@ -135,6 +136,13 @@ pub(crate) fn handle(
     activity: &Activity,
     partitions: &Partitions,
 ) -> Option<DescribeConfigsResponse> {
+    if !access.allows(
+        Operation::Describe,
+        ResourceType::Cluster,
+        &CLUSTER_NAME.into(),
+    ) {
+        return None;
+    }
     report::handle(request, node_id, KEY, || {
         let served = partitions.iter().filter(|each| each.counters.requests > 0);
         let mut served = Vec::from_iter(served);

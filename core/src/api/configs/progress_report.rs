@@ -72,7 +72,8 @@ pub(crate) fn requested(request: &DescribeConfigsRequest) -> Option<&Str> {
     report::requested(request, Resource::GROUP, KEY).map(|resource| &resource.resource_name)
 }
 
-/// `None` for any other request. `shards` are the state machines of this coordinator.
+/// `None` for any other request, and without Describe on the group, as for the activity report.
+/// `shards` are the state machines of this coordinator.
 pub(crate) fn handle<'a>(
     request: &DescribeConfigsRequest,
     now: WallMs,
@@ -81,6 +82,9 @@ pub(crate) fn handle<'a>(
 ) -> Option<DescribeConfigsResponse> {
     let resource = report::requested(request, Resource::GROUP, KEY)?;
     let group = &resource.resource_name;
+    if !access.allows(Operation::Describe, ResourceType::Group, group) {
+        return None;
+    }
     let age_ms = |since: WallMs| now.0.saturating_sub(since.0).max(0);
     let mut text = String::new();
     let found = shards.find_map(|shard| Some((shard, shard.assigned_at(group)?)));
