@@ -223,8 +223,21 @@ groups:
           summary: "{{ $labels.instance }} cannot compact {{ $value }} partitions."
           description: "They grow until a retry succeeds. The broker logs cleaning_failed with the cause."
 
+      # A healthy consumer that started at the end has no commit in an idle partition, and some never commit. So a partition
+      # without a commit counts only while it receives records, and only for a group that has a commit elsewhere.
       - alert: TrialogConsumerLag
-        expr: sum by (job, consumergroup, topic) (kafka_consumergroup_lag) > 100000
+        expr: |
+          sum by (job, consumergroup, topic) (
+            kafka_consumergroup_lag
+            and on (job, consumergroup, topic, partition)
+            (
+              kafka_consumergroup_current_offset >= 0
+              or
+              kafka_consumergroup_current_offset
+              and on (job, topic, partition) delta(kafka_topic_partition_current_offset[5m]) > 0
+              and on (job, consumergroup) kafka_consumergroup_current_offset >= 0
+            )
+          ) > 100000
         for: 15m
         labels: {severity: warning}
         annotations:

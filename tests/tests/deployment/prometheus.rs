@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use trialog_tests::broker::{Kind, Setup, binary, free_address, root};
 use trialog_tests::cli::{Cli, Process};
 use trialog_tests::metrics::get;
@@ -191,6 +191,53 @@ fn every_query_returns_data_and_a_killed_node_fires_alerts() {
     assert_eq!(dev("restart 2").wait(), 0);
     prometheus.expect("kafka_server_replicamanager_isrexpands_total > 0");
     prometheus.expect(all_clear);
+}
+
+#[test]
+#[ignore = "needs prometheus"]
+fn a_partition_without_a_commit_fires_the_lag_alert_only_if_its_group_falls_behind() {
+    // A group and its topic, its offsets in two partitions, and the ends of partition 1.
+    let groups = [
+        ("behind", [7, 0], "500000x20"),
+        ("stuck", [7, -1], "500000+10x20"),
+        ("started-at-the-end", [7, -1], "500000x20"),
+        ("never-commits", [-1, -1], "500000+10x20"),
+    ];
+    let mut series = Vec::new();
+    for (name, offsets, ends) in groups {
+        for (partition, ends) in ["7x20", ends].into_iter().enumerate() {
+            let labels = format!(r#"job="trialog",topic="{name}",partition="{partition}""#);
+            let offsets = format!("{}x20", offsets[partition]);
+            series.extend([
+                json!({"series": format!("kafka_topic_partition_oldest_offset{{{labels}}}"), "values": "0x20"}),
+                json!({"series": format!("kafka_topic_partition_current_offset{{{labels}}}"), "values": ends}),
+                json!({"series": format!(r#"kafka_consumergroup_current_offset{{{labels},consumergroup="{name}"}}"#), "values": offsets}),
+            ]);
+        }
+    }
+    let firing = ["behind", "stuck"]
+        .map(|name| json!({"labels": format!(r#"{{consumergroup="{name}"}}"#), "value": 1}));
+    let test = json!({
+        "rule_files": [root().join("bin/deploy/prometheus-rules.yaml")],
+        "tests": [{
+            "interval": "1m",
+            "input_series": series,
+            "promql_expr_test": [{
+                "expr": r#"count by (consumergroup) (ALERTS{alertstate="firing"})"#,
+                "eval_time": "20m",
+                "exp_samples": firing,
+            }],
+        }],
+    });
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, test.to_string()).unwrap();
+    let mut promtool = Command::new("promtool");
+    let output = promtool
+        .args(["test", "rules"])
+        .arg(file.path())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
 }
 
 #[test]
