@@ -11,6 +11,7 @@ use trialog_core::wire::{
     ApiKey, ErrorCode, FindCoordinatorRequest, MetadataRequest, MetadataResponse, Request, Str,
 };
 
+use super::awaited::AwaitedBroker;
 use super::connection::{Connection, address};
 use super::connector::Connector;
 use super::error::{Backoff, Error, Result};
@@ -39,6 +40,7 @@ pub struct Client {
     last_api: ApiKey,
     /// Set within [`Client::once`].
     is_single_attempt: bool,
+    awaited: AwaitedBroker,
 }
 
 /// Partitions by the address of their leader.
@@ -87,6 +89,7 @@ impl Client {
             coordinators: BTreeMap::new(),
             last_api: ApiKey::ApiVersions,
             is_single_attempt: false,
+            awaited: AwaitedBroker::default(),
         }
     }
 
@@ -117,6 +120,11 @@ impl Client {
     /// The servers and the connector with which it was created.
     pub fn bootstrap(&self) -> (&[String], &Arc<Connector>) {
         (&self.bootstrap, &self.connector)
+    }
+
+    /// Shows another thread which broker this client waits for.
+    pub fn awaited_broker(&self) -> AwaitedBroker {
+        self.awaited.clone()
     }
 
     /// Starts the timeout of an operation.
@@ -170,9 +178,10 @@ impl Client {
         operation: impl FnOnce(&mut Connection) -> std::result::Result<T, String>,
     ) -> Result<T> {
         let timeout = self.request_timeout();
+        let open = || Connection::open(broker, &self.connector, timeout);
         let connection = match self.connections.entry(broker.to_owned()) {
             Entry::Occupied(entry) => Ok(entry.into_mut()),
-            Entry::Vacant(entry) => match Connection::open(broker, &self.connector, timeout) {
+            Entry::Vacant(entry) => match self.awaited.during(broker, open) {
                 Ok(new) => Ok(entry.insert(new)),
                 Err(cause) if self.bootstrap.iter().any(|server| server == broker) => Err(cause),
                 // The user never typed this address, so say where it comes from.
@@ -180,7 +189,8 @@ impl Client {
             },
         };
         let result = connection.and_then(|connection| {
-            let value = operation(connection).map_err(|cause| connection.error(cause))?;
+            let value = self.awaited.during(broker, || operation(connection));
+            let value = value.map_err(|cause| connection.error(cause))?;
             self.last_api = connection.last_api();
             Ok(value)
         });

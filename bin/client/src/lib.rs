@@ -6,6 +6,7 @@
 pub mod acls;
 pub mod admin;
 pub mod assignor;
+mod awaited;
 pub mod balance;
 mod bootstrap;
 mod cluster;
@@ -37,6 +38,7 @@ mod topic_partition;
 pub mod transactions;
 pub mod users;
 
+pub use awaited::AwaitedBroker;
 pub use cluster::{Client, Routes, partitions_of};
 pub use connection::{Connection, address};
 pub use connector::Connector;

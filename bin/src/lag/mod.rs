@@ -12,7 +12,7 @@ use trialog_client::{Client, Offsets, Result, TopicPartition, partitions_of, sha
 use trialog_core::wire::{MetadataResponse, Str};
 
 pub use backlog::{Backlog, Lookahead, Readable};
-pub use stuck::{StuckAfter, stalled};
+pub use stuck::{NO_COMMIT_CAVEAT, StuckAfter, is_without_commit, stalled};
 
 /// How far a group has come.
 pub struct Progress {

@@ -13,6 +13,10 @@ use trialog_core::wire::Str;
 use super::Progress;
 use crate::tools::options::timeout;
 
+/// librdkafka starts at the end by default, and commits only where it has received a record.
+pub const NO_COMMIT_CAVEAT: &str =
+    "A healthy consumer looks the same if it started at the end, or keeps its offsets elsewhere.";
+
 /// The flag that defines a stuck group.
 #[derive(clap::Args)]
 pub struct StuckAfter {
@@ -20,6 +24,11 @@ pub struct StuckAfter {
     // Kafka Connect commits every 60 s.
     #[arg(long = "stuck-after", value_name = "DURATION", default_value = "90s", value_parser = timeout)]
     pub time: Duration,
+}
+
+/// Whether there are `stuck` partitions, and [`NO_COMMIT_CAVEAT`] applies to all of them.
+pub fn is_without_commit(group: &Progress, stuck: &[&TopicPartition]) -> bool {
+    !stuck.is_empty() && !stuck.iter().any(|key| group.committed.contains_key(key))
 }
 
 /// For each assigned partition, the time without a new offset or a rebalance. `None` if the

@@ -1,7 +1,7 @@
 //! The rate, lag and stuck partitions of each group, over a series of samples.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
@@ -31,6 +31,8 @@ pub struct GroupRow {
     /// The age of the oldest record that waits.
     pub lag_seconds: Option<u64>,
     pub stuck_partitions: Vec<String>,
+    /// It has no commit in any of them, so it may be healthy.
+    pub stuck_without_commit: bool,
 }
 
 /// What earlier samples have shown of the groups.
@@ -47,6 +49,9 @@ struct History {
     /// How long a record has been seen to wait for a member, since the partition's last commit.
     /// Unlike the coordinator's report, it covers Apache Kafka and a group that keeps rebalancing.
     waits: BTreeMap<TopicPartition, Duration>,
+    /// The partitions that have been seen without a backlog, so `waits` has their whole wait. A
+    /// record's timestamp can be much older: it may be an event time, or from a long transaction.
+    caught_up: BTreeSet<TopicPartition>,
 }
 
 impl GroupWatch {
@@ -73,6 +78,7 @@ impl GroupWatch {
                 lag: None,
                 lag_seconds: None,
                 stuck_partitions: Vec::new(),
+                stuck_without_commit: false,
             };
             if let Some(progress) = &group.progress {
                 let backlogs = self.backlogs(progress, &after.readable);
@@ -87,7 +93,10 @@ impl GroupWatch {
                     row.records_per_second = Some(history.add_advance(interval, earlier, progress));
                     history.add_waits(interval.1, earlier, progress, &backlogs);
                 }
-                row.stuck_partitions = self.stuck(client, id, progress, &backlogs);
+                history.add_caught_up(progress, &backlogs);
+                let stuck = self.stuck(client, id, progress, &backlogs);
+                row.stuck_partitions = stuck.iter().map(ToString::to_string).collect();
+                row.stuck_without_commit = lag::is_without_commit(progress, &stuck);
             }
             rows.push(row);
         }
@@ -95,7 +104,8 @@ impl GroupWatch {
             let is_stuck = !row.stuck_partitions.is_empty();
             let has_members = row.members.is_some_and(|members| members > 0);
             let rate = row.records_per_second.unwrap_or_default().ceil() as u64;
-            Reverse((is_stuck, has_members || rate > 0, row.lag, rate))
+            let is_certain = is_stuck && !row.stuck_without_commit;
+            Reverse((is_certain, is_stuck, has_members || rate > 0, row.lag, rate))
         });
         rows
     }
@@ -140,27 +150,29 @@ impl GroupWatch {
         }))
     }
 
-    fn stuck(
+    fn stuck<'a>(
         &self,
         client: &mut Client,
         id: &Str,
-        group: &Progress,
+        group: &'a Progress,
         backlogs: &BTreeMap<TopicPartition, Backlog>,
-    ) -> Vec<String> {
+    ) -> Vec<&'a TopicPartition> {
+        let History {
+            waits, caught_up, ..
+        } = &self.histories[id];
         let is_long = |time: Option<&Duration>| time.is_some_and(|time| *time >= self.stuck_after);
         let is_old = |key: &TopicPartition| {
-            let backlog = backlogs.get(key);
+            let backlog = backlogs.get(key).filter(|_| !caught_up.contains(key));
             backlog.is_some_and(|backlog| backlog.is_older_than(self.stuck_after))
         };
         let mut stalled = BTreeMap::new();
         if group.assigned.iter().any(is_old) {
             stalled = lag::stalled(client, id, group).unwrap_or_default();
         }
-        let waits = &self.histories[id].waits;
         let assigned = group.assigned.iter();
         let stuck = assigned
             .filter(|key| is_long(waits.get(key)) || (is_old(key) && is_long(stalled.get(key))));
-        stuck.map(ToString::to_string).collect()
+        stuck.collect()
     }
 }
 
@@ -182,6 +194,14 @@ impl History {
         let advances = self.advances.iter().map(|(.., advance)| *advance);
         let time = self.advances.iter().map(|(_, time, _)| *time).sum();
         per_second(advances.fold(0, u64::saturating_add), time)
+    }
+
+    fn add_caught_up(&mut self, group: &Progress, backlogs: &BTreeMap<TopicPartition, Backlog>) {
+        self.caught_up.retain(|key| group.partitions.contains(key));
+        let empty = backlogs
+            .iter()
+            .filter(|(_, backlog)| **backlog == Backlog::Empty);
+        self.caught_up.extend(empty.map(|(key, _)| key.clone()));
     }
 
     fn add_waits(

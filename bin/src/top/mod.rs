@@ -10,13 +10,16 @@ mod text;
 mod traffic;
 
 use std::io::{self, IsTerminal};
-use std::time::{Duration, SystemTime};
+use std::panic::resume_unwind;
+use std::sync::mpsc::{self, RecvTimeoutError, SyncSender};
+use std::thread;
+use std::time::{Duration, Instant, SystemTime};
 
 use serde::Serialize;
-use trialog_client::Client;
+use trialog_client::{Client, Error};
 
 use crate::exit::Failure;
-use crate::lag::StuckAfter;
+use crate::lag::{self, StuckAfter};
 use crate::output::some_of;
 use crate::tools::options::Options;
 use groups::{GroupRow, GroupWatch};
@@ -27,6 +30,8 @@ use traffic::{ClientRow, PartitionRow};
 
 /// The rows of each table in a sample that is printed as text.
 const TEXT_ROWS: usize = 20;
+/// The screen reports a frame or a response that is this late.
+const LATE: Duration = Duration::from_secs(1);
 
 /// The arguments of `trialog top`.
 #[derive(clap::Args)]
@@ -69,22 +74,17 @@ struct Monitor {
 
 /// Runs `trialog top`.
 pub fn run(args: &Args) -> Result<(), Failure> {
-    let mut client = args.options.connect()?;
-    let mut monitor = Monitor {
-        previous: client.retry(Sample::read)?,
-        client,
-        interval: args.interval,
-        groups: GroupWatch::new(args.stuck_after.time),
-    };
+    let client = args.options.connect()?;
     let is_dumb = std::env::var_os("TERM").is_some_and(|name| name == "dumb");
     if args.options.json || args.once || is_dumb || !io::stdout().is_terminal() {
-        print_once(&mut monitor, args)
+        print_once(client, args)
     } else {
-        refresh(&mut monitor, args.rows)
+        refresh(client, args)
     }
 }
 
-fn print_once(monitor: &mut Monitor, args: &Args) -> Result<(), Failure> {
+fn print_once(client: Client, args: &Args) -> Result<(), Failure> {
+    let mut monitor = Monitor::start(client, args.interval, args.stuck_after.time)?;
     monitor.wait();
     let sample = monitor.client.retry(Sample::read)?;
     let mut frame = monitor.frame(sample);
@@ -102,31 +102,88 @@ fn print_once(monitor: &mut Monitor, args: &Args) -> Result<(), Failure> {
         .print(&frame, |frame| text::lines(frame, size, rows).join("\n"))
 }
 
-/// Runs until the user quits, also while the cluster is down.
-fn refresh(monitor: &mut Monitor, rows: Option<usize>) -> Result<(), Failure> {
+/// Runs until the user quits, also while the cluster is down. Another thread reads the cluster, so
+/// that the screen can say what that thread waits for.
+fn refresh(client: Client, args: &Args) -> Result<(), Failure> {
     let terminal = Terminal::open()?;
-    terminal.draw(|_| vec!["Measuring. Press q to quit.".to_owned()])?;
+    let awaited = client.awaited_broker();
+    let (interval, stuck_after) = (args.interval, args.stuck_after.time);
+    let (sender, frames) = mpsc::sync_channel(0);
+    let reader = thread::spawn(move || {
+        Monitor::start(client, interval, stuck_after).map(|monitor| monitor.send_frames(&sender))
+    });
+    let (mut latest, mut received_at) = (None, Instant::now());
     loop {
-        monitor.wait();
-        match Sample::read(&mut monitor.client) {
-            Ok(sample) => {
-                let frame = monitor.frame(sample);
-                terminal.draw(|size| text::lines(&frame, size, rows.unwrap_or(usize::MAX)))?;
-            }
-            Err(error) => {
-                let note = format!("{}. Trying again; press q to quit.", error.message);
-                terminal.draw(|size| text::wrapped(&note, size.columns))?;
-                std::thread::sleep(monitor.interval);
+        let age = received_at.elapsed();
+        let delay = (age > interval + LATE).then(|| {
+            let broker = awaited.slower_than(LATE);
+            let broker = broker.as_deref().unwrap_or("the cluster");
+            format!(
+                "Waiting for {broker}. No refresh for {}s; press q to quit.",
+                age.as_secs()
+            )
+        });
+        terminal.draw(|size| screen(delay.as_deref(), latest.as_ref(), size, args.rows))?;
+        match frames.recv_timeout(LATE) {
+            Ok(frame) => (latest, received_at) = (Some(frame), Instant::now()),
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => {
+                return Ok(reader.join().unwrap_or_else(|panic| resume_unwind(panic))?);
             }
         }
     }
 }
 
+/// The note about a `delay`, above the `latest` frame or the reason why there is none.
+fn screen(
+    delay: Option<&str>,
+    latest: Option<&Result<Frame, Error>>,
+    mut size: Size,
+    rows: Option<usize>,
+) -> Vec<String> {
+    let mut lines = delay.map_or_else(Vec::new, |note| text::wrapped(note, size.columns));
+    size.lines = size.lines.saturating_sub(lines.len());
+    lines.extend(match latest {
+        None => text::wrapped("Measuring. Press q to quit.", size.columns),
+        Some(Ok(frame)) => text::lines(frame, size, rows.unwrap_or(usize::MAX)),
+        Some(Err(error)) => {
+            let note = format!("{}. Trying again; press q to quit.", error.message);
+            text::wrapped(&note, size.columns)
+        }
+    });
+    lines
+}
+
 impl Monitor {
+    /// Reads the first sample.
+    fn start(
+        mut client: Client,
+        interval: Duration,
+        stuck_after: Duration,
+    ) -> Result<Monitor, Error> {
+        Ok(Monitor {
+            previous: client.retry(Sample::read)?,
+            client,
+            interval,
+            groups: GroupWatch::new(stuck_after),
+        })
+    }
+
+    /// Returns once the receiver is gone.
+    fn send_frames(mut self, sender: &SyncSender<Result<Frame, Error>>) {
+        loop {
+            self.wait();
+            let frame = Sample::read(&mut self.client).map(|sample| self.frame(sample));
+            if sender.send(frame).is_err() {
+                return;
+            }
+        }
+    }
+
     /// A slow cluster gets a pause as well.
     fn wait(&self) {
         let remaining = self.interval.saturating_sub(self.previous.time.elapsed());
-        std::thread::sleep(remaining.max(self.interval / 2));
+        thread::sleep(remaining.max(self.interval / 2));
     }
 
     fn frame(&mut self, sample: Sample) -> Frame {
@@ -144,6 +201,12 @@ impl Monitor {
             frame.notes.push(format!(
                 "Lag in seconds and stuck groups need Read on the topic: {}.",
                 some_of(&denied)
+            ));
+        }
+        if frame.groups.iter().any(|group| group.stuck_without_commit) {
+            frame.notes.push(format!(
+                "STUCK? has no commit in those partitions. {}",
+                lag::NO_COMMIT_CAVEAT
             ));
         }
         self.previous = sample;

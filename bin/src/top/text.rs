@@ -133,6 +133,7 @@ fn groups(rows: &[GroupRow], rows_max: usize) -> Table {
     Table::new(2, header, rows, rows_max, |row| {
         let state = match row.stuck_partitions.len() {
             0 => row.state.clone(),
+            stuck if row.stuck_without_commit => format!("STUCK? {stuck}/{}", row.partitions),
             stuck => format!("STUCK {stuck}/{}", row.partitions),
         };
         vec![
@@ -301,6 +302,7 @@ mod tests {
             lag: Some(5000),
             lag_seconds: Some(95),
             stuck_partitions: vec!["t-0".to_owned()],
+            stuck_without_commit: false,
         };
         Frame {
             time: "2026-01-01T00:00:00Z".to_owned(),

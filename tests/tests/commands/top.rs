@@ -123,13 +123,13 @@ fn a_member_that_is_stuck_before_its_first_commit_has_lag() {
     until("the group is stuck", || {
         let description = cli.text("group describe g --stuck-after 1s");
         description.contains("Stuck: records have waited")
-            && description.contains("commit in t-0\n")
+            && description.contains("first commit in t-0\nA healthy consumer looks the same")
     });
     assert_eq!(
         cli.json(TOP)["groups"][0]["stuck_partitions"],
         json!(["t-0"])
     );
-    assert!(cli.text(TOP).contains("STUCK 1/2"));
+    assert!(cli.text(TOP).contains("STUCK? 1/2"));
 
     // To repeat an offset is no progress.
     commit(&member, "t", 0, 10);
@@ -145,6 +145,8 @@ fn a_member_that_is_stuck_before_its_first_commit_has_lag() {
             })
         },
     );
+
+    assert!(cli.text(TOP).contains("STUCK 1/2"));
 
     // Without a member, the group is behind but not stuck.
     cli.text("topic alter t --partitions 3");
@@ -298,12 +300,19 @@ fn top_refreshes_a_terminal_until_q() {
     until("three frames are drawn", || {
         terminal.stdout().matches("end offset").count() >= 3
     });
-    terminal.write("q");
-    assert_eq!(terminal.wait(), 0);
+    broker.pause_during(|| {
+        let note = format!("Waiting for {}.", broker.bootstrap());
+        let earlier = terminal.stdout().matches(&note).count();
+        until("the screen names the hung broker", || {
+            terminal.stdout().matches(&note).count() > earlier
+        });
+        terminal.write("q");
+        assert_eq!(terminal.wait(), 0);
+    });
     let output = terminal.stdout();
     let frame = output
         .split("\x1b[H")
-        .nth(2)
+        .find(|frame| frame.contains("end offset"))
         .unwrap()
         .replace("\x1b[2K", "");
     assert_eq!(frame.matches('\n').count(), 23, "{frame}");

@@ -14,6 +14,8 @@ pub struct Verdict {
     /// `None` if that is unknown.
     stuck: Option<bool>,
     stuck_partitions: Vec<String>,
+    /// It has no commit in any of them, so it may be healthy.
+    stuck_without_commit: bool,
     /// The least time for which they have been stuck.
     #[serde(skip)]
     time: Duration,
@@ -33,6 +35,7 @@ pub fn find(
     let mut verdict = Verdict {
         stuck: Some(false),
         stuck_partitions: Vec::new(),
+        stuck_without_commit: false,
         time: Duration::MAX,
         obstacle: "",
     };
@@ -56,10 +59,11 @@ pub fn find(
     let positions = Vec::from_iter(unread.map(|(position, _)| position));
     let mut lookahead = Lookahead::default();
     lookahead.scan(client, &readable, &positions);
+    let mut stuck = Vec::new();
     for position in &positions {
         match lookahead.backlog(&readable, position) {
             Some(backlog) if backlog.is_older_than(stuck_after) => {
-                verdict.stuck_partitions.push(position.0.to_string());
+                stuck.push(&position.0);
                 let age = backlog.age().unwrap_or_default();
                 verdict.time = verdict.time.min(age).min(stalled[&position.0]);
             }
@@ -74,8 +78,10 @@ pub fn find(
             Some(Backlog::Empty | Backlog::Records { .. }) | None => {}
         }
     }
-    if !verdict.stuck_partitions.is_empty() {
+    if !stuck.is_empty() {
         verdict.stuck = Some(true);
+        verdict.stuck_partitions = stuck.iter().map(ToString::to_string).collect();
+        verdict.stuck_without_commit = lag::is_without_commit(group, &stuck);
     }
     verdict
 }
@@ -86,9 +92,12 @@ impl Verdict {
         if self.stuck == Some(true) {
             let time = humantime::format_duration(Duration::from_secs(self.time.as_secs()));
             let partitions = plain(&some_of(&self.stuck_partitions));
-            Some(format!(
-                "records have waited {time} for a commit in {partitions}"
-            ))
+            Some(if self.stuck_without_commit {
+                let caveat = lag::NO_COMMIT_CAVEAT;
+                format!("records have waited {time} for a first commit in {partitions}\n{caveat}")
+            } else {
+                format!("records have waited {time} for a commit in {partitions}")
+            })
         } else if self.obstacle.is_empty() {
             None
         } else {
