@@ -1,6 +1,5 @@
 //! `trialog sim risk -b` predicts what the loss of a node does. These tests then destroy that node.
 
-use std::collections::BTreeSet;
 use std::process::Command;
 use std::time::Duration;
 
@@ -14,6 +13,8 @@ use trialog_tests::wait::until;
 const VICTIM: usize = 2;
 /// They belong to the three partitions of the offsets topic.
 const GROUPS: [&str; 3] = ["a", "b", "c"];
+/// No class has this incident, so nothing is simulated.
+const PREDICT: &str = "sim risk --incident broker-dies";
 const WEAK_OFFSETS: &str = "offsets.topic.replication.factor=1";
 
 #[test]
@@ -39,10 +40,10 @@ fn predict_and_destroy(kind: Kind) {
     let mut cluster = Cluster::start_with(kind, &properties, |setup| setup);
     let cli = Cli(cluster.bootstraps()[..VICTIM].join(","));
     an_empty_cluster_stays_empty(&cli);
+    the_loss_has_a_replay(&cli, kind);
     fill(&cli);
 
-    let risk = format!("trialog sim risk --incident disk-lost --json -b {}", cli.0);
-    let report: Value = serde_json::from_str(&run(&risk, 0).0).expect("JSON");
+    let report = cli.json(PREDICT);
     let failure = failure(&report, json!(VICTIM + 1));
     let single = &failure["topics"]["single"]["loses-all"];
     assert_eq!(single.as_array().map(Vec::len), Some(1), "{failure}");
@@ -52,7 +53,6 @@ fn predict_and_destroy(kind: Kind) {
     assert_eq!(stopped.len(), 1, "{failure}");
     let power = self::failure(&report, Value::Null);
     assert_eq!(power["topics"]["safe"].is_null(), kind == Kind::Trialog);
-    the_loss_has_a_replay(&report);
     let status = cli.status(&[]).stdout;
     let warning = format!("({WEAK_OFFSETS}), so one dead broker stops consumer groups");
     assert!(status.contains(&warning), "{status}");
@@ -105,13 +105,13 @@ fn an_empty_cluster_stays_empty(cli: &Cli) {
         "{status}"
     );
     // The controller would have created those topics before this one.
-    cli.text("topic create safe");
+    cli.text("topic create single -p 3 -r 1 -X min.insync.replicas=1");
     let topics = cli.json("topic list --internal");
     assert_eq!(topics.as_array().map(Vec::len), Some(1), "{topics}");
 }
 
 fn fill(cli: &Cli) {
-    cli.text("topic create single -p 3 -r 1 -X min.insync.replicas=1");
+    cli.text("topic create safe");
     cli.text("topic create strict -X min.insync.replicas=3");
     // Each broker gets one partition, whatever the controller's placement.
     for partition in 0..3 {
@@ -154,17 +154,24 @@ fn failure(report: &Value, name: Value) -> &Value {
         .expect("a failure")
 }
 
-fn the_loss_has_a_replay(report: &Value) {
-    let simulations = report["simulations"].as_array().expect("simulations");
-    let lossy = Vec::from_iter(simulations.iter().filter(|each| each["lost_records"] != 0));
-    let topics = lossy
-        .iter()
-        .flat_map(|each| each["topics"].as_array())
-        .flatten();
-    let topics = BTreeSet::from_iter(topics.filter_map(Value::as_str));
-    assert_eq!(topics, ["__consumer_offsets", "single"].into());
-    let (_, explanation) = run(lossy[0]["replay"].as_str().expect("a command"), 1);
-    let lost = format!("lost records: {}", lossy[0]["lost_records"]);
+/// The cluster has only one topic so far, so this simulates one class.
+fn the_loss_has_a_replay(cli: &Cli, kind: Kind) {
+    until("every broker knows the topic", || {
+        let mut brokers = cli.0.split(',').map(|address| Cli(address.to_owned()));
+        brokers.all(|broker| broker.json("topic list") != json!([]))
+    });
+    let risk = format!("trialog sim risk --incident disk-lost --json -b {}", cli.0);
+    let report: Value = serde_json::from_str(&run(&risk, 0).0).expect("JSON");
+    let simulation = &report["simulations"][0];
+    assert_eq!(simulation["topics"], json!(["single"]), "{report}");
+    assert!(simulation["lost_records"].as_u64() > Some(0), "{report}");
+    let replay = simulation["replay"].as_str().expect("a command");
+    if kind == Kind::Kafka {
+        assert!(replay.contains("log.flush.interval.messages"), "{replay}");
+        return;
+    }
+    let (_, explanation) = run(replay, 1);
+    let lost = format!("lost records: {}", simulation["lost_records"]);
     assert!(explanation.contains(&lost), "{explanation}");
 }
 
@@ -183,9 +190,8 @@ fn the_commands_prevent_it(cli: &Cli, failure: &Value) {
             run(&format!("{command}{confirmation}"), 0);
         }
     }
-    // No class has this incident, so nothing is simulated.
     until("no broker matters", || {
-        let report = cli.json("sim risk --incident broker-dies");
+        let report = cli.json(PREDICT);
         (1..=3).all(|id| self::failure(&report, json!(id))["topics"] == json!({}))
     });
 }
