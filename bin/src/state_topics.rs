@@ -12,6 +12,9 @@ use trialog_core::metadata::{OFFSETS_TOPIC, Resource, SHARE_STATE_TOPIC, TRANSAC
 use trialog_core::wire::DescribeConfigsRequest;
 use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
 
+/// What new replicas do to a topic whose minimum ISR is above its number of replicas, as a clause.
+pub const GROWTH_STOPS_WRITES: &str = "writes with acks=all fail until they have caught up, unless you give the topic min.insync.replicas=1 meanwhile";
+
 pub struct StateTopic {
     pub name: &'static str,
     /// What stops without it.

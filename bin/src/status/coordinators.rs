@@ -6,7 +6,7 @@ use trialog_core::config::replication::{FACTOR, MIN_ISR};
 
 use super::cluster::{Cluster, Problem};
 use super::{Probes, Responses};
-use crate::state_topics::{self, Replication, Settings, StateTopic, Weakness};
+use crate::state_topics::{self, GROWTH_STOPS_WRITES, Replication, Settings, StateTopic, Weakness};
 
 const BEFORE_CREATION: &str = "Remove that property from the brokers' files, and restart them, before a client first needs the topic.";
 
@@ -59,8 +59,13 @@ fn of_existing(
     let Replication { replicas, min_isr } = replication;
     let name = topic.name;
     let set_min_isr = format!("`trialog topic alter {name} -X min.insync.replicas={MIN_ISR}`");
+    let outage = if min_isr > replicas {
+        format!(", but {GROWTH_STOPS_WRITES}")
+    } else {
+        String::new()
+    };
     let add_replicas = format!(
-        "`trialog cluster rebalance --replication-factor {FACTOR} --topic {name}` adds replicas."
+        "`trialog cluster rebalance --replication-factor {FACTOR} --topic {name}` adds replicas{outage}."
     );
     let (fact, to_do) = match weakness {
         Weakness::OneReplica => ("has one replica".to_owned(), add_replicas),

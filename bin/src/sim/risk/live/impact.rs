@@ -113,8 +113,7 @@ fn of(cluster: &Inventory, target: Target, nodes: BTreeSet<i32>) -> Impact {
         let mut effects: BTreeMap<Effect, Vec<usize>> = BTreeMap::new();
         for (index, partition) in topic.partitions.iter().enumerate() {
             let effect = if target == Target::Power {
-                let syncs = topic.properties.syncs(cluster.software_of(partition));
-                (!syncs).then_some(Effect::LosesNewest)
+                effect_of_power(cluster, topic.properties, partition)
             } else {
                 let own = effect(cluster, topic.properties, partition, &nodes);
                 own.max(effect_of_quorum(quorum, partition, &nodes))
@@ -176,9 +175,7 @@ pub fn effect(
     partition: &Partition,
     nodes: &BTreeSet<i32>,
 ) -> Option<Effect> {
-    let Partition {
-        replicas, isr, elr, ..
-    } = partition;
+    let Partition { replicas, isr, .. } = partition;
     let survives = |id: &&i32| !nodes.contains(id);
     if replicas.iter().all(|id| survives(&id)) {
         return None;
@@ -186,24 +183,46 @@ pub fn effect(
     if !replicas.iter().any(|id| survives(&id)) {
         return Some(Effect::LosesAll);
     }
-    if isr.iter().chain(elr).all(|id| survives(&id)) {
+    // If no replica is known to be complete, any may be the only one with the newest records.
+    if partition.complete().next().is_some() && partition.complete().all(|id| survives(&id)) {
         return None;
     }
     let is_up = |id: &&i32| cluster.brokers[*id].is_up;
     // A Kafka broker that is down may have lost what it had not flushed, and is then not eligible.
     let keeps_records = |id: &&i32| {
         let software = cluster.software_of(partition);
-        is_up(id) || (software == Software::Trialog && properties.syncs(software))
+        if is_up(id) {
+            !partition.offline.contains(id)
+        } else {
+            software == Software::Trialog && properties.syncs(software)
+        }
     };
-    let mut complete = isr.iter().chain(elr).filter(survives).filter(keeps_records);
+    let mut complete = partition.complete().filter(survives).filter(keeps_records);
     if complete.clone().next().is_none() {
         Some(Effect::LosesNewest)
     } else if !complete.any(|id| is_up(&id)) {
-        Some(Effect::Offline)
+        // An unclean election does not wait for the complete replicas to return.
+        if properties.elects_uncleanly && partition.incomplete().any(|id| survives(&id)) {
+            Some(Effect::LosesNewest)
+        } else {
+            Some(Effect::Offline)
+        }
     } else {
         let in_sync = isr.iter().filter(survives).count();
         (in_sync < properties.min_isr_of(partition)).then_some(Effect::WritesStop)
     }
+}
+
+/// The nodes return in any order, so an unclean election may pick a replica that is out of sync.
+fn effect_of_power(
+    cluster: &Inventory,
+    properties: Properties,
+    partition: &Partition,
+) -> Option<Effect> {
+    let syncs = properties.syncs(cluster.software_of(partition));
+    let may_elect_incomplete =
+        properties.elects_uncleanly && partition.incomplete().next().is_some();
+    (!syncs || may_elect_incomplete).then_some(Effect::LosesNewest)
 }
 
 /// Without a controller, a dead leader stays the leader, and a dead follower stays in the ISR.
@@ -238,6 +257,12 @@ pub fn warnings(cluster: &Inventory) -> Vec<String> {
             "Writes have stopped already in {}: {}. See `trialog status`.",
             counted(stopped.len(), "partition"),
             some_of(&stopped)
+        ));
+    }
+    if !cluster.moving_topics.is_empty() {
+        warnings.push(format!(
+            "Reassignments are in progress in {}. Their old and new replicas both count, so run this command again afterwards.",
+            some_of(&Vec::from_iter(&cluster.moving_topics))
         ));
     }
     let missing = state_topics::ALL.into_iter();

@@ -14,6 +14,8 @@ pub struct Inventory {
     /// Empty if they are unknown.
     pub voters: Vec<Voter>,
     pub topics: BTreeMap<String, Topic>,
+    /// The topics with a reassignment in progress. Its old and its new replicas both count.
+    pub moving_topics: BTreeSet<String>,
     /// The groups of all types.
     pub groups: BTreeSet<String>,
     pub share_groups: BTreeSet<String>,
@@ -72,6 +74,21 @@ pub struct Partition {
     pub isr: Vec<i32>,
     /// Out of sync, but with all committed records (KIP-966).
     pub elr: Vec<i32>,
+    /// On a broker that is down, or in a log directory that has failed.
+    pub offline: Vec<i32>,
+}
+
+impl Partition {
+    /// The replicas that are known to have all committed records.
+    pub fn complete(&self) -> impl Iterator<Item = &i32> + Clone {
+        self.isr.iter().chain(&self.elr)
+    }
+
+    /// The replicas that may lack committed records.
+    pub fn incomplete(&self) -> impl Iterator<Item = &i32> {
+        let replicas = self.replicas.iter();
+        replicas.filter(|id| !self.isr.contains(id) && !self.elr.contains(id))
+    }
 }
 
 impl Default for Properties {

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 
-use trialog_client::{Client, Error, Result, acls, address, membership};
+use trialog_client::{Client, Error, Result, acls, address, membership, reassignments};
 use trialog_core::acl::{ANY, PREFIXED, ResourceType};
 use trialog_core::config::log::Source;
 use trialog_core::config::topic_key;
@@ -50,6 +50,7 @@ pub fn inventory(client: &mut Client) -> Result<Inventory> {
     find_hidden_topics(client, &mut inventory)?;
     find_hidden_transactions(client, &mut inventory)?;
     read_voters(client, &mut inventory);
+    read_reassignments(client, &mut inventory);
     Ok(inventory)
 }
 
@@ -59,6 +60,7 @@ fn topic(topic: MetadataResponseTopic) -> Option<(String, Topic)> {
         replicas: partition.replica_nodes,
         isr: partition.isr_nodes,
         elr: Vec::new(),
+        offline: partition.offline_replicas,
     });
     let value = Topic {
         partitions: partitions.collect(),
@@ -325,6 +327,22 @@ fn find_hidden_transactions(client: &mut Client, inventory: &mut Inventory) -> R
         inventory.gaps.push(gap.to_owned());
     }
     Ok(())
+}
+
+/// This needs what [`read_voters`] needs, which has reported the gap.
+fn read_reassignments(client: &mut Client, inventory: &mut Inventory) {
+    if inventory.voters.is_empty() {
+        return;
+    }
+    match client.retry(reassignments::list) {
+        Ok(all) => {
+            inventory.moving_topics = all.keys().map(|name| name.topic.to_string()).collect();
+        }
+        Err(error) => inventory.gaps.push(format!(
+            "The reassignments in progress are unknown: {}.",
+            error.message
+        )),
+    }
 }
 
 fn read_voters(client: &mut Client, inventory: &mut Inventory) {

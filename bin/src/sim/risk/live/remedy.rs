@@ -11,6 +11,7 @@ use trialog_core::config::replication::{FACTOR, MIN_ISR};
 use super::impact::{self, Impact, Quorum, Target};
 use super::inventory::{Inventory, Topic};
 use crate::output::quoted;
+use crate::state_topics::GROWTH_STOPS_WRITES;
 
 /// Scripts rely on the field names.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -31,9 +32,13 @@ enum Action {
     SpreadVoters,
     /// The placement is fine, but replicas are out of sync.
     CatchUp,
+    /// During a reassignment, the number of replicas is not the topic's replication factor.
+    AwaitMoves,
     /// The replicas suffice, but too many are in one rack.
     Spread,
     AddReplicas(usize),
+    /// The minimum ISR is above the number of replicas, which has capped it so far (KAFKA-15583).
+    AddReplicasWithOutage(usize),
     LowerMinIsr(usize),
     AddBrokers,
     AddRacks,
@@ -61,10 +66,15 @@ pub fn add(cluster: &Inventory, impacts: &mut [Impact], flags: &str) {
                 let others = others.filter(|id| !impact.nodes.contains(id));
                 others.count() < topic.properties.min_isr_of(partition)
             });
+            let syncs = (partitions.clone())
+                .all(|partition| topic.properties.syncs(cluster.software_of(partition)));
             let action = match impact.target {
+                // Only an unclean election loses records.
+                Target::Power if syncs => Action::CatchUp,
                 Target::Power if topic.properties.overrides_flush_messages => Action::SyncTopic,
                 Target::Power => Action::SyncByDefault,
                 Target::Rack(_) if is_one_rack => Action::AddRacks,
+                _ if is_misplaced && cluster.moving_topics.contains(name) => Action::AwaitMoves,
                 _ if is_misplaced => *placements
                     .entry(name)
                     .or_insert_with(|| placement(topic, &domains)),
@@ -81,7 +91,10 @@ pub fn add(cluster: &Inventory, impacts: &mut [Impact], flags: &str) {
             let needs_racks = matches!(impact.target, Target::Rack(_))
                 && matches!(
                     action,
-                    Action::Spread | Action::AddReplicas(_) | Action::LowerMinIsr(_)
+                    Action::Spread
+                        | Action::AddReplicas(_)
+                        | Action::AddReplicasWithOutage(_)
+                        | Action::LowerMinIsr(_)
                 )
                 && best_action(topic, &domains.racks).is_none();
             let action = if needs_racks {
@@ -179,7 +192,11 @@ fn best_action(topic: &Topic, domains: &[usize]) -> Option<Action> {
     }
     let mut factors = most.max(FACTOR.min(brokers))..=brokers;
     if let Some(factor) = factors.find(|factor| survivors(*factor) >= needed(*factor)) {
-        return Some(Action::AddReplicas(factor));
+        return Some(if min_isr > fewest {
+            Action::AddReplicasWithOutage(factor)
+        } else {
+            Action::AddReplicas(factor)
+        });
     }
     let lowered = survivors(fewest);
     (lowered >= MIN_ISR as usize).then_some(Action::LowerMinIsr(lowered))
@@ -195,6 +212,11 @@ impl Remedy {
             let command =
                 |name| format!("trialog topic alter {} -X {setting}{flags}", quoted(name));
             topics.iter().map(String::as_str).map(command).collect()
+        };
+        let grow = |factor: usize| {
+            vec![format!(
+                "trialog cluster rebalance --replication-factor {factor}{flags}{selection}"
+            )]
         };
         let (what, commands) = match action {
             Action::StartVoters => (
@@ -219,11 +241,14 @@ impl Remedy {
                 "Spread the replicas over the racks".to_owned(),
                 vec![format!("trialog cluster rebalance{flags}{selection}")],
             ),
-            Action::AddReplicas(factor) => (
-                "Add replicas".to_owned(),
-                vec![format!(
-                    "trialog cluster rebalance --replication-factor {factor}{flags}{selection}"
-                )],
+            Action::AwaitMoves => (
+                "Let the reassignments end, and then run this command again".to_owned(),
+                Vec::new(),
+            ),
+            Action::AddReplicas(factor) => ("Add replicas".to_owned(), grow(factor)),
+            Action::AddReplicasWithOutage(factor) => (
+                format!("Add replicas, but {GROWTH_STOPS_WRITES}"),
+                grow(factor),
             ),
             Action::LowerMinIsr(count) => (
                 "Lower the minimum ISR".to_owned(),
@@ -238,7 +263,7 @@ impl Remedy {
                 Vec::new(),
             ),
             Action::SyncByDefault => (
-                "Sync each write, which can cost much of the throughput of Kafka".to_owned(),
+                "Sync each write, which can cost much of the throughput".to_owned(),
                 vec![format!(
                     "trialog cluster config -X log.flush.interval.messages=1{flags}"
                 )],

@@ -44,7 +44,7 @@ fn add<'a>(
             leader: isr.first().copied(),
             replicas: replicas.to_vec(),
             isr: isr.to_vec(),
-            elr: Vec::new(),
+            ..Partition::default()
         }],
         properties: Properties {
             min_isr,
@@ -124,6 +124,39 @@ fn kafka_gets_no_credit_for_syncs() {
         assert_eq!(topics["t"], unpowered);
         assert!(topics["synced"].is_null() && !topics["relaxed"].is_null());
     }
+}
+
+#[test]
+fn a_replica_that_cannot_take_over_saves_no_records() {
+    let mut cluster = cluster(&["", "", ""], Software::Trialog);
+    cluster.brokers.get_mut(&2).expect("a broker").is_up = false;
+    add(&mut cluster, "none-complete", 2, &[1, 2, 3], &[]);
+    let failed = &mut add(&mut cluster, "failed-disk", 2, &[1, 3], &[1]).partitions[0];
+    failed.elr = vec![3];
+    failed.offline = vec![3];
+    let unclean = add(&mut cluster, "unclean", 2, &[1, 2, 3], &[1]);
+    unclean.partitions[0].elr = vec![2];
+    unclean.properties.elects_uncleanly = true;
+    let loss = json!({"loses-newest": [0]});
+    let expected = json!({"none-complete": loss, "failed-disk": loss, "unclean": loss});
+    assert_eq!(failure(&cluster, "broker 1")["topics"], expected);
+    let power = failure(&cluster, "all power");
+    assert_eq!(power["topics"], json!({"unclean": loss}));
+    assert_eq!(commands(&power), ["trialog status"]);
+}
+
+#[test]
+fn a_remedy_names_its_outage_and_waits_for_reassignments() {
+    let mut cluster = cluster(&["", "", "", ""], Software::Trialog);
+    add(&mut cluster, "capped", 2, &[1], &[1]);
+    add(&mut cluster, "moving", 2, &[2, 1], &[1]);
+    cluster.moving_topics.insert("moving".to_owned());
+    let failure = failure(&cluster, "broker 1");
+    let grow = "trialog cluster rebalance --replication-factor 3 --topic capped";
+    assert_eq!(commands(&failure), [grow]);
+    let what = failure["remedies"][1]["what"].as_str().expect("a sentence");
+    assert!(what.contains("writes with acks=all fail"), "{what}");
+    assert!(impact::warnings(&cluster)[1].contains("in progress in moving."));
 }
 
 #[test]
