@@ -1,6 +1,8 @@
 //! `trialog sim risk -b` predicts what the loss of a node does. These tests then destroy that node.
 
 use std::process::Command;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -80,7 +82,10 @@ fn predict_and_destroy(kind: Kind) {
         }
     }
 
-    cluster.restart(VICTIM);
+    match kind {
+        Kind::Trialog => cluster.restart(VICTIM),
+        Kind::Kafka => restart_with_elections(&mut cluster, &cli),
+    }
     for partition in 0..3 {
         let is_lost = *single == json!([partition]);
         let records = cli.text(&format!(
@@ -92,6 +97,21 @@ fn predict_and_destroy(kind: Kind) {
         assert_eq!(resume(&cli, group), "first\n", "its offset is lost");
     }
     the_commands_prevent_it(&cli, failure);
+}
+
+/// Kafka may leave a partition without a leader if its only replica returns in a new directory. A
+/// restart waits for those leaders, so the elections must run meanwhile.
+fn restart_with_elections(cluster: &mut Cluster, cli: &Cli) {
+    thread::scope(|scope| {
+        // Dropping the sender ends the elections, also after a panic.
+        let (_restarting, ended) = mpsc::channel::<()>();
+        scope.spawn(move || {
+            while ended.recv_timeout(Duration::from_secs(1)) == Err(RecvTimeoutError::Timeout) {
+                trialog(&["cluster", "elect", "--unclean", "--yes", "-b", &cli.0]);
+            }
+        });
+        cluster.restart(VICTIM);
+    });
 }
 
 fn an_empty_cluster_stays_empty(cli: &Cli) {
