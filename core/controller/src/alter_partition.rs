@@ -15,8 +15,7 @@ use trialog_metadata::Partition;
 use trialog_wire::alter_partition_request::{BrokerState, PartitionData};
 use trialog_wire::ids::{NodeId, Uuid};
 use trialog_wire::{
-    AlterPartitionRequest, AlterPartitionResponse, ErrorCode, PartitionChangeRecord,
-    alter_partition_response,
+    AlterPartitionRequest, AlterPartitionResponse, ErrorCode, alter_partition_response,
 };
 
 use super::election::RECOVERING;
@@ -95,10 +94,7 @@ impl Controller {
         let partition = self.image.topics.partition(topic, index);
         let partition = partition.expect("it was just checked");
         let change = if requests_new_epoch(proposal) {
-            Some(PartitionChangeRecord {
-                leader: sender.0,
-                ..Default::default()
-            })
+            Some(self.with_new_epoch(partition))
         } else {
             let isr = new_isr(proposal).map(|member| member.broker_id).collect();
             self.with_isr(topic, partition, isr, proposal.leader_recovery_state)

@@ -142,6 +142,19 @@ impl Controller {
         self.finish_change(partition, next, &Leaving::default(), &rules)
     }
 
+    /// The change when the leader requests a new epoch. Like every change, it ends a reassignment that
+    /// has been overdue since an election.
+    pub(super) fn with_new_epoch(&self, partition: &Partition) -> PartitionChangeRecord {
+        let mut next = partition.clone();
+        next.end_reassignment();
+        let ended = (next.replicas.contains(&partition.leader.0))
+            .then(|| self.difference(partition, &next));
+        PartitionChangeRecord {
+            leader: partition.leader.0,
+            ..ended.flatten().unwrap_or_default()
+        }
+    }
+
     /// The change when a broker's replica moves to another directory. If the broker is in `leaving`, it also leaves the ISR and the ELR.
     pub(super) fn with_directory(
         &self,
