@@ -146,6 +146,7 @@ trialog_base::mutants! {
     UnlockBeforeJournalRemoval,
     TrustUnlinkOfInheritedFile,
     TrustSnapshotOfKilledRoll,
+    KeepUnreadSnapshotOfCrash,
     UnlinkMetadataFileBeforeRename,
     ScrubOneBlockAgain,
     ScrubOnlyFirstBlock,

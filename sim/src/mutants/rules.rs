@@ -70,6 +70,11 @@ bank! {
     /// relies on it.
     TrustSnapshotOfKilledRoll: on storage [Boundary],
 
+    /// After a crash, recovery keeps a torn producer snapshot at the end of a segment that it has
+    /// scanned. Once that segment is deleted, a restart forgets its producers.
+    KeepUnreadSnapshotOfCrash: on 1 [Boundary]
+        missed "it needs a torn stop, a roll at that offset, and two crashes; a scenario covers it",
+
     /// `quorum-state` is unlinked before its replacement is written. A crash in between loses the vote.
     UnlinkMetadataFileBeforeRename: on 1 [Boundary],
 

@@ -57,7 +57,7 @@ pub(super) struct Findings {
     pub(super) has_removed_segments: bool,
     /// Segments whose indexes were rebuilt.
     pub(super) rebuilt: BTreeSet<Offset>,
-    /// The missing producer snapshots at the ends of those segments. Retention needs them before it deletes a segment.
+    /// The missing or untrusted producer snapshots at the ends of those segments. Retention needs them before it deletes a segment.
     pub(super) snapshots: BTreeMap<Offset, Bytes>,
 }
 
@@ -266,9 +266,13 @@ impl Scanner {
         let previous = data
             .segment_at(base.previous())
             .map(|index| data.segments[index].base);
+        // A stop writes its snapshot in place, so a crash or a full disk can leave a torn one. If
+        // the log then rolls at that offset and crashes again, nothing has replaced it.
+        let may_be_torn = !evidence.is_clean() && base >= evidence.recovery_point();
+        mutate!(cx.mutants, Mutant::KeepUnreadSnapshotOfCrash => let may_be_torn = false);
         if previous.is_some_and(|previous| self.found.rebuilt.contains(&previous))
             && self.producers_from < base
-            && !data.snapshots.contains(&base)
+            && (may_be_torn || !data.snapshots.contains(&base))
         {
             self.found.snapshots.insert(base, data.producer_snapshot());
         }
