@@ -93,7 +93,9 @@ def rebalance(cluster, app):
 
 
 IDEMPOTENT = {"enable.idempotence": True}
-TRANSACTIONAL = {"transactional.id": "billing"}
+# librdkafka can wait for ever for a group's coordinator that has left the metadata. It looks
+# the coordinator up again when any connection closes.
+TRANSACTIONAL = {"transactional.id": "billing", "connections.max.idle.ms": 3000}
 CASES = [
     (at_request("lose_response", "write"), Billing, {}, {"duplicated", "repeated"}),
     (at_request("lose_response", "write"), Billing, IDEMPOTENT, set()),
