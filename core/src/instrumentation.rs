@@ -16,6 +16,7 @@ trialog_base::mutants! {
     AcceptRejectedFetchOnReread,
     AwaitFollowerThatSkipped,
     KeepRelaxedReplicasElectable,
+    ExcuseRepairedLog,
     WithdrawReplicaWithoutLog,
     LeadWithUnreadableBatch,
     FollowWithUnreadableBatch,

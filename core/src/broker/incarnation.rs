@@ -211,6 +211,8 @@ fn has_synced_data(cx: &mut Cx, logs: &LocalLogs, online: &[Uuid]) -> bool {
     let known = image.brokers.get(&node);
     let found = store.found_all_synced_records(|log| is_assigned(store, image, node, log));
     mutate!(cx.mutants, Mutant::ClaimFormerEpoch => let found = true);
+    mutate!(cx.mutants, Mutant::ExcuseRepairedLog if !found && store.has_repairs()
+        => let found = true);
     let listed = known.is_some_and(|known| {
         let epoch = store.clean_epoch();
         let is_copy = store.has_copied_directory();
@@ -271,16 +273,21 @@ fn is_assigned(store: &LogStore, image: &Image, node: i32, log: &Missing) -> boo
     };
     topic.is_some_and(|topic| {
         let partition = topic.partitions.get(&index.0);
-        partition.is_some_and(|partition| must_have_records(partition, node, log))
+        let was_removed = matches!(log, Missing::Unlisted(..))
+            || store.repair_directory(topic.id, index).is_some();
+        partition.is_some_and(|partition| must_have_records(partition, node, was_removed))
             && store.find(topic.id, PartitionIndex(index.0)).is_none()
-            && store.repair_directory(topic.id, index).is_none()
     })
 }
 
 /// A replica that a reassignment is adding starts empty, even if the broker has had an earlier one.
-/// A second reassignment hides that it is being added, but the manifest shows the deletion.
-fn must_have_records(partition: &Partition, node: i32, log: &Missing) -> bool {
+/// A second reassignment hides that it is being added, but the manifest shows that its log
+/// `was_removed` by the broker. So does the directory of a repair.
+///
+/// Neither excuses an electable replica. For example, a repaired one joins the ISR, and a power loss
+/// undoes the rename that has ended the repair. If its new log is then missing, records are lost.
+fn must_have_records(partition: &Partition, node: i32, was_removed: bool) -> bool {
     let is_electable = partition.isr.contains(&node) || partition.elr.contains(&node);
-    let is_new = partition.adding_replicas.contains(&node) || matches!(log, Missing::Unlisted(..));
+    let is_new = partition.adding_replicas.contains(&node) || was_removed;
     partition.replicas.contains(&node) && (is_electable || !is_new)
 }

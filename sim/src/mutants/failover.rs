@@ -161,6 +161,10 @@ bank! {
     /// The last known leader leads without a comparison.
     TrustLastKnownLeader: on replication [Election, Lost],
 
+    /// The directory of a repair excuses a missing log, although the replica has joined the ISR since.
+    ExcuseRepairedLog: on replication [Isr]
+        missed "a power loss must undo the end of a repair before the log is removed; a scenario covers it",
+
     /// After a power loss, a replica with relaxed flushing stays electable.
     KeepRelaxedReplicasElectable: on replication [Lost, Isr]
         missed "few seeds lose acknowledged records of a replica that is in the ELR; a scenario covers it",
