@@ -6,6 +6,7 @@ use trialog_core::wire::{
 };
 use trialog_sim_base::Invariant;
 use trialog_sim_base::machine::machine_of;
+use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::{Model, NodeView, medium};
 
 use super::{InFlight, Log, Responses};
@@ -88,6 +89,12 @@ impl Responses {
         node_view: &NodeView<'_>,
         model: &mut Model,
     ) {
+        let results = response.topics.iter().flat_map(|topic| &topic.partitions);
+        let decided_from = if results.count() > 1 {
+            request.arrived
+        } else {
+            model.now
+        };
         for topic in &response.topics {
             let named = (topic.name.clone(), Uuid::ZERO);
             for result in &topic.partitions {
@@ -110,7 +117,7 @@ impl Responses {
                     (ErrorCode::NONE, offset) => {
                         self.check_start_is_durable(log, result.low_watermark, node_view, model);
                         self.check_followers_deleted(
-                            request,
+                            (request, decided_from),
                             log,
                             result.low_watermark,
                             node_view,
@@ -211,9 +218,12 @@ impl Responses {
     }
 
     /// Kafka's `Partition.lowWatermarkIfLeader` waits for every replica that is not fenced, in the ISR or not.
+    ///
+    /// Its `DelayedDeleteRecords` keeps the result of a partition while it waits for the request's
+    /// others. So a replica that was added or unfenced after `decided_from` may have been missed.
     fn check_followers_deleted(
         &mut self,
-        request: &InFlight,
+        (request, decided_from): (&InFlight, u64),
         log: Log,
         start: i64,
         node_view: &NodeView<'_>,
@@ -238,8 +248,16 @@ impl Responses {
             else {
                 continue;
             };
-            confirmed.push(node);
             let reported = self.follower_starts.get(&(log, node)).copied().unwrap_or(0);
+            let is_new = self.term(request, log, node_view).is_some_and(|term| {
+                let since = term.live_since.get(&node).copied();
+                since.unwrap_or(model.now) > decided_from
+            });
+            if is_new && reported < start && machine != node_view.machine {
+                model.exempt(Exemption::MissedDeletion);
+                continue;
+            }
+            confirmed.push(node);
             if machine != node_view.machine
                 && reported < start
                 && self.term(request, log, node_view).is_some()

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::LeaderEpoch;
+use trialog_core::ids::{LeaderEpoch, NodeId};
 use trialog_core::node::Node;
 use trialog_core::partition::Partition;
 use trialog_sim_base::Invariant;
@@ -55,6 +55,8 @@ pub(super) struct Term {
     /// How far the leader itself has synced.
     pub(super) synced: i64,
     pub(super) followers: BTreeMap<i32, Follower>,
+    /// Since when each replica has been assigned and live, as far as the leader knows.
+    pub(super) live_since: BTreeMap<i32, u64>,
 }
 
 impl Responses {
@@ -85,10 +87,17 @@ impl Responses {
             stable: Timeline::default(),
             synced: 0,
             followers: BTreeMap::new(),
+            live_since: BTreeMap::new(),
         };
         let term = terms.entry((machine, log)).or_insert_with(new);
         if term.epoch != epoch {
             *term = new();
+        }
+        let replicas = &replica.assignment().replicas;
+        let is_live = |id: i32| replicas.contains(&NodeId(id)) && node.image().is_unfenced(id);
+        term.live_since.retain(|id, _| is_live(*id));
+        for id in replicas.iter().filter(|id| is_live(id.0)) {
+            term.live_since.entry(id.0).or_insert(now);
         }
         let (before, written) = (term.written.last(), replica.written().0);
         term.written.advance(now, written);
