@@ -324,7 +324,11 @@ impl Responses {
         let unread = self.known_batches(fetch, log);
         let old =
             unread.take_while(|batch| self.was_readable(fetch, log, batch.last_offset, model));
-        old.map(|batch| batch.bytes as i64).sum()
+        // A consumer gets no batch without records, as after Kafka's `Cleaner` has removed it.
+        let is_served = |batch: &&Batch| {
+            fetch.params.follower.is_some() || batch.bytes > batch::HEADER_LEN as u64
+        };
+        old.filter(is_served).map(|batch| batch.bytes as i64).sum()
     }
 
     /// The known batches from the fetch offset on. There may be others between them.
