@@ -16,7 +16,7 @@ use trialog_sim_model::replicas::ReplicaId;
 use trialog_sim_model::{Model, NodeView, medium};
 
 const SEGMENT_BYTES: &str = "internal.segment.bytes";
-/// Within this time a partition applies its new configuration and syncs its earlier appends.
+/// Within this time a partition applies its new configuration.
 const SETTLE_TIME: u64 = 6 * SECOND;
 
 /// The segment size limit of a log.
@@ -86,7 +86,9 @@ impl SegmentSizes {
             }
             let change = Debtor::Node(node_view.machine).owes_since(limit.since);
             if model.overdue(change.within(SETTLE_TIME)).is_some() {
-                limit.known_from.get_or_insert(end);
+                // With relaxed flushing, batches from before the change may not be durable yet.
+                let appended = node_view.view(log).map_or(end, |view| view.end.0);
+                limit.known_from.get_or_insert(appended.max(end));
             }
             let limits = self.limits.entry(node_view.machine).or_default();
             limits.insert(replica, limit);
