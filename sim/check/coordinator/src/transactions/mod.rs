@@ -355,7 +355,17 @@ impl TransactionModel {
             return;
         }
         let key = (machine, replica.log);
-        let Some(open) = OpenReplica::new(&machines[machine].disk, node, replica) else {
+        let disk = &machines[machine].disk;
+        let Some(open) = OpenReplica::new(disk, node, replica) else {
+            // The sync that closes a stopping leader's log also commits its last batches.
+            if let Some(log) = self.logs.get_mut(&key)
+                && log.offsets.1 < replica.high_watermark()
+                && self.checked_ends.is_none()
+                && let Some(closed) = OpenReplica::until_this_step(disk, node, replica)
+            {
+                log.update(&closed);
+                self.commit_batches(machine, machines, &closed, model);
+            }
             self.logs.remove(&key);
             return;
         };
@@ -381,10 +391,26 @@ impl TransactionModel {
             let unchecked = ends.get(&partition).copied().unwrap_or(0)..offsets.1.0;
             return model.exempt_in_log(Exemption::UnreadableBatches, &open.name(), unchecked);
         }
+        let end = self.commit_batches(machine, machines, &open, model);
+        if end < offsets.1.0 {
+            self.on_unreadable(machine, &open, end..offsets.1.0, model);
+        }
+    }
+
+    /// Applies the batches that a replica is the first to commit. Returns the end of the history.
+    fn commit_batches(
+        &mut self,
+        machine: MachineId,
+        machines: &[Machine],
+        open: &OpenReplica<'_>,
+        model: &mut Model,
+    ) -> i64 {
+        let (node, replica) = (open.node, open.replica);
+        let partition = (replica.topic.clone(), replica.index.0);
         let history = self.histories.entry(partition.clone()).or_default();
         history.is_compacted |= open.view.config.compact;
-        let (mut end, high_watermark) = (history.replay.end(), offsets.1.0);
-        let committed = log
+        let (mut end, high_watermark) = (history.replay.end(), replica.high_watermark().0);
+        let committed = self.logs[&(machine, replica.log)]
             .replay
             .batches_from(end)
             .take_while(|batch| batch.end() <= high_watermark);
@@ -400,9 +426,7 @@ impl TransactionModel {
                 );
             }
         }
-        if end < high_watermark {
-            self.on_unreadable(machine, &open, end..high_watermark, model);
-        }
+        end
     }
 
     /// The first replica that has committed these offsets has no intact batch at their start.

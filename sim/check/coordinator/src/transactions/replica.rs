@@ -43,15 +43,23 @@ pub(super) enum Difference {
 
 impl<'a> OpenReplica<'a> {
     pub fn new(disk: &'a Disk, node: &'a Node, replica: &'a Partition) -> Option<OpenReplica<'a>> {
+        let open = OpenReplica::until_this_step(disk, node, replica)?;
+        (open.view.health.is_online() && replica.is_open()).then_some(open)
+    }
+
+    /// Also accepts a replica that the current step has taken offline.
+    pub fn until_this_step(
+        disk: &'a Disk,
+        node: &'a Node,
+        replica: &'a Partition,
+    ) -> Option<OpenReplica<'a>> {
         let view = node.store().view(replica.log)?;
-        (view.health.is_online() && replica.is_open() && !replica.is_truncating()).then_some(
-            OpenReplica {
-                disk,
-                node,
-                replica,
-                view,
-            },
-        )
+        (!replica.is_truncating()).then_some(OpenReplica {
+            disk,
+            node,
+            replica,
+            view,
+        })
     }
 
     /// The name of its directory.
