@@ -54,12 +54,7 @@ pub fn start_trimming() -> io::Result<()> {
 /// blocks, as with those that were read from disk, only the owner can release the page. A thread
 /// that rarely allocates would otherwise keep one for every size that it has ever used.
 pub(crate) fn trim_thread() {
-    // The `mimalloc` crate links this, but does not export it.
-    unsafe extern "C" {
-        fn mi_collect(force: bool);
-    }
-    // SAFETY: any thread may call it, and it touches only memory that is free.
-    unsafe { mi_collect(false) };
+    mimalloc::collect(false);
 }
 
 fn is_large(layout: Layout) -> bool {

@@ -63,11 +63,7 @@ pub fn decode(mut file: Bytes) -> Option<List> {
     if !topic_bytes.is_multiple_of(16) || (topic_bytes > 0) != (version == 3) {
         return None;
     }
-    let ids = file.chunks_exact(16).map(|id| {
-        let mut bytes = [0; 16];
-        bytes.copy_from_slice(id);
-        Uuid(bytes)
-    });
+    let ids = file.as_chunks().0.iter().copied().map(Uuid);
     Some(List {
         boot_id,
         relaxed,

@@ -5,7 +5,6 @@
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
-use std::ffi::c_void;
 use std::marker::PhantomData;
 use std::ptr;
 
@@ -17,12 +16,6 @@ const GRANULE: usize = 16;
 const CLASSES: usize = 128;
 /// The most blocks that a thread keeps of each class.
 const DEPTH: usize = 16;
-
-// The `mimalloc` crate links this, but calls only the variant with an alignment, which is slower and may allocate more than requested.
-unsafe extern "C" {
-    /// As C's `malloc`, so a block of at least [`GRANULE`] bytes has that alignment.
-    fn mi_malloc(size: usize) -> *mut c_void;
-}
 
 /// Free blocks of one class. The first word of each points to the next.
 struct FreeList {
@@ -105,12 +98,8 @@ unsafe impl GlobalAlloc for CachedMiMalloc {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let class = class_of(layout);
         let cached = class.and_then(|class| LISTS.with(|lists| lists[class].pop()));
-        cached.unwrap_or_else(|| match layout.align() <= GRANULE {
-            // SAFETY: the size is at least `GRANULE`, and `MiMalloc` frees any block of mimalloc.
-            true => unsafe { mi_malloc(class.map_or(layout, layout_of).size()).cast() },
-            // SAFETY: the layout is not empty.
-            false => unsafe { MiMalloc.alloc(layout) },
-        })
+        // SAFETY: neither layout is empty.
+        cached.unwrap_or_else(|| unsafe { MiMalloc.alloc(class.map_or(layout, layout_of)) })
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {

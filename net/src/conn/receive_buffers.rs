@@ -116,7 +116,7 @@ impl ReceiveBuffers {
     fn try_lend(&self, bytes: usize) -> bool {
         let add = |lent| Some(lent + bytes).filter(|lent| *lent <= self.bytes);
         let order = Ordering::Relaxed;
-        self.lent_bytes.fetch_update(order, order, add).is_ok()
+        self.lent_bytes.try_update(order, order, add).is_ok()
     }
 
     /// The first buffer halves whenever the number of connections doubles.

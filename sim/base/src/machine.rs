@@ -688,9 +688,9 @@ impl Machine {
                 .map(|path| self.disk.open_journal_volume(path)),
         };
         let mut seed = [0; 32];
-        for word in seed.chunks_exact_mut(8) {
+        for word in seed.as_chunks_mut().0 {
             let drawn = self.choices.word(Subsystem::NodeSeed, self.incarnation);
-            word.copy_from_slice(&drawn.to_le_bytes());
+            *word = drawn.to_le_bytes();
         }
         if let Some(captured) = &mut self.captured {
             captured.push(Incarnation {

@@ -177,7 +177,7 @@ fn number<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
 
 /// Each offset index entry must point to a batch that begins at or before the entry's offset.
 fn offsets_agree(base: i64, batches: &[Batch], index: &[u8]) -> Result<(), String> {
-    for entry in index.chunks_exact(8) {
+    for entry in index.as_chunks::<8>().0 {
         let offset = base + i64::from(i32::from_be_bytes(number(entry, 0)));
         let position = i32::from_be_bytes(number(entry, 4));
         let at = usize::try_from(position).unwrap_or(usize::MAX);
@@ -201,7 +201,7 @@ fn times_agree(base: i64, batches: &[Batch], index: &[u8]) -> Result<(), String>
         before.map(|(_, header)| header.max_timestamp).max()
     };
     let mut last = None;
-    for entry in index.chunks_exact(12) {
+    for entry in index.as_chunks::<12>().0 {
         let time = i64::from_be_bytes(number(entry, 0));
         let offset = base + i64::from(i32::from_be_bytes(number(entry, 8)));
         if greatest(offset) != Some(time) {
@@ -283,7 +283,7 @@ fn producers_agree(
         return Ok(());
     }
     let mut recorded: BTreeMap<i64, (i64, i32)> = BTreeMap::new();
-    for entry in snapshot[HEADER..].chunks_exact(ENTRY) {
+    for entry in snapshot[HEADER..].as_chunks::<ENTRY>().0 {
         let sequence = i32::from_be_bytes(number(entry, 10));
         let offset = i64::from_be_bytes(number(entry, 14));
         let last = recorded

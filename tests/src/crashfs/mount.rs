@@ -6,10 +6,10 @@
 
 use super::disk::{Disk, Missing, Plan, PowerCutReport, ROOT, Rule, Stat, SyncKind};
 use fuser::{
-    BackgroundSession, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
-    INodeNo, InitFlags, KernelConfig, LockOwner, MountOption, OpenFlags, RenameFlags, ReplyAttr,
-    ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs,
-    ReplyWrite, Request, TimeOrNow, WriteFlags,
+    BackgroundSession, Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem,
+    FopenFlags, Generation, INodeNo, InitFlags, KernelConfig, LockOwner, Mode, MountOption,
+    OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty,
+    ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, SecurityContext, SetAttr, WriteFlags,
 };
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -358,6 +358,8 @@ impl Filesystem for Served {
         let _ = config.set_max_write(1 << 20);
         let _ = config.set_max_readahead(1 << 20);
         let _ = config.add_capabilities(InitFlags::FUSE_PARALLEL_DIROPS);
+        // With it, the kernel would turn a short direct write on a full disk into EIO.
+        config.remove_capabilities(InitFlags::FUSE_ASYNC_DIO);
         Ok(())
     }
 
@@ -379,22 +381,13 @@ impl Filesystem for Served {
         &self,
         _: &Request,
         ino: INodeNo,
-        _: Option<u32>,
-        _: Option<u32>,
-        _: Option<u32>,
-        size: Option<u64>,
-        _: Option<TimeOrNow>,
-        _: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        changes: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<fuser::BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
         let result = self.0.with(|disk| {
-            if let Some(length) = size {
+            if let Some(length) = changes.size {
                 disk.resize(ino.0, length)?;
             }
             disk.stat(ino.0)
@@ -405,7 +398,17 @@ impl Filesystem for Served {
         }
     }
 
-    fn mkdir(&self, _: &Request, parent: INodeNo, name: &OsStr, _: u32, _: u32, reply: ReplyEntry) {
+    fn mkdir(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        _: Mode,
+        _: Mode,
+        _: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
         entry(
             reply,
             self.0.with(|disk| disk.create(parent.0, text(name)?, true)),
@@ -417,16 +420,18 @@ impl Filesystem for Served {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
+        kind: FileType,
+        _: Mode,
+        _: Mode,
         _: u32,
-        _: u32,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let regular = mode & libc::S_IFMT == libc::S_IFREG;
         entry(
             reply,
             self.0.with(|disk| {
-                if regular {
+                if kind == FileType::RegularFile {
                     disk.create(parent.0, text(name)?, false)
                 } else {
                     Err(libc::EPERM)
@@ -440,9 +445,12 @@ impl Filesystem for Served {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        _: u32,
-        _: u32,
-        _: i32,
+        _: Mode,
+        _: Mode,
+        _: OpenFlags,
+        _: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         match self
@@ -483,6 +491,7 @@ impl Filesystem for Served {
         to: INodeNo,
         new_name: &OsStr,
         flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         let result = self.0.with(|disk| match flags.bits() {
@@ -496,7 +505,7 @@ impl Filesystem for Served {
         empty(reply, result);
     }
 
-    fn open(&self, _: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, _: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         reply.opened(FileHandle(0), FopenFlags::FOPEN_KEEP_CACHE);
     }
 
@@ -554,10 +563,10 @@ impl Filesystem for Served {
         _: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
-        let result = self.0.with(|disk| match mode {
+        let result = self.0.with(|disk| match mode.bits() {
             0 if disk.stat(ino.0)?.length < offset + length => disk.resize(ino.0, offset + length),
             0 | libc::FALLOC_FL_KEEP_SIZE => disk.allocate(ino.0, offset + length),
             _ => Err(libc::EOPNOTSUPP),

@@ -153,9 +153,10 @@ pub mod tests {
 
     fn bytes(hex: &str) -> Bytes {
         let digit = |digit: u8| char::from(digit).to_digit(16).expect("a digit") as u8;
-        let pairs = hex.as_bytes().chunks_exact(2);
+        let (pairs, _) = hex.as_bytes().as_chunks();
         pairs
-            .map(|pair| digit(pair[0]) << 4 | digit(pair[1]))
+            .iter()
+            .map(|&[high, low]| digit(high) << 4 | digit(low))
             .collect()
     }
 

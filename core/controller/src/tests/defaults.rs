@@ -97,7 +97,7 @@ impl Cluster {
         loop {
             let controller = &self.world.controller;
             let (changes, _) = controller.partition_changes(None, |topic, partition| {
-                let isr = Some(partition.replicas.clone()).filter(|_| is_reassigned(partition))?;
+                let isr = is_reassigned(partition).then(|| partition.replicas.clone())?;
                 controller.with_isr(topic, partition, isr, 0)
             });
             if changes.is_empty() {

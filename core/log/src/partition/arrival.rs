@@ -65,8 +65,10 @@ impl Ages {
     #[must_use]
     pub fn from_tagged_fields(fields: &TaggedFields) -> Ages {
         let values = fields.as_slice().iter().filter(|(tag, _)| *tag == TAG);
-        let entries = values.flat_map(|(_, value)| value.chunks_exact(ENTRY_BYTES));
-        let ages = entries.map(|mut entry| (Offset(entry.get_i64()), entry.get_i64()));
+        let entries = values.flat_map(|(_, value)| value.as_chunks::<ENTRY_BYTES>().0);
+        let ages = entries
+            .map(|entry| entry.as_slice())
+            .map(|mut entry| (Offset(entry.get_i64()), entry.get_i64()));
         Ages(ages.take(SEGMENTS_MAX).collect())
     }
 

@@ -70,7 +70,7 @@ fn a_truncated_log_has_no_trace_of_the_removed_records() {
         assert_eq!(world.acknowledged(id), end);
         let mut all = values(0, end as usize);
         assert_eq!(world.values(id), all, "to {to}");
-        let last = Some((998 + end, end - 2)).filter(|_| end > 0);
+        let last = (end > 0).then_some((998 + end, end - 2));
         assert_eq!(world.look_up(id, TimestampTarget::Max), last);
         let more = long_values(500, 9);
         for value in &more {

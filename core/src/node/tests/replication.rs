@@ -98,8 +98,8 @@ fn the_response_waits_until_every_isr_member_has_synced() {
     let (mut cluster, topic) = replicated(&[]);
     let leader = cluster.led(topic, None, 3);
     cluster.write(leader, topic, &["a"]);
-    for at in 0..3 {
-        let store = cluster.members[at].node.as_ref().map(|node| node.store());
+    for (at, member) in cluster.members.iter().enumerate().take(3) {
+        let store = member.node.as_ref().map(|node| node.store());
         let log = store.and_then(|store| store.view(store.find(topic, PartitionIndex(0))?));
         assert_eq!(
             log.map(|log| log.acknowledged),

@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 
 use aes::{Aes128, Aes192, Aes256};
 use cbc::cipher::block_padding::Pkcs7;
-use cbc::cipher::{BlockCipher, BlockDecryptMut, InnerIvInit, KeyInit};
+use cbc::cipher::{BlockCipherDecrypt, BlockModeDecrypt, InnerIvInit, KeyInit};
 use der::asn1::OctetStringRef;
 use der::{Any, Decode, Sequence};
 use des::TdesEde3;
@@ -133,7 +133,7 @@ fn pbes2(
     Ok(decrypt(&key, iv.as_bytes(), ciphertext))
 }
 
-fn pkcs12_pbe<C: BlockCipher + BlockDecryptMut + KeyInit>(
+fn pkcs12_pbe<C: BlockCipherDecrypt + KeyInit>(
     key_len: usize,
     parameters: &Any,
     ciphertext: &[u8],
@@ -158,13 +158,13 @@ fn pkcs12_pbe<C: BlockCipher + BlockDecryptMut + KeyInit>(
     Ok(cbc::<C>(&key, &iv, ciphertext))
 }
 
-fn cbc<C: BlockCipher + BlockDecryptMut + KeyInit>(
+fn cbc<C: BlockCipherDecrypt + KeyInit>(
     key: &[u8],
     iv: &[u8],
     ciphertext: &[u8],
 ) -> Option<Vec<u8>> {
     let decryptor = cbc::Decryptor::inner_iv_slice_init(C::new_from_slice(key).ok()?, iv).ok()?;
-    decryptor.decrypt_padded_vec_mut::<Pkcs7>(ciphertext).ok()
+    decryptor.decrypt_padded_vec::<Pkcs7>(ciphertext).ok()
 }
 
 fn iterations(count: i32) -> Result<NonZeroU32, Malformed> {

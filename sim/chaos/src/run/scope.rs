@@ -75,13 +75,11 @@ impl Run {
             "no fault met a write or a commit; keep the application at work for longer, and see --until-covered".to_owned()
         } else if self.hits.spared_instances() {
             "no instance was disrupted while it was at work; raise --duration, or see --until-covered".to_owned()
-        } else if let Some(kind) = self.missing_disruption() {
+        } else {
             format!(
                 "no {} met the application at work; raise --duration, or see --until-covered",
-                kind.name()
+                self.missing_disruption()?.name()
             )
-        } else {
-            return None;
         };
         if self.has_feed_ended() {
             reason.push_str(". The feed ran out of records");

@@ -51,7 +51,7 @@ impl Check for Protection {
                         topic: topic.id,
                         index: *index,
                     },
-                    Some(electable).filter(|_| is_guaranteed && !is_moving),
+                    (is_guaranteed && !is_moving).then_some(electable),
                 );
             }
         }

@@ -116,7 +116,7 @@ impl Workload for Replication {
             || sender.is_winding_down && self.settings.cordons
         {
             overrides.push((CORDONED, None));
-            uncordoned = Some(broker).filter(|_| is_there);
+            uncordoned = is_there.then_some(broker);
         } else if is_there
             && self.settings.cordons
             && self.cordoned.is_none()

@@ -246,7 +246,7 @@ impl Fetches {
         conns.memory.wait(cx, &fetch.ctx, fetch.memory.budget, 0);
         cx.out.mark(Mark::FetchAwaitedMemory);
         let deadline = fetch.poll_deadline.max(cx.now.mono + FETCH_WAIT);
-        let deadline = Some(deadline).filter(|_| !fetch.must_return_records());
+        let deadline = (!fetch.must_return_records()).then_some(deadline);
         fetch.phase.await_memory(deadline);
         fetch.wait(cx, logs, delayed);
     }

@@ -43,7 +43,7 @@ pub(super) fn check_unlink(log: Folder<'_>, name: &str) -> Checked {
             || log.segments().any(lacks_index));
     // An interrupted swap leaves the index of the merged segment beside the first old one.
     let is_of_later_segments = |index: &[u8]| {
-        let mut entries = index.chunks_exact(ABORTED_ENTRY_LEN);
+        let mut entries = index.as_chunks::<ABORTED_ENTRY_LEN>().0.iter();
         next.is_some_and(|(next, _)| entries.all(|it| (&it[MARKER_OFFSET_AT..]).get_i64() >= next))
     };
     require!(

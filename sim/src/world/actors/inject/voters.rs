@@ -22,7 +22,7 @@ const CHANGES_MAX: usize = 3;
 pub(super) fn add(env: &mut Env, mut fault: Active) {
     // Without a spare controller, the leader must reject the request as a duplicate.
     let target = &env.machines[fault.machine];
-    let duplicate = Some(target.replica()).filter(|_| target.roles().controller);
+    let duplicate = target.roles().controller.then(|| target.replica());
     let voter = choose(spare_replicas(env), &mut fault).or(duplicate);
     begin(env, &fault, voter.map(Change::Add).as_slice());
 }
