@@ -29,7 +29,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
     env:
-      RUSTUP_TOOLCHAIN: "1.95"
+      RUSTUP_TOOLCHAIN: "1.100"
     steps:
       - uses: actions/checkout@v7
         with:
@@ -70,6 +70,9 @@ jobs:
           podman run -d --name kafka "trialog-kafka:$(target/release/trialog --version | cut -d ' ' -f 2)"
           podman exec kafka kafka-topics --bootstrap-server localhost:9092 --create --topic smoke
           podman stop kafka
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - name: Run the wheel
         timeout-minutes: 5
         run: |
@@ -78,7 +81,7 @@ jobs:
           "$RUNNER_TEMP/venv/bin/python" -c 'import trialog; trialog.Cluster(3).create_topic("smoke")'
       - uses: actions/setup-go@v7
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache: false
       - name: Run the images under the runner's Docker
         timeout-minutes: 20
@@ -95,7 +98,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     env:
-      RUSTUP_TOOLCHAIN: "1.95"
+      RUSTUP_TOOLCHAIN: "1.100"
     steps:
       - uses: actions/checkout@v7
         with:
@@ -119,7 +122,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     env:
-      RUSTUP_TOOLCHAIN: "1.95"
+      RUSTUP_TOOLCHAIN: "1.100"
     steps:
       - uses: actions/checkout@v7
         with:

@@ -21,7 +21,7 @@ jobs:
     timeout-minutes: ${{ inputs.all && 360 || 90 }}
     # As root in Debian, .ci/run installs its own tools. The power loss tests need FUSE and loop devices.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --volume /dev:/dev
     steps:
       - uses: actions/checkout@v7
@@ -34,12 +34,16 @@ jobs:
       - uses: azure/setup-helm@v5
       - uses: actions/setup-go@v7
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache: false
       # It installs nextest, SeaweedFS, and the tools that build the manual's site.
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
+      - name: Install the languages that are too old in Debian
+        run: |
+          micromamba create -y -q -p /opt/languages -c conda-forge python=3.15 openjdk=25 maven=3.10 nodejs=26
+          echo /opt/languages/bin >>"$GITHUB_PATH"
       # .ci/run decides what it may reuse, so any earlier entry is safe. A release starts from nothing.
       - uses: actions/cache@v5
         if: ${{ !inputs.all }}
@@ -62,7 +66,7 @@ jobs:
     runs-on: macos-15
     timeout-minutes: 45
     env:
-      RUSTUP_TOOLCHAIN: "1.95"
+      RUSTUP_TOOLCHAIN: "1.100"
     steps:
       - uses: actions/checkout@v7
         with:

@@ -1,6 +1,6 @@
 # Build from the repository's root: docker build -f bin/deploy/Dockerfile -t trialog .
 # bin/deploy/release builds the same image, and supplies the stage rootfs itself.
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN bin/deploy/release --out /out rootfs

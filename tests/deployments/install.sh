@@ -20,7 +20,7 @@ conda_forge() {
 install_docker() { command -v docker || conda_forge docker docker-cli; }
 install_compose() { docker compose version 2>&1 || conda_forge compose docker-compose; }
 install_maven() { { command -v javac && command -v mvn; } || debian maven default-jdk-headless maven; }
-install_npm() { command -v npm || missing["npm"]="npm is missing: install Node.js 20 or newer"; }
+install_npm() { command -v npm || missing["npm"]="npm is missing: install Node.js 26 or newer"; }
 install_qemu() { debian qemu mmdebstrap debian-archive-keyring qemu-system-x86 e2fsprogs iproute2 openssh-client; }
 
 install_kubernetes() {

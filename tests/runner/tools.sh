@@ -29,7 +29,7 @@ install_tools() {
 }
 
 install_compilers() {
-  command -v cargo || { missing[cargo]="cargo is missing: install Rust 1.95 or newer, then run this again"; return 1; }
+  command -v cargo || { missing[cargo]="cargo is missing: install Rust 1.100 or newer, then run this again"; return 1; }
   install_clippy
   command -v gcc && command -v g++ && command -v make || debian gcc build-essential
   command -v pkg-config || debian pkg-config pkg-config
@@ -40,7 +40,7 @@ install_kafka() {
   local jars=.cache/kafka-4.4.0/jars
   command -v java && command -v javac && command -v mvn || debian kafka default-jdk-headless maven
   [ -z "${missing[kafka]:-}" ] || return
-  javac --release 17 -version || { missing[kafka]="Apache Kafka needs Java 17 or newer"; return; }
+  javac --release 25 -version || { missing[kafka]="the tests need Java 25 or newer"; return; }
   [ ! -f $jars/.complete ] || [ tests/kafka/pom.xml -nt $jars/.complete ] || return
   rm -rf $jars
   mvn -q -B -f tests/kafka/pom.xml org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies -DoutputDirectory="$PWD/$jars" &&
@@ -57,21 +57,20 @@ install_upstream() {
 
 install_python() {
   local venv=.cache/python
-  $venv/bin/python -c 'import confluent_kafka, kafka; assert kafka.__version__ == "3.0.12"' && return
+  $venv/bin/python -c 'import confluent_kafka, kafka; assert kafka.__version__ == "3.0.13"' && return
   python3 -c 'import venv, ensurepip' || debian python python3-venv
   [ -z "${missing[python]:-}" ] || return
   rm -rf $venv
-  python3 -m venv $venv && $venv/bin/pip install -q --disable-pip-version-check kafka-python==3.0.12 confluent-kafka==2.16.2 ||
+  python3 -m venv $venv && $venv/bin/pip install -q --disable-pip-version-check kafka-python==3.0.13 confluent-kafka==2.16.2 ||
     missing[python]="kafka-python did not install: it takes python3 with venv, and pip that reaches a package index"
 }
 
 # Debian has no package of these, or one that is too old.
-install_go() { command -v go || conda go go 'go-nocgo>=1.26'; }
+install_go() { command -v go || conda go go 'go-nocgo>=1.27'; }
 install_helm() { command -v helm || conda helm helm kubernetes-helm; }
 install_seaweedfs() { command -v weed || conda seaweedfs weed seaweedfs; }
 install_site() { { command -v mdbook && command -v lychee; } || conda site mdbook mdbook=0.5 lychee=0.23; }
 
-# Later versions need a newer Node.js than 20.
 install_azurite() {
   local home=.cache/azurite
   # CI restores .cache on a machine that may lack these programs.
@@ -79,8 +78,8 @@ install_azurite() {
   command -v curl || debian azurite curl
   [ -z "${missing[azurite]:-}" ] && [ ! -f $home/.complete ] || return
   mkdir -p $home
-  npm install --loglevel error --no-audit --no-fund --ignore-scripts --prefix $home azurite@3.35.0 && touch $home/.complete ||
-    missing[azurite]="Azurite did not install: it takes Node.js 18 or newer, and npm that reaches a registry"
+  npm install --loglevel error --no-audit --no-fund --ignore-scripts --prefix $home azurite@3.38.0 && touch $home/.complete ||
+    missing[azurite]="Azurite did not install: it takes Node.js 26 or newer, and npm that reaches a registry"
 }
 
 install_nextest() {

@@ -12,7 +12,7 @@ Metadata-Version: 2.4
 Name: trialog
 Version: {version}
 Summary: A Kafka-compatible event log, with pytest fixtures for a node or a cluster
-Requires-Python: >=3.10
+Requires-Python: >=3.15
 Classifier: Framework :: Pytest
 Classifier: Typing :: Typed
 """

@@ -13,7 +13,7 @@ import tempfile
 import warnings
 import weakref
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, TypeVar
+from typing import IO, TYPE_CHECKING, Self
 
 from trialog._properties import Properties, command_config, flags
 
@@ -27,7 +27,6 @@ _SIMULATED_MEMBERS = (
     "fault",
     "findings",
 )
-_Self = TypeVar("_Self", bound="Cluster")
 # The stdin of each cluster. A cluster ends when the last process closes that pipe.
 _stdins: weakref.WeakSet[IO[bytes]] = weakref.WeakSet()
 
@@ -83,7 +82,7 @@ class Cluster:
             message = f"{type(self).__name__!r} object has no attribute {name!r}"
             raise AttributeError(message + hint * (name in _SIMULATED_MEMBERS))
 
-    def __enter__(self: _Self) -> _Self:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *exception: object) -> None:

@@ -26,7 +26,7 @@ class Fault:
         is_delayed = entry["kind"] in ("forced-rebalance", "lost-response")
         self._pending = ("waiting", "injected") if is_delayed else ("waiting",)
 
-    def __enter__(self) -> "Fault":
+    def __enter__(self) -> Fault:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *exception: object) -> None:
