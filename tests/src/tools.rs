@@ -40,8 +40,9 @@ pub fn kafka_jars() -> PathBuf {
 pub fn binary() -> PathBuf {
     let beside_the_tests = || {
         let executable = std::env::current_exe().expect("the test executable");
-        let profile = executable.ancestors().nth(2).expect("PROFILE/deps/TEST");
-        profile.join("trialog")
+        let mut candidates = executable.ancestors().map(|dir| dir.join("trialog"));
+        let binary = candidates.find(|path| path.is_file());
+        binary.expect("the binary is in a directory above the test executable")
     };
     let binary = std::env::var_os("TRIALOG_BINARY").map_or_else(beside_the_tests, PathBuf::from);
     assert!(binary.exists(), "{} does not exist", binary.display());
