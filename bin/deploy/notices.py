@@ -41,20 +41,33 @@ def crates(target: str) -> Iterator[Notice]:
     tree = run(*command.split(), target)
     linked = {tuple(line.split()[:2]) for line in tree.splitlines()}
     metadata = run(*"cargo metadata --locked --format-version=1 --filter-platform".split(), target)
-    for crate in json.loads(metadata)["packages"]:
-        if crate["source"] is None or (crate["name"], "v" + crate["version"]) not in linked:
-            continue
+    packages = [
+        crate
+        for crate in json.loads(metadata)["packages"]
+        if crate["source"] is not None and (crate["name"], "v" + crate["version"]) in linked
+    ]
+    for crate in packages:
         subject = "{name} {version} ({license})".format_map(crate)
-        root = Path(crate["manifest_path"]).parent
-        paths = sorted(path for path in root.rglob("*") if LICENCE_FILE.match(path.name))
-        files = [path for path in paths if path.is_file() and path.suffix != ".rs"]
-        for file in files:
-            yield f"{subject}: {file.relative_to(root)}", read(file)
-        if not files:
-            # Other licences need the crate's own copyright line.
-            if "Apache-2.0" not in (crate["license"] or "").split(" OR "):
-                sys.exit(f"notices: the crate {subject} has no licence file.")
+        texts = licence_files(crate)
+        if not texts and "Apache-2.0" in (crate["license"] or "").split(" OR "):
             yield subject, "Used under the Apache License 2.0, whose text is in the file LICENSE."
+            continue
+        # Other licences need the project's copyright line, which may be only in its -sys crate.
+        for other in packages:
+            if all(crate[key] and other[key] == crate[key] for key in ("repository", "license")):
+                texts = texts or licence_files(other)
+        if not texts:
+            sys.exit(f"notices: the crate {subject} has no licence file.")
+        for name, text in texts:
+            yield f"{subject}: {name}", text
+
+
+def licence_files(crate: dict[str, str]) -> list[tuple[Path, str]]:
+    """The relative path and the text of each."""
+    root = Path(crate["manifest_path"]).parent
+    paths = sorted(path for path in root.rglob("*") if LICENCE_FILE.match(path.name))
+    files = [path for path in paths if path.is_file() and path.suffix != ".rs"]
+    return [(file.relative_to(root), read(file)) for file in files]
 
 
 def standard_library() -> Notice:
