@@ -75,7 +75,9 @@ fn test_runs_with_new_groups_stop_alone() {
 
 #[test]
 fn members_that_never_leave_stop_alone() {
-    let node = start(50, &[(LIMIT, "400000")]);
+    // A delayed assignment would enlarge all new members at once, at a time that the machine's speed decides.
+    let interval = ("group.consumer.assignment.interval.ms", "0");
+    let node = start(50, &[(LIMIT, "400000"), interval]);
     let client = &mut node.client();
     let mut joins = (0..1_000).map(|at| heartbeat(client, "leak", &at.to_string(), JOIN));
     assert_eq!(joins.find(Result::is_err), Some(REJECTED));
