@@ -313,10 +313,10 @@ impl Histogram {
         self.counts.iter().sum()
     }
 
-    /// Each bucket's upper bound in seconds, and its count. `f64::MAX` stands for infinity.
+    /// Each bucket's upper bound in seconds, and its count.
     pub fn buckets(&self) -> Vec<(f64, u64)> {
         let bounds = BUCKET_BOUNDS_US.iter().map(|micros| *micros as f64 / 1e6);
-        bounds.chain([f64::MAX]).zip(self.counts).collect()
+        bounds.chain([f64::INFINITY]).zip(self.counts).collect()
     }
 }
 
@@ -348,6 +348,6 @@ mod tests {
         }
         let mut buckets = histogram.buckets();
         buckets.retain(|(_, count)| *count > 0);
-        assert_eq!(buckets, [(0.00025, 2), (0.0005, 1), (f64::MAX, 1)]);
+        assert_eq!(buckets, [(0.00025, 2), (0.0005, 1), (f64::INFINITY, 1)]);
     }
 }

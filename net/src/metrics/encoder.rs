@@ -1,4 +1,4 @@
-//! Writes metric families through `prometheus_client`, and escapes label values, which that crate leaves to its caller.
+//! Writes metric families through `prometheus_client`, and spells out the invisible characters of label values.
 
 use std::fmt::{self, Write};
 
@@ -110,23 +110,22 @@ impl Encoder<'_> {
 
 impl EncodeLabelValue for Label<'_> {
     fn encode(&self, out: &mut LabelValueEncoder) -> fmt::Result {
-        let is_special =
-            |character: char| matches!(character, '"' | '\\') || is_invisible(character);
-        match self {
-            Label::Number(number) => EncodeLabelValue::encode(number, out),
-            Label::Text(text) if !text.contains(is_special) => out.write_str(text),
-            Label::Text(text) => text.char_indices().try_for_each(|(index, character)| {
-                // A name that spells out an escape must not share a series with the name that has the character.
-                let looks_escaped = text[index..].starts_with("\\u{");
-                match character {
-                    '"' | '\\' | '\n' if !looks_escaped => {
-                        write!(out, "{}", character.escape_default())
-                    }
-                    // The format has no escape for these, so the label's value gets the text `\u{1b}`.
-                    _ if is_special(character) => write!(out, "\\{}", character.escape_unicode()),
-                    _ => out.write_char(character),
-                }
-            }),
+        let text = match self {
+            Label::Number(number) => return EncodeLabelValue::encode(number, out),
+            Label::Text(text) => text,
+        };
+        if !text.contains(|character| character == '\\' || is_invisible(character)) {
+            return out.write_str(text);
         }
+        text.char_indices().try_for_each(|(index, character)| {
+            // A name that spells out an escape must not share a series with the name that has the character.
+            let looks_escaped = text[index..].starts_with("\\u{");
+            // The format has an escape only for a line feed, so the value gets the text `\u{1b}`.
+            if looks_escaped || (character != '\n' && is_invisible(character)) {
+                write!(out, "{}", character.escape_unicode())
+            } else {
+                out.write_char(character)
+            }
+        })
     }
 }

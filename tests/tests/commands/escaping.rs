@@ -73,6 +73,8 @@ fn invisible_characters_are_escaped_in_commands_logs_metrics_and_replays() {
         scrape.contains(r#""a\\u{202e}""#) && scrape.contains(r#""a\\u{5c}u{202e}""#)
     });
     assert_escaped(&scrape);
+    // Prometheus computes no quantile of a histogram without this bucket.
+    assert!(scrape.contains(r#"le="+Inf""#), "{scrape}");
 
     assert!(broker.stop().0.success());
     assert_decodes(&broker.log(), &group);
