@@ -106,7 +106,7 @@ fn settings_are_trimmed_and_applied() {
 }
 
 #[test]
-fn a_panic_of_the_library_fails_one_request() {
+fn an_unusable_upload_id_fails_only_its_upload() {
     let mock = Mock::http();
     // No URL can hold this id.
     let mut id = Some(format!("<UploadId>{}</UploadId>", SECRET.repeat(6000)));
@@ -116,7 +116,7 @@ fn a_panic_of_the_library_fails_one_request() {
     });
     let setup = setup(&mock);
     let mut topic = TieredTopic::start(&setup, "t", TWO_PARTS);
-    topic.await_log("the store's client panicked at");
+    topic.await_log("object_request_failed");
     topic
         .cli
         .text("topic create other -p 1 -X remote.storage.enable=true -X segment.ms=1");

@@ -1,6 +1,6 @@
 //! Limits a panic of the store's library to its request.
 //!
-//! The library unwraps values that servers send, such as upload ids and temporary credentials. Its
+//! The library unwraps some values that come from servers or from the configuration. Its
 //! threads hold none of the node's state, so such a panic breaks no invariant.
 
 use std::cell::Cell;
@@ -38,4 +38,22 @@ pub async fn catch<T>(request: impl Future<Output = T>) -> Result<T, Failure> {
         let location = LOCATION.take().unwrap_or_default();
         Failure::other(format!("the store's client panicked at {location}"))
     })
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_panic_becomes_a_failure_with_its_location_but_not_its_message() {
+        install_hook();
+        let request = || catch::<()>(async { panic!("secret") }).now_or_never();
+        let thread = thread::Builder::new().name(THREAD_NAME.to_owned());
+        let result = thread.spawn(request).unwrap().join().unwrap();
+        let cause = result.unwrap().unwrap_err().cause;
+        assert!(
+            cause.contains(file!()) && !cause.contains("secret"),
+            "{cause}"
+        );
+    }
 }
