@@ -72,6 +72,9 @@ pub fn java(class: &str) -> Command {
         // Verifying bytecode takes a quarter of a tool's run. The flag is deprecated, so it would print a warning.
         "-XX:-PrintWarnings",
         "-Xverify:none",
+        // Without these, the JVM warns of Kafka's memory maps and native codecs.
+        "--sun-misc-unsafe-memory-access=allow",
+        "--enable-native-access=ALL-UNNAMED",
         "-cp",
     ]);
     command.arg(class_path()).arg(class);
