@@ -8,7 +8,10 @@
 //!    window would miss the second write.
 //! 2. After two windows in which large rounds took a quarter of the time, the journal may be the
 //!    limit. The directory switches to the segments.
-//! 3. It returns when the rate falls below the journal's, because the segments are slower or the
+//! 3. If they are only a little slower, the device may be short of operations: a round that starts
+//!    at once writes and syncs a file for each batch. So the trial repeats with rounds that gather
+//!    batches for a few milliseconds. On a device without that limit, the wait only costs speed.
+//! 4. It returns when the rate falls below the journal's, because the segments are slower or the
 //!    load has dropped. It also returns after many windows, to measure the journal again.
 //!
 //! Only speed depends on the choice: any batch may take either path. Small batches always take the
@@ -27,6 +30,9 @@ const PAUSE_WINDOWS: u32 = 30;
 const STAY_WINDOWS: u32 = 100;
 /// While the segments are faster, this fraction of `journal_bypass_bytes` bypasses the journal.
 const BYPASS_DIVISOR: u64 = 32;
+/// A round gathers batches for this long, or until they are this many times `journal_bypass_bytes`.
+const GATHER_TIME: Duration = Duration::from_millis(3);
+const GATHER_FACTOR: u64 = 4;
 
 #[derive(Clone, Debug, Default)]
 pub struct CommitPath {
@@ -53,6 +59,15 @@ struct Trial {
     ended: u32,
     /// A moving average, so that one slow window does not end the trial.
     rate: u64,
+    /// `None` while each batch is written at once.
+    gathering: Option<Gathering>,
+}
+
+/// The batches that were appended since the last round.
+#[derive(Clone, Copy, Debug)]
+struct Gathering {
+    since: Instant,
+    bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -72,6 +87,29 @@ impl CommitPath {
         }
     }
 
+    /// A batch of this size does not wait for a round, but is written to its segment at once.
+    pub fn write_at_once_bytes(&self, config: &StoreConfig) -> u64 {
+        match self.gathering() {
+            Some(_) => config.journal_bypass_bytes,
+            None => self.bypass_bytes(config),
+        }
+    }
+
+    /// Until when the next round waits for more batches.
+    pub fn gather_until(&self, now: Instant, config: &StoreConfig) -> Option<Instant> {
+        let Gathering { since, bytes } = self.gathering()?;
+        let until = since + GATHER_TIME;
+        (now < until && bytes < config.journal_bypass_bytes.saturating_mul(GATHER_FACTOR))
+            .then_some(until)
+    }
+
+    /// A round has taken the waiting batches.
+    pub fn on_batches_taken(&mut self, now: Instant) {
+        if let Some(gathering) = self.gathering_mut() {
+            *gathering = Gathering::new(now);
+        }
+    }
+
     pub fn on_append(&mut self, now: Instant, bytes: u64) {
         if let Path::Segments(trial) = self.path {
             let window = trial.window / if trial.ended == 0 { 2 } else { 1 };
@@ -80,6 +118,9 @@ impl CommitPath {
             }
         }
         self.window.bytes += bytes;
+        if let Some(gathering) = self.gathering_mut() {
+            gathering.bytes += bytes;
+        }
     }
 
     /// A journal round of at least `journal_bypass_bytes` has taken this time.
@@ -103,6 +144,7 @@ impl CommitPath {
                 window,
                 ended: 0,
                 rate: 0,
+                gathering: None,
             }),
             _ => Path::BackloggedJournal,
         };
@@ -119,6 +161,14 @@ impl CommitPath {
         };
         let is_slower = trial.rate < trial.journal_rate;
         if is_slower && trial.ended == 2 {
+            let is_close = trial.rate >= trial.journal_rate / 4 * 3;
+            if is_close && !was_idle && trial.gathering.is_none() {
+                return Path::Segments(Trial {
+                    ended: 1,
+                    gathering: Some(Gathering::new(now)),
+                    ..trial
+                });
+            }
             self.next_trial = now + PAUSE_WINDOWS * trial.window;
         }
         if is_slower || was_idle || trial.ended > STAY_WINDOWS {
@@ -127,11 +177,31 @@ impl CommitPath {
         Path::Segments(trial)
     }
 
+    fn gathering(&self) -> Option<Gathering> {
+        match self.path {
+            Path::Journal | Path::BackloggedJournal => None,
+            Path::Segments(trial) => trial.gathering,
+        }
+    }
+
+    fn gathering_mut(&mut self) -> Option<&mut Gathering> {
+        match &mut self.path {
+            Path::Journal | Path::BackloggedJournal => None,
+            Path::Segments(trial) => trial.gathering.as_mut(),
+        }
+    }
+
     /// Starts the next window, and returns the rate of the last.
     fn end_window(&mut self, now: Instant) -> u64 {
         let ended = std::mem::take(&mut self.window);
         self.window.start = now;
         ended.bytes / now.since(ended.start).as_millis().max(1) as u64
+    }
+}
+
+impl Gathering {
+    fn new(since: Instant) -> Gathering {
+        Gathering { since, bytes: 0 }
     }
 }
 
@@ -145,6 +215,8 @@ mod tests {
     struct Directory {
         path: CommitPath,
         now: Instant,
+        /// The capacity of the segments with rounds that gather.
+        gathered: u64,
     }
 
     impl Directory {
@@ -155,7 +227,8 @@ mod tests {
                 self.now = self.now + TICK;
                 if matches!(self.path.path, Path::Segments(_)) {
                     ticks_on_segments += 1;
-                    self.path.on_append(self.now, load.min(segments));
+                    let capacity = self.path.gathering().map_or(segments, |_| self.gathered);
+                    self.path.on_append(self.now, load.min(capacity));
                     continue;
                 }
                 self.path.on_append(self.now, load.min(journal));
@@ -178,7 +251,39 @@ mod tests {
     #[test]
     fn a_backlog_takes_the_faster_path() {
         assert!(Directory::default().run(600, 1500, [1000, 2000]) >= 95);
-        assert!(Directory::default().run(600, 1500, [1000, 800]) <= 5);
+        assert!(Directory::default().run(600, 1500, [1000, 700]) <= 5);
+    }
+
+    #[test]
+    fn rounds_gather_only_where_that_beats_the_journal() {
+        let run = |segments, gathered| {
+            let mut directory = Directory {
+                gathered,
+                ..Directory::default()
+            };
+            let percentage = directory.run(60, 3000, [1000, segments]);
+            (percentage, directory.path.gathering().is_some())
+        };
+        assert!(matches!(run(950, 1300), (90.., true)));
+        assert!(matches!(run(950, 900), (..=12, false)));
+        assert!(matches!(run(2000, 3000), (90.., false)));
+    }
+
+    #[test]
+    fn a_round_gathers_until_its_time_or_its_size_is_reached() {
+        let config = StoreConfig::default();
+        let mut directory = Directory {
+            gathered: 1300,
+            ..Directory::default()
+        };
+        directory.run(30, 3000, [1000, 950]);
+        let Directory { mut path, now, .. } = directory;
+        path.on_batches_taken(now);
+        let until = now + GATHER_TIME;
+        assert_eq!(path.gather_until(now, &config), Some(until));
+        assert_eq!(path.gather_until(until, &config), None);
+        path.on_append(now, GATHER_FACTOR * config.journal_bypass_bytes);
+        assert_eq!(path.gather_until(now, &config), None);
     }
 
     #[test]
@@ -194,6 +299,6 @@ mod tests {
         let mut directory = Directory::default();
         assert!(directory.run(30, 3000, [500, 800]) >= 90);
         directory.run(120, 3000, [1000, 800]);
-        assert!(directory.run(600, 3000, [1000, 800]) <= 5);
+        assert!(directory.run(600, 3000, [1000, 800]) <= 8);
     }
 }
