@@ -328,12 +328,14 @@ impl ResponseMemory {
         let (_, index) = self
             .oldest_obstacle()
             .filter(|(due, _)| *due <= cx.now.mono)?;
-        mutate!(cx.mutants, Mutant::CloseReaderOfOtherBudget => let index = {
+        let oldest = (self.obstacle(&self.pools[index])?, index);
+        mutate!(cx.mutants, Mutant::CloseReaderOfOtherBudget => let oldest = {
             let pools = self.pools.iter().zip(0..);
-            let oldest = pools.filter_map(|(pool, index)| Some((pool.holders.first()?, index)));
-            oldest.min().map_or(index, |(_, index)| index)
+            let firsts = pools.filter_map(|(pool, index)| Some((*pool.holders.first()?, index)));
+            firsts.min().unwrap_or(oldest)
         });
-        let (ready_at, conn, _) = self.pools[index].holders.pop_first()?;
+        let (holder @ (ready_at, conn, _), index) = oldest;
+        self.pools[index].holders.remove(&holder);
         decision!(
             cx.out,
             Subject::Connection(conn),
@@ -400,28 +402,37 @@ impl ResponseMemory {
 
     /// When the next response is to be spilled, and the index of its pool.
     fn next_spill(&self) -> Option<(Instant, usize)> {
-        let (ready_at, index) = self.oldest_needed(|pool| pool.unspilled.first())?;
+        let pools = self.pools.iter().zip(0..);
+        let needed = pools.filter(|(pool, _)| !pool.queue.is_empty() || self.must_shrink(pool));
+        let firsts = needed.filter_map(|(pool, index)| Some((pool.unspilled.first()?.0, index)));
+        let (ready_at, index) = firsts.min()?;
         self.may_spill.then_some((ready_at + SPILL_DELAY, index))
     }
 
     /// When the next connection is to be closed, and the index of its pool.
     fn oldest_obstacle(&self) -> Option<(Instant, usize)> {
-        let (ready_at, index) = self.oldest_needed(|pool| pool.holders.first())?;
+        let pools = self.pools.iter().zip(0..);
+        let obstacles = pools.filter_map(|(pool, index)| Some((self.obstacle(pool)?.0, index)));
+        let (ready_at, index) = obstacles.min()?;
         Some((ready_at + self.slow_client_timeout, index))
     }
 
-    /// The oldest `first` response of the pools whose memory others need.
-    fn oldest_needed(&self, first: fn(&Pool) -> Option<&Holder>) -> Option<(Instant, usize)> {
-        let is_needed = |pool: &Pool| {
-            !pool.queue.is_empty() || (pool.unplanned_bytes() > 0 && self.is_overflowing())
-        };
-        let needed = self
-            .pools
-            .iter()
-            .zip(0..)
-            .filter(|(pool, _)| is_needed(pool));
-        let oldest = needed.filter_map(|(pool, index)| Some((first(pool)?.0, index)));
-        oldest.min()
+    /// The oldest response in `pool` whose memory another connection needs.
+    ///
+    /// A connection's own request does not count. After a pause of the node, it can arrive before
+    /// the driver has reported that the client has read the previous response.
+    fn obstacle(&self, pool: &Pool) -> Option<Holder> {
+        let must_shrink = self.must_shrink(pool);
+        if !must_shrink && pool.queue.is_empty() {
+            return None;
+        }
+        let is_awaited = |conn| pool.queue.keys().any(|(_, waiter)| *waiter != conn);
+        let mut holders = pool.holders.iter().copied();
+        holders.find(|(_, conn, _)| must_shrink || is_awaited(*conn))
+    }
+
+    fn must_shrink(&self, pool: &Pool) -> bool {
+        pool.unplanned_bytes() > 0 && self.is_overflowing()
     }
 }
 
