@@ -288,6 +288,12 @@ impl LogStore {
         self.directory_online(dir) && self.dirs[dir].reserve.is_full()
     }
 
+    /// Whether the directory of this log [is full](LogStore::is_full).
+    #[must_use]
+    pub fn is_in_full_directory(&self, id: LogId) -> bool {
+        self.logs.get(id).is_some_and(|log| self.is_full(log.dir()))
+    }
+
     /// The folders in `trialog.journal.dir`, if that volume is full.
     pub fn full_journal_folders(&self, now: Instant) -> impl Iterator<Item = &str> {
         let dirs = self.dirs.iter().zip(&self.io.volumes);

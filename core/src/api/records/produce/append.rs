@@ -137,10 +137,12 @@ fn try_append(
         // Once it is open, the log must not take a later batch of this producer before the retry of this one.
         logs.store.note_rejected(log, &batch.header);
         let why = "the broker has not been able to create the partition's log yet";
-        return Err(Box::new(Outcome::because(
-            ErrorCode::NOT_LEADER_OR_FOLLOWER,
-            why,
-        )));
+        let error = if logs.store.is_in_full_directory(log) {
+            ErrorCode::KAFKA_STORAGE_ERROR
+        } else {
+            ErrorCode::NOT_LEADER_OR_FOLLOWER
+        };
+        return Err(Box::new(Outcome::because(error, why)));
     }
     let log_start = logs.store.log_start(log).unwrap_or(Offset(-1));
     let checked = checked.map_err(|fault| Outcome::invalid(fault, log_start));

@@ -96,6 +96,9 @@ impl DelayedOperation for PendingProduce {
             Progress::AppendsLost(log, from, why) => self.resolve(log, |end, _| {
                 (end > from).then(|| Outcome::because(ErrorCode::KAFKA_STORAGE_ERROR, why))
             }),
+            Progress::WritesBlocked if matches!(self.phase, ProducePhase::AwaitingLog(_)) => {
+                self.opening(&env.logs).is_none()
+            }
             Progress::WritesBlocked => {
                 mutate!(cx.mutants, Mutant::WaitForSpaceToProduce => return false);
                 self.fail_blocked(&env.logs)

@@ -247,12 +247,15 @@ impl PendingProduce {
         }
     }
 
-    /// A target log that is still being created.
+    /// A target log that is still being created. One in a full log directory is not worth the wait,
+    /// because it would reject the batch.
     pub fn opening(&self, logs: &LocalLogs) -> Option<LogId> {
         let targets = self.slots.iter().filter_map(|slot| slot.log);
         let partitions = targets.filter_map(|log| logs.partitions.of(log));
-        let mut opening = partitions.filter(|partition| partition.is_opening());
-        opening.next().map(|partition| partition.log)
+        let opening = partitions.filter(|partition| partition.is_opening());
+        opening
+            .map(|partition| partition.log)
+            .find(|log| !logs.store.is_in_full_directory(*log))
     }
 
     /// When its current phase expires. With `acks=0`, no client waits for a response.
