@@ -318,7 +318,8 @@ impl Responses {
                 && final_gap != Some(*log)
             {
                 self.check_wakeup(request, params, *log, *partition, node_view, model);
-                if shortage.is_some_and(|shortage| self.may_omit(&exchange, *log, shortage)) {
+                if shortage.is_some_and(|shortage| self.may_omit(&exchange, *log, shortage, model))
+                {
                     omitted.push(*log);
                 } else {
                     self.check_omission(request, params, *log, *partition, node_view, model);

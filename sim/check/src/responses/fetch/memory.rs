@@ -96,6 +96,12 @@ impl Exchange<'_> {
         self.batches.iter().map(|batch| batch.bytes).sum()
     }
 
+    fn is_compacted(&self, log: Log, model: &Model) -> bool {
+        let topics = &model.topics;
+        topics.rules_in(self.node_view.image, log.topic).compact
+            || topics.was_compacted(&self.node_view.name(log))
+    }
+
     fn shortage(&self, limit: Limit, now: u64) -> Option<Shortage> {
         let memory = self.request.memory;
         let is_due = now - self.request.arrived >= self.params.max_wait() / 1000 * 999;
@@ -177,12 +183,20 @@ impl Responses {
         fetch.shortage(limit, model.now)
     }
 
-    pub(super) fn may_omit(&self, fetch: &Exchange<'_>, log: Log, shortage: Shortage) -> bool {
+    pub(super) fn may_omit(
+        &self,
+        fetch: &Exchange<'_>,
+        log: Log,
+        shortage: Shortage,
+        model: &Model,
+    ) -> bool {
         let Shortage::BatchAbove(grant_min) = shortage else {
             return true;
         };
         let next = self.known_batches(fetch, log).next();
         let next = next.filter(|batch| batch.base_offset <= fetch.partitions[&log].offset);
+        // The cleaner may have removed that batch since, and the one after it can have any size.
+        let next = next.filter(|_| !fetch.is_compacted(log, model));
         next.map_or(BATCH_MAX as u64, |batch| batch.bytes) > grant_min
     }
 
@@ -307,18 +321,13 @@ impl Responses {
     /// A lower bound of the local bytes that a fetch could read when it arrived.
     fn known_backlog(&self, fetch: &Exchange<'_>, log: Log, model: &Model) -> i64 {
         let (name, from) = (fetch.node_view.name(log), fetch.partitions[&log].offset);
-        let is_compacted = model
-            .topics
-            .rules_in(fetch.node_view.image, log.topic)
-            .compact
-            || model.topics.was_compacted(&name);
         // A tiered log that has lost its start seeks even records without a copy in the object
         // store. Kafka's `ReplicaManager.handleOffsetOutOfRangeError` also reads remotely whatever
         // lies between the log start and the local start.
         let view = fetch.node_view.view(log);
         let is_remote = from < model.tiers.copied_end(&name)
             || view.is_some_and(|view| view.config.tiering.is_some() && from < view.start.0);
-        if is_compacted || is_remote {
+        if fetch.is_compacted(log, model) || is_remote {
             return 0;
         }
         let unread = self.known_batches(fetch, log);
