@@ -14,6 +14,7 @@ mod committed;
 mod eviction;
 mod instrumentation;
 mod invariants;
+mod leadership;
 mod ledger;
 mod load;
 mod oversized;
@@ -22,35 +23,30 @@ mod reserve;
 mod state_limit;
 mod stem;
 mod trace;
+mod writes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Debug;
-use std::ops::Range;
 use std::time::Duration;
 
-use trialog_base::decision;
-use trialog_base::decision::Subject;
 use trialog_base::event::{AuditEvent, Event, Level, Requester};
-use trialog_base::invariant;
 use trialog_base::io::{Component, Cx, Wake};
 use trialog_base::mutate;
 use trialog_base::pending::Pending;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
-use trialog_base::work::ValidBatch;
-use trialog_log::{AppendError, Origin, ReadId};
-use trialog_partition::append::{AppendRejection, append};
-use trialog_partition::{Acks, LocalLogs, Partition};
-use trialog_wire::batch::{ATTRIBUTE_TRANSACTIONAL, BatchOptions, RecordToWrite, encode_batch};
-use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, ProducerId};
+use trialog_log::ReadId;
+use trialog_partition::{LocalLogs, Partition};
+use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex};
 use trialog_wire::{ErrorCode, Str};
 
-use committed::{Committed, Write};
+use committed::Committed;
 use eviction::Eviction;
 use ledger::Ledger;
 use load::Load;
 use oversized::Oversized;
 use state_limit::{Admission, Full};
+use writes::Held;
 
 pub use applicant::{Applicant, Owner};
 pub use instrumentation::{Mark, Mutant};
@@ -148,16 +144,6 @@ impl<M: Machine> Shard<M> {
     fn next_timer(&self) -> Option<Instant> {
         Some(self.machine.next_timer()?.max(self.timers_paused_until))
     }
-}
-
-/// The responses of one call of the machine, which wait until the high watermark reaches `end`.
-#[derive(Clone, Debug, PartialEq)]
-struct Held<R> {
-    end: Offset,
-    deadline: Instant,
-    replies: Vec<(Waiter, R)>,
-    /// Its length is the memory of `replies`. It starts where that of the previous entry ends.
-    bytes: Range<usize>,
 }
 
 impl<M: Machine> Coordinator<M> {
@@ -406,408 +392,6 @@ impl<M: Machine> Coordinator<M> {
         self.commit(cx, world, index, write, replies, after_commit);
     }
 
-    fn commit(
-        &mut self,
-        cx: &mut Cx,
-        world: &mut LocalLogs,
-        index: PartitionIndex,
-        (records, producer): (Vec<Record>, Option<(ProducerId, i16)>),
-        replies: Vec<(Waiter, M::Response)>,
-        (actions, audit): (Vec<M::Action>, Vec<AuditEvent>),
-    ) {
-        let Some(shard) = self.shards.get_mut(&index) else {
-            return;
-        };
-        if !records.is_empty() {
-            invariant!(
-                cx.mutants,
-                shard.load.is_none(),
-                "{}-{index}: writing before the state is loaded",
-                self.topic
-            );
-            let batch = Ok::<_, Never>(batch(&records, producer, cx.now.wall.0));
-            let (store, partitions) = (&mut *world.store, &*world.partitions);
-            // All transactional batches have sequence 0, so the log must not take one for a retry.
-            let origin = Origin::Coordinator;
-            mutate!(cx.mutants, Mutant::DeduplicateOffsetBatches if producer.is_some()
-                => let origin = Origin::Client);
-            match append(cx, store, partitions, shard.log, Acks::All, origin, batch) {
-                Ok(appended) => {
-                    invariant!(
-                        cx.mutants,
-                        !appended.duplicate && appended.base >= shard.end,
-                        "{}-{index}: the state includes the offsets below {}, but its next write is at offset {}, or skipped as a duplicate",
-                        self.topic,
-                        shard.end,
-                        appended.base
-                    );
-                    let end = appended.last.next();
-                    shard.end = end;
-                    let producer = producer.map(|(id, _)| id);
-                    for record in &records {
-                        shard.ledger.charge::<M>(record, producer);
-                    }
-                    if let Some(committed) = &mut shard.committed {
-                        committed.appended(end, Write::Records(records, producer));
-                    }
-                    self.trace.push(|| TraceEvent::Appended {
-                        partition: index,
-                        end,
-                    });
-                }
-                Err(rejection) => {
-                    self.trace.push(|| TraceEvent::AppendFailed {
-                        partition: index,
-                        from: shard.end,
-                    });
-                    let error = append_error_code(&rejection);
-                    let replies = replies.into_iter();
-                    let failed =
-                        replies.map(|(waiter, response)| (waiter, M::fail(response, error)));
-                    self.responses.extend(failed);
-                    mutate!(cx.mutants, Mutant::KeepRefusedState => return);
-                    self.reload(cx, world, index);
-                    return;
-                }
-            }
-        }
-        let partition = world.partitions.of_mut(shard.log);
-        let waits = partition.is_some_and(|partition| {
-            let waiter = trialog_partition::Waiter::Coordinator(self.component);
-            partition.await_acks(Acks::All, shard.end, waiter, cx.mutants)
-        });
-        for event in audit {
-            if waits {
-                shard.held_audit.push_back((shard.end, event));
-            } else {
-                cx.out.event(event.into());
-            }
-        }
-        for action in actions {
-            mutate!(cx.mutants, Mutant::ActBeforeCommit => let waits = false);
-            if waits {
-                shard.held_actions.push_back((shard.end, action));
-            } else {
-                self.actions.push_back(((index, shard.epoch), action));
-            }
-        }
-        if replies.is_empty() {
-            // No response to hold.
-        } else if waits {
-            mutate!(cx.mutants, Mutant::AnswerBeforeCommit => return self.respond_now(replies));
-            let timeout_ms = M::write_timeout_ms(world.config);
-            let deadline = cx.now.mono + Duration::from_millis(timeout_ms.unsigned_abs());
-            invariant!(
-                cx.mutants,
-                shard.held.back().is_none_or(|held| held.end <= shard.end),
-                "{}-{index}: an earlier response waits for a write beyond offset {}",
-                self.topic,
-                shard.end
-            );
-            let held_bytes = shard.held.back().map_or(0, |held| held.bytes.end);
-            shard.held.push_back(Held {
-                bytes: held_bytes..held_bytes + budgets::reply_bytes::<M>(&replies),
-                end: shard.end,
-                deadline,
-                replies,
-            });
-            self.schedule_write_timeout(index);
-        } else {
-            self.respond_now(replies);
-        }
-    }
-
-    fn schedule_write_timeout(&mut self, index: PartitionIndex) {
-        match self.shards.get(&index).and_then(|shard| shard.held.front()) {
-            Some(oldest) => self.write_timeouts.set(index, oldest.deadline),
-            None => {
-                self.write_timeouts.cancel(&index);
-            }
-        }
-    }
-
-    /// Fails the responses that have waited for `offsets.commit.timeout.ms`.
-    fn time_out_writes(&mut self, cx: &mut Cx) {
-        while let Some(index) = self.write_timeouts.take_due(cx.now.mono) {
-            let Some(shard) = self.shards.get_mut(&index) else {
-                continue;
-            };
-            mutate!(cx.mutants, Mutant::NeverTimeOutGroupWrites => {
-                for held in &mut shard.held {
-                    held.deadline = cx.now.mono + Duration::from_secs(3600);
-                }
-                self.schedule_write_timeout(index);
-                continue;
-            });
-            if let Some(held) = shard.held.pop_front() {
-                cx.out.mark(Mark::CoordinatorWriteTimedOut);
-                let replies = held.replies.into_iter();
-                self.responses
-                    .extend(replies.map(|(waiter, response)| (waiter, M::time_out(response))));
-            }
-            self.schedule_write_timeout(index);
-        }
-    }
-
-    /// Applies a transaction marker that was appended to a log, which now ends at `end`. A loading machine reads the marker from the log
-    /// instead.
-    pub fn transaction_ended(
-        &mut self,
-        cx: &mut Cx,
-        world: &mut LocalLogs,
-        (log, end): (LogId, Offset),
-        producer: ProducerId,
-        commit: bool,
-    ) {
-        let replica = world.partitions.of_mut(log);
-        let Some(replica) = replica.filter(|replica| replica.topic == self.topic) else {
-            return;
-        };
-        self.trace.push(|| TraceEvent::Marker {
-            partition: replica.index,
-            previous_epoch: world.store.epoch_at(log, Offset(end.0 - 2)),
-            epoch: replica.assignment().leader_epoch,
-            end,
-            producer,
-            commit,
-        });
-        // The state must follow the log if the marker is lost.
-        let waiter = trialog_partition::Waiter::Coordinator(self.component);
-        replica.await_acks(Acks::All, end, waiter, cx.mutants);
-        let Some(index) = self.by_log.get(&log).copied() else {
-            return;
-        };
-        let Some(shard) = self.shards.get_mut(&index) else {
-            return;
-        };
-        if let Some(committed) = &mut shard.committed {
-            committed.appended(end, Write::Marker { producer, commit });
-        }
-        if shard.load.is_none() {
-            invariant!(
-                cx.mutants,
-                end > shard.end,
-                "{}-{index}: applying a marker that ends at offset {end} to the state at offset {}",
-                self.topic,
-                shard.end
-            );
-            shard.machine.end_transaction(producer, commit);
-            shard.end = end;
-        }
-    }
-
-    /// Handles an advance of the high watermark: releases the responses and actions that waited for it, and resumes a waiting load.
-    pub fn on_committed(&mut self, cx: &mut Cx, partition: &Partition) {
-        let Some(index) = self.by_log.get(&partition.log) else {
-            return;
-        };
-        let Some(shard) = self.shards.get_mut(index) else {
-            return;
-        };
-        if let Some(committed) = &mut shard.committed {
-            committed.advance(partition.high_watermark());
-        }
-        while let Some(held) = shard.held.pop_front() {
-            if !partition.is_acknowledged(Acks::All, held.end, cx.mutants) {
-                shard.held.push_front(held);
-                break;
-            }
-            self.responses.extend(held.replies);
-            mutate!(cx.mutants, Mutant::AnswerOneAtATime
-                if shard.held.front().is_some_and(|next| next.end <= partition.high_watermark())
-                => break);
-        }
-        let is_committed = |end: Offset| {
-            end <= partition.high_watermark() && partition.usable(Some(shard.epoch)).is_ok()
-        };
-        while let Some((_, action)) = shard
-            .held_actions
-            .pop_front_if(|(end, _)| is_committed(*end))
-        {
-            self.actions.push_back(((*index, shard.epoch), action));
-        }
-        while let Some((_, event)) = shard.held_audit.pop_front_if(|(end, _)| is_committed(*end)) {
-            cx.out.event(event.into());
-        }
-        if shard.load == Some(Load::AwaitingCommit) {
-            shard.load = Some(Load::Next);
-            self.loading.insert(*index);
-            cx.wake(Trigger::Loading);
-        }
-        cx.wake(self.component.trigger());
-        self.schedule_write_timeout(*index);
-    }
-
-    /// Handles the loss of the appends at and after `from`: fails their responses, and reloads the state from the log.
-    pub fn on_lost(&mut self, cx: &mut Cx, world: &mut LocalLogs, log: LogId, from: Offset) {
-        let Some(index) = self.by_log.get(&log).copied() else {
-            return;
-        };
-        let Some(shard) = self.shards.get_mut(&index) else {
-            return;
-        };
-        self.trace.push(|| TraceEvent::AppendFailed {
-            partition: index,
-            from,
-        });
-        if let Some(committed) = &mut shard.committed {
-            committed.truncate(from);
-        }
-        let lost = shard.held.partition_point(|held| held.end <= from);
-        let lost = shard.held.split_off(lost);
-        self.schedule_write_timeout(index);
-        let error = ErrorCode::COORDINATOR_NOT_AVAILABLE;
-        let failed = lost.into_iter().flat_map(|held| held.replies);
-        self.responses
-            .extend(failed.map(|(waiter, response)| (waiter, M::fail(response, error))));
-        self.reload(cx, world, index);
-    }
-
-    /// Discards the machine's state, and loads it again from the log.
-    fn reload(&mut self, cx: &mut Cx, world: &mut LocalLogs, index: PartitionIndex) {
-        cx.out.mark(Mark::CoordinatorReloaded);
-        self.release(cx, world, index, ErrorCode::NOT_COORDINATOR);
-        if let Some(shard) = self.shards.get_mut(&index) {
-            if let Some(view) = world.store.view(shard.log) {
-                decision!(
-                    cx.out,
-                    Subject::partition(view.topic, index),
-                    "discards its coordinator's state",
-                    "an append was lost",
-                    state_end = shard.end,
-                    log_end = view.end
-                );
-            }
-            shard.machine = M::default();
-            shard.held_actions.clear();
-            shard.held_audit.clear();
-            shard.load = Some(Load::First);
-            self.loading.insert(index);
-            cx.wake(Trigger::Loading);
-        }
-    }
-
-    /// Fails the requests that wait inside the machine with `error`, and cancels its timer.
-    fn release(
-        &mut self,
-        cx: &mut Cx,
-        world: &mut LocalLogs,
-        index: PartitionIndex,
-        error: ErrorCode,
-    ) {
-        cx.wake(self.component.trigger());
-        self.timers.cancel(&index);
-        let Some(shard) = self.shards.get_mut(&index) else {
-            return;
-        };
-        let mut ctx = CoordinatorContext::new(
-            cx.now,
-            world.image,
-            world.config,
-            cx.mutants,
-            cx.out,
-            cx.rng,
-            &mut self.ids_generated,
-        );
-        ctx.expiry = cx.expiry;
-        shard.machine.release(&mut ctx, error);
-        self.responses.extend(ctx.replies);
-    }
-
-    /// Notes that a partition's leader may have changed, or that its log was opened or removed.
-    pub fn mark_stale(&mut self, cx: &mut Cx) {
-        cx.wake(Trigger::Loading);
-        self.needs_reconcile = true;
-    }
-
-    /// Loads the partitions that this node now leads, and unloads those that it no longer leads.
-    pub fn reconcile(&mut self, cx: &mut Cx, world: &mut LocalLogs) {
-        if !std::mem::take(&mut self.needs_reconcile) || self.stopped {
-            return;
-        }
-        let topic = world.image.topics.by_name(self.topic);
-        let mut led = BTreeMap::new();
-        for index in topic.iter().flat_map(|topic| topic.partitions.keys()) {
-            let index = PartitionIndex(*index);
-            let partition = topic.and_then(|topic| world.partitions.find(topic.id, index));
-            let Some(partition) = partition else {
-                continue;
-            };
-            // The other machines act on their state when they have loaded it, as with markers.
-            let is_read_only =
-                self.component == Component::Group && world.may_serve_groups_read_only(partition);
-            mutate!(cx.mutants, Mutant::SkipGroupsWhileReadOnly => let is_read_only = false);
-            if is_read_only || partition.usable(None).is_ok() {
-                let epoch = partition.assignment().leader_epoch;
-                led.insert(index, (partition.log, epoch, is_read_only));
-            }
-        }
-        let ended = self.shards.iter().filter(|(index, shard)| {
-            let now = led.get(index);
-            now != Some(&(shard.log, shard.epoch, shard.is_read_only))
-        });
-        let ended: Vec<PartitionIndex> = ended.map(|(index, _)| *index).collect();
-        for index in ended {
-            self.unload(cx, world, index);
-        }
-        for (index, (log, epoch, is_read_only)) in led {
-            if self.shards.contains_key(&index) {
-                continue;
-            }
-            cx.wake(Trigger::Loading);
-            let shard = Shard {
-                log,
-                epoch,
-                is_read_only,
-                load: Some(Load::First),
-                machine: M::default(),
-                committed: None,
-                end: Offset(0),
-                held: VecDeque::new(),
-                held_actions: VecDeque::new(),
-                held_audit: VecDeque::new(),
-                removed: Vec::new(),
-                ledger: Ledger::default(),
-                oversized: None,
-                timers_paused_until: Instant(0),
-            };
-            self.trace.push_image(world.image);
-            self.trace.push(|| TraceEvent::Elected {
-                partition: index,
-                log,
-                epoch,
-                is_read_only,
-            });
-            self.shards.insert(index, shard);
-            self.by_log.insert(log, index);
-            self.loading.insert(index);
-        }
-    }
-
-    /// Unloads a partition that this node no longer leads. Its waiting requests fail with NOT_COORDINATOR.
-    fn unload(&mut self, cx: &mut Cx, world: &mut LocalLogs, index: PartitionIndex) {
-        let error = ErrorCode::NOT_COORDINATOR;
-        self.release(cx, world, index, error);
-        self.loading.remove(&index);
-        self.write_timeouts.cancel(&index);
-        self.trace
-            .push(|| TraceEvent::Resigned { partition: index });
-        if let Some(shard) = self.shards.remove(&index) {
-            self.by_log.remove(&shard.log);
-            let held = shard.held.into_iter().flat_map(|held| held.replies);
-            self.responses
-                .extend(held.map(|(waiter, response)| (waiter, M::fail(response, error))));
-        }
-    }
-
-    /// Unloads all partitions for a shutdown. None is loaded afterwards.
-    pub fn stop(&mut self, cx: &mut Cx, world: &mut LocalLogs) {
-        self.stopped = true;
-        while let Some(index) = self.shards.keys().next().copied() {
-            self.unload(cx, world, index);
-        }
-    }
-
     /// Notifies the machines of the topics that committed metadata has changed or removed.
     pub fn on_topics(
         &mut self,
@@ -893,43 +477,6 @@ pub fn partition_for(key: &str, partitions: usize) -> PartitionIndex {
     });
     let partitions = i32::try_from(partitions).unwrap_or(i32::MAX).max(1);
     PartitionIndex(hash.checked_abs().unwrap_or(0) % partitions)
-}
-
-fn batch(records: &[Record], producer: Option<(ProducerId, i16)>, timestamp: i64) -> ValidBatch {
-    let records = records.iter().cloned().map(|record| RecordToWrite {
-        timestamp,
-        key: Some(record.key),
-        value: record.value,
-        headers: Vec::new(),
-    });
-    let records: Vec<RecordToWrite> = records.collect();
-    let options = match producer {
-        Some((producer_id, producer_epoch)) => BatchOptions {
-            attributes: ATTRIBUTE_TRANSACTIONAL,
-            producer_id,
-            producer_epoch,
-            base_sequence: 0,
-        },
-        None => BatchOptions::default(),
-    };
-    let batch = encode_batch(options, &records);
-    ValidBatch::trusted(&batch).unwrap_or_else(|| panic!("our own batch cannot be read"))
-}
-
-/// The validation error of a batch that the coordinator built itself, which is never invalid.
-enum Never {}
-
-/// The error code that Kafka returns for a coordinator's failed append.
-fn append_error_code(rejection: &AppendRejection<Never>) -> ErrorCode {
-    match rejection {
-        AppendRejection::Unusable(_) => ErrorCode::NOT_COORDINATOR,
-        // A retry would fail too, so the error is not retriable.
-        AppendRejection::Log(AppendError::TooLarge { .. }) => ErrorCode::UNKNOWN_SERVER_ERROR,
-        AppendRejection::TooFewReplicas | AppendRejection::Log(_) => {
-            ErrorCode::COORDINATOR_NOT_AVAILABLE
-        }
-        AppendRejection::Batch(never) => match *never {},
-    }
 }
 
 fn log_error(cx: &mut Cx, message: String) {

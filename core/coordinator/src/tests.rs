@@ -10,6 +10,7 @@ use trialog_log::LogStore;
 use trialog_metadata::Image;
 use trialog_partition::Partitions;
 use trialog_partition::replicas::store_config;
+use trialog_wire::ids::ProducerId;
 
 use super::*;
 
