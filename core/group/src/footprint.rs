@@ -2,6 +2,7 @@
 //!
 //! State exists twice, as the latest and as the committed one. The sizes include both.
 
+use bytes::Bytes;
 use trialog_machine::Record;
 use trialog_wire::streams_group_describe_response::DescribedGroup;
 use trialog_wire::{GroupRecordKey as Key, GroupRecordValue as Value};
@@ -20,13 +21,37 @@ pub(crate) const INDEXED_NAME_BYTES: usize = 320;
 pub(crate) const SHARE_PARTITION_BYTES: usize = 1024;
 /// Memory for each byte of a record of short elements, such as the partitions of an assignment.
 pub(crate) const LIST_EXPANSION: usize = 16;
+/// The value of a member's target assignment without partitions or tasks is at most this long.
+const EMPTY_TARGET_BYTES: usize = 6;
 
 /// The memory of the state that a record creates.
+///
+/// A member pays for an empty target assignment as soon as it joins. Its real one may be delayed by
+/// the assignment interval, and is then written for all new members together, which no limit may
+/// reject. Otherwise a group could join until it has its part of the coordinator's reserve, and
+/// then grow by half again at the expense of other groups.
 pub(crate) fn of_record(record: &Record) -> usize {
-    let copies = 2 * record.size();
     let (Ok(key), Some(value)) = (Key::decode(record.key.clone()), &record.value) else {
-        return copies;
+        return 2 * record.size();
     };
+    let bytes = of_contents(record, &key, value);
+    // A member's records have keys of the same length.
+    let empty_target =
+        ENTRY_BYTES + 2 * record.key.len() + EMPTY_TARGET_BYTES * (2 + LIST_EXPANSION);
+    match key {
+        Key::ConsumerGroupMemberMetadata(_)
+        | Key::ShareGroupMemberMetadata(_)
+        | Key::StreamsGroupMemberMetadata(_) => bytes + empty_target,
+        Key::ConsumerGroupTargetAssignmentMember(_)
+        | Key::ShareGroupTargetAssignmentMember(_)
+        | Key::StreamsGroupTargetAssignmentMember(_) => bytes.saturating_sub(empty_target),
+        _ => bytes,
+    }
+}
+
+/// The memory of what the record itself contains.
+fn of_contents(record: &Record, key: &Key, value: &Bytes) -> usize {
+    let copies = 2 * record.size();
     if matches!(key, Key::OffsetCommit(_) | Key::LegacyOffsetCommit(_)) {
         return of_large_offset(record.size());
     }

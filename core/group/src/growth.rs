@@ -214,6 +214,8 @@ fn text_bytes<const N: usize>(texts: [&Option<Str>; N]) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use trialog_machine::{Record, Waiter};
     use trialog_wire::ids::RequestId;
 
@@ -254,6 +256,39 @@ mod tests {
             .filter(|(key, _)| key.windows(4).any(|bytes| bytes == b"mmmm"))
             .map(|(key, value)| footprint::of_record(&Record { key, value }));
         (growth.added.state_bytes, stored.sum())
+    }
+
+    #[test]
+    fn a_delayed_assignment_adds_only_its_partitions() {
+        const MEMBERS: usize = 50;
+        let mut bench = Bench::new(&[], &[("t", 1)]);
+        bench.image.features.insert("group.version".into(), 1);
+        let join = |bench: &mut Bench, member: usize| {
+            let request = ConsumerGroupHeartbeatRequest {
+                group_id: "g".into(),
+                member_id: member.to_string().into(),
+                rebalance_timeout_ms: 1_000,
+                subscribed_topic_names: Some(vec!["t".into()]),
+                topic_partitions: Some(Vec::new()),
+                ..Default::default()
+            };
+            bench.call("c", 1, Request::ConsumerGroupHeartbeat(request));
+        };
+        let records_and_bytes = |bench: &Bench| {
+            let records = listed(&bench.groups).into_iter();
+            let sizes = records.map(|(key, value)| footprint::of_record(&Record { key, value }));
+            sizes.fold((0, 0), |(count, sum), bytes| (count + 1, sum + bytes))
+        };
+        (0..MEMBERS).for_each(|member| join(&mut bench, member));
+        let (records_before, bytes_before) = records_and_bytes(&bench);
+        bench.pass(Duration::from_secs(2));
+        join(&mut bench, 0);
+        let (records, bytes) = records_and_bytes(&bench);
+        assert_eq!(records - records_before, MEMBERS - 1);
+        assert!(
+            bytes <= bytes_before + MEMBER_BYTES,
+            "{bytes_before} to {bytes}"
+        );
     }
 
     #[test]

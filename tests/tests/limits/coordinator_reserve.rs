@@ -75,12 +75,23 @@ fn test_runs_with_new_groups_stop_alone() {
 
 #[test]
 fn members_that_never_leave_stop_alone() {
-    // A delayed assignment would enlarge all new members at once, at a time that the machine's speed decides.
-    let interval = ("group.consumer.assignment.interval.ms", "0");
-    let node = start(50, &[(LIMIT, "400000"), interval]);
+    let node = start(50, &[(LIMIT, "400000")]);
     let client = &mut node.client();
+    let first = call(client, 1, &heartbeat_request("leak", "first", JOIN));
     let mut joins = (0..1_000).map(|at| heartbeat(client, "leak", &at.to_string(), JOIN));
     assert_eq!(joins.find(Result::is_err), Some(REJECTED));
+    // The delayed assignment enlarges all of them at once.
+    until("the members are assigned", || {
+        let request = ConsumerGroupHeartbeatRequest {
+            group_id: "leak".into(),
+            member_id: "first".into(),
+            member_epoch: first.member_epoch,
+            ..Default::default()
+        };
+        let response = call(client, 1, &request);
+        assert_eq!(response.error_code, ErrorCode::NONE);
+        response.assignment.is_some()
+    });
     for group in APPLICATIONS {
         assert_eq!(run_consumer(client, group), Ok(()));
     }
