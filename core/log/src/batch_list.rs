@@ -81,6 +81,9 @@ pub(crate) fn select(
             continue;
         }
         if !read.admits(taken, batch.last, batch.len as usize) {
+            if taken == 0 {
+                records.next = read.next_before(batch.base);
+            }
             break;
         }
         if taken == 0 {

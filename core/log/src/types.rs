@@ -270,6 +270,18 @@ impl Read {
         last < self.below
             && (taken + len <= self.max_bytes as usize || (taken == 0 && self.at_least_one))
     }
+
+    /// Where to continue if the read has taken nothing, and does not admit the batch at `base`.
+    ///
+    /// For example, compaction has removed offsets 21 to 26, and an open transaction begins at 27.
+    /// A consumer at 21 has then read all that it may, so its fetch must wait like one at 27.
+    pub(super) fn next_before(&self, base: Offset) -> Offset {
+        if base >= self.below {
+            self.below.max(self.from)
+        } else {
+            self.from
+        }
+    }
 }
 
 /// Complete batches as they are on disk.
@@ -279,7 +291,7 @@ pub struct Records {
     pub parts: Parts,
     /// Offset of the first record; meaningless without batches.
     pub first: Offset,
-    /// The offset at which to continue. Without batches, the requested offset.
+    /// The offset at which to continue. Without batches, the requested offset or the end of a gap there.
     pub next: Offset,
     /// The memory that they share with the cache, and so with other reads.
     pub buffer: Option<Buffer>,

@@ -78,6 +78,9 @@ impl Tail {
                 continue;
             }
             if !read.admits(records.parts.len(), batch.last, batch.parts.len()) {
+                if records.parts.is_empty() {
+                    records.next = read.next_before(batch.base);
+                }
                 break;
             }
             if records.parts.is_empty() {

@@ -226,10 +226,10 @@ fn a_follower_gets_many_small_segments_in_one_read() {
     assert!(of_consumer.parts.len() <= 2000);
 }
 
-#[test]
-fn the_offsets_of_one_read_fit_into_a_segment() {
+/// A log with the offset 0, and a batch at `base` that a follower has fetched.
+fn world_with_gap(base: Offset) -> World {
     let mut world = world_with(3, 1);
-    let (id, base) = (world.find("t"), Offset((1 << 31) + 200));
+    let id = world.find("t");
     world.call(|store, cx| store.permit_gap(cx, id, base, base));
     world.settle();
     let mut append = Append {
@@ -242,6 +242,30 @@ fn the_offsets_of_one_read_fit_into_a_segment() {
         .call(|store, cx| store.append(cx, id, append))
         .expect("appended");
     world.settle();
+    world
+}
+
+/// Otherwise a fetch there would count as satisfied, and its consumer would spin.
+#[test]
+fn a_read_in_a_gap_that_reaches_its_bound_leaves_nothing_to_read() {
+    let mut world = world_with_gap(Offset(3));
+    let check = |world: &mut World| {
+        let id = world.find("t");
+        let records = world.read_in_blocks(id, 1, 1 << 20).expect("readable");
+        assert_eq!((records.parts.len(), records.next), (0, Offset(3)));
+    };
+    // From the tail, from the disk, and from the cached block.
+    check(&mut world);
+    world.stop();
+    world.start();
+    check(&mut world);
+    check(&mut world);
+}
+
+#[test]
+fn the_offsets_of_one_read_fit_into_a_segment() {
+    let base = Offset((1 << 31) + 200);
+    let mut world = world_with_gap(base);
     let check = |world: &mut World| {
         let id = world.find("t");
         let mut from = Offset(0);
