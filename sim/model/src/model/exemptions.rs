@@ -80,6 +80,8 @@ exemptions! {
     UnknownOutcome = "unknown-outcome",
     /// A fetch returns no records of a partition, as Kafka does at its limit in bytes, under a quota or during a download.
     ShortResponse = "short-response",
+    /// A replica has no record between the fetch offset and the end of what the consumer may read.
+    FinalGap = "final-gap",
 }
 
 /// How much a run has relied on one exemption.

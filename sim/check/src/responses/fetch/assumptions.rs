@@ -13,6 +13,7 @@
 //! | Up to version 10, a fetch of one partition without a session never gets only that batch. | kafka-go starts over. | Its logs hardly ever end with one. |
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use bytes::Bytes;
 use trialog_core::ids::Offset;
@@ -62,15 +63,19 @@ impl Exchange<'_> {
         self.params.has_one_partition() && self.request.version <= KAFKA_GO_VERSION_MAX
     }
 
-    /// Whether the fetch may be kafka-go's, and the files of `log` have only empty batches from
-    /// `from` up to what it may read. Kafka returns nothing either for offsets without a batch at the
-    /// end of a log (`LocalLog.read`).
+    /// Whether `log` has no record from `from` up to what the consumer may read, and no empty batch
+    /// there that the consumer needs to reach that end.
+    ///
+    /// Kafka then returns nothing either. `LocalLog.read` finds no batch at the end of a log, and
+    /// `LogSegment.read` stops before a batch at the last stable offset or the high watermark. A
+    /// follower gets there when it has fetched a compacted log up to an open transaction.
     fn is_at_final_gap(&self, log: Log, from: i64, data: &PartitionData) -> bool {
         let node_view = self.node_view;
-        let Some((root, dir)) = (self.may_be_from_kafka_go())
-            .then(|| node_view.location(log))
-            .flatten()
-        else {
+        let (Some((root, dir)), Some(node), Some(replica)) = (
+            node_view.location(log),
+            node_view.node(),
+            node_view.replica(log),
+        ) else {
             return false;
         };
         let files = node_view.disk.list(root, &[&dir]).unwrap_or_default();
@@ -81,9 +86,18 @@ impl Exchange<'_> {
             headers.extend(batch::batches(&content).flatten().map(|batch| batch.header));
         }
         let end = self.params.readable_end(data);
+        // Later batches are only in the journal and in memory.
+        let files_end = headers.iter().map(|header| header.next_offset().0).max();
+        let unwritten_bytes = |offsets: Range<i64>| {
+            let start = offsets.start.max(files_end.unwrap_or(0));
+            (node.store()).bytes_between(replica.log, Offset(start)..Offset(offsets.end))
+        };
         headers.retain(|header| (from..end).contains(&header.last_offset().0));
+        let ends_with_batch = headers.iter().any(|header| header.next_offset().0 == end)
+            || unwritten_bytes(end - 1..end) > 0;
         headers.iter().all(|header| header.count == 0)
-            && headers.iter().any(|header| header.next_offset().0 == end)
+            && are_batches_empty(from..end, &unwritten_bytes)
+            && (!ends_with_batch || self.may_be_from_kafka_go())
     }
 
     /// Whether Kafka may return nothing for `log`, because its read from the object store has not
@@ -137,6 +151,7 @@ impl Responses {
                 } else if !is_starved {
                     wrong_result(fetch.params, from, data)
                 } else if fetch.is_at_final_gap(*log, from, data) {
+                    model.exempt(Exemption::FinalGap);
                     final_gap = Some(*log);
                     None
                 } else if fetch.may_await_download(*log, from) {
@@ -186,6 +201,15 @@ impl Responses {
             None
         }
     }
+}
+
+/// Whether the batches that end within `offsets` have no records, given the size of those in any range.
+fn are_batches_empty(offsets: Range<i64>, bytes: &impl Fn(Range<i64>) -> u64) -> bool {
+    let middle = offsets.start.midpoint(offsets.end);
+    bytes(offsets.clone()) <= batch::HEADER_LEN as u64
+        || (middle > offsets.start
+            && are_batches_empty(offsets.start..middle, bytes)
+            && are_batches_empty(middle..offsets.end, bytes))
 }
 
 /// Whether a result is a success without records, although it shows that there are some.
