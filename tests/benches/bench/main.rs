@@ -16,6 +16,7 @@ mod meter;
 mod metrics;
 mod replicas;
 mod requests;
+mod round_trips;
 mod simulation;
 mod startup;
 mod steps;
@@ -59,7 +60,7 @@ impl Line {
     }
 }
 
-const PARTS: [(&str, fn() -> Vec<Line>); 16] = [
+const PARTS: [(&str, fn() -> Vec<Line>); 17] = [
     ("traffic", traffic::measure),
     ("replicas-failover", replicas::measure_failover),
     ("compaction", compaction::measure),
@@ -73,6 +74,7 @@ const PARTS: [(&str, fn() -> Vec<Line>); 16] = [
     ("healing", healing::measure),
     ("acls", acls::measure),
     ("requests", requests::measure),
+    ("round-trips", round_trips::measure),
     ("simulation", simulation::measure),
     ("steps", steps::measure),
     ("wire", wire::measure),
@@ -145,9 +147,9 @@ fn print(lines: Vec<Line>) {
     println!("{:60} {:>10} {:>12}", "", "Trialog", "Apache Kafka");
     for line in lines {
         let what = format!("{}, {}", line.what, line.unit);
-        let kafka = line.kafka.map(|kafka| format!("{kafka:.2}"));
+        let kafka = line.kafka.map(|kafka| format!("{kafka:.3}"));
         println!(
-            "{what:60} {:>10.2} {:>12}",
+            "{what:60} {:>10.3} {:>12}",
             line.ours,
             kafka.unwrap_or_default()
         );
