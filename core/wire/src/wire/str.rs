@@ -9,29 +9,29 @@ use std::hash::{Hash, Hasher};
 use std::ops::Deref;
 
 use bytes::Bytes;
+use bytestring::ByteString;
 
 use super::reader::STRING_BYTES_MAX;
 
 /// UTF-8 text that shares the bytes of its frame. Cloning is cheap, but a clone keeps the entire frame alive: use [`Str::detached`] for text
 /// that outlives its request.
 #[derive(Clone, Default)]
-pub struct Str(Bytes);
+pub struct Str(ByteString);
 
 impl Str {
     /// No text.
-    pub const EMPTY: Str = Str(Bytes::new());
+    pub const EMPTY: Str = Str(ByteString::new());
 
     /// A text of the program itself; nothing is allocated.
     #[must_use]
     pub const fn from_static(text: &'static str) -> Str {
-        Str(Bytes::from_static(text.as_bytes()))
+        Str(ByteString::from_static(text))
     }
 
     /// Takes `bytes` if they are UTF-8.
     #[inline]
     pub fn from_utf8(bytes: Bytes) -> Result<Str, std::str::Utf8Error> {
-        std::str::from_utf8(&bytes)?;
-        Ok(Str(bytes))
+        ByteString::try_from(bytes).map(Str)
     }
 
     /// Decodes `bytes` as Java does, with U+FFFD in place of each invalid sequence.
@@ -70,33 +70,32 @@ impl Str {
     #[inline]
     #[must_use]
     pub fn as_str(&self) -> &str {
-        // Checked by every constructor. Checking again is the price of a core without unsafe code; names are short.
-        std::str::from_utf8(&self.0).unwrap_or_default()
+        self.0.as_str()
     }
 
-    /// The text's bytes, not checked again.
+    /// The text's bytes.
     #[inline]
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
-        &self.0
+        self.0.as_bytes()
     }
 
     /// The very same bytes, as clones have them? A text may be 32 KiB long, and a request may have its clones compared a million times.
     fn is_clone_of(&self, other: &Str) -> bool {
-        self.0.len() == other.0.len() && self.0.as_ptr() == other.0.as_ptr()
+        std::ptr::eq(self.as_bytes(), other.as_bytes())
     }
 
     /// A copy that holds no frame alive.
     #[must_use]
     pub fn detached(&self) -> Str {
-        Str(Bytes::copy_from_slice(&self.0))
+        Str(ByteString::from(self.as_str()))
     }
 }
 
 impl PartialEq for Str {
     #[inline]
     fn eq(&self, other: &Str) -> bool {
-        self.is_clone_of(other) || self.0 == other.0
+        self.is_clone_of(other) || self.as_bytes() == other.as_bytes()
     }
 }
 
@@ -115,7 +114,7 @@ impl Ord for Str {
         if self.is_clone_of(other) {
             return Ordering::Equal;
         }
-        self.0.cmp(&other.0)
+        self.as_bytes().cmp(other.as_bytes())
     }
 }
 
@@ -141,6 +140,7 @@ impl Hash for Str {
 }
 
 impl Borrow<str> for Str {
+    #[inline]
     fn borrow(&self) -> &str {
         self.as_str()
     }
@@ -154,7 +154,7 @@ impl From<&'static str> for Str {
 
 impl From<String> for Str {
     fn from(text: String) -> Str {
-        Str(Bytes::from(text.into_bytes()))
+        Str(ByteString::from(text))
     }
 }
 
