@@ -31,6 +31,9 @@ const EMPTY_TARGET_BYTES: usize = 6;
 /// reject. Otherwise a group could join until it has its part of the coordinator's reserve, and
 /// then grow by half again at the expense of other groups.
 pub(crate) fn of_record(record: &Record) -> usize {
+    if is_offset(record) {
+        return of_large_offset(record.size());
+    }
     let (Ok(key), Some(value)) = (Key::decode(record.key.clone()), &record.value) else {
         return 2 * record.size();
     };
@@ -49,12 +52,15 @@ pub(crate) fn of_record(record: &Record) -> usize {
     }
 }
 
+/// Whether its record type is that of an offset, legacy or not. Nearly all records are offsets, so
+/// this saves decoding their keys.
+fn is_offset(record: &Record) -> bool {
+    matches!(record.key[..], [0, 0 | 1, ..])
+}
+
 /// The memory of what the record itself contains.
 fn of_contents(record: &Record, key: &Key, value: &Bytes) -> usize {
     let copies = 2 * record.size();
-    if matches!(key, Key::OffsetCommit(_) | Key::LegacyOffsetCommit(_)) {
-        return of_large_offset(record.size());
-    }
     if matches!(key, Key::GroupMetadata(_)) {
         return copies.saturating_sub(2 * PLAIN_RECORD_BYTES);
     }
@@ -94,6 +100,9 @@ pub(crate) fn of_large_offset(record_bytes: usize) -> usize {
 /// The topic names in the record of a consumer group's member, and their memory. Members of one
 /// group share equal lists.
 pub(crate) fn of_subscription(record: &Record) -> Option<(Vec<u8>, usize)> {
+    if is_offset(record) {
+        return None;
+    }
     let key = Key::decode(record.key.clone()).ok()?;
     let Key::ConsumerGroupMemberMetadata(ids) = &key else {
         return None;

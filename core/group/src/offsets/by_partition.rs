@@ -122,7 +122,8 @@ impl<V> ByPartition<V> {
 }
 
 fn named<'a, V: Default>(map: &'a mut BTreeMap<Str, V>, name: &Str) -> &'a mut V {
-    let key = map.get_key_value(name).map(|(key, _)| key.clone());
-    map.entry(key.unwrap_or_else(|| name.detached()))
-        .or_default()
+    if !map.contains_key(name) {
+        map.insert(name.detached(), V::default());
+    }
+    map.get_mut(name).expect("it is present")
 }

@@ -401,9 +401,11 @@ pub const ATTRIBUTE_DELETE_HORIZON: i16 = 0x40;
 #[must_use]
 pub fn encode_batch(options: BatchOptions, records: &[RecordToWrite]) -> Bytes {
     let base_timestamp = records.first().map_or(NO_TIMESTAMP, |r| r.timestamp);
-    let mut body = BytesMut::new();
+    let (mut body, mut fields) = (BytesMut::new(), BytesMut::new());
     for (delta, record) in records.iter().enumerate() {
-        put_record(&mut body, record, delta as i64, base_timestamp);
+        fields.clear();
+        put_fields(&mut fields, record, delta as i64, base_timestamp);
+        put_nullable(&mut body, Some(&fields));
     }
     let count = i32::try_from(records.len()).unwrap_or(i32::MAX);
     let mut header = BatchHeader {
@@ -439,20 +441,18 @@ pub fn header_and_body(header: &mut BatchHeader, body: &[u8]) -> Bytes {
     out.freeze()
 }
 
-fn put_record(out: &mut BytesMut, record: &RecordToWrite, offset_delta: i64, base_timestamp: i64) {
-    let mut inner = BytesMut::new();
-    inner.put_i8(0);
-    put_varlong(&mut inner, record.timestamp.wrapping_sub(base_timestamp));
-    put_varlong(&mut inner, offset_delta);
-    put_nullable(&mut inner, record.key.as_deref());
-    put_nullable(&mut inner, record.value.as_deref());
-    put_varlong(&mut inner, record.headers.len() as i64);
+/// Writes the part of a record after its length.
+fn put_fields(out: &mut BytesMut, record: &RecordToWrite, offset_delta: i64, base_timestamp: i64) {
+    out.put_i8(0);
+    put_varlong(out, record.timestamp.wrapping_sub(base_timestamp));
+    put_varlong(out, offset_delta);
+    put_nullable(out, record.key.as_deref());
+    put_nullable(out, record.value.as_deref());
+    put_varlong(out, record.headers.len() as i64);
     for (key, value) in &record.headers {
-        put_nullable(&mut inner, Some(key.as_bytes()));
-        put_nullable(&mut inner, value.as_deref());
+        put_nullable(out, Some(key.as_bytes()));
+        put_nullable(out, value.as_deref());
     }
-    put_varlong(out, inner.len() as i64);
-    out.put_slice(&inner);
 }
 
 fn put_nullable(out: &mut BytesMut, bytes: Option<&[u8]>) {
