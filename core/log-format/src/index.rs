@@ -323,7 +323,7 @@ impl SegmentIndex {
 
     /// All entries, including the omitted ones.
     pub fn counts(&self) -> EntryCounts {
-        self.counts_below(i64::MAX)
+        self.with_omitted(self.offsets.len(), self.times.len())
     }
 
     /// The entries whose relative offsets are below `end`, including the omitted ones.
@@ -332,6 +332,10 @@ impl SegmentIndex {
             .offsets
             .partition_point(|entry| i64::from(entry.0) < end);
         let times = self.times.partition_point(|entry| i64::from(entry.1) < end);
+        self.with_omitted(offsets, times)
+    }
+
+    fn with_omitted(&self, offsets: usize, times: usize) -> EntryCounts {
         EntryCounts {
             offsets: self.omitted.offsets.saturating_add(offsets as u32),
             times: self.omitted.times.saturating_add(times as u32),

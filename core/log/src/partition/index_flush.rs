@@ -21,11 +21,15 @@ pub fn start_if_due(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
     let (base, Some(index)) = (active.base, &active.index) else {
         return;
     };
+    let is_enough =
+        |end: EntryCounts| end.offsets - index.omitted().offsets >= io.config.index_flush_entries();
+    // This runs after each sync, and the search would miss the CPU's caches.
+    if !is_enough(index.counts()) || data.identity.is_metadata() {
+        return;
+    }
     let end = index.counts_below(data.offsets.synced.0 - base.0);
     mutate!(cx.mutants, Mutant::FlushIndexOfUnsyncedBatches => let end = index.counts());
-    if end.offsets - index.omitted().offsets < io.config.index_flush_entries()
-        || data.identity.is_metadata()
-    {
+    if !is_enough(end) {
         return;
     }
     let mut stages = write_entries(cx, io, data.folder(), base, index, end);
