@@ -100,7 +100,7 @@ pub(crate) struct Responses {
     acks: produce::LeaderAcks,
     sole_leaders: produce::SoleLeaders,
     /// The greatest log start offset that each follower has reported in a fetch.
-    follower_starts: BTreeMap<(Log, i32), i64>,
+    follower_starts: BTreeMap<(Log, i32), Timeline>,
     /// Connections on which a node fetches the metadata log.
     quorum_conns: BTreeSet<ConnId>,
     /// Connections that have carried a JoinGroup request.
@@ -250,6 +250,11 @@ impl Responses {
             self.selection.image_changed(machine, image, now);
             self.quotas.image_changed(machine, image, now);
             self.sole_leaders.image_changed(machine, image, now);
+            for ((leader, log), term) in &mut self.terms {
+                if *leader == machine {
+                    term.observe_replicas(image, *log, now);
+                }
+            }
             for topic in image.topics.iter() {
                 self.first_seen.entry((machine, topic.id)).or_insert(now);
                 if topic
@@ -284,7 +289,7 @@ impl Responses {
                         index: partition.partition,
                     };
                     let start = self.follower_starts.entry((log, from)).or_default();
-                    *start = partition.log_start_offset.max(*start);
+                    start.advance(model.now, partition.log_start_offset);
                 }
             }
             self.peers.fetch_arrives(machine, from, conn, model.now);

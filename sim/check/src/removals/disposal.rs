@@ -27,9 +27,16 @@ pub(super) fn check_in_sync(
     let offsets = log.extent.start.0..log.extent.end.0;
     let name = format!("{}-{index}", topic.name);
     let subject = model.topics.subject_of_dir(&name, None);
-    // An unclean election can choose a broker that has yet to learn of an earlier removal.
-    let is_unclean = matches!(subject, Subject::Partition(tp, _)
-        if model.rollbacks.cause(tp) == Some(Cause::UncleanElection));
+    // An unclean election can choose a broker that has yet to learn of an earlier removal. Kafka's
+    // `PartitionChangeBuilder.electAnyLeader` takes any replica, and `ReplicaManager.applyDelta`
+    // deletes by the broker's own metadata.
+    let known = node.image().topics.partition(topic.id, index.0);
+    let is_unaware = known
+        .is_none_or(|known| known.leader_epoch < state.leader_epoch && !known.isr.contains(&id));
+    let is_unclean = is_unaware
+        && state.isr == [id]
+        && matches!(subject, Subject::Partition(tp, _)
+            if model.rollbacks.cause(tp) == Some(Cause::UncleanElection));
     let is_needed = state.isr.contains(&id) && !offsets.is_empty();
     if is_needed && is_unclean {
         model.exempt_in_log(Exemption::Rollback, &name, offsets);

@@ -9,6 +9,7 @@ use trialog_sim_base::machine::machine_of;
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::{Model, NodeView, medium};
 
+use super::timeline::Timeline;
 use super::{InFlight, Log, Responses};
 
 /// The timestamp or offset that stands for the high watermark.
@@ -90,11 +91,7 @@ impl Responses {
         model: &mut Model,
     ) {
         let results = response.topics.iter().flat_map(|topic| &topic.partitions);
-        let decided_from = if results.count() > 1 {
-            request.arrived
-        } else {
-            model.now
-        };
+        let is_alone = results.count() == 1;
         for topic in &response.topics {
             let named = (topic.name.clone(), Uuid::ZERO);
             for result in &topic.partitions {
@@ -116,6 +113,11 @@ impl Responses {
                 ) {
                     (ErrorCode::NONE, offset) => {
                         self.check_start_is_durable(log, result.low_watermark, node_view, model);
+                        let decided_from = if is_alone {
+                            model.now
+                        } else {
+                            self.deleted_from(request, log, result.low_watermark, node_view)
+                        };
                         self.check_followers_deleted(
                             (request, decided_from),
                             log,
@@ -217,6 +219,27 @@ impl Responses {
         }
     }
 
+    /// The earliest time at which the leader can have found the records below `start` deleted: each
+    /// follower that has been live since the request had reported that by then.
+    fn deleted_from(
+        &self,
+        request: &InFlight,
+        log: Log,
+        start: i64,
+        node_view: &NodeView<'_>,
+    ) -> u64 {
+        let term = self.term(request, log, node_view);
+        let live = term.into_iter().flat_map(|term| &term.live_since);
+        let awaited = live.filter(|(_, since)| **since < request.arrived);
+        let state = node_view.image.topics.partition(log.topic, log.index);
+        awaited
+            .filter(|(node, _)| {
+                state.is_some_and(|state| state.directory(NodeId(**node)) != Some(Uuid::LOST))
+            })
+            .filter_map(|(node, _)| self.follower_starts.get(&(log, *node))?.passed(start - 1))
+            .fold(request.arrived, u64::max)
+    }
+
     /// Kafka's `Partition.lowWatermarkIfLeader` waits for every replica that is not fenced, in the ISR or not.
     ///
     /// Its `DelayedDeleteRecords` keeps the result of a partition while it waits for the request's
@@ -248,7 +271,10 @@ impl Responses {
             else {
                 continue;
             };
-            let reported = self.follower_starts.get(&(log, node)).copied().unwrap_or(0);
+            let reported = self
+                .follower_starts
+                .get(&(log, node))
+                .map_or(0, Timeline::last);
             let is_new = self.term(request, log, node_view).is_some_and(|term| {
                 let since = term.live_since.get(&node).copied();
                 since.unwrap_or(model.now) > decided_from

@@ -152,7 +152,7 @@ impl Responses {
         let has_offset = |node: &NodeId| {
             let start = self.follower_starts.get(&(log, node.0));
             let follower = term.followers.get(&node.0);
-            start.is_some_and(|start| *start <= offset)
+            start.is_some_and(|start| start.last() <= offset)
                 && follower.is_some_and(|follower| {
                     self.peers.is_latest(request.machine, node.0, follower)
                         && follower.had(offset, request.arrived, state.partition_epoch)

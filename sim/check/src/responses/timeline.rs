@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::{LeaderEpoch, NodeId};
+use trialog_core::ids::LeaderEpoch;
+use trialog_core::metadata::Image;
 use trialog_core::node::Node;
 use trialog_core::partition::Partition;
 use trialog_sim_base::Invariant;
@@ -59,6 +60,20 @@ pub(super) struct Term {
     pub(super) live_since: BTreeMap<i32, u64>,
 }
 
+impl Term {
+    /// The leader's metadata may have changed the replicas of `log`, or fenced or unfenced one.
+    pub(super) fn observe_replicas(&mut self, image: &Image, log: Log, now: u64) {
+        let state = image.topics.partition(log.topic, log.index);
+        let replicas = state.into_iter().flat_map(|state| &state.replicas);
+        let live = replicas.filter(|id| image.is_unfenced(**id));
+        self.live_since
+            .retain(|id, _| live.clone().any(|live| live == id));
+        for id in live {
+            self.live_since.entry(*id).or_insert(now);
+        }
+    }
+}
+
 impl Responses {
     /// A step has changed a replica on `machine`.
     pub(super) fn replica_changed(
@@ -93,12 +108,7 @@ impl Responses {
         if term.epoch != epoch {
             *term = new();
         }
-        let replicas = &replica.assignment().replicas;
-        let is_live = |id: i32| replicas.contains(&NodeId(id)) && node.image().is_unfenced(id);
-        term.live_since.retain(|id, _| is_live(*id));
-        for id in replicas.iter().filter(|id| is_live(id.0)) {
-            term.live_since.entry(id.0).or_insert(now);
-        }
+        term.observe_replicas(node.image(), log, now);
         let (before, written) = (term.written.last(), replica.written().0);
         term.written.advance(now, written);
         term.synced = replica.acknowledged().0;

@@ -1,6 +1,9 @@
 //! Compares what a share group has received with the contents of its partitions and of its dead-letter topic.
 //!
-//! In a compacted partition, a record outside a transaction may vanish before or after its delivery.
+//! In a compacted partition, a record outside a transaction may vanish before or after its delivery,
+//! as in Kafka's `Cleaner.shouldRetainRecord` and `SharePartition.maybeArchiveStaleBatches`. The
+//! checker `removals::cleaning` requires a cause for each such record when it is removed.
+//!
 //! Transactional writers use unique keys, so a record of theirs is absent only if it was aborted.
 
 use std::collections::{BTreeMap, BTreeSet};

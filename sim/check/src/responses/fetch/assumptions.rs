@@ -15,9 +15,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use bytes::Bytes;
 use trialog_core::ids::Offset;
-use trialog_core::log::format::names::LOG;
 use trialog_core::wire::fetch_response::PartitionData;
 use trialog_core::wire::{ErrorCode, FetchResponse, Parts, batch};
 use trialog_sim_base::Invariant;
@@ -69,22 +67,12 @@ impl Exchange<'_> {
     /// Kafka then returns nothing either. `LocalLog.read` finds no batch at the end of a log, and
     /// `LogSegment.read` stops before a batch at the last stable offset or the high watermark. A
     /// follower gets there when it has fetched a compacted log up to an open transaction.
-    fn is_at_final_gap(&self, log: Log, from: i64, data: &PartitionData) -> bool {
+    fn is_at_final_gap(&self, log: Log, from: i64, data: &PartitionData, model: &Model) -> bool {
         let node_view = self.node_view;
-        let (Some((root, dir)), Some(node), Some(replica)) = (
-            node_view.location(log),
-            node_view.node(),
-            node_view.replica(log),
-        ) else {
+        let Some((node, replica)) = node_view.node().zip(node_view.replica(log)) else {
             return false;
         };
-        let files = node_view.disk.list(root, &[&dir]).unwrap_or_default();
-        let mut headers = Vec::new();
-        for file in files.iter().filter(|file| file.ends_with(LOG)) {
-            let content = node_view.disk.content(root, &[&dir], file);
-            let content = Bytes::copy_from_slice(content.unwrap_or_default());
-            headers.extend(batch::batches(&content).flatten().map(|batch| batch.header));
-        }
+        let mut headers = self.stored_headers(log);
         let end = self.params.readable_end(data);
         // Later batches are only in the journal and in memory.
         let files_end = headers.iter().map(|header| header.next_offset().0).max();
@@ -95,9 +83,17 @@ impl Exchange<'_> {
         headers.retain(|header| (from..end).contains(&header.last_offset().0));
         let ends_with_batch = headers.iter().any(|header| header.next_offset().0 == end)
             || unwritten_bytes(end - 1..end) > 0;
-        headers.iter().all(|header| header.count == 0)
+        let is_explained = if ends_with_batch {
+            self.may_be_from_kafka_go()
+        } else {
+            // Offsets that are remote, or in a damaged file, would look like a gap too.
+            self.is_compacted(log, model)
+                && !model.replicas().is_faulty(node_view.machine, log)
+                && (node_view.view(log)).is_some_and(|view| view.start <= Offset(from))
+        };
+        is_explained
+            && headers.iter().all(|header| header.count == 0)
             && are_batches_empty(from..end, &unwritten_bytes)
-            && (!ends_with_batch || self.may_be_from_kafka_go())
     }
 
     /// Whether Kafka may return nothing for `log`, because its read from the object store has not
@@ -150,7 +146,7 @@ impl Responses {
                     )
                 } else if !is_starved {
                     wrong_result(fetch.params, from, data)
-                } else if fetch.is_at_final_gap(*log, from, data) {
+                } else if fetch.is_at_final_gap(*log, from, data, model) {
                     model.exempt(Exemption::FinalGap);
                     final_gap = Some(*log);
                     None

@@ -2,8 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use trialog_core::config::memory::Budget;
 use trialog_core::ids::ConnId;
+use trialog_core::log::format::names::LOG;
+use trialog_core::wire::batch::BatchHeader;
 use trialog_core::wire::{Parts, batch};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::net::MachineId;
@@ -96,7 +99,22 @@ impl Exchange<'_> {
         self.batches.iter().map(|batch| batch.bytes).sum()
     }
 
-    fn is_compacted(&self, log: Log, model: &Model) -> bool {
+    /// The batches in the segment files of `log`, up to the first unreadable one of each.
+    pub(super) fn stored_headers(&self, log: Log) -> Vec<BatchHeader> {
+        let Some((root, dir)) = self.node_view.location(log) else {
+            return Vec::new();
+        };
+        let disk = self.node_view.disk;
+        let files = disk.list(root, &[&dir]).unwrap_or_default();
+        let segments = files.iter().filter(|file| file.ends_with(LOG));
+        let batches = segments.flat_map(|file| {
+            let content = disk.content(root, &[&dir], file).unwrap_or_default();
+            batch::stored_batches(&Bytes::copy_from_slice(content)).flatten()
+        });
+        batches.map(|batch| batch.header).collect()
+    }
+
+    pub(super) fn is_compacted(&self, log: Log, model: &Model) -> bool {
         let topics = &model.topics;
         topics.rules_in(self.node_view.image, log.topic).compact
             || topics.was_compacted(&self.node_view.name(log))
@@ -195,8 +213,13 @@ impl Responses {
         };
         let next = self.known_batches(fetch, log).next();
         let next = next.filter(|batch| batch.base_offset <= fetch.partitions[&log].offset);
-        // The cleaner may have removed that batch since, and the one after it can have any size.
-        let next = next.filter(|_| !fetch.is_compacted(log, model));
+        // Kafka's `Cleaner` may have removed that batch since, and the one after it can have any size.
+        let is_stored = |batch: &&Batch| {
+            fetch.stored_headers(log).iter().any(|header| {
+                header.last_offset().0 == batch.last_offset && header.size() as u64 == batch.bytes
+            })
+        };
+        let next = next.filter(|batch| !fetch.is_compacted(log, model) || is_stored(batch));
         next.map_or(BATCH_MAX as u64, |batch| batch.bytes) > grant_min
     }
 
@@ -333,10 +356,9 @@ impl Responses {
         let unread = self.known_batches(fetch, log);
         let old =
             unread.take_while(|batch| self.was_readable(fetch, log, batch.last_offset, model));
-        // A consumer gets no batch without records, as after Kafka's `Cleaner` has removed it.
-        let is_served = |batch: &&Batch| {
-            fetch.params.follower.is_some() || batch.bytes > batch::HEADER_LEN as u64
-        };
+        // A consumer gets no empty batch before the end (`Read::skips_empty`). The node thus acts
+        // like a Kafka whose log never had one, and whose `DelayedFetch` waits for the same records.
+        let is_served = |batch: &&Batch| batch.bytes > batch::HEADER_LEN as u64;
         old.filter(is_served).map(|batch| batch.bytes as i64).sum()
     }
 
