@@ -251,9 +251,15 @@ impl Retention {
         let (machine, file) = (node_view.machine, format!("{base:020}.log"));
         // A node believes a time index only if the segment's batches or its file time agree. Without
         // timestamps, a segment is as old as its file (Kafka's `LogSegment.largestTimestamp`).
+        let is_corrupt = model.replicas().was_file_corrupted(machine, dir, &file);
         let needs_old_file = (is_last_copy && counts_from_arrival)
             || newest(first).is_some_and(|newest| newest < 0)
-            || model.replicas().was_file_corrupted(machine, dir, &file);
+            || is_corrupt;
+        // A fault may have overwritten the newest batch. Kafka's `LogSegment.largestTimestamp` still
+        // has its time, from the last entry of the time index.
+        let indexed_ms = (files.get(format!("{base:020}.timeindex").as_str()))
+            .filter(|_| is_corrupt)
+            .and_then(|index| last_timestamp(index));
         // `removals/arrivals` checks the node's time, which differs after its clock has gone back.
         let closed =
             log.and_then(|(node, replica)| node.store().closed_segment(replica.log, Offset(*base)));
@@ -264,7 +270,7 @@ impl Retention {
             replica.is_some_and(|replica| replica.assignment().leader.0 == node.config().node_id())
         });
         let is_old = age.is_some_and(|age| {
-            let newest = newest(first).max(file_ms);
+            let newest = newest(first).max(file_ms).max(indexed_ms);
             age >= 0 && newest.is_some_and(|newest| checks.wall_ms - newest > age)
         }) && (is_leader || !is_last_copy);
         let replica = model.replicas().held_by(machine, node_view.log_named(dir)?);
@@ -286,6 +292,12 @@ pub(crate) fn log_of(dir: &str) -> &str {
         .strip_suffix("-future")
         .and_then(|name| name.rsplit_once('.'));
     moved.map_or(dir, |(log, _)| log)
+}
+
+/// The timestamp of the last entry of a time index. An entry is a timestamp and a relative offset.
+fn last_timestamp(index: &[u8]) -> Option<i64> {
+    let entry = index.as_chunks::<12>().0.last()?;
+    entry.first_chunk().copied().map(i64::from_be_bytes)
 }
 
 /// The greatest timestamp of a segment.
