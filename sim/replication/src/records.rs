@@ -6,9 +6,10 @@ use trialog_core::coordinator::TraceEvent;
 use trialog_core::group::Groups;
 use trialog_core::io::{Effect, Input};
 use trialog_core::metadata::import;
+use trialog_core::node::Node;
 use trialog_core::wire::{DeleteRecordsRequest, ErrorCode, FetchRequest, ProduceRequest};
 use trialog_sim_base::Invariant;
-use trialog_sim_base::net::{ConnRole, conn_role};
+use trialog_sim_base::net::{ConnRole, MachineId, conn_role};
 use trialog_sim_base::records::{self, RecordId};
 use trialog_sim_model::Model;
 use trialog_sim_model::observation::{Check, Step};
@@ -19,6 +20,9 @@ use crate::world::topic_partition;
 #[derive(Debug, Default)]
 pub struct Records {
     traffic: Traffic,
+    /// The responses of this step. A deposed leader may commit and respond in one step, and only
+    /// its end shows the offsets that an unclean election has thus made void.
+    replies: Vec<Reply>,
     /// The records that were acknowledged or read, by partition and offset.
     committed: BTreeMap<(i32, i64), RecordId>,
     acknowledged: BTreeSet<RecordId>,
@@ -46,17 +50,24 @@ impl Check for Records {
         step: &Step<'_>,
         effects: &[Effect],
         _: &mut Vec<TraceEvent<Groups>>,
-        model: &mut Model,
+        _: &mut Model,
     ) {
         for effect in effects {
             if let Effect::Send { conn, .. } = effect
                 && conn_role(*conn) == ConnRole::ServesClient
                 && let Some(Packet::Response(reply)) = self.traffic.send(effect, step.now)
             {
-                self.on_produce_response(&reply, model);
-                self.on_fetch_response(&reply, model);
+                self.replies.push(reply);
             }
         }
+    }
+
+    fn on_step_end(&mut self, _: MachineId, _: &Node, model: &mut Model) {
+        self.check_replies(model);
+    }
+
+    fn on_process_end(&mut self, _: MachineId, model: &mut Model) {
+        self.check_replies(model);
     }
 }
 
@@ -86,6 +97,13 @@ impl Records {
                 );
                 model.violate_of(tp.at(offset), Invariant::Lost, message);
             }
+        }
+    }
+
+    fn check_replies(&mut self, model: &mut Model) {
+        for reply in std::mem::take(&mut self.replies) {
+            self.on_produce_response(&reply, model);
+            self.on_fetch_response(&reply, model);
         }
     }
 
