@@ -192,7 +192,10 @@ impl Responses {
         fetch.check_size(limit, model);
         self.check_budget(fetch, limit, model);
         if fetch.params.follower.is_none() {
-            for batch in fetch.batches {
+            // A consumer gets an empty batch only while that ends the log (`Read::skips_empty`). To
+            // later fetches, the node is a Kafka whose log has never had it.
+            let has_records = |batch: &&Batch| batch.bytes > batch::HEADER_LEN as u64;
+            for batch in fetch.batches.iter().filter(has_records) {
                 let known = self.fetches.batches.entry((request.machine, batch.log));
                 known.or_default().insert(batch.last_offset, *batch);
             }
@@ -356,10 +359,7 @@ impl Responses {
         let unread = self.known_batches(fetch, log);
         let old =
             unread.take_while(|batch| self.was_readable(fetch, log, batch.last_offset, model));
-        // A consumer gets no empty batch before the end (`Read::skips_empty`). The node thus acts
-        // like a Kafka whose log never had one, and whose `DelayedFetch` waits for the same records.
-        let is_served = |batch: &&Batch| batch.bytes > batch::HEADER_LEN as u64;
-        old.filter(is_served).map(|batch| batch.bytes as i64).sum()
+        old.map(|batch| batch.bytes as i64).sum()
     }
 
     /// The known batches from the fetch offset on. There may be others between them.
