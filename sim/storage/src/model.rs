@@ -321,6 +321,12 @@ impl Partition {
             "{self} ends at {end} after recovery, where none of its batches ends; it ended at {}",
             self.end
         );
+        // Retention had left only an empty segment, whose name was the last trace of the offsets
+        // that the damage may take. Kafka's `LogLoader.recoverLog` also starts over at the checkpoint.
+        let may_lack_tail = matches!(self.damage, Outcome::TornWrite | Outcome::ShortTail);
+        if may_lack_tail && view.start == end {
+            self.durable_start = self.durable_start.min(end);
+        }
         (self.dir, self.end) = (view.dir, end);
         self.high_watermark = self.high_watermark.max(view.high_watermark).min(end);
         self.observe(view)
