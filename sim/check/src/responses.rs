@@ -409,9 +409,10 @@ impl Responses {
     /// The process of a machine has ended, and its connections and fetch sessions with it.
     fn process_ended(&mut self, machine: MachineId, model: &mut Model) {
         let waiting = self.waiting.iter();
+        // An idle connection may be another node's. Its id is never reused, so its state can stay.
         let hosted = waiting.filter(|(_, waiting)| {
             let first = waiting.front();
-            first.is_none_or(|first| first.machine == machine)
+            first.is_some_and(|first| first.machine == machine)
         });
         for conn in hosted.map(|(conn, _)| *conn).collect::<Vec<_>>() {
             self.connection_ends(conn, model);
