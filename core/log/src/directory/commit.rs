@@ -4,7 +4,7 @@ use trialog_base::io::{Cx, DiskError};
 use trialog_base::{invariant, mutate};
 
 use super::log_directory::Directory;
-use crate::disk::{DiskResult, Io, Lane};
+use crate::disk::{DiskResult, Io, Lane, Timer};
 use crate::format::journal::Entry;
 use crate::instrumentation::Mutant;
 use crate::partition::{Log, Logs};
@@ -24,6 +24,7 @@ impl Directory {
         if !self.is_ready() || self.has_failed(io) {
             return;
         }
+        self.write_gathered(cx, io, logs);
         let has_disk_space = self.has_disk_space(cx);
         let is_locked = self.format_lock.is_held();
         mutate!(cx.mutants, Mutant::JournalWithoutLock if !io.volumes[dir].journal_queue.is_empty()
@@ -59,6 +60,23 @@ impl Directory {
             self.watch.set_timer(cx, io);
         }
         self.reserve.fit(cx, io);
+    }
+
+    /// Writes the batches that have gathered for their segments, or sets a timer until they are due.
+    fn write_gathered(&self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
+        let gathering = &mut io.volumes[self.root.dir].commit_path.gathering;
+        let Some(deadline) = gathering.deadline() else {
+            return;
+        };
+        if cx.now.mono < deadline && !io.stopping {
+            io.schedule.timers.insert((deadline, Timer::Commit));
+            return;
+        }
+        for id in gathering.take(cx.now.mono) {
+            if let Some(log) = logs.get_mut(id) {
+                log.write_through(cx, io);
+            }
+        }
     }
 
     fn advance_writeback(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {

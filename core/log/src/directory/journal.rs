@@ -131,8 +131,7 @@ impl Journal {
         }
         // Under overload, producers slow down to the rate at which the segments take their batches.
         let is_overloaded = io.volumes[self.dir].filling_bytes > io.space(self.dir).filling_bytes;
-        let is_paused = is_overloaded || self.gathers_for_segments(cx, io);
-        if !is_requested && (is_paused || self.waits_for_more(cx, io)) {
+        if !is_requested && (is_overloaded || self.waits_for_more(cx, io)) {
             return false;
         }
 
@@ -142,13 +141,9 @@ impl Journal {
         let has_backlog = io.tails.bytes > BACKLOG_FACTOR * io.config.hot_bytes;
         let may_mark = has_disk_space && !io.stopping;
         let first_waiting = io.volumes[self.dir].journal_queue.front().copied();
-        let (entries, batches) = if is_paused {
+        let (entries, batches) = if is_overloaded {
             (Vec::new(), Parts::new())
         } else {
-            if first_waiting.is_some() {
-                let path = &mut io.volumes[self.dir].commit_path;
-                path.on_batches_taken(cx.now.mono);
-            }
             self.take_batches(cx, io, logs, |cx, log| {
                 may_mark && markers.admit(cx, log) && is_locked && !has_backlog
             })
@@ -202,14 +197,9 @@ impl Journal {
     fn waits_for_more(&self, cx: &Cx<'_>, io: &mut Io) -> bool {
         let spacing = &io.volumes[self.dir].round_spacing;
         let until = spacing.wait_until(cx.now.mono, io.config.journal_bypass_bytes);
-        wake_at(io, until)
-    }
-
-    /// Likewise for batches that will bypass the journal. They also wait during a round of marks.
-    fn gathers_for_segments(&self, cx: &Cx<'_>, io: &mut Io) -> bool {
-        let path = &io.volumes[self.dir].commit_path;
-        let until = path.gather_until(cx.now.mono, &io.config);
-        wake_at(io, until)
+        let timer = until.map(|until| (until, Timer::Commit));
+        io.schedule.timers.extend(timer);
+        until.is_some()
     }
 
     /// The entries of the round in flight, unless an earlier call has returned them.
@@ -320,11 +310,4 @@ impl Journal {
         }
         round.entries
     }
-}
-
-/// Sets the timer of a round that waits `until` then. Returns whether it does.
-fn wake_at(io: &mut Io, until: Option<Instant>) -> bool {
-    let timer = until.map(|until| (until, Timer::JournalRound));
-    io.schedule.timers.extend(timer);
-    until.is_some()
 }

@@ -8,19 +8,21 @@
 //!    window would miss the second write.
 //! 2. After two windows in which large rounds took a quarter of the time, the journal may be the
 //!    limit. The directory switches to the segments.
-//! 3. If they are only a little slower, the device may be short of operations: a round that starts
-//!    at once writes and syncs a file for each batch. So the trial repeats with rounds that gather
-//!    batches for a few milliseconds. On a device without that limit, the wait only costs speed.
+//! 3. If they are only a little slower, the device may be short of operations: each batch costs a
+//!    write and a sync of its file. So the trial repeats with batches that [gather](Gathering) for a
+//!    few milliseconds. On a device without that limit, the wait only costs speed.
 //! 4. It returns when the rate falls below the journal's, because the segments are slower or the
 //!    load has dropped. It also returns after many windows, to measure the journal again.
 //!
 //! Only speed depends on the choice: any batch may take either path. Small batches always take the
-//! journal, because a sync of their segment would write several times their size.
+//! journal, because a sync of their segment would write several times their size. They never gather.
 
 use std::time::Duration;
 
 use trialog_base::time::Instant;
+use trialog_wire::ids::LogId;
 
+use super::gathering::Gathering;
 use crate::config::StoreConfig;
 
 const WINDOW_MIN: Duration = Duration::from_secs(1);
@@ -30,15 +32,13 @@ const PAUSE_WINDOWS: u32 = 30;
 const STAY_WINDOWS: u32 = 100;
 /// While the segments are faster, this fraction of `journal_bypass_bytes` bypasses the journal.
 const BYPASS_DIVISOR: u64 = 32;
-/// A round gathers batches for this long, or until they are this many times `journal_bypass_bytes`.
-const GATHER_TIME: Duration = Duration::from_millis(3);
-const GATHER_FACTOR: u64 = 4;
 
 #[derive(Clone, Debug, Default)]
 pub struct CommitPath {
     path: Path,
     window: Window,
     next_trial: Instant,
+    pub gathering: Gathering,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -59,15 +59,8 @@ struct Trial {
     ended: u32,
     /// A moving average, so that one slow window does not end the trial.
     rate: u64,
-    /// `None` while each batch is written at once.
-    gathering: Option<Gathering>,
-}
-
-/// The batches that were appended since the last round.
-#[derive(Clone, Copy, Debug)]
-struct Gathering {
-    since: Instant,
-    bytes: u64,
+    /// Otherwise each batch is written at once.
+    gathers: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -87,26 +80,17 @@ impl CommitPath {
         }
     }
 
-    /// A batch of this size does not wait for a round, but is written to its segment at once.
-    pub fn write_at_once_bytes(&self, config: &StoreConfig) -> u64 {
-        match self.gathering() {
-            Some(_) => config.journal_bypass_bytes,
-            None => self.bypass_bytes(config),
-        }
-    }
-
-    /// Until when the next round waits for more batches.
-    pub fn gather_until(&self, now: Instant, config: &StoreConfig) -> Option<Instant> {
-        let Gathering { since, bytes } = self.gathering()?;
-        let until = since + GATHER_TIME;
-        (now < until && bytes < config.journal_bypass_bytes.saturating_mul(GATHER_FACTOR))
-            .then_some(until)
-    }
-
-    /// A round has taken the waiting batches.
-    pub fn on_batches_taken(&mut self, now: Instant) {
-        if let Some(gathering) = self.gathering_mut() {
-            *gathering = Gathering::new(now);
+    /// Lets a batch of `log` that bypasses the journal wait for others. Returns false if it is to
+    /// be written at once.
+    pub fn gather(&mut self, log: LogId, bytes: u64, config: &StoreConfig) -> bool {
+        match self.path {
+            Path::Segments(trial) if trial.gathers && bytes < config.journal_bypass_bytes => {
+                // The journal's rate is half of the device's, because it writes each byte twice.
+                let device_rate = 2 * trial.journal_rate;
+                self.gathering.add(log, bytes, device_rate, config);
+                true
+            }
+            Path::Journal | Path::BackloggedJournal | Path::Segments(_) => false,
         }
     }
 
@@ -118,9 +102,6 @@ impl CommitPath {
             }
         }
         self.window.bytes += bytes;
-        if let Some(gathering) = self.gathering_mut() {
-            gathering.bytes += bytes;
-        }
     }
 
     /// A journal round of at least `journal_bypass_bytes` has taken this time.
@@ -144,7 +125,7 @@ impl CommitPath {
                 window,
                 ended: 0,
                 rate: 0,
-                gathering: None,
+                gathers: false,
             }),
             _ => Path::BackloggedJournal,
         };
@@ -162,10 +143,10 @@ impl CommitPath {
         let is_slower = trial.rate < trial.journal_rate;
         if is_slower && trial.ended == 2 {
             let is_close = trial.rate >= trial.journal_rate / 4 * 3;
-            if is_close && !was_idle && trial.gathering.is_none() {
+            if is_close && !was_idle && !trial.gathers {
                 return Path::Segments(Trial {
                     ended: 1,
-                    gathering: Some(Gathering::new(now)),
+                    gathers: true,
                     ..trial
                 });
             }
@@ -177,20 +158,6 @@ impl CommitPath {
         Path::Segments(trial)
     }
 
-    fn gathering(&self) -> Option<Gathering> {
-        match self.path {
-            Path::Journal | Path::BackloggedJournal => None,
-            Path::Segments(trial) => trial.gathering,
-        }
-    }
-
-    fn gathering_mut(&mut self) -> Option<&mut Gathering> {
-        match &mut self.path {
-            Path::Journal | Path::BackloggedJournal => None,
-            Path::Segments(trial) => trial.gathering.as_mut(),
-        }
-    }
-
     /// Starts the next window, and returns the rate of the last.
     fn end_window(&mut self, now: Instant) -> u64 {
         let ended = std::mem::take(&mut self.window);
@@ -199,9 +166,23 @@ impl CommitPath {
     }
 }
 
-impl Gathering {
-    fn new(since: Instant) -> Gathering {
-        Gathering { since, bytes: 0 }
+#[cfg(test)]
+impl CommitPath {
+    /// A directory whose batches gather, on a device with `device_rate` bytes a millisecond.
+    pub fn gathering_at(now: Instant, device_rate: u64) -> CommitPath {
+        let trial = Trial {
+            journal_rate: device_rate / 2,
+            window: WINDOW_MIN,
+            ended: 1,
+            rate: 0,
+            gathers: true,
+        };
+        let mut path = CommitPath {
+            path: Path::Segments(trial),
+            ..CommitPath::default()
+        };
+        path.window.start = now;
+        path
     }
 }
 
@@ -215,11 +196,15 @@ mod tests {
     struct Directory {
         path: CommitPath,
         now: Instant,
-        /// The capacity of the segments with rounds that gather.
+        /// The capacity of the segments with batches that gather.
         gathered: u64,
     }
 
     impl Directory {
+        fn gathers(&self) -> bool {
+            matches!(self.path.path, Path::Segments(trial) if trial.gathers)
+        }
+
         /// Offers `load` to paths with these capacities. Returns the segments' percentage of the time.
         fn run(&mut self, seconds: u64, load: u64, [journal, segments]: [u64; 2]) -> u64 {
             let mut ticks_on_segments = 0;
@@ -227,7 +212,11 @@ mod tests {
                 self.now = self.now + TICK;
                 if matches!(self.path.path, Path::Segments(_)) {
                     ticks_on_segments += 1;
-                    let capacity = self.path.gathering().map_or(segments, |_| self.gathered);
+                    let capacity = if self.gathers() {
+                        self.gathered
+                    } else {
+                        segments
+                    };
                     self.path.on_append(self.now, load.min(capacity));
                     continue;
                 }
@@ -255,35 +244,18 @@ mod tests {
     }
 
     #[test]
-    fn rounds_gather_only_where_that_beats_the_journal() {
+    fn batches_gather_only_where_that_beats_the_journal() {
         let run = |segments, gathered| {
             let mut directory = Directory {
                 gathered,
                 ..Directory::default()
             };
             let percentage = directory.run(60, 3000, [1000, segments]);
-            (percentage, directory.path.gathering().is_some())
+            (percentage, directory.gathers())
         };
         assert!(matches!(run(950, 1300), (90.., true)));
         assert!(matches!(run(950, 900), (..=12, false)));
         assert!(matches!(run(2000, 3000), (90.., false)));
-    }
-
-    #[test]
-    fn a_round_gathers_until_its_time_or_its_size_is_reached() {
-        let config = StoreConfig::default();
-        let mut directory = Directory {
-            gathered: 1300,
-            ..Directory::default()
-        };
-        directory.run(30, 3000, [1000, 950]);
-        let Directory { mut path, now, .. } = directory;
-        path.on_batches_taken(now);
-        let until = now + GATHER_TIME;
-        assert_eq!(path.gather_until(now, &config), Some(until));
-        assert_eq!(path.gather_until(until, &config), None);
-        path.on_append(now, GATHER_FACTOR * config.journal_bypass_bytes);
-        assert_eq!(path.gather_until(now, &config), None);
     }
 
     #[test]

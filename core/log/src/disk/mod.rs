@@ -3,6 +3,7 @@
 mod commit_path;
 mod file_reads;
 pub mod files;
+mod gathering;
 mod hold;
 mod io;
 mod operations;
@@ -17,6 +18,8 @@ mod volume;
 mod waiter;
 mod waits;
 
+#[cfg(test)]
+pub use commit_path::CommitPath;
 pub use file_reads::{FileError, FileResult};
 pub use hold::Held;
 pub use io::Io;

@@ -39,8 +39,8 @@ pub enum Timer {
     Writeback(usize),
     /// The writeback of this directory fills the next segments.
     Sweep(usize),
-    /// A journal round has waited for more batches.
-    JournalRound,
+    /// A journal round, or a group of batches that bypass the journal, has waited for more batches.
+    Commit,
     /// The files of this directory's journal are checked.
     JournalWatch(usize),
 }
@@ -96,7 +96,7 @@ impl Schedule {
         }
         let (deadline, timer) = self.timers.first()?;
         let wake = match timer {
-            Timer::Flush(_) | Timer::Writeback(_) | Timer::Sweep(_) | Timer::JournalRound => {
+            Timer::Flush(_) | Timer::Writeback(_) | Timer::Sweep(_) | Timer::Commit => {
                 Wake::SyncRound
             }
             Timer::Checkpoint | Timer::HighWatermarks(_) | Timer::IdleLogs(_) => Wake::Checkpoint,

@@ -237,7 +237,7 @@ impl LogStore {
             Timer::Writeback(dir) => dirs[dir].writeback.on_timer(),
             Timer::Sweep(dir) => dirs[dir].writeback.on_tick(),
             // `submit` starts it.
-            Timer::JournalRound => {}
+            Timer::Commit => {}
             Timer::JournalWatch(dir) => dirs[dir].on_watch_timer(cx, io),
             Timer::Retention => self.retention.on_timer(cx, io, logs),
             Timer::Producers => super::producer_check::resume(cx, io, logs, LogId(0)),

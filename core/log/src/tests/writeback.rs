@@ -4,6 +4,7 @@ use trialog_base::io::DiskPriority;
 
 use super::journal::{append, journaled};
 use super::world::{World, batch};
+use crate::disk::CommitPath;
 use crate::{LogConfig, StoreConfig};
 
 fn end_starvation(world: &mut World) {
@@ -41,6 +42,35 @@ fn producers_wait_for_a_slow_writeback_but_the_metadata_log_does_not() {
     assert_eq!(world.acknowledged(id), 110);
     let id = world.restart(true);
     assert_eq!(world.values(id).len(), 110);
+}
+
+#[test]
+fn a_small_batch_does_not_wait_for_large_ones_that_gather() {
+    let (mut world, quiet) = journaled(StoreConfig::default());
+    let busy = world.create("busy", LogConfig::default());
+    let large = batch(&["x".repeat(16_000)], 1000, None);
+    world.put(busy, &large);
+    world.settle();
+    let path = &mut world.store.io.volumes[0].commit_path;
+    *path = CommitPath::gathering_at(world.now.mono, 125_000);
+    path.gathering.take(world.now.mono);
+
+    let before = world.acknowledged(quiet);
+    world.put(busy, &large);
+    world.put(busy, &large);
+    append(&mut world, quiet, 0);
+    world.settle();
+    assert!(world.acknowledged(quiet) > before);
+    assert_eq!(world.acknowledged(busy), 1);
+    world.sleep(8);
+    assert_eq!(world.acknowledged(busy), 3);
+
+    // A stop does not wait for the timer, and loses nothing.
+    world.put(busy, &large);
+    world.stop();
+    world.start();
+    let busy = world.find("busy");
+    assert_eq!(world.values(busy).len(), 4);
 }
 
 #[test]

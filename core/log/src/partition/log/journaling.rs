@@ -20,9 +20,14 @@ impl Log {
     pub(super) fn request_commit(&mut self, cx: &mut Cx<'_>, io: &mut Io, batch_bytes: usize) {
         let path = &mut io.volumes[self.dir()].commit_path;
         path.on_append(cx.now.mono, batch_bytes as u64);
-        let is_large = batch_bytes as u64 >= path.write_at_once_bytes(&io.config);
-        if is_large || !self.may_use_journal(cx.mutants) {
+        if !self.may_use_journal(cx.mutants) {
             return self.write_through(cx, io);
+        }
+        if batch_bytes as u64 >= path.bypass_bytes(&io.config) {
+            if !path.gather(self.data.id(), batch_bytes as u64, &io.config) {
+                self.write_through(cx, io);
+            }
+            return;
         }
         let volume = &mut io.volumes[self.dir()];
         volume.round_spacing.on_append(batch_bytes as u64);
