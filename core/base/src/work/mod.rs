@@ -26,7 +26,7 @@ use trialog_wire::ids::{Offset, ProducerId};
 
 use crate::time::WallMs;
 pub use messages::{Message, each as each_message};
-pub use prepare::{PreparedProduce, Received, RecordsSummary, needs_copy};
+pub use prepare::{PreparedProduce, Received, RecordsSummary, SHARED_BODY_BYTES_MIN, needs_copy};
 pub use spans::BatchSpan;
 
 /// A job to run.

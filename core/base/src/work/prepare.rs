@@ -15,6 +15,8 @@ use super::{TimestampType, ValidBatch, ValidateRules};
 const FRAME_BYTES_MAX: usize = 2 << 20;
 /// A batch this many times smaller than its frame is copied, because a slice in the log's cache keeps the entire frame alive.
 const COPY_RATIO: usize = 4;
+/// The log copies a shorter body when it appends the batch, so an earlier copy would be wasted.
+pub const SHARED_BODY_BYTES_MIN: usize = 2048;
 
 /// A request that waits to be served.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,10 +49,10 @@ pub struct RecordsSummary {
     pub has_keys: bool,
 }
 
-/// Whether a batch of `batch_bytes` must not stay a slice of its frame.
+/// Whether a batch of `batch_bytes` must not reach the log as a slice of its frame.
 #[must_use]
 pub fn needs_copy(batch_bytes: usize, frame_bytes: usize) -> bool {
-    batch_bytes < frame_bytes / COPY_RATIO
+    (PREFIX_LEN + SHARED_BODY_BYTES_MIN..frame_bytes / COPY_RATIO).contains(&batch_bytes)
 }
 
 impl Received {

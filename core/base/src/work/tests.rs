@@ -564,7 +564,11 @@ fn accept_prepared(batches: &[&Bytes], rules: &ValidateRules) -> Option<ValidBat
 fn a_summary_accepts_only_what_a_job_accepts_unchanged() {
     let intact = good(3);
     assert!(accept_prepared(&[&intact], &rules()).is_some());
-    assert!(accept_prepared(&[&intact, &good(100)], &rules()).is_some());
+    let (medium, large) = (good(400), good(4_000));
+    assert!(super::needs_copy(medium.len(), large.len()));
+    for first in [&intact, &medium] {
+        assert!(accept_prepared(&[first, &large], &rules()).is_some());
+    }
     let mut batches = vec![
         packed(&intact, Compression::Lz4),
         [&intact[..], &intact].concat().into(),

@@ -541,9 +541,9 @@ impl Contents {
         }
     }
 
-    pub fn allow_eviction(&self, io: &mut Io) {
-        self.tail
-            .allow_eviction(&mut io.tails, self.id(), self.offsets.evictable_end());
+    pub fn allow_eviction(&mut self, io: &mut Io) {
+        let (id, end) = (self.id(), self.offsets.evictable_end());
+        self.tail.allow_eviction(&mut io.tails, id, end);
     }
 
     /// Drops the oldest batch from memory.

@@ -40,31 +40,38 @@ impl CachedBatch {
 
 /// Every batch from some offset to the log end. A batch stays at least until it is durable and in its segment.
 #[derive(Clone, Debug, Default)]
-pub struct Tail(VecDeque<CachedBatch>);
+pub struct Tail {
+    batches: VecDeque<CachedBatch>,
+    /// [`TailBudget::evictable`] has the oldest batch. Each commit would otherwise look that up,
+    /// and miss the CPU's caches.
+    is_offered: bool,
+}
 
 impl Tail {
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &CachedBatch> {
-        self.0.iter()
+        self.batches.iter()
     }
 
     /// The batches that end at or after `offset`.
     pub fn iter_from(&self, offset: Offset) -> impl Iterator<Item = &CachedBatch> {
         // The journal, followers and most consumers need only the newest batches.
         let is_below = |batch: &CachedBatch| batch.last < offset;
-        let first = match self.0.iter().rev().take(3).position(is_below) {
-            Some(newer) => self.0.len() - newer,
-            None => self.0.partition_point(is_below),
+        let first = match self.batches.iter().rev().take(3).position(is_below) {
+            Some(newer) => self.batches.len() - newer,
+            None => self.batches.partition_point(is_below),
         };
-        self.0.range(first..)
+        self.batches.range(first..)
     }
 
     /// Whether it has more than `count` batches, of which the oldest is below `end`.
     pub fn exceeds(&self, count: usize, end: Offset) -> bool {
-        self.0.len() > count && self.0[0].last < end
+        self.batches.len() > count && self.batches[0].last < end
     }
 
     pub fn covers(&self, offset: Offset) -> bool {
-        self.0.front().is_some_and(|oldest| oldest.start <= offset)
+        self.batches
+            .front()
+            .is_some_and(|oldest| oldest.start <= offset)
     }
 
     /// Returns `None` if the tail does not reach back far enough.
@@ -108,7 +115,7 @@ impl Tail {
     }
 
     fn end_position(&self) -> u64 {
-        let newest = self.0.back();
+        let newest = self.batches.back();
         newest.map_or(0, |batch| batch.position + batch.parts.len() as u64)
     }
 
@@ -122,7 +129,7 @@ impl Tail {
         budget.appended += 1;
         budget.batches += 1;
         budget.bytes += parts.len() as u64;
-        self.0.push_back(CachedBatch {
+        self.batches.push_back(CachedBatch {
             sequence: budget.appended,
             position: self.end_position(),
             start,
@@ -137,14 +144,18 @@ impl Tail {
     }
 
     /// Offers the oldest batch for eviction if it is below `end`.
-    pub fn allow_eviction(&self, budget: &mut TailBudget, id: LogId, end: Offset) {
-        if let Some(oldest) = self.0.front().filter(|batch| batch.last < end) {
+    pub fn allow_eviction(&mut self, budget: &mut TailBudget, id: LogId, end: Offset) {
+        if !self.is_offered
+            && let Some(oldest) = self.batches.front().filter(|batch| batch.last < end)
+        {
             budget.evictable.insert((oldest.sequence, id));
+            self.is_offered = true;
         }
     }
 
     pub fn pop_oldest(&mut self, budget: &mut TailBudget, id: LogId) -> Option<CachedBatch> {
-        let oldest = self.0.pop_front()?;
+        let oldest = self.batches.pop_front()?;
+        self.is_offered = false;
         let key = (oldest.sequence, id);
         // An eviction has removed the lowest key already, which saves the search.
         if budget.evictable.first().is_some_and(|first| *first <= key) {
@@ -153,14 +164,14 @@ impl Tail {
         budget.bytes -= oldest.parts.len() as u64;
         budget.batches -= 1;
         // Otherwise each log would keep the space of its largest burst.
-        if self.0.capacity() > 4 * self.0.len() + 64 {
-            self.0.shrink_to(2 * self.0.len());
+        if self.batches.capacity() > 4 * self.batches.len() + 64 {
+            self.batches.shrink_to(2 * self.batches.len());
         }
         Some(oldest)
     }
 
     pub fn truncate(&mut self, budget: &mut TailBudget, end: Offset) {
-        while let Some(batch) = self.0.pop_back_if(|batch| batch.base >= end) {
+        while let Some(batch) = self.batches.pop_back_if(|batch| batch.base >= end) {
             budget.bytes -= batch.parts.len() as u64;
             budget.batches -= 1;
         }

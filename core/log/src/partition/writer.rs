@@ -9,7 +9,7 @@ use trialog_base::invariant;
 use trialog_base::io::{Cx, DiskOp, DiskPriority};
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
-use trialog_base::work::ValidBatch;
+use trialog_base::work::{SHARED_BODY_BYTES_MIN, ValidBatch};
 use trialog_wire::Parts;
 use trialog_wire::batch::{
     BatchHeader, NO_SEQUENCE, NO_TIMESTAMP, PREFIX_LEN, header_and_body, prefix,
@@ -36,9 +36,6 @@ struct Write {
     position: u32,
     data: Parts,
 }
-
-/// A smaller batch is copied, so that it does not keep its whole request frame in memory.
-const COPY_BELOW: usize = 2048;
 
 #[derive(Clone, Debug, Default)]
 pub struct Writer {
@@ -528,9 +525,10 @@ impl Writer {
     }
 }
 
-/// A small batch becomes one slice, because each read and write of it costs by the slice.
+/// A small batch is copied into one slice: each read and write of it costs by the slice, and it must
+/// not keep its request's frame in memory.
 fn join(prefix: &[u8], body: Bytes) -> Parts {
-    if body.len() < COPY_BELOW {
+    if body.len() < SHARED_BODY_BYTES_MIN {
         return Parts::from([prefix, &body].concat());
     }
     let mut parts = Parts::new();

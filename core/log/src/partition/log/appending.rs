@@ -223,7 +223,7 @@ impl Log {
     }
 
     /// Acts on the records that have become durable since the offsets were `before`.
-    pub(super) fn report_durable(&self, io: &mut Io, before: &Offsets) {
+    pub(super) fn report_durable(&mut self, io: &mut Io, before: &Offsets) {
         let offsets = &self.data.offsets;
         if before.acknowledged < offsets.acknowledged && !self.is_recovering() {
             io.notify(LogEvent::Acknowledged(self.data.id(), offsets.acknowledged));
