@@ -5,6 +5,7 @@
 
 mod acls;
 mod chart;
+mod client_state;
 mod compaction;
 mod datapath;
 mod disk;
@@ -60,9 +61,10 @@ impl Line {
     }
 }
 
-const PARTS: [(&str, fn() -> Vec<Line>); 17] = [
+const PARTS: [(&str, fn() -> Vec<Line>); 18] = [
     ("traffic", traffic::measure),
     ("replicas-failover", replicas::measure_failover),
+    ("client-state", client_state::measure),
     ("compaction", compaction::measure),
     ("startup", startup::measure),
     ("groups", groups::measure),

@@ -25,8 +25,8 @@ const LONG: &str = "long";
 const LONG_BATCHES: i64 = 40_000;
 const RECORDS_PER_BATCH: i64 = 16;
 /// A topic with [`WIDE_PARTITIONS`].
-const WIDE: &str = "wide";
-const WIDE_PARTITIONS: i32 = 1_000;
+pub const WIDE: &str = "wide";
+pub const WIDE_PARTITIONS: i32 = 1_000;
 const GROUPS: usize = 1_000;
 const LATEST: i64 = -1;
 /// Lets the JVM compile the request's path.
@@ -237,7 +237,7 @@ impl Case {
     }
 }
 
-fn produce(topic: &'static str, partitions: i32, batch: Bytes) -> ProduceRequest {
+pub fn produce(topic: &'static str, partitions: i32, batch: Bytes) -> ProduceRequest {
     let partition = |index| PartitionProduceData {
         index,
         records: Some(batch.clone()),
@@ -255,7 +255,7 @@ fn produce(topic: &'static str, partitions: i32, batch: Bytes) -> ProduceRequest
     }
 }
 
-fn is_produced(response: &wire::ProduceResponse) -> bool {
+pub fn is_produced(response: &wire::ProduceResponse) -> bool {
     let mut results = response.responses[0].partition_responses.iter();
     results.all(|result| result.error_code == ErrorCode::NONE)
 }
@@ -298,7 +298,7 @@ fn fetch(fetch_offset: i64) -> FetchRequest {
     }
 }
 
-fn commit(group: &str, partitions: i32) -> OffsetCommitRequest {
+pub fn commit(group: &str, partitions: i32) -> OffsetCommitRequest {
     let partition = |partition_index| OffsetCommitRequestPartition {
         partition_index,
         ..Default::default()
@@ -314,7 +314,7 @@ fn commit(group: &str, partitions: i32) -> OffsetCommitRequest {
     }
 }
 
-fn is_committed(response: &wire::OffsetCommitResponse) -> bool {
+pub fn is_committed(response: &wire::OffsetCommitResponse) -> bool {
     let mut results = response.topics[0].partitions.iter();
     results.all(|result| result.error_code == ErrorCode::NONE)
 }

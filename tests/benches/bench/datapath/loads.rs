@@ -8,7 +8,7 @@ use trialog_tests::cli::Cli;
 
 use super::table::{Column, Sample};
 use super::target::{Listener, Target};
-use super::{clients, cold_reads, device};
+use super::{backlog, clients, cold_reads, device};
 use crate::meter::Usage;
 
 pub const RUN_SECONDS: f64 = 30.0;
@@ -36,6 +36,8 @@ pub enum Load {
     BesideBurst,
     /// A light load, while a consumer reads from the disk.
     BesideColdReads,
+    /// Consumers read 1 GB from the page cache.
+    Backlog,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -62,6 +64,7 @@ impl Load {
             Load::Records(rate) => format!("{rate} records/s"),
             Load::BesideBurst => "Records beside a burst".to_owned(),
             Load::BesideColdReads => "Records beside cold reads".to_owned(),
+            Load::Backlog => "A backlog of 1 GB".to_owned(),
         }
     }
 
@@ -109,6 +112,7 @@ impl Load {
             Load::Records(rate) => single_records(target, topic, rate, &durations),
             Load::BesideBurst => beside_burst(target, topic),
             Load::BesideColdReads => cold_reads::run(target, topic),
+            Load::Backlog => backlog::run(target, topic),
         }
     }
 }

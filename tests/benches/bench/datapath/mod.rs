@@ -2,6 +2,7 @@
 //!
 //! All load comes from other programs, so the figures do not depend on how this one was compiled.
 
+mod backlog;
 mod clients;
 mod cold_reads;
 mod day;

@@ -34,12 +34,17 @@ pub const GROUPS: &[Group] = &[
         disk: Disk::Local,
         rows: &[
             row(100, LARGE, ALL),
-            row(1_000, Load::Saturating(Batches::Small), BOTH),
+            row(
+                1_000,
+                Load::Saturating(Batches::Small),
+                &[Trialog, Kafka, TrialogWithoutSyncs],
+            ),
             row(100, Load::Saturating(Batches::Tls), ALONE),
             row(100, Load::Saturating(Batches::Zstd), ALONE),
             row(100, Load::JavaProducer, BOTH),
             row(100, Load::Kcat, BOTH),
             row(100, Load::Megabytes(30), BOTH),
+            row(12, Load::Backlog, BOTH),
             Row {
                 presence: Presence::OnRequest,
                 ..row(1, Load::BesideColdReads, BOTH)
@@ -51,6 +56,7 @@ pub const GROUPS: &[Group] = &[
         nodes: 1,
         disk: Disk::Limited,
         rows: &[
+            row(12, LARGE, BOTH),
             row(1_000, LARGE, ALL),
             row(100, Load::IdempotentKcat, BOTH),
             row(1_000, Load::Megabytes(30), BOTH),
