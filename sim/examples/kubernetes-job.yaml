@@ -18,7 +18,7 @@ spec:
       containers:
         - name: sim
           # Your image, with a shell and trialog on its PATH.
-          image: trialog:0.8.0
+          image: trialog:0.9.0
           command: ["sh", "-c"]
           # Exit codes 1 and 2 are verdicts, which a retry would repeat. The merge reports them.
           args:
