@@ -21,7 +21,7 @@ use trialog_wire::{ErrorCode, Str, alter_configs_response, incremental_alter_con
 use super::denied::Order;
 use super::{Cluster, Gate, Permission, Rule};
 use crate::api::configs::{
-    activity_report, clock_report, describe, progress_report, software_report,
+    activity_report, clock_report, describe, hidden_report, progress_report, software_report,
 };
 use crate::api::delegation_tokens;
 use crate::instrumentation::Mutant;
@@ -60,6 +60,7 @@ pub const DESCRIBE_CONFIGS: Rule<trialog_wire::DescribeConfigsRequest> = Rule(
         }
         // These reports hold no property.
         let is_report = activity_report::is_requested(request, node_id)
+            || hidden_report::is_requested(request, node_id)
             || progress_report::requested(request).is_some();
         let operation = if is_report { Describe } else { DescribeConfigs };
         // With an unknown resource type, the handler fails every resource.

@@ -90,6 +90,16 @@ pub fn read(response: &DescribeConfigsResponse) -> Vec<ConcernReport> {
     report::lines(response).filter_map(decode).collect()
 }
 
+/// The number of replicas that are corrupt, suspect or read-only.
+pub(super) fn count_impaired(store: &LogStore, partitions: &Partitions) -> usize {
+    let concerns = [Concern::Damaged, Concern::Suspect, Concern::ReadOnly];
+    let impaired = partitions.iter().filter(|partition| {
+        let log = store.view(partition.log);
+        log.is_some_and(|log| concerns.iter().any(|each| each.applies(partition, &log)))
+    });
+    impaired.count()
+}
+
 /// `None` for any other request.
 pub(crate) fn handle(
     request: &DescribeConfigsRequest,
