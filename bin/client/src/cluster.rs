@@ -15,6 +15,7 @@ use super::awaited::AwaitedBroker;
 use super::connection::{Connection, address};
 use super::connector::Connector;
 use super::error::{Backoff, Error, Result};
+use super::software::Software;
 use super::topic_partition::TopicPartition;
 
 /// How long a connection attempt runs alone before the next address is also tried.
@@ -209,6 +210,26 @@ impl Client {
     /// Whether `broker` serves `api`.
     pub fn supports(&mut self, broker: &str, api: ApiKey) -> Result<bool> {
         self.with_connection(broker, |connection| Ok(connection.version(api).is_some()))
+    }
+
+    /// Whether any broker serves `api`. Retries.
+    pub fn serves(&mut self, api: ApiKey) -> Result<bool> {
+        let (_, version) = self.retry(|client| client.any_broker_version(api))?;
+        Ok(version.is_some())
+    }
+
+    /// The software of the live broker at the address `broker`.
+    pub fn software(&mut self, broker: &str) -> Result<Software> {
+        let id_of = |brokers: &BTreeMap<i32, String>| {
+            let mut brokers = brokers.iter();
+            brokers.find_map(|(id, address)| (address == broker).then_some(*id))
+        };
+        let id = match id_of(&self.brokers) {
+            Some(id) => id,
+            None => id_of(&self.brokers()?)
+                .ok_or_else(|| Error::retriable(format_args!("{broker} is not a live broker")))?,
+        };
+        self.with_connection(broker, |connection| connection.software(id))
     }
 
     /// The address of any broker, and the version of `api` that requests to it use.

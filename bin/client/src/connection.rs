@@ -19,6 +19,7 @@ use trialog_core::wire::{
 
 use super::connector::Connector;
 use super::error::Error;
+use super::software::Software;
 use crate::security::Login;
 use trialog_tls::{Failure, FailureKind, Stream};
 
@@ -52,6 +53,10 @@ pub struct Connection {
     frames: FrameDecoder,
     /// The broker's lowest and highest version, by API key.
     versions: BTreeMap<i16, (i16, i16)>,
+    /// The broker supports the feature `metadata.version`.
+    pub(super) has_metadata_version: bool,
+    /// The cached result of [`Connection::software`].
+    pub(super) software: Option<Software>,
     /// The API, correlation id and version of the last request.
     api: ApiKey,
     correlation_id: i32,
@@ -127,6 +132,8 @@ impl Connection {
             buffer: vec![0; 256 << 10],
             frames: FrameDecoder::new(RESPONSE_BYTES_MAX),
             versions: BTreeMap::from([(ApiKey::ApiVersions.code(), (0, API_VERSIONS_VERSION))]),
+            has_metadata_version: false,
+            software: None,
             api: ApiKey::ApiVersions,
             correlation_id: 0,
             version: 0,
@@ -180,6 +187,11 @@ impl Connection {
         let served = self.versions.get(&api.code());
         api.versions().contains(&version)
             && served.is_some_and(|&(lowest, highest)| (lowest..=highest).contains(&version))
+    }
+
+    /// Whether the broker lists the API with this key, which this client need not know.
+    pub(super) fn advertises(&self, key: i16) -> bool {
+        self.versions.contains_key(&key)
     }
 
     /// The API of the last request.
@@ -312,6 +324,8 @@ impl Connection {
             .iter()
             .map(|api| (api.api_key, (api.min_version, api.max_version)))
             .collect();
+        let mut features = response.supported_features.iter();
+        self.has_metadata_version = features.any(|feature| feature.name == "metadata.version");
         Ok(())
     }
 

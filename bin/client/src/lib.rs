@@ -32,15 +32,18 @@ pub mod reassignments;
 pub mod security;
 pub mod share_groups;
 pub mod share_member;
+mod software;
 pub mod store_report;
 pub mod streams_groups;
 mod topic_partition;
 pub mod transactions;
 pub mod users;
+pub mod view;
 
 pub use awaited::AwaitedBroker;
 pub use cluster::{Client, Routes, partitions_of};
 pub use connection::{Connection, address};
 pub use connector::Connector;
 pub use error::{Backoff, Error, Result};
+pub use software::Software;
 pub use topic_partition::{Offsets, TopicPartition, by_topic};

@@ -8,7 +8,7 @@ use trialog_core::wire::describe_quorum_response::{self, ReplicaState};
 use trialog_core::wire::update_features_request::FeatureUpdateKey;
 use trialog_core::wire::{
     AddRaftVoterRequest, ApiKey, DescribeClusterRequest, DescribeQuorumRequest, ErrorCode,
-    RemoveRaftVoterRequest, UnregisterBrokerRequest, UnregisterControllerRequest,
+    MetadataResponse, RemoveRaftVoterRequest, UnregisterBrokerRequest, UnregisterControllerRequest,
     UpdateFeaturesRequest,
 };
 
@@ -44,6 +44,9 @@ impl Quorum {
 /// The registered brokers. Kafka before 4.0 omits the fenced ones. Does not retry.
 pub fn registered_brokers(client: &mut Client) -> Result<Vec<DescribeClusterBroker>> {
     let (broker, version) = client.any_broker_version(ApiKey::DescribeCluster)?;
+    if version.is_none() {
+        return Ok(live_brokers(&client.metadata(Some(&[]), false)?));
+    }
     let request = DescribeClusterRequest {
         include_fenced_brokers: version >= Some(2),
         ..Default::default()
@@ -52,6 +55,18 @@ pub fn registered_brokers(client: &mut Client) -> Result<Vec<DescribeClusterBrok
     let action = "describe the cluster";
     Error::check(response.error_code, response.error_message.as_ref(), action)?;
     Ok(response.brokers)
+}
+
+/// The brokers of `metadata`, for a cluster that does not serve DescribeCluster.
+pub fn live_brokers(metadata: &MetadataResponse) -> Vec<DescribeClusterBroker> {
+    let brokers = metadata.brokers.iter().map(|broker| DescribeClusterBroker {
+        broker_id: broker.node_id,
+        host: broker.host.clone(),
+        port: broker.port,
+        rack: broker.rack.clone(),
+        ..Default::default()
+    });
+    brokers.collect()
 }
 
 /// Describes the quorum. Does not retry.

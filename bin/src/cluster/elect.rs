@@ -6,6 +6,7 @@ use indicatif::DecimalBytes;
 use serde::Serialize;
 use trialog_client::elections::{self, Election};
 use trialog_client::reassignments::{self, Assignments};
+use trialog_client::view::{self, Scope};
 use trialog_client::{Client, Error, TopicPartition, log_dirs};
 use trialog_core::wire::Str;
 use trialog_core::wire::metadata_response::MetadataResponsePartition;
@@ -86,6 +87,9 @@ pub fn run(args: &Args, options: &Options) -> Result<(), Failure> {
         Election::Preferred
     };
     let client = &mut options.connect()?;
+    if args.topic.is_empty() {
+        view::require_complete(client, Scope::Cluster)?;
+    }
     let selected = BTreeSet::from_iter(client.partitions(&args.topic, &args.partition)?);
     let mut assignments = client.retry(reassignments::assignments)?;
     assignments.retain(|name, _| args.topic.is_empty() || selected.contains(name));

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use trialog_client::view::{self, Scope};
 use trialog_client::{Client, TopicPartition, reassignments};
 use trialog_core::config::units::bytes_per_second;
 use trialog_core::wire::Str;
@@ -123,6 +124,7 @@ fn run(goal: &Goal, selected: &[Str], flags: &Flags, options: &Options) -> Resul
     }
     let client = &mut options.connect()?;
     client.partitions(selected, selected_index(goal).as_slice())?;
+    require_view(client, goal, selected)?;
     // Self-healing fills a drained broker until it is excluded, which needs the confirmation.
     let races_healing = matches!(goal, Goal::Drain { .. }) && balance::is_on(client);
     let stable = if races_healing {
@@ -161,6 +163,22 @@ fn run(goal: &Goal, selected: &[Str], flags: &Flags, options: &Options) -> Resul
         text += &verify_drained(client, brokers)?;
     }
     options.print(&plan.json(false), |_| text)
+}
+
+/// A plan without the hidden partitions would report success, and leave them where they are.
+fn require_view(client: &mut Client, goal: &Goal, selected: &[Str]) -> Result<(), Failure> {
+    match goal {
+        Goal::Drain { brokers, .. } => {
+            for id in brokers {
+                view::require_complete(client, Scope::Broker(*id))?;
+            }
+        }
+        Goal::Rebalance { .. } if selected.is_empty() => {
+            view::require_complete(client, Scope::Cluster)?;
+        }
+        Goal::Rebalance { .. } | Goal::Reassign { .. } => {}
+    }
+    Ok(())
 }
 
 /// A plan, with what its execution needs.

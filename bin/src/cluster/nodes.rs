@@ -2,6 +2,7 @@
 
 use serde_json::json;
 use trialog_client::membership::{self, Quorum};
+use trialog_client::view::{self, Scope};
 use trialog_client::{Client, Error, TopicPartition, address, reassignments};
 use trialog_core::wire::ApiKey;
 use trialog_core::wire::add_raft_voter_request::Listener;
@@ -94,8 +95,9 @@ pub fn unregister(&Node { id }: &Node, options: &Options) -> Result<(), Failure>
     })
 }
 
-/// The partitions that have a replica on a broker.
+/// The partitions that have a replica on a broker. Fails if ACLs hide one.
 pub fn replicas_on(client: &mut Client, id: i32) -> Result<Vec<TopicPartition>, Error> {
+    view::require_complete(client, Scope::Broker(id))?;
     let mut assignments = client.retry(reassignments::assignments)?;
     assignments.retain(|_, partition| partition.replica_nodes.contains(&id));
     Ok(assignments.into_keys().collect())

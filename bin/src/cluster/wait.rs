@@ -1,5 +1,6 @@
 //! `trialog cluster wait`: waits until a restarted broker has caught up, so that the next one can be stopped.
 
+use trialog_client::view::{self, Scope};
 use trialog_client::{Client, Error, balance};
 
 use crate::exit::Failure;
@@ -44,7 +45,12 @@ fn check(client: &mut Client, id: i32) -> Result<(), Error> {
             balance::target_of(&settings.state, *topic_id, partition) != Some(id)
         });
     }
-    match behind.len() {
+    // The search for hidden replicas can be costly, so it comes last.
+    let count = match behind.len() {
+        0 => view::count_hidden(client, Scope::Broker(id))?.on(id).behind,
+        visible => visible,
+    };
+    match count {
         0 => Ok(()),
         count => Err(Error::retriable(format_args!(
             "broker {id} is out of sync in {count} of its partitions"

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use trialog_client::{Client, TopicPartition};
+use trialog_client::{Client, Software, TopicPartition};
 use trialog_core::api::progress_report;
 use trialog_core::wire::Str;
 
@@ -38,7 +38,12 @@ pub fn stalled(
     id: &Str,
     group: &Progress,
 ) -> Option<BTreeMap<TopicPartition, Duration>> {
-    let response = client.call_coordinator(id, &progress_report::request(id));
+    let coordinator = client.coordinator(id).ok()?;
+    // Kafka before 4.0 has no group properties, and logs a stack trace for this request.
+    if client.software(&coordinator).ok()? != Software::Trialog {
+        return None;
+    }
+    let response = client.call(&coordinator, &progress_report::request(id));
     let report = progress_report::read(&response.ok()?)?;
     let assigned = group.assigned.iter();
     let mut times = BTreeMap::from_iter(assigned.map(|key| (key.clone(), report.assigned_for)));

@@ -5,8 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use trialog_client::TopicPartition;
 use trialog_client::balance::target_of;
+use trialog_client::{Software, TopicPartition};
+use trialog_core::api::hidden_report::HiddenReport;
 use trialog_core::config::tiering::METADATA_TOPIC;
 use trialog_core::wire::ErrorCode;
 use trialog_core::wire::describe_cluster_response::DescribeClusterBroker;
@@ -15,8 +16,10 @@ use trialog_core::wire::metadata_response::MetadataResponsePartition;
 use super::balance::Balance;
 use super::memory::MemoryBudget;
 use super::outages::Outages;
-use super::transactions::Blocking;
-use super::{LOST_QUORUM_ADVICE, Probes, Responses, is_silent, stalled};
+use super::quorum::NoQuorum;
+use super::transactions::{Blocking, Transactions};
+use super::view::{self, HiddenTopics};
+use super::{LOST_QUORUM_ADVICE, Probes, Responses, is_silent};
 use crate::imports::Import;
 use crate::output::counted;
 
@@ -35,10 +38,14 @@ pub struct Cluster {
     pub active_controller: Option<i32>,
     pub nodes: Vec<Node>,
     pub topics: Vec<Topic>,
+    /// The topics that `topics` omits. The nodes include their replicas.
+    pub hidden: HiddenTopics,
     pub problems: Vec<Problem>,
     /// Shown like problems, but the cluster is healthy.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<Problem>,
+    /// The checks that could not run, and why.
+    pub unchecked: Vec<Problem>,
     /// Empty without the right to describe the cluster's properties.
     pub imports: Vec<Import>,
     pub blocking_transactions: Vec<Blocking>,
@@ -122,10 +129,15 @@ impl Cluster {
     pub fn of(
         responses: &Responses,
         probes: &Probes,
+        hidden: &HiddenReport,
         outages: Outages,
-        blocking: Vec<Blocking>,
+        Transactions {
+            blocking,
+            unchecked,
+        }: Transactions,
     ) -> Cluster {
         let mut nodes = nodes(responses, probes);
+        view::count(&mut nodes, hidden);
         let mut faults = Faults::default();
         let known = responses.metadata.topics.iter();
         let mut topics: Vec<Topic> = known
@@ -155,27 +167,31 @@ impl Cluster {
         );
         problems.extend(faults.problems(&nodes, &outages.explained));
         problems.extend(outages.problems);
+        problems.extend(view::problem(hidden, &nodes));
         let hanging = blocking
             .iter()
             .filter(|open| open.transactional_id.is_none());
         problems.extend(hanging.map(Blocking::describe));
         let leader = responses.quorum.as_ref().map(|quorum| quorum.leader_id);
+        let brokers_with = |software| {
+            probes.iter().filter_map(move |(id, probe)| {
+                (probe.as_ref().ok()?.software == Some(software)).then_some(*id)
+            })
+        };
         Cluster {
             cluster_id: responses.cluster.cluster_id.to_string(),
             active_controller: leader.ok(),
             nodes: nodes.into_values().collect(),
             topics,
+            hidden: HiddenTopics::of(hidden),
             problems,
             notes: Vec::new(),
+            unchecked,
             imports: Vec::new(),
             blocking_transactions: blocking,
             balance: Balance::default(),
-            kafka_brokers: probes
-                .iter()
-                .filter(|(_, probe)| probe.as_ref().is_ok_and(|probe| probe.is_kafka))
-                .map(|(id, _)| *id)
-                .collect(),
-            has_trialog_broker: probes.values().flatten().any(|probe| !probe.is_kafka),
+            kafka_brokers: brokers_with(Software::Kafka).collect(),
+            has_trialog_broker: brokers_with(Software::Trialog).next().is_some(),
         }
     }
 }
@@ -320,7 +336,8 @@ pub fn address(broker: &DescribeClusterBroker) -> String {
     trialog_client::address(&broker.host, broker.port)
 }
 
-fn node(nodes: &mut BTreeMap<i32, Node>, id: i32) -> &mut Node {
+/// The entry of the node `id`, which is added if it is missing.
+pub fn node(nodes: &mut BTreeMap<i32, Node>, id: i32) -> &mut Node {
     nodes.entry(id).or_insert_with(|| Node {
         id,
         // Until a response shows otherwise.
@@ -397,19 +414,12 @@ fn problems_of_nodes(
     nodes: &BTreeMap<i32, Node>,
 ) -> Vec<Problem> {
     let mut problems = Vec::new();
-    if responses
-        .quorum
-        .as_ref()
-        .is_err_and(|why| why == stalled::REASON)
-    {
+    if let Err(NoQuorum::Stalled) = &responses.quorum {
         problems.push(Problem {
-            what: format!(
-                "The partitions and the quorum are unknown: the only broker that responds {}.",
-                stalled::REASON
-            ),
+            what: "The partitions and the quorum are unknown: the only broker that responds has a stalled disk.".into(),
             to_do: "Fix that disk, or start another broker.".into(),
         });
-    } else if let Err(why) = &responses.quorum {
+    } else if let Err(NoQuorum::Failed(why)) = &responses.quorum {
         problems.push(Problem {
             what: format!(
                 "No active controller was found: the queried broker {why}. The metadata quorum has no majority, so topics cannot be changed and partitions get no new leaders."
@@ -440,7 +450,9 @@ fn problems_of_nodes(
         let (what, to_do) = match node.state {
             // The stalled disk is the cause, and is reported with the other disks.
             State::Up | State::Fenced if !node.stalled_log_dirs.is_empty() => continue,
-            State::Down | State::Unreachable if responses.quorum.is_err() && is_silent(failure) => {
+            State::Down | State::Unreachable
+                if responses.lacks_controller() && is_silent(failure) =>
+            {
                 (
                     format!("Node {id} accepts connections, but has not joined the cluster."),
                     "It waits for the metadata quorum, or hangs. A voter with a new disk cannot vote. Check its log.",
@@ -499,7 +511,7 @@ fn problems_of_disks(responses: &Responses, node: &Node) -> impl Iterator<Item =
 
 /// The next step that brings the replicas on the nodes `missing` back into their ISRs.
 /// The offline replicas of the brokers `described` follow as problems of their own.
-fn bring_back(
+pub fn bring_back(
     missing: &BTreeSet<i32>,
     nodes: &BTreeMap<i32, Node>,
     described: &BTreeSet<i32>,

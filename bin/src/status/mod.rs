@@ -11,6 +11,7 @@ mod importing;
 mod memory;
 mod mixed;
 mod outages;
+mod quorum;
 mod replicas;
 mod replication;
 mod show;
@@ -18,6 +19,7 @@ mod stalled;
 mod strays;
 mod tiered;
 mod transactions;
+mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, mpsc};
@@ -26,21 +28,21 @@ use std::time::{Duration, SystemTime};
 
 use trialog_client::balance::Settings;
 use trialog_client::offsets::epoch_ms;
-use trialog_client::{Connection, Connector, Error};
+use trialog_client::{Client, Connection, Connector, Error, Software, membership};
 use trialog_core::api::clock_report::{self, ClockReport};
 use trialog_core::api::disk_report::{self, DiskReport};
+use trialog_core::api::hidden_report::HiddenReport;
 use trialog_core::api::memory_report::{self, BudgetReport, LimitReport};
 use trialog_core::api::replica_report::{self, ConcernReport};
 use trialog_core::api::stray_report::{self, StrayReport};
 use trialog_core::balance::State;
 use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
 use trialog_core::wire::describe_log_dirs_response::DescribeLogDirsResult;
-use trialog_core::wire::describe_quorum_request::{PartitionData, TopicData};
 use trialog_core::wire::metadata_response::MetadataResponseTopic;
 use trialog_core::wire::{
     ApiKey, DescribeClusterRequest, DescribeClusterResponse, DescribeConfigsRequest,
-    DescribeLogDirsRequest, DescribeQuorumRequest, ErrorCode, MetadataRequest, MetadataResponse,
-    Str, describe_quorum_response,
+    DescribeLogDirsRequest, ErrorCode, MetadataRequest, MetadataResponse, Str,
+    describe_quorum_response,
 };
 
 use crate::exit::{self, Failure};
@@ -52,7 +54,7 @@ use balance::Balance;
 use cluster::Cluster;
 #[cfg(feature = "simulator")]
 pub use cluster::SILENT_MS;
-pub use mixed::is_kafka;
+use quorum::NoQuorum;
 use replication::OverriddenMinIsr;
 
 /// The timeout of each request.
@@ -85,8 +87,12 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     })?;
     let probes = probe_brokers(&responses);
     let outages = outages::find(&responses, &probes);
-    let blocking = transactions::find(&responses, &probes);
-    let mut cluster = Cluster::of(&responses, &probes, outages, blocking);
+    let (hidden, view_failure) = match view::count_hidden(&responses, &probes) {
+        Ok(hidden) => (hidden, None),
+        Err(error) => (HiddenReport::default(), Some(error)),
+    };
+    let transactions = transactions::find(&responses, &probes, hidden.topics);
+    let mut cluster = Cluster::of(&responses, &probes, &hidden, outages, transactions);
     tiered::check(&mut cluster, &responses, &probes);
     memory::check(&mut cluster, &probes);
     disks::check(&mut cluster, &probes);
@@ -99,6 +105,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     cluster.balance =
         Balance::of(&responses, &probes, epoch_ms(SystemTime::now())).unwrap_or_default();
     cluster.problems.extend(cluster.balance.problem());
+    view::check(&mut cluster, &responses, &probes, view_failure.as_ref());
     match args.json {
         true => exit::print(show::json(&cluster)?)?,
         false => exit::print(show::text(&cluster))?,
@@ -124,7 +131,11 @@ type Probes = BTreeMap<i32, Result<Probe, String>>;
 pub struct Probe {
     /// Empty if the broker does not describe them.
     log_dirs: Vec<DescribeLogDirsResult>,
-    is_kafka: bool,
+    /// `None` if the broker has not responded to that request.
+    software: Option<Software>,
+    hidden: Option<HiddenReport>,
+    /// The user lacks DescribeConfigs on the cluster, which most of the reports below need.
+    is_denied_reports: bool,
     /// Empty if the broker does not report them.
     budgets: Vec<BudgetReport>,
     limits: Vec<LimitReport>,
@@ -146,7 +157,9 @@ pub struct Responses {
     metadata: MetadataResponse,
     cluster: DescribeClusterResponse,
     /// The active controller's description of the metadata log, or why it is unavailable.
-    quorum: Result<describe_quorum_response::PartitionData, String>,
+    quorum: Result<describe_quorum_response::PartitionData, NoQuorum>,
+    /// Those of [`view::OPTIONAL_APIS`] that the broker does not serve.
+    unserved: Vec<ApiKey>,
     /// `min.insync.replicas` of the state topics, and of the topics that lack a replica.
     min_in_sync: BTreeMap<Str, usize>,
     /// The state of self-healing just after `metadata`, if a partition lacks a replica.
@@ -167,7 +180,7 @@ fn query_any(servers: &[String], connector: &Arc<Connector>) -> Result<Responses
     let (mut without_quorum, mut rejected, mut reasons) = (None, None, Vec::new());
     for (responses, server) in receiver {
         match responses {
-            Ok(responses) if responses.quorum.is_ok() => return Ok(responses),
+            Ok(responses) if !responses.lacks_controller() => return Ok(responses),
             Ok(responses) => without_quorum = Some(responses),
             Err(error) if error.is_retriable => {
                 if is_silent(&error.message) {
@@ -223,10 +236,13 @@ fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<P
         topics: Some(Vec::new()),
         ..Default::default()
     });
-    let is_kafka = id.is_some_and(|id| is_kafka(&mut broker, id));
-    let state_topics = id.filter(|_| response.is_ok());
-    let state_topics = state_topics.map(|id| state_topics::Settings::read(&mut broker, id));
-    let id = id.filter(|_| !is_kafka && response.is_ok());
+    let software = id.and_then(|id| broker.software(id).ok());
+    // After a timeout, each further request would wait as long.
+    let is_responsive = response.is_ok() || broker.version(ApiKey::DescribeLogDirs).is_none();
+    let id = id.filter(|_| is_responsive);
+    let state_topics = id.map(|id| state_topics::Settings::read(&mut broker, id));
+    let id = id.filter(|_| software != Some(Software::Kafka));
+    let hidden = id.and_then(|id| trialog_client::view::totals(&mut broker, id).ok()?);
     let [clock, disks, memory, replicas] = [
         clock_report::request,
         disk_report::request,
@@ -237,6 +253,8 @@ fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<P
     let strays = id.and_then(|id| broker.call(&stray_report::request(id)).ok());
     let min_isr = id.and_then(|id| broker.call(&OverriddenMinIsr::request(id)).ok());
     let budgets = Vec::from_iter(memory.iter().flat_map(memory_report::read));
+    let is_denied_reports = (memory.iter().flat_map(|response| &response.results))
+        .any(|result| result.error_code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
     // The budgets show that the broker runs Trialog, and that the user may
     // describe properties.
     let id = id.filter(|_| !budgets.is_empty());
@@ -257,7 +275,9 @@ fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<P
         log_dirs: response
             .map(|response| response.results)
             .unwrap_or_default(),
-        is_kafka,
+        software,
+        hidden,
+        is_denied_reports,
         budgets,
         limits: memory.iter().flat_map(memory_report::read_limits).collect(),
         disks: disks.iter().flat_map(disk_report::read).collect(),
@@ -281,12 +301,30 @@ impl Responses {
         let responses =
             Responses::query(&mut client, connector).map_err(|cause| client.error(cause))?;
         match &responses.quorum {
-            Err(why) if why == DENIED => Err(Error::fatal(format_args!(
+            Err(NoQuorum::Denied) => Err(Error::fatal(format_args!(
                 "{DENIED} for {}",
                 responses.connector.user()
             ))),
             Ok(_) | Err(_) => Ok(responses),
         }
+    }
+
+    /// Whether the cluster should have an active controller, and this broker has found none.
+    fn lacks_controller(&self) -> bool {
+        !matches!(self.quorum, Ok(_) | Err(NoQuorum::Unserved))
+    }
+
+    /// Runs `operation` without retries, on a client of the brokers that `probes` have reached.
+    fn with_client<T>(
+        &self,
+        probes: &Probes,
+        operation: impl FnOnce(&mut Client) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let brokers = self.cluster.brokers.iter();
+        let reached = brokers.filter(|it| probes.get(&it.broker_id).is_some_and(Result::is_ok));
+        let servers = reached.map(cluster::address).collect();
+        // A client gives each request a third of its timeout.
+        Client::connect(servers, Arc::clone(&self.connector), 3 * TIMEOUT)?.once(operation)
     }
 
     fn query(client: &mut Connection, connector: Arc<Connector>) -> Result<Responses, String> {
@@ -298,25 +336,43 @@ impl Responses {
         check_error(metadata.error_code)?;
         // At once, because a move leaves the state soon after its end.
         let balance_state = balance_state(client, &metadata)?;
-        let version = client.version(ApiKey::DescribeCluster);
-        let cluster = client.call(&DescribeClusterRequest {
-            // Before Kafka 4.0 brokers do not list fenced brokers.
-            include_fenced_brokers: version.is_some_and(|version| version >= 2),
-            ..Default::default()
-        })?;
-        check_error(cluster.error_code)?;
+        let cluster = describe_cluster(client, &metadata)?;
         let min_in_sync = min_in_sync(client, &metadata)?;
         // Last, because it may never get a response.
-        let quorum = quorum(client);
+        let quorum = quorum::describe(client);
+        let optional = view::OPTIONAL_APIS.into_iter().map(|(api, _)| api);
         Ok(Responses {
             connector,
             metadata,
             cluster,
             quorum,
+            unserved: optional
+                .filter(|api| client.version(*api).is_none())
+                .collect(),
             min_in_sync,
             balance_state,
         })
     }
+}
+
+fn describe_cluster(
+    broker: &mut Connection,
+    metadata: &MetadataResponse,
+) -> Result<DescribeClusterResponse, String> {
+    let Some(version) = broker.version(ApiKey::DescribeCluster) else {
+        return Ok(DescribeClusterResponse {
+            cluster_id: metadata.cluster_id.clone().unwrap_or_default(),
+            brokers: membership::live_brokers(metadata),
+            ..Default::default()
+        });
+    };
+    let cluster = broker.call(&DescribeClusterRequest {
+        // Before Kafka 4.0 brokers do not list fenced brokers.
+        include_fenced_brokers: version >= 2,
+        ..Default::default()
+    })?;
+    check_error(cluster.error_code)?;
+    Ok(cluster)
 }
 
 fn check_error(code: ErrorCode) -> Result<(), String> {
@@ -334,7 +390,8 @@ fn lacks_replica(topic: &MetadataResponseTopic) -> bool {
 
 /// Empty without the right to describe the cluster's properties.
 fn balance_state(broker: &mut Connection, metadata: &MetadataResponse) -> Result<State, String> {
-    if !metadata.topics.iter().any(lacks_replica) {
+    let is_served = broker.version(ApiKey::DescribeConfigs).is_some();
+    if !is_served || !metadata.topics.iter().any(lacks_replica) {
         return Ok(State::default());
     }
     let response = broker.call(&trialog_client::balance::request(None))?;
@@ -352,7 +409,7 @@ fn min_in_sync(
         lacks_replica(topic) || topic.name.as_deref().is_some_and(state_topics::contains)
     });
     let names: BTreeSet<&Str> = topics.filter_map(|topic| topic.name.as_ref()).collect();
-    if names.is_empty() {
+    if names.is_empty() || client.version(ApiKey::DescribeConfigs).is_none() {
         return Ok(BTreeMap::new());
     }
     let resources = names.into_iter().map(|name| DescribeConfigsResource {
@@ -371,22 +428,4 @@ fn min_in_sync(
         Some((topic.resource_name, value.value?.as_str().parse().ok()?))
     });
     Ok(values.collect())
-}
-
-/// The active controller's description of the metadata log. A broker forwards the request to it.
-fn quorum(client: &mut Connection) -> Result<describe_quorum_response::PartitionData, String> {
-    let response = client.call(&DescribeQuorumRequest {
-        topics: vec![TopicData {
-            topic_name: "__cluster_metadata".into(),
-            partitions: vec![PartitionData::default()],
-            ..Default::default()
-        }],
-        ..Default::default()
-    })?;
-    check_error(response.error_code)?;
-    let topic = response.topics.into_iter().next();
-    let partition = topic.and_then(|topic| topic.partitions.into_iter().next());
-    let partition = partition.ok_or("returned no metadata partition")?;
-    check_error(partition.error_code)?;
-    Ok(partition)
 }

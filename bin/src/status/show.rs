@@ -16,11 +16,17 @@ pub fn json(cluster: &Cluster) -> Result<String, Failure> {
 pub fn text(cluster: &Cluster) -> String {
     let notes = cluster.notes.iter();
     let warnings = notes.filter(|note| note.what.starts_with("Warning:"));
-    let how = match (cluster.problems.len(), warnings.count()) {
+    let mut how = match (cluster.problems.len(), warnings.count()) {
         (0, 0) => "healthy".to_owned(),
         (0, count) => format!("healthy, with {}", counted(count, "warning")),
         (count, _) => counted(count, "problem"),
     };
+    if !cluster.unchecked.is_empty() {
+        how += &format!(
+            "; {} could not run",
+            counted(cluster.unchecked.len(), "check")
+        );
+    }
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_header([
         "node", "roles", "address", "state", "leaders", "in ISR", "metadata",
@@ -34,22 +40,30 @@ pub fn text(cluster: &Cluster) -> String {
         }
     }
     let sum = |of: fn(&Topic) -> usize| cluster.topics.iter().map(of).sum::<usize>();
+    let hidden = &cluster.hidden;
+    let mut topics = counted(cluster.topics.len() + hidden.topics, "topic");
+    if hidden.topics > 0 {
+        topics += &format!(" ({} hidden)", hidden.topics);
+    }
     let mut text = format!(
         "Cluster id: {}\nStatus: {how}\n\n{}\n\n{}, {}: {} offline, {} under min ISR, {} under-replicated.",
         plain(&cluster.cluster_id),
         table.trim_fmt(),
-        counted(cluster.topics.len(), "topic"),
-        counted(sum(|topic| topic.partitions), "partition"),
-        sum(|topic| topic.offline),
-        sum(|topic| topic.under_min_isr),
-        sum(|topic| topic.under_replicated),
+        topics,
+        counted(
+            sum(|topic| topic.partitions) + hidden.partitions,
+            "partition"
+        ),
+        sum(|topic| topic.offline) + hidden.offline,
+        sum(|topic| topic.under_min_isr) + hidden.under_min_isr,
+        sum(|topic| topic.under_replicated) + hidden.under_replicated,
     );
     let long = cluster.blocking_transactions.iter();
     let long = long.filter(|open| open.transactional_id.is_some());
     let mut long: Vec<Problem> = long.map(Blocking::describe).collect();
     long.sort_by(|a, b| a.to_do.cmp(&b.to_do));
     long.extend(super::mixed::note(cluster));
-    let lists = [&cluster.problems, &long, &cluster.notes].into_iter();
+    let lists = [&cluster.problems, &long, &cluster.notes, &cluster.unchecked].into_iter();
     for same in lists.flat_map(|list| list.chunk_by(|a, b| a.to_do == b.to_do)) {
         text.push('\n');
         for problem in same {
@@ -110,7 +124,9 @@ mod tests {
                 ..Default::default()
             }],
             topics: Vec::new(),
+            hidden: Default::default(),
             notes: Vec::new(),
+            unchecked: Vec::new(),
             imports: Vec::new(),
             blocking_transactions: Vec::new(),
             balance: Default::default(),

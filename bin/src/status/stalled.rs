@@ -7,10 +7,8 @@ use trialog_client::{Connection, Connector};
 use trialog_core::wire::{DescribeClusterRequest, ErrorCode, MetadataResponse};
 
 use super::cluster::address;
+use super::quorum::NoQuorum;
 use super::{PROBE_TIMEOUT, Responses, probe, query_any};
-
-/// Why the quorum is unknown if no other broker responds.
-pub const REASON: &str = "has a stalled disk";
 
 /// If `server` has a stalled log directory: the responses of another broker that it lists, or else its own list of brokers.
 pub fn query_through(server: &str, connector: &Arc<Connector>) -> Option<Responses> {
@@ -32,7 +30,8 @@ pub fn query_through(server: &str, connector: &Arc<Connector>) -> Option<Respons
         connector: Arc::clone(connector),
         metadata: MetadataResponse::default(),
         cluster,
-        quorum: Err(REASON.to_owned()),
+        quorum: Err(NoQuorum::Stalled),
+        unserved: Vec::new(),
         min_in_sync: BTreeMap::new(),
         balance_state: Default::default(),
     }))

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use trialog_client::{Connection, store_report};
+use trialog_client::{Connection, Software, store_report};
 use trialog_core::config::tiering::{METADATA_TOPIC, REBIND};
 use trialog_core::remote::{Obstacle, StoreProblem, StoreReport};
 use trialog_core::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -21,13 +21,12 @@ type Reports = BTreeMap<i32, StoreReport>;
 
 /// Adds the problems and notes of tiered storage to `cluster`.
 pub fn check(cluster: &mut Cluster, responses: &Responses, probes: &Probes) {
-    let is_tiered = responses
-        .metadata
-        .topics
-        .iter()
-        .any(|topic| topic.name.as_deref() == Some(METADATA_TOPIC));
+    let mut topics = responses.metadata.topics.iter();
+    let may_be_tiered = cluster.hidden.topics > 0
+        || topics.any(|topic| topic.name.as_deref() == Some(METADATA_TOPIC));
     let brokers = responses.cluster.brokers.iter().filter(|broker| {
-        is_tiered && matches!(probes.get(&broker.broker_id), Some(Ok(probe)) if !probe.is_kafka)
+        let probe = probes.get(&broker.broker_id);
+        may_be_tiered && matches!(probe, Some(Ok(probe)) if probe.software != Some(Software::Kafka))
     });
     let mut reports = Reports::new();
     let mut problems = Vec::new();

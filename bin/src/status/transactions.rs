@@ -7,17 +7,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use trialog_client::transactions::{OpenTransaction, describe_producers, open_transactions};
-use trialog_client::{Connection, TopicPartition, partitions_of};
+use trialog_client::{Client, Connection, Error, TopicPartition, partitions_of, view};
 use trialog_core::metadata::TRANSACTIONS_TOPIC;
 use trialog_core::wire::{DescribeTransactionsRequest, ErrorCode, ListTransactionsRequest, Str};
 
 use super::cluster::{Problem, address};
+use super::view::{TRANSACTIONS, unchecked};
 use super::{Probes, Responses, TIMEOUT};
 use crate::output::quoted;
 
 /// The default `transaction.timeout.ms`. Some applications keep transactions open for longer, so that is not a problem in itself.
 const LONG_MS: i64 = 60_000;
 const PARTITIONS_PER_REQUEST: usize = 500;
+
+/// The result of the search.
+pub struct Transactions {
+    pub blocking: Vec<Blocking>,
+    /// The parts of it that the user may not run.
+    pub unchecked: Vec<Problem>,
+}
 
 /// A transaction that blocks the readers of one partition.
 #[derive(Serialize)]
@@ -37,6 +45,8 @@ pub struct Blocking {
 struct Broker {
     connection: Connection,
     leads: Vec<TopicPartition>,
+    /// The user may not read the topic of one of them.
+    is_denied: bool,
 }
 
 /// The coordinators' view of a producer's transaction in a partition.
@@ -45,10 +55,41 @@ struct Known {
     is_long: bool,
 }
 
-/// Returns nothing while a coordinator is unavailable, because any transaction may be one of its own.
-pub fn find(responses: &Responses, probes: &Probes) -> Vec<Blocking> {
+/// Searches the topics that the user may read. ACLs hide `hidden_topics` others.
+pub fn find(responses: &Responses, probes: &Probes, hidden_topics: usize) -> Transactions {
     let mut brokers = connect(responses, probes);
-    let before = describe_partitions(&mut brokers);
+    let mut blocking = find_blocking(responses, &mut brokers);
+    let mut gaps = Vec::new();
+    if hidden_topics > 0 || brokers.values().any(|broker| broker.is_denied) {
+        let user = responses.connector.user();
+        let to_do = format!("That needs Read on all topics for {user}.");
+        gaps.push(unchecked(TRANSACTIONS, to_do));
+    }
+    // A transaction whose id is hidden looks like a hanging one, and must not be aborted.
+    let is_hanging = |open: &Blocking| open.transactional_id.is_none();
+    if blocking.iter().any(is_hanging)
+        && !(responses.with_client(probes, sees_all_coordinators)).unwrap_or(false)
+    {
+        blocking.retain(|open| !is_hanging(open));
+        gaps.push(unchecked(
+            "whether the open transactions hang",
+            format!("That needs Describe on all transactional ids, and on {TRANSACTIONS_TOPIC}."),
+        ));
+    }
+    Transactions {
+        blocking,
+        unchecked: gaps,
+    }
+}
+
+fn sees_all_coordinators(client: &mut Client) -> Result<bool, Error> {
+    Ok(view::hidden_transactional_ids(client)?.is_empty()
+        && view::denied_topics(client, &[TRANSACTIONS_TOPIC.into()])?.is_empty())
+}
+
+/// Returns nothing while a coordinator is unavailable, because any transaction may be one of its own.
+fn find_blocking(responses: &Responses, brokers: &mut BTreeMap<i32, Broker>) -> Vec<Blocking> {
+    let before = describe_partitions(brokers);
     if before.is_empty() {
         return Vec::new();
     }
@@ -58,20 +99,20 @@ pub fn find(responses: &Responses, probes: &Probes) -> Vec<Blocking> {
     if !coordinators.all(|partition| brokers.contains_key(&partition.leader_id)) {
         return Vec::new();
     }
-    let Some(mut known) = describe_coordinators(&mut brokers) else {
+    let Some(mut known) = describe_coordinators(brokers) else {
         return Vec::new();
     };
-    let mut after = describe_partitions(&mut brokers);
+    let mut after = describe_partitions(brokers);
     // No broker lists the transactions of a coordinator that is moving, so a hanging one must be missing twice.
     let is_unknown =
         |open: &OpenTransaction| !known.contains_key(&(open.producer_id, open.partition.clone()));
     if before.intersection(&after).any(is_unknown) {
         std::thread::sleep(std::time::Duration::from_secs(2));
-        let Some(again) = describe_coordinators(&mut brokers) else {
+        let Some(again) = describe_coordinators(brokers) else {
             return Vec::new();
         };
         known.extend(again);
-        after = describe_partitions(&mut brokers);
+        after = describe_partitions(brokers);
     }
     let blocking = before.intersection(&after).filter_map(|open| {
         match known.get(&(open.producer_id, open.partition.clone())) {
@@ -94,7 +135,14 @@ fn connect(responses: &Responses, probes: &Probes) -> BTreeMap<i32, Broker> {
                 Connection::open(&address(broker), &responses.connector, TIMEOUT)
         {
             let leads = Vec::new();
-            brokers.insert(broker.broker_id, Broker { connection, leads });
+            brokers.insert(
+                broker.broker_id,
+                Broker {
+                    connection,
+                    leads,
+                    is_denied: false,
+                },
+            );
         }
     }
     let imports = probes
@@ -120,9 +168,16 @@ fn connect(responses: &Responses, probes: &Probes) -> BTreeMap<i32, Broker> {
 
 fn describe_partitions(brokers: &mut BTreeMap<i32, Broker>) -> BTreeSet<OpenTransaction> {
     let mut open = BTreeSet::new();
-    for Broker { connection, leads } in brokers.values_mut() {
+    for Broker {
+        connection,
+        leads,
+        is_denied,
+    } in brokers.values_mut()
+    {
         let requests = leads.chunks(PARTITIONS_PER_REQUEST).map(describe_producers);
         for response in requests.map_while(|request| connection.call(&request).ok()) {
+            let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
+            *is_denied |= results.any(|it| it.error_code == ErrorCode::TOPIC_AUTHORIZATION_FAILED);
             open.extend(open_transactions(&response));
         }
     }

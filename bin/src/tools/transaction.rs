@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::json;
 use trialog_client::offsets::epoch_ms;
 use trialog_client::transactions::{self, OPEN_STATES};
-use trialog_client::{Client, TopicPartition};
+use trialog_client::{Client, TopicPartition, view};
 use trialog_core::wire::Str;
 use trialog_core::wire::describe_transactions_response::TransactionState;
 
@@ -78,6 +78,7 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
             let states = if *open { &OPEN_STATES[..] } else { &[] };
             let listed = client.retry(|client| transactions::list(client, states))?;
             warn_of_offline_coordinators(client);
+            warn_of_hidden_ids(client);
             let listed = Vec::from_iter(listed.into_values().map(Transaction::new));
             options.print(&listed, |listed| {
                 let header = [
@@ -113,6 +114,17 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
                 ))
             })
         }
+    }
+}
+
+/// An empty list would otherwise look like proof that no transaction is open.
+fn warn_of_hidden_ids(client: &mut Client) {
+    let hidden = view::hidden_transactional_ids(client).unwrap_or_default();
+    if !hidden.is_empty() {
+        exit::say(format_args!(
+            "the list may be incomplete: the user may not describe the transactional ids that match '{}'.",
+            plain(&hidden.join("|"))
+        ));
     }
 }
 

@@ -8,7 +8,7 @@ use trialog_client::offsets::{self, LATEST};
 use trialog_client::{Client, Error, Offsets, Result, address, groups, partitions_of};
 use trialog_core::api::activity_report::{self, ActivityReport};
 use trialog_core::wire::list_groups_response::ListedGroup;
-use trialog_core::wire::{ErrorCode, Str};
+use trialog_core::wire::{ApiKey, ErrorCode, Str};
 
 use crate::lag::{self, Progress, Readable, Topics};
 use crate::output::{counted, some_of};
@@ -104,11 +104,16 @@ fn read_reports(
     let requests = BTreeMap::from_iter(
         requests.map(|(broker, id)| (broker.clone(), activity_report::request(*id))),
     );
+    let is_unserved = matches!(client.serves(ApiKey::DescribeConfigs), Ok(false));
     let (mut reports, mut without, mut is_denied) = (BTreeMap::new(), Vec::new(), false);
     for (broker, response) in requests.keys().zip(client.call_each(&requests)) {
         let id = brokers[broker];
         let response = match response {
             Ok(response) => response,
+            Err(_) if is_unserved => {
+                without.push(id);
+                continue;
+            }
             Err(error) => {
                 notes.push(format!("Broker {id} is left out: {}.", error.message));
                 brokers.remove(broker);

@@ -79,6 +79,10 @@ pub fn describe(text: &mut Text, point: &Summary) {
         "It lacks any topic that matches these patterns, because the backup's user could not describe it:",
         point.hidden.iter(),
     );
+    text.list(
+        "It lacks any group that matches these patterns, because the backup's user could not describe it:",
+        point.hidden_groups.iter(),
+    );
     let lags = point.lagging.iter().map(|(name, lag)| match lag.covers_ms {
         Some(time_ms) => format!(
             "{name} has the records from before {}: {}.",

@@ -13,7 +13,7 @@
 pub mod backup;
 mod fetch;
 mod groups;
-mod hidden;
+pub mod hidden;
 mod lanes;
 pub mod mirror;
 mod reader;
@@ -23,7 +23,6 @@ mod router;
 mod target;
 mod topics;
 
-pub use hidden::{explain as explain_hidden, find as find_hidden};
 pub use report::Observer;
 pub use trialog_transfer_core::io::{self, Progress};
 pub use trialog_transfer_core::{Pattern, Placement, Selection};

@@ -1,7 +1,7 @@
 //! Describes the topics of a cluster.
 
 use trialog_client::offsets::{self, Isolation, Position};
-use trialog_client::{Client, Error, Offsets, Result, TopicPartition};
+use trialog_client::{Client, Error, Offsets, Result, TopicPartition, view};
 use trialog_core::config::log::Source;
 use trialog_core::config::tiering;
 use trialog_core::metadata::Resource;
@@ -102,6 +102,24 @@ pub fn add_hidden(client: &mut Client, names: &[Str], listing: &mut Listing) -> 
         listing.problems.insert(name, core_error(error));
     }
     Ok(())
+}
+
+/// Fails if one of the topics `names` is missing from `listing` because an ACL hides it.
+pub fn require_visible<'a>(
+    client: &mut Client,
+    names: impl Iterator<Item = &'a String>,
+    listing: &Listing,
+) -> Result<()> {
+    let missing = names.filter(|name| !listing.topics.contains_key(*name));
+    let missing = Vec::from_iter(missing.cloned().map(Str::from));
+    match view::denied_topics(client, &missing)?.first() {
+        Some(name) => {
+            let action = format_args!("describe topic {name}");
+            let denial = Error::check(ErrorCode::TOPIC_AUTHORIZATION_FAILED, None, action);
+            denial.map_err(|error| client.explain(error))
+        }
+        None => Ok(()),
+    }
 }
 
 fn read_once(client: &mut Client, is_selected: &dyn Fn(&str) -> bool) -> Result<Listing> {

@@ -47,6 +47,9 @@ pub struct Import {
     /// The patterns of other topics that its mirror selects, but may not describe.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub hidden: Vec<String>,
+    /// The same for groups.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub hidden_groups: Vec<String>,
     /// A partition in which a mirror could not tell whether the source's topic is the same.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unverified: Option<i32>,

@@ -19,3 +19,4 @@ mod risk;
 mod security;
 mod stalled_moves;
 mod top;
+mod views;

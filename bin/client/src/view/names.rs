@@ -1,90 +1,200 @@
-//! Finds the selected topics that ACLs may hide. A broker lists only those that the user may describe.
+//! Finds the names that ACLs may hide, as patterns such as `audit-.*`. Every function retries.
 //!
-//! A request by name is denied whether or not that topic exists. So one name stands for all that the
-//! same ACLs match: an unused name for each prefix of the selection or of an ACL, and each full name.
-//! A user who may not list the ACLs cannot notice an exception within an allowed prefix.
+//! A request by name is denied whether or not that resource exists. So one name stands for all that
+//! the same ACLs match: an unused name for each prefix of the selection or of an ACL, and each full
+//! name. A user who may not list the ACLs cannot notice an exception within an allowed prefix.
 
 use std::collections::BTreeSet;
 
-use trialog_client::{Client, Result, acls};
 use trialog_core::acl::{ANY, LITERAL, PREFIXED, ResourceType};
 use trialog_core::config::tiering;
-use trialog_core::wire::{ApiKey, ErrorCode, Str};
+use trialog_core::metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
+use trialog_core::wire::{
+    ApiKey, DescribeGroupsRequest, DescribeTransactionsRequest, ErrorCode, Str,
+};
 use trialog_transfer_core::{Names, Selection};
+
+use crate::{Client, Result, acls, groups};
 
 const NAMES_PER_REQUEST: usize = 1000;
 /// A report names no more.
 const REPORTED_MAX: usize = 10;
+
 /// Brokers flag these as internal only for a user who may describe them.
-const INTERNAL: [&str; 4] = [
-    "__consumer_offsets",
-    "__share_group_state",
-    "__transaction_state",
+pub const INTERNAL_TOPICS: [&str; 4] = [
+    OFFSETS_TOPIC,
+    SHARE_STATE_TOPIC,
+    TRANSACTIONS_TOPIC,
     tiering::METADATA_TOPIC,
 ];
 
-/// The first names and patterns, such as `audit-.*`, that the user may not describe, apart from the
-/// topics that the caller knows.
-pub fn find(
+/// What a cluster shows of its ACLs for one type of resource.
+enum Acls {
+    /// The names that they mention. The user has Describe on the cluster.
+    Listed(Vec<Names>),
+    Denied,
+    /// It has no authorizer, or one whose rules are not ACLs.
+    Absent,
+}
+
+/// The first patterns of selected topics that the user may not describe, apart from the internal
+/// topics and those that the caller knows.
+pub fn hidden_topics(
     client: &mut Client,
     selection: &Selection,
     is_known: &dyn Fn(&str) -> bool,
 ) -> Result<Vec<String>> {
-    let mut candidates = selection.candidates(names_of_acls(client)?);
+    let mut candidates = Acls::read(client, ResourceType::Topic)?.candidates(selection);
     candidates.retain(|names| match names {
-        Names::Exactly(name) => !is_known(name) && !INTERNAL.contains(&name.as_str()),
+        Names::Exactly(name) => !is_known(name) && !INTERNAL_TOPICS.contains(&name.as_str()),
         Names::Prefixed(_) => true,
     });
-    let examples = Vec::from_iter(candidates.iter().map(|names| Str::from(names.example())));
-    let mut denied = BTreeSet::new();
-    for chunk in examples.chunks(NAMES_PER_REQUEST) {
-        let response = client.retry(|client| client.metadata(Some(chunk), false))?;
-        for topic in response.topics {
-            if topic.error_code == ErrorCode::TOPIC_AUTHORIZATION_FAILED {
-                denied.extend(topic.name.map(|name| name.to_string()));
-            }
-        }
+    let denied = denied_topics(client, &examples(&candidates))?;
+    Ok(widest(candidates, &denied))
+}
+
+/// The first patterns of selected groups that the user may not describe. With Describe on the
+/// cluster, brokers list all groups, so these are then the ids of groups that exist.
+pub fn hidden_groups(client: &mut Client, selection: &Selection) -> Result<Vec<String>> {
+    let acls = Acls::read(client, ResourceType::Group)?;
+    let denied_among = |client: &mut Client, candidates: &BTreeSet<Names>| {
+        let ids = examples(candidates);
+        acls.denied(client, ApiKey::DescribeGroups, &ids, denied_groups)
+    };
+    let mut candidates = acls.candidates(selection);
+    let mut denied = denied_among(client, &candidates)?;
+    if matches!(acls, Acls::Listed(_)) && !denied.is_empty() {
+        let listed = groups::list(client)?.into_iter();
+        let ids = listed.map(|group| group.group_id.to_string());
+        candidates = (ids.filter(|id| selection.has(id)).map(Names::Exactly)).collect();
+        denied = denied_among(client, &candidates)?;
     }
+    Ok(widest(candidates, &denied))
+}
+
+/// The first patterns of transactional ids that the user may not describe.
+pub fn hidden_transactional_ids(client: &mut Client) -> Result<Vec<String>> {
+    let acls = Acls::read(client, ResourceType::TransactionalId)?;
+    let candidates = acls.candidates(&Selection::default());
+    let (api, ids) = (ApiKey::DescribeTransactions, examples(&candidates));
+    let denied = acls.denied(client, api, &ids, denied_transactional_ids)?;
+    Ok(widest(candidates, &denied))
+}
+
+/// Those of the topics `names` that the user may not describe.
+pub fn denied_topics(client: &mut Client, names: &[Str]) -> Result<BTreeSet<String>> {
+    in_chunks(client, names, |client, names| {
+        let topics = client.metadata(Some(names), false)?.topics.into_iter();
+        let denied = topics.filter(|it| it.error_code == ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+        Ok(denied.filter_map(|topic| topic.name).collect())
+    })
+}
+
+/// Sends one request, and returns the names that it was denied.
+type Probe = fn(&mut Client, &[Str]) -> Result<Vec<Str>>;
+
+impl Acls {
+    fn read(client: &mut Client, resource_type: ResourceType) -> Result<Acls> {
+        if !client.serves(ApiKey::DescribeAcls)? {
+            return Ok(Acls::Absent);
+        }
+        let filter = acls::Acl {
+            principal: None,
+            resource_type: resource_type as i8,
+            name: None,
+            pattern: ANY,
+            permission: ANY,
+            operation: ANY,
+            host: None,
+        };
+        let acls = match acls::list(client, &[filter]) {
+            Ok(acls) => acls,
+            Err(error) if error.code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
+                return Ok(Acls::Denied);
+            }
+            Err(error) if error.code != ErrorCode::NONE && !error.code.is_retriable() => {
+                return Ok(Acls::Absent);
+            }
+            Err(error) => return Err(error),
+        };
+        let names = acls.into_iter().filter_map(|acl| {
+            let name = acl.name?.to_string();
+            match acl.pattern {
+                LITERAL if name != "*" => Some(Names::Exactly(name)),
+                PREFIXED => Some(Names::Prefixed(name)),
+                _ => None,
+            }
+        });
+        Ok(Acls::Listed(names.collect()))
+    }
+
+    fn candidates(&self, selection: &Selection) -> BTreeSet<Names> {
+        selection.candidates(match self {
+            Acls::Listed(names) => names.clone(),
+            Acls::Denied | Acls::Absent => Vec::new(),
+        })
+    }
+
+    /// If the cluster has ACLs, but does not serve the `api` of `probe`, any name may be denied.
+    fn denied(
+        &self,
+        client: &mut Client,
+        api: ApiKey,
+        names: &[Str],
+        probe: Probe,
+    ) -> Result<BTreeSet<String>> {
+        if client.serves(api)? {
+            return in_chunks(client, names, probe);
+        }
+        Ok(match self {
+            Acls::Listed(_) | Acls::Denied => names.iter().map(Str::to_string).collect(),
+            Acls::Absent => BTreeSet::new(),
+        })
+    }
+}
+
+/// A broker checks the ACLs before it finds that it is not the coordinator, so any will do.
+/// FindCoordinator would create a missing state topic.
+fn denied_groups(client: &mut Client, ids: &[Str]) -> Result<Vec<Str>> {
+    let request = DescribeGroupsRequest {
+        groups: ids.to_vec(),
+        ..Default::default()
+    };
+    let groups = client.call_any(&request)?.groups.into_iter();
+    let denied = groups.filter(|it| it.error_code == ErrorCode::GROUP_AUTHORIZATION_FAILED);
+    Ok(denied.map(|group| group.group_id).collect())
+}
+
+fn denied_transactional_ids(client: &mut Client, ids: &[Str]) -> Result<Vec<Str>> {
+    let request = DescribeTransactionsRequest {
+        transactional_ids: ids.to_vec(),
+        ..Default::default()
+    };
+    let states = client.call_any(&request)?.transaction_states.into_iter();
+    let denied =
+        states.filter(|it| it.error_code == ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
+    Ok(denied.map(|state| state.transactional_id).collect())
+}
+
+fn in_chunks(client: &mut Client, names: &[Str], probe: Probe) -> Result<BTreeSet<String>> {
+    let mut denied = BTreeSet::new();
+    for chunk in names.chunks(NAMES_PER_REQUEST) {
+        let found = client.retry(|client| probe(client, chunk))?;
+        denied.extend(found.iter().map(Str::to_string));
+    }
+    Ok(denied)
+}
+
+fn examples(candidates: &BTreeSet<Names>) -> Vec<Str> {
+    Vec::from_iter(candidates.iter().map(|names| Str::from(names.example())))
+}
+
+/// The first of the `candidates` whose example is denied, without those that another one contains.
+fn widest(mut candidates: BTreeSet<Names>, denied: &BTreeSet<String>) -> Vec<String> {
     candidates.retain(|names| denied.contains(&names.example()));
     let widest = candidates.iter().filter(|names| {
         let mut others = candidates.iter().filter(|other| other != names);
         !others.any(|other| other.contains(names))
     });
-    Ok(widest.take(REPORTED_MAX).map(Names::to_string).collect())
-}
-
-/// What the result of [`find`] means, and what to do. It has no final period.
-#[must_use]
-pub fn explain(hidden: &[String]) -> String {
-    format!(
-        "topics may be missing, because the user may not describe those that match '{}'. Allow that, name the topics with --topics, or pass --exclude",
-        hidden.join("|")
-    )
-}
-
-/// Empty if the cluster has no ACLs, or does not show them to this user.
-fn names_of_acls(client: &mut Client) -> Result<Vec<Names>> {
-    let (_, version) = client.retry(|client| client.any_broker_version(ApiKey::DescribeAcls))?;
-    let filter = acls::Acl {
-        principal: None,
-        resource_type: ResourceType::Topic as i8,
-        name: None,
-        pattern: ANY,
-        permission: ANY,
-        operation: ANY,
-        host: None,
-    };
-    let acls = match version.map(|_| acls::list(client, &[filter])).transpose() {
-        Err(error) if error.code != ErrorCode::NONE && !error.code.is_retriable() => None,
-        result => result?,
-    };
-    let names = acls.into_iter().flatten().filter_map(|acl| {
-        let name = acl.name?.to_string();
-        match acl.pattern {
-            LITERAL if name != "*" => Some(Names::Exactly(name)),
-            PREFIXED => Some(Names::Prefixed(name)),
-            _ => None,
-        }
-    });
-    Ok(names.collect())
+    widest.take(REPORTED_MAX).map(Names::to_string).collect()
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use trialog_client::view::{self, Scope};
 use trialog_client::{Client, Error, features, membership};
 use trialog_core::config::log::Source;
 use trialog_core::metadata::Resource;
@@ -53,6 +54,7 @@ pub struct Topic {
 
 impl Inventory {
     pub fn read(client: &mut Client) -> Result<Inventory, Error> {
+        view::require_complete(client, Scope::Cluster)?;
         let metadata = client.retry(|client| client.metadata(None, false))?;
         let mut inventory = Inventory {
             features: client.retry(features)?,

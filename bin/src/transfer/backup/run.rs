@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use trialog_net::objects::bucket::Access;
 use trialog_transfer::backup::{self, RunOptions};
-use trialog_transfer::{Pattern, explain_hidden};
+use trialog_transfer::{Pattern, hidden};
 
 use crate::exit::Failure;
 use crate::output::plain;
@@ -22,7 +22,7 @@ pub struct Args {
     #[command(flatten)]
     location: Location,
     /// End after one point, which has everything that the cluster has now. The exit code is 1 if a
-    /// topic lags in it, or if ACLs may hide a selected topic.
+    /// topic lags in it, or if ACLs may hide a selected topic or group.
     #[arg(long)]
     once: bool,
     /// Back up only the topics whose entire name matches this regular expression. Repeatable.
@@ -82,19 +82,20 @@ pub fn run(args: &Args, common: &Common) -> Result<(), Failure> {
         point::describe(&mut text, summary);
         text
     })?;
-    if summary.is_complete {
+    if summary.is_complete && summary.hidden_groups.is_empty() {
         return Ok(());
     }
     let lags = summary
         .lagging
         .iter()
         .map(|(name, lag)| format!("topic {name} lags: {}", lag.cause));
-    let hidden = (!summary.hidden.is_empty()).then(|| explain_hidden(&summary.hidden));
+    let (topics, groups) = (&summary.hidden, &summary.hidden_groups);
     let causes = summary
         .omission
         .clone()
         .into_iter()
-        .chain(hidden)
+        .chain((!topics.is_empty()).then(|| hidden::explain_topics(topics)))
+        .chain((!groups.is_empty()).then(|| hidden::explain_groups(groups)))
         .chain(lags);
     let causes = Vec::from_iter(causes.take(3));
     Err(Failure::failed(format_args!(

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trialog_client::Error;
+use trialog_client::{Error, view};
 use trialog_transfer::Selection;
 use trialog_transfer::mirror::{self, ForcedPromotion, PromoteOptions, Promotion};
 
@@ -75,6 +75,14 @@ pub fn run(args: &Args, target: &Cluster, common: &Common) -> Result<(), Failure
 
 fn force(args: &Args, target: &Cluster, session: &Session) -> Result<Promotion, Failure> {
     let target = &mut target.connect(session)?;
+    // The source is lost, so a gap must not block the promotion.
+    let hidden = view::hidden_groups(target, &Selection::default()).unwrap_or_default();
+    if !hidden.is_empty() {
+        session.observer().warn(&format!(
+            "the user may not describe the groups that match '{}'. If one has an offset below the log start, it is neither raised nor listed",
+            hidden.join("|")
+        ));
+    }
     let mut shown = Vec::new();
     if !args.yes {
         shown = ForcedPromotion::plan(target, &args.topics)?.skipped_input;

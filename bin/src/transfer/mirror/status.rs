@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use trialog_client::Error;
 use trialog_transfer::mirror::{self, Status, TopicStatus};
-use trialog_transfer::{Pattern, explain_hidden};
+use trialog_transfer::{Pattern, hidden};
 
 use crate::exit::Failure;
 use crate::output::{counted, or_dash, table};
@@ -103,7 +103,13 @@ fn text(status: &Status, args: &Args) -> Text {
     if !status.hidden.is_empty() {
         text.paragraph(format_args!(
             "`trialog mirror run` reports that {}.",
-            explain_hidden(&status.hidden)
+            hidden::explain_topics(&status.hidden)
+        ));
+    }
+    if !status.hidden_groups.is_empty() {
+        text.paragraph(format_args!(
+            "`trialog mirror run` reports that {}.",
+            hidden::explain_groups(&status.hidden_groups)
         ));
     }
     let stops = status.topics.iter().filter_map(|topic| {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_client::offsets::{self, EARLIEST, LATEST};
-use trialog_client::{Client, TopicPartition};
+use trialog_client::{Client, TopicPartition, view};
 use trialog_core::ids::Uuid;
 use trialog_transfer_core::backup::{self, Access, Bound, Repairer};
 use trialog_transfer_core::groups::Groups;
@@ -77,10 +77,19 @@ impl backup::Source for Source {
     fn hidden(&mut self, listing: &Listing) -> Result<Vec<String>> {
         let is_known =
             |name: &str| listing.topics.contains_key(name) || listing.problems.contains_key(name);
-        let found =
-            hidden::find(&mut self.client, &self.options.topics, &is_known).map_err(core_error)?;
+        let found = view::hidden_topics(&mut self.client, &self.options.topics, &is_known)
+            .map_err(core_error)?;
         if !found.is_empty() {
-            self.reporter.warn(&hidden::explain(&found));
+            self.reporter.warn(&hidden::explain_topics(&found));
+        }
+        Ok(found)
+    }
+
+    fn hidden_groups(&mut self) -> Result<Vec<String>> {
+        let found =
+            view::hidden_groups(&mut self.client, &self.options.groups).map_err(core_error)?;
+        if !found.is_empty() {
+            self.reporter.warn(&hidden::explain_groups(&found));
         }
         Ok(found)
     }
@@ -98,25 +107,10 @@ impl backup::Source for Source {
     }
 
     fn groups(&mut self, known: &BTreeSet<String>) -> Result<Groups> {
-        let RunOptions {
-            topics,
-            groups,
-            with_access,
-            ..
-        } = &self.options;
-        let all = groups::read_all(
-            &mut self.client,
-            groups,
-            known,
-            &|name| topics.has(name),
-            Pending::Ignore,
-        );
-        // A user who may read the ACLs sees all groups.
-        if !with_access && all.as_ref().is_ok_and(Groups::is_empty) {
-            self.reporter
-                .warn("no group has offsets in the topics. An ACL may hide groups");
-        }
-        all.map_err(core_error)
+        let RunOptions { topics, groups, .. } = &self.options;
+        let has_topic = |name: &str| topics.has(name);
+        groups::read_all(&mut self.client, groups, known, &has_topic, Pending::Ignore)
+            .map_err(core_error)
     }
 
     fn access(&mut self) -> Result<Access> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use trialog_client::offsets::{Isolation, Position};
-use trialog_client::{Client, Error, Offsets, Result, TopicPartition};
+use trialog_client::{Client, Error, Offsets, Result, TopicPartition, view};
 use trialog_transfer_core::groups::{Groups, SkippedInput};
 use trialog_transfer_core::import::Imports;
 use trialog_transfer_core::mirror::{Followed, Stage};
@@ -20,7 +20,7 @@ use crate::groups::{self, Pending};
 use crate::report::{Outage, Reporter};
 use crate::target::topics::{apply, await_listing};
 use crate::target::{completion, imports};
-use crate::{Observer, Placement, Progress, Selection, topics};
+use crate::{Observer, Placement, Progress, Selection, hidden, topics};
 
 /// The settings of a promotion.
 #[derive(Clone, Debug)]
@@ -72,6 +72,8 @@ pub fn promote(
     let imports = mirrored(&mut target, names)?;
     let is_named = |name: &str| imports.contains_key(name);
     let listing = topics::read(&mut source, &is_named).map_err(at_source)?;
+    topics::require_visible(&mut source, imports.keys(), &listing).map_err(at_source)?;
+    require_groups(&mut source, &options.groups)?;
     let mut copier = start_copier(&source, &mut target, &listing, &imports, &reporter)?;
     let partitions = listing.partitions();
     let ends = topics::ends(&mut source, &partitions).map_err(at_source)?;
@@ -106,7 +108,7 @@ pub fn promote(
     )
     .map_err(at_source)?;
     if groups.is_empty() {
-        reporter.warn("no group has offsets in these topics at the source. An ACL may hide groups");
+        reporter.warn("no group has offsets in these topics at the source");
     }
     let copied = offsets::copy(
         &mut source,
@@ -303,6 +305,18 @@ fn find_write(source: &mut Client, ends: &Offsets) -> Result<Option<String>> {
             ends[partition]
         )
     }))
+}
+
+/// A group that is left behind would restart at `auto.offset.reset`, and nothing copies it later.
+fn require_groups(source: &mut Client, selection: &Selection) -> Result<()> {
+    let hidden = view::hidden_groups(source, selection).map_err(at_source)?;
+    if hidden.is_empty() {
+        return Ok(());
+    }
+    Err(Error::fatal(format_args!(
+        "nothing was promoted: {}",
+        hidden::explain_groups(&hidden)
+    )))
 }
 
 fn require_stable(source: &mut Client, ends: &Offsets) -> Result<()> {

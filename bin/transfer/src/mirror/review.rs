@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_client::offsets::{EARLIEST, LATEST};
-use trialog_client::{Client, Offsets, Result, deletion};
+use trialog_client::{Client, Offsets, Result, deletion, view};
 use trialog_transfer_core::import::{Import, Imports};
 use trialog_transfer_core::mirror::{Coverage, Followed};
 use trialog_transfer_core::topic::{Listing, Topic, is_purged_by_streams};
@@ -24,7 +24,7 @@ use crate::{Progress, hidden, millis, now_ms, topics};
 /// short `delete.retention.ms` needs it more often, but never more than the second allows.
 const SAVE_INTERVAL_MS: i64 = 600_000;
 const SAVE_INTERVAL_MIN_MS: i64 = 75_000;
-/// The search for hidden topics lists all ACLs, so it runs once in so many intervals.
+/// The search for hidden names lists all ACLs, so it runs once in so many intervals.
 const HIDDEN_INTERVALS: u32 = 12;
 
 pub struct Reviewer {
@@ -38,7 +38,7 @@ pub struct Reviewer {
     topics: Topics,
     /// An entry for each of those topics.
     tracked: BTreeMap<String, Tracked>,
-    /// The uptime at which the next search for hidden topics is due.
+    /// The uptime at which the next search for hidden names is due.
     hidden_at: i64,
 }
 
@@ -51,6 +51,8 @@ pub struct Findings {
     problems: BTreeMap<String, String>,
     /// The patterns of selected topics that the source's user may not describe.
     hidden: Vec<String>,
+    /// The same for groups.
+    hidden_groups: Vec<String>,
     /// The last known log start and high watermark of the source's partitions.
     starts: Offsets,
     ends: Offsets,
@@ -249,18 +251,28 @@ impl Reviewer {
                 || imports.contains_key(name)
                 || target.topics.contains_key(name)
         };
-        match hidden::find(&mut self.source, &self.options.topics, &is_known) {
-            Ok(found) => {
+        let found = view::hidden_topics(&mut self.source, &self.options.topics, &is_known);
+        let found = found.and_then(|topics| {
+            self.findings.hidden = topics;
+            view::hidden_groups(&mut self.source, &self.options.groups)
+        });
+        match found {
+            Ok(groups) => {
                 let period = self.options.interval.saturating_mul(HIDDEN_INTERVALS);
                 self.hidden_at = uptime_ms().saturating_add(millis(period));
-                self.findings.hidden = found;
+                self.findings.hidden_groups = groups;
             }
             Err(error) => self
                 .reporter
                 .warn(&format!("{}. Retrying", at_source(error).message)),
         }
         if !self.findings.hidden.is_empty() {
-            self.reporter.warn(&hidden::explain(&self.findings.hidden));
+            self.reporter
+                .warn(&hidden::explain_topics(&self.findings.hidden));
+        }
+        if !self.findings.hidden_groups.is_empty() {
+            self.reporter
+                .warn(&hidden::explain_groups(&self.findings.hidden_groups));
         }
     }
 
@@ -436,6 +448,9 @@ impl Reviewer {
             .collect();
         import.set = Some(chosen.clone());
         import.hidden.clone_from(&self.findings.hidden);
+        import
+            .hidden_groups
+            .clone_from(&self.findings.hidden_groups);
         import.epochs = epochs.or(import.epochs);
         import.accepts_gaps = is_purged_by_streams(name)
             || self

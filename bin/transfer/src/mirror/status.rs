@@ -29,6 +29,8 @@ pub struct Status {
     pub topics: Vec<TopicStatus>,
     /// The patterns of other topics that their mirrors select, but may not describe.
     pub hidden: Vec<String>,
+    /// The same for groups.
+    pub hidden_groups: Vec<String>,
 }
 
 /// One mirrored topic.
@@ -82,6 +84,7 @@ pub fn status(source: Result<Client>, mut target: Client, selection: &Selection)
     blocked.retain(|name| selection.has(name) && !imports.contains_key(name));
     let is_mirrored = |name: &str| imports.contains_key(name);
     let existing = topics::read(&mut target, &is_mirrored)?;
+    topics::require_visible(&mut target, imports.keys(), &existing)?;
     // The source is read later, so its ends cannot be lower unless it was truncated.
     let ends = topics::available(&mut target, &existing.partitions(), LATEST);
     let mut source = source.and_then(|mut client| {
@@ -119,10 +122,13 @@ pub fn status(source: Result<Client>, mut target: Client, selection: &Selection)
         partitions: Vec::new(),
     }));
     topics.sort_by(|a, b| a.topic.cmp(&b.topic));
-    let hidden = imports.into_values().flat_map(|import| import.hidden);
+    let patterns = |of: fn(&Import) -> &Vec<String>| {
+        Vec::from_iter(BTreeSet::from_iter(imports.values().flat_map(of).cloned()))
+    };
     Ok(Status {
         topics,
-        hidden: Vec::from_iter(BTreeSet::from_iter(hidden)),
+        hidden: patterns(|import| &import.hidden),
+        hidden_groups: patterns(|import| &import.hidden_groups),
         source_error: source.err().map(|error| error.message),
     })
 }

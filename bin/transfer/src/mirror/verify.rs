@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use trialog_client::offsets::Isolation;
-use trialog_client::{Client, Error, Result, TopicPartition};
+use trialog_client::{Client, Error, Result, TopicPartition, view};
 use trialog_transfer_core::topic::Listing;
 
 use super::records::{Record, Records};
@@ -54,6 +54,16 @@ pub fn verify(
     let copies = topics::read(&mut target, &is_selected)?;
     let originals = topics::read(&mut source, &is_selected).map_err(at_source)?;
     require_distinct(&originals, &copies)?;
+    let expected = imports
+        .keys()
+        .chain(originals.topics.keys())
+        .chain(copies.topics.keys());
+    let expected = expected.filter(|name| is_selected(name));
+    topics::require_visible(&mut target, expected.clone(), &copies)?;
+    topics::require_visible(&mut source, expected, &originals).map_err(at_source)?;
+    if !selection.include.is_empty() {
+        require_selected(&mut source, selection, &originals).map_err(at_source)?;
+    }
     let (partitions, mut verdicts) = match_partitions(&originals, &copies)?;
     let starts = topics::starts(&mut target, &partitions)?;
     let ends = topics::ends(&mut target, &partitions)?;
@@ -109,6 +119,18 @@ pub fn verify(
     }
     verdicts.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
     Ok(verdicts)
+}
+
+/// A promoted topic that both clusters hide would be missing from both listings.
+fn require_selected(source: &mut Client, selection: &Selection, listing: &Listing) -> Result<()> {
+    let hidden = view::hidden_topics(source, selection, &|name| listing.topics.contains_key(name))?;
+    if hidden.is_empty() {
+        return Ok(());
+    }
+    Err(Error::fatal(format_args!(
+        "the user may not describe the topics that match '{}'. Allow that, or narrow --topics",
+        hidden.join("|")
+    )))
 }
 
 /// The partitions that both sides have, and a verdict for each other one.

@@ -66,6 +66,8 @@ pub struct Summary {
     pub omission: Option<String>,
     /// The patterns of selected topics that the user may not describe, so it may lack topics.
     pub hidden: Vec<String>,
+    /// The same for groups. They do not make it partial.
+    pub hidden_groups: Vec<String>,
     /// The number of groups.
     pub groups: usize,
     /// The number of ACLs.
@@ -125,6 +127,9 @@ impl Summary {
             omission: shared.and_then(|shared| shared.omission.clone()),
             hidden: shared
                 .map(|shared| shared.hidden.clone())
+                .unwrap_or_default(),
+            hidden_groups: shared
+                .map(|shared| shared.hidden_groups.clone())
                 .unwrap_or_default(),
             groups: newer.map_or(&point.groups, |newer| &newer.groups).len(),
             acls: point.access.acls.len(),

@@ -83,6 +83,9 @@ pub struct Shared {
     /// The patterns of selected topics that the user may not describe.
     #[serde(default)]
     pub hidden: Vec<String>,
+    /// The same for groups. The point is still complete: its records do not depend on them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hidden_groups: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -20,6 +20,10 @@ pub trait Source: Host {
     fn listing(&mut self, known: &BTreeSet<String>) -> Result<Listing>;
     /// The patterns of selected topics that the `listing` would omit, because ACLs hide them.
     fn hidden(&mut self, listing: &Listing) -> Result<Vec<String>>;
+    /// The patterns of selected groups that the user may not describe. A source without ACLs has none.
+    fn hidden_groups(&mut self) -> Result<Vec<String>> {
+        Ok(Vec::new())
+    }
     /// The id and the number of partitions of each topic.
     fn shapes(&mut self) -> Result<BTreeMap<String, (String, i32)>>;
     /// The offsets of the listed groups, and of the `known` ones: a source may omit idle groups.
@@ -59,6 +63,8 @@ pub struct Survey {
     pub(super) access: Option<Result<Access>>,
     /// The result of [`Source::hidden`], in a survey with groups.
     pub(super) hidden: Vec<String>,
+    /// The same for [`Source::hidden_groups`].
+    pub(super) hidden_groups: Vec<String>,
 }
 
 /// The offsets of one partition, in the order in which they were read.
@@ -79,7 +85,11 @@ impl SurveyRequest {
         let hidden = self.groups.is_some().then(|| source.hidden(&listing));
         let hidden = hidden.transpose()?.unwrap_or_default();
         // The offsets come first: every output of the records below them is then below the ends.
-        let mut groups = self.groups.map(|known| source.groups(&known));
+        let mut hidden_groups = Vec::new();
+        let mut groups = self.groups.map(|known| {
+            hidden_groups = source.hidden_groups()?;
+            source.groups(&known)
+        });
         if let Some(Ok(groups)) = &mut groups {
             limit_metadata(source, groups);
         }
@@ -102,6 +112,7 @@ impl SurveyRequest {
             groups,
             access: None,
             hidden,
+            hidden_groups,
         };
         survey.read_pass(source, Bound::Start, |marks, offset| marks.start = offset);
         survey.read_pass(source, Bound::End, |marks, offset| marks.before = offset);

@@ -93,6 +93,8 @@ struct Surveys {
     omission: Option<String>,
     /// The patterns of selected topics that the user may not describe.
     hidden: Vec<String>,
+    /// The same for groups.
+    hidden_groups: Vec<String>,
 }
 
 impl Writer {
@@ -344,6 +346,7 @@ impl Writer {
             return;
         };
         self.surveys.hidden = std::mem::take(&mut survey.hidden);
+        self.surveys.hidden_groups = std::mem::take(&mut survey.hidden_groups);
         let access = access.map(|access| self.histories.point.access = access);
         let groups = groups.map(|mut groups| {
             self.readings
@@ -578,6 +581,7 @@ impl Writer {
             splits,
             omission: self.surveys.omission.clone(),
             hidden: self.surveys.hidden.clone(),
+            hidden_groups: self.surveys.hidden_groups.clone(),
         });
         self.readings.save(point, settled);
         self.progress.groups_ms = point.groups_ms;

@@ -162,7 +162,7 @@ fn a_read_only_user_mirrors_over_tls_and_sasl() {
     Wait::SLOW.until("no selected topic is hidden", || {
         status().1["hidden"] == json!([])
     });
-    for subcommand in ["verify", "promote t --quiet-for 100ms"] {
+    for subcommand in ["verify", "promote t --groups g --quiet-for 100ms"] {
         target.cli().text(&format!("mirror {subcommand} {from}"));
     }
     assert_eq!(consume(&target.cli(), "t -g g"), "2=c");

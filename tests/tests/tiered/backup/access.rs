@@ -102,6 +102,7 @@ fn a_point_is_partial_while_acls_may_hide_a_selected_topic() {
     source.create_numbered("app-orders", 1);
     source.create_numbered("payroll", 1);
     add_acl("--prefixed --topic app- --operation read,describe-configs");
+    add_acl("--group * --operation describe");
     let login = format!(
         "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=SCRAM-SHA-256 \
          -X sasl.username=saver -X sasl.password={PASSWORD} --no-access"

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
+pub use trialog_client::Software;
 
 use crate::state_topics::Settings;
 
@@ -34,13 +35,6 @@ pub struct Broker {
     pub software: Option<Software>,
     #[serde(skip)]
     pub state_topics: Settings,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Software {
-    Trialog,
-    Kafka,
 }
 
 #[derive(Serialize)]
@@ -110,6 +104,7 @@ impl Properties {
         let is_each = self.flush_messages.is_some_and(|count| count <= 1);
         let is_unset = self.flush_messages.is_none() && self.flush_ms.is_none();
         match software {
+            Software::Unknown => false,
             Software::Kafka => is_each,
             Software::Trialog => is_each || is_unset || self.flush_ms == Some(0),
         }
@@ -122,6 +117,13 @@ impl Properties {
 }
 
 impl Inventory {
+    /// Whether the predictions apply. Other software may elect leaders and acknowledge writes by
+    /// other rules, such as a majority of the replicas.
+    pub fn is_predictable(&self) -> bool {
+        let mut brokers = self.brokers.values();
+        brokers.all(|broker| broker.software != Some(Software::Unknown))
+    }
+
     /// The brokers of each rack.
     pub fn racks(&self) -> BTreeMap<&str, BTreeSet<i32>> {
         let mut racks: BTreeMap<&str, BTreeSet<i32>> = BTreeMap::new();

@@ -41,9 +41,12 @@ struct Report<'a> {
 pub fn run(args: &Args) -> Result<Option<Status>, Failure> {
     let inventory = read::inventory(&mut args.options.connect()?)?;
     let flags = args.options.flags();
-    let failures = impact::of_all(&inventory, &flags);
     let seeds = args.seeds.unwrap_or(Seeds { first: 1, last: 1 });
-    let simulations = classes::simulate(&inventory, &failures, args, seeds)?;
+    let (mut failures, mut simulations) = (Vec::new(), Vec::new());
+    if inventory.is_predictable() {
+        failures = impact::of_all(&inventory, &flags);
+        simulations = classes::simulate(&inventory, &failures, args, seeds)?;
+    }
     let statuses = simulations.iter().map(|simulation| simulation.status);
     let has_gaps = !inventory.gaps.is_empty();
     let status = statuses.chain(has_gaps.then_some(Status::NotTested)).max();
@@ -68,7 +71,11 @@ impl<'a> Report<'a> {
             voters: &inventory.voters,
             failures,
             simulations,
-            warnings: impact::warnings(inventory),
+            warnings: if inventory.is_predictable() {
+                impact::warnings(inventory)
+            } else {
+                Vec::new()
+            },
             gaps: &inventory.gaps,
         }
     }

@@ -6,8 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 
-use trialog_client::{Client, Error, Result, acls, address, membership, reassignments};
-use trialog_core::acl::{ANY, PREFIXED, ResourceType};
+use trialog_client::{Client, Error, Result, address, membership, reassignments, view};
 use trialog_core::config::log::Source;
 use trialog_core::config::topic_key;
 use trialog_core::metadata::{Resource, TRANSACTIONS_TOPIC};
@@ -17,21 +16,21 @@ use trialog_core::wire::describe_configs_response::DescribeConfigsResult;
 use trialog_core::wire::describe_topic_partitions_request::{Cursor, TopicRequest};
 use trialog_core::wire::metadata_response::MetadataResponseTopic;
 use trialog_core::wire::{
-    ApiKey, DescribeConfigsRequest, DescribeTopicPartitionsRequest, DescribeTransactionsRequest,
-    ErrorCode, ListGroupsRequest, ListTransactionsRequest, Str,
+    ApiKey, DescribeConfigsRequest, DescribeTopicPartitionsRequest, ErrorCode, ListGroupsRequest,
+    ListTransactionsRequest, Str,
 };
 use trialog_transfer::Selection;
 
 use super::inventory::{Broker, Inventory, Partition, Properties, Software, Topic, Voter};
 use crate::output::{counted, some_of};
 use crate::state_topics::{self, Settings};
-use crate::status::{SILENT_MS, is_kafka};
+use crate::status::SILENT_MS;
 
 const TOPICS_PER_REQUEST: usize = 500;
-/// No ACL names a transactional id that ends with this.
-const UNUSED_SUFFIX: &str = "trialog-probe";
+const UNKNOWN_SOFTWARE: &str = "This command cannot judge this software, so any topic may be at risk. It knows how Trialog 0.8.0 or later and Apache Kafka replicate, both by min.insync.replicas.";
+const MIN_ISR: &str = topic_key::MIN_INSYNC_REPLICAS.name;
 const PROPERTIES: [&str; 4] = [
-    topic_key::MIN_INSYNC_REPLICAS.name,
+    MIN_ISR,
     topic_key::UNCLEAN_LEADER_ELECTION_ENABLE.name,
     topic_key::FLUSH_MESSAGES.name,
     topic_key::FLUSH_MS.name,
@@ -45,7 +44,13 @@ pub fn inventory(client: &mut Client) -> Result<Inventory> {
         ..Inventory::default()
     };
     read_brokers(client, &mut inventory)?;
-    read_properties(client, &mut inventory)?;
+    if inventory.is_predictable() {
+        read_properties(client, &mut inventory)?;
+    }
+    if !inventory.is_predictable() {
+        inventory.gaps.push(UNKNOWN_SOFTWARE.to_owned());
+        return Ok(inventory);
+    }
     read_eligible_replicas(client, &mut inventory)?;
     find_hidden_topics(client, &mut inventory)?;
     find_hidden_transactions(client, &mut inventory)?;
@@ -136,8 +141,8 @@ fn visit(
     has_transactions: bool,
 ) -> Result<Visit> {
     let (id, address) = (broker.broker_id, address(&broker.host, broker.port));
-    let (is_kafka, state_topics) = client.with_connection(&address, |connection| {
-        Ok((is_kafka(connection, id), Settings::read(connection, id)))
+    let (software, state_topics) = client.with_connection(&address, |connection| {
+        Ok((connection.software(id)?, Settings::read(connection, id)))
     })?;
     let groups = client.retry(|client| {
         let response = client.call(&address, &ListGroupsRequest::default())?;
@@ -154,11 +159,7 @@ fn visit(
         Ok(states.map(|state| state.transactional_id).collect())
     })?;
     Ok(Visit {
-        software: if is_kafka {
-            Software::Kafka
-        } else {
-            Software::Trialog
-        },
+        software,
         state_topics,
         groups: groups
             .map(|group| (group.group_id, group.protocol_type == "share"))
@@ -189,6 +190,13 @@ fn read_properties(client: &mut Client, inventory: &mut Inventory) -> Result<()>
                 code => {
                     let action = format_args!("read the properties of topic {name}");
                     Error::check(code, result.error_message.as_ref(), action)?;
+                    // Whatever its APIs suggest, software without this property has other rules.
+                    if !(result.configs.iter()).any(|config| config.name == MIN_ISR) {
+                        for broker in inventory.brokers.values_mut() {
+                            broker.software = broker.software.and(Some(Software::Unknown));
+                        }
+                        return Ok(());
+                    }
                     if let Some(topic) = inventory.topics.get_mut(name) {
                         topic.properties = properties(&result);
                     }
@@ -271,12 +279,9 @@ fn read_eligible_replicas(client: &mut Client, inventory: &mut Inventory) -> Res
 
 fn find_hidden_topics(client: &mut Client, inventory: &mut Inventory) -> Result<()> {
     let is_known = |name: &str| inventory.topics.contains_key(name);
-    let patterns = trialog_transfer::find_hidden(client, &Selection::default(), &is_known)?;
+    let patterns = view::hidden_topics(client, &Selection::default(), &is_known)?;
     let names = state_topics::ALL.map(|topic| Str::from(topic.name));
-    let response = client.retry(|client| client.metadata(Some(&names), false))?;
-    let topics = response.topics.into_iter();
-    let denied = topics.filter(|topic| topic.error_code == ErrorCode::TOPIC_AUTHORIZATION_FAILED);
-    let denied = Vec::from_iter(denied.filter_map(|topic| topic.name));
+    let denied = Vec::from_iter(view::denied_topics(client, &names)?);
     if !patterns.is_empty() {
         inventory.gaps.push(format!(
             "ACLs may hide topics that match '{}'. Allow Describe on them.",
@@ -292,52 +297,27 @@ fn find_hidden_topics(client: &mut Client, inventory: &mut Inventory) -> Result<
     Ok(())
 }
 
-/// A request by name is denied whether or not the id exists. So one id stands for each ACL, and one
-/// for the ids that no ACL names.
 fn find_hidden_transactions(client: &mut Client, inventory: &mut Inventory) -> Result<()> {
-    let api = ApiKey::DescribeTransactions;
-    let (_, version) = client.retry(|client| client.any_broker_version(api))?;
-    if version.is_none() || !inventory.topics.contains_key(TRANSACTIONS_TOPIC) {
+    if !inventory.topics.contains_key(TRANSACTIONS_TOPIC) {
         return Ok(());
     }
-    let filter = acls::Acl {
-        principal: None,
-        resource_type: ResourceType::TransactionalId as i8,
-        name: None,
-        pattern: ANY,
-        permission: ANY,
-        operation: ANY,
-        host: None,
-    };
-    // It fails without an authorizer, and for a user whom `read_voters` reports.
-    let acls = acls::list(client, &[filter]).unwrap_or_default();
-    let examples = acls.into_iter().filter_map(|acl| match acl.pattern {
-        PREFIXED => Some(format!("{}{UNUSED_SUFFIX}", acl.name?).into()),
-        _ => acl.name,
-    });
-    let examples = BTreeSet::from_iter(examples.chain([UNUSED_SUFFIX.into()]));
-    let request = DescribeTransactionsRequest {
-        transactional_ids: examples.into_iter().collect(),
-        ..Default::default()
-    };
-    let response = client.retry(|client| client.call_any(&request))?;
-    let mut states = response.transaction_states.iter();
-    if states.any(|state| state.error_code == ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED) {
+    if !client.serves(ApiKey::ListTransactions)? {
+        let gap = "The transactional ids are unknown, because the cluster does not serve ListTransactions requests.";
+        inventory.gaps.push(gap.to_owned());
+    } else if !view::hidden_transactional_ids(client)?.is_empty() {
         let gap = "ACLs may hide transactional ids. Allow Describe on them.";
         inventory.gaps.push(gap.to_owned());
     }
     Ok(())
 }
 
-/// This needs what [`read_voters`] needs, which has reported the gap.
 fn read_reassignments(client: &mut Client, inventory: &mut Inventory) {
-    if inventory.voters.is_empty() {
-        return;
-    }
     match client.retry(reassignments::list) {
         Ok(all) => {
             inventory.moving_topics = all.keys().map(|name| name.topic.to_string()).collect();
         }
+        // `read_voters` has reported that gap.
+        Err(error) if error.code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {}
         Err(error) => inventory.gaps.push(format!(
             "The reassignments in progress are unknown: {}.",
             error.message
@@ -351,6 +331,8 @@ fn read_voters(client: &mut Client, inventory: &mut Inventory) {
         Err(error) => {
             let reason = if error.code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
                 "ACLs hide the voters, and may hide groups and topics. Allow Describe on the cluster"
+            } else if matches!(client.serves(ApiKey::DescribeQuorum), Ok(false)) {
+                "The controllers are unknown, because the cluster does not serve DescribeQuorum requests"
             } else {
                 &format!("The voters are unknown: {}", error.message)
             };

@@ -20,6 +20,9 @@ pub fn text(report: &Report<'_>, cluster: &Inventory, flags: &str) -> String {
     let mut sections = vec![headline(cluster)];
     let gaps = report.gaps.iter();
     sections.extend(gaps.map(|gap| paragraph(&format!("INCOMPLETE: {gap}"), 0)));
+    if !cluster.is_predictable() {
+        return sections.join("\n\n");
+    }
     sections.push(overview(&report.failures));
     sections.extend(
         report
@@ -52,6 +55,7 @@ fn headline(cluster: &Inventory) -> String {
             .count()
     };
     let software = match (count(Software::Trialog), count(Software::Kafka)) {
+        _ if !cluster.is_predictable() => "unknown software",
         (1.., 0) => "Trialog",
         (0, 1..) => "Apache Kafka",
         (0, 0) => "unknown software",
