@@ -70,7 +70,7 @@ struct Settings {
     #[arg(short = 't', long, value_name = "ID")]
     cluster_id: Option<String>,
     /// Start a new cluster with this node as its only voter. For a file without controller.quorum.voters. Fails if a bootstrap server
-    /// already has a quorum of this cluster.
+    /// already has a quorum, or another cluster id.
     #[arg(short, long, group = "voters")]
     standalone: bool,
     /// Start a new cluster with these voters, separated by commas. Pass the same list on each of them, and never for a replaced disk.

@@ -1,4 +1,5 @@
-//! Rejects `--standalone` if a bootstrap server already belongs to a quorum of that cluster.
+//! Rejects `--standalone` if a bootstrap server already has a quorum of that cluster, or belongs to
+//! another one. Without `-t`, each node gets a random id, so the latter is the usual mistake.
 //!
 //! A server that is silent, or cannot be logged in to, proves nothing. The node repeats the check at
 //! its first start, where it also meets the nodes that were formatted at the same time.
@@ -11,8 +12,8 @@ use std::time::{Duration, Instant};
 use trialog_client::{Connection, Connector, address};
 use trialog_core::config::Config;
 use trialog_core::ids::Uuid;
-use trialog_core::wire::FetchRequest;
 use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
+use trialog_core::wire::{ErrorCode, FetchRequest};
 
 use crate::exit::Failure;
 
@@ -24,23 +25,40 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The progress of the request to one server.
 enum Progress {
     Accepted,
-    /// The server has responded with this epoch, or has failed to.
-    Done(String, Option<i32>),
+    /// The server has responded, or has failed to.
+    Done(String, Option<Conflict>),
 }
 
-/// Fails if the cluster has a quorum.
+/// Why a server rules out a new quorum.
+enum Conflict {
+    /// It has seen an election of this cluster.
+    Quorum,
+    OtherCluster,
+}
+
+/// Fails if a bootstrap server has a quorum, or another cluster id.
 pub fn require_none(config: &Config, cluster_id: &str) -> Result<(), Failure> {
-    match find(config, cluster_id) {
-        None => Ok(()),
-        Some(server) => Err(Failure::failed(format_args!(
-            "the controller at {server} already has a quorum of cluster {cluster_id}, so --standalone would start a second one. Only the first node of a cluster takes that flag. Format this node with --no-initial-controllers, and start it. Then `trialog cluster add-controller {}` makes it a voter. If the cluster's only voter is lost, see `trialog recover --help`, or start a new cluster with a new id.",
-            config.node_id()
-        ))),
-    }
+    let Some((server, conflict)) = find(config, cluster_id) else {
+        return Ok(());
+    };
+    let (problem, alternative) = match conflict {
+        Conflict::Quorum => (
+            format!("already has a quorum of cluster {cluster_id}"),
+            "If the cluster's only voter is lost, see `trialog recover --help`.",
+        ),
+        Conflict::OtherCluster => (
+            "already belongs to a cluster".to_owned(),
+            "`trialog status` shows that id, and so does meta.properties of its nodes. For a separate cluster, remove that server from controller.quorum.bootstrap.servers.",
+        ),
+    };
+    Err(Failure::failed(format_args!(
+        "the controller at {server} {problem}, so --standalone would start a second one. Only the first node of a cluster takes that flag. Format this node with --no-initial-controllers and -t with the cluster's id, and start it. Then `trialog cluster add-controller {}` makes it a voter. {alternative}",
+        config.node_id()
+    )))
 }
 
-/// The address of a server that has seen an election.
-fn find(config: &Config, cluster_id: &str) -> Option<String> {
+/// The address of the first server with a conflict.
+fn find(config: &Config, cluster_id: &str) -> Option<(String, Conflict)> {
     // A machine may get its certificates only after it is formatted.
     let connector = Arc::new(Connector::of_node(config).ok()?);
     let (sender, receiver) = mpsc::channel();
@@ -50,8 +68,8 @@ fn find(config: &Config, cluster_id: &str) -> Option<String> {
         thread::spawn(move || {
             TcpStream::connect(&server).ok()?;
             sender.send(Progress::Accepted).ok()?;
-            let epoch = epoch(&server, &connector, &request);
-            sender.send(Progress::Done(server, epoch)).ok()
+            let conflict = query(&server, &connector, &request);
+            sender.send(Progress::Done(server, conflict)).ok()
         });
     }
     drop(sender);
@@ -66,7 +84,7 @@ fn find(config: &Config, cluster_id: &str) -> Option<String> {
         let left = timeout.saturating_sub(started.elapsed());
         match receiver.recv_timeout(left).ok()? {
             Progress::Accepted => in_flight += 1,
-            Progress::Done(server, epoch) if epoch > Some(0) => return Some(server),
+            Progress::Done(server, Some(conflict)) => return Some((server, conflict)),
             Progress::Done(..) => in_flight -= 1,
         }
     }
@@ -91,9 +109,12 @@ fn request(cluster_id: &str) -> FetchRequest {
     }
 }
 
-fn epoch(server: &str, connector: &Arc<Connector>, request: &FetchRequest) -> Option<i32> {
+fn query(server: &str, connector: &Arc<Connector>, request: &FetchRequest) -> Option<Conflict> {
     let mut connection = Connection::open(server, connector, RESPONSE_TIMEOUT).ok()?;
     let response = connection.call(request).ok()?;
+    if response.error_code == ErrorCode::INCONSISTENT_CLUSTER_ID {
+        return Some(Conflict::OtherCluster);
+    }
     let partition = response.responses.first()?.partitions.first()?;
-    Some(partition.current_leader.leader_epoch)
+    (partition.current_leader.leader_epoch > 0).then_some(Conflict::Quorum)
 }

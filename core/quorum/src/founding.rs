@@ -1,11 +1,13 @@
-//! Keeps a node that was formatted with `--standalone` from starting a second quorum of its cluster.
+//! Keeps a node that was formatted with `--standalone` from starting a quorum beside that of its
+//! bootstrap servers.
 //!
 //! Before its first epoch, the only voter sends a pre-vote to each other bootstrap server, and serves
-//! theirs. The request names its cluster, so a server of another cluster rejects it.
+//! theirs. The request names no cluster: nodes that were formatted without `-t` each have a random
+//! id, but list each other because they are meant to be one cluster.
 //!
 //! | The server | This node |
 //! |---|---|
-//! | has seen an epoch, so the cluster has a quorum | exits |
+//! | has seen an epoch, so it belongs to a quorum | exits |
 //! | is starting too | repeats the request, until that server has exited or leads |
 //! | sends such a request itself, and has a lower id | exits |
 //! | waits to join, is this node under another name, or is silent | leads |
@@ -93,7 +95,7 @@ impl Quorum {
         let connecting = Probe::Connecting(cx.now.mono + timeout);
         for server in servers {
             self.founding.servers.insert(server, connecting);
-            self.probe(cx, store, server);
+            self.probe(cx, server);
         }
     }
 
@@ -110,7 +112,7 @@ impl Quorum {
                 Probe::Connecting(_) if self.peers.is_connected(server) => Probe::Sent,
                 Probe::Connecting(until) if until <= now => continue,
                 Probe::Due(at) if at <= now => {
-                    self.probe(cx, store, server);
+                    self.probe(cx, server);
                     Probe::Sent
                 }
                 Probe::Connecting(_) | Probe::Sent | Probe::Due(_) => probe,
@@ -171,7 +173,7 @@ impl Quorum {
         ErrorCode::BROKER_NOT_AVAILABLE
     }
 
-    fn probe<L: MetadataLog>(&mut self, cx: &mut Cx, store: &L, server: NodeId) {
+    fn probe(&mut self, cx: &mut Cx, server: NodeId) {
         let local = self.replica_key();
         let partition = vote_request::PartitionData {
             replica_id: local.id.0,
@@ -180,7 +182,7 @@ impl Quorum {
             ..Default::default()
         };
         let request = VoteRequest {
-            cluster_id: store.cluster_id(),
+            cluster_id: None,
             voter_id: NodeId::NONE.0,
             topics: vec![vote_request::TopicData {
                 topic_name: Str::from_static(TOPIC),
@@ -215,8 +217,9 @@ fn other_servers(config: &QuorumConfig) -> impl Iterator<Item = NodeId> {
 fn second_quorum(cause: &str) -> String {
     format!(
         "this node was formatted with --standalone to start the quorum of its cluster, but {cause}. Only one node of a cluster takes that flag. \
-         This node has stored nothing yet: empty its log directories, format them with --no-initial-controllers, and start it. \
+         This node has stored nothing yet: empty its log directories, format them with --no-initial-controllers and -t with that cluster's id, and start it. \
          Then `trialog cluster add-controller` makes it a voter. \
-         If the cluster's only voter is lost, see `trialog recover --help`, or start a new cluster with a new id"
+         For a separate cluster, remove the other nodes from controller.quorum.bootstrap.servers, and format again. \
+         If the cluster's only voter is lost, see `trialog recover --help`"
     )
 }

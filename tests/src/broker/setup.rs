@@ -302,7 +302,8 @@ impl Setup {
         self.binary.clone().unwrap_or_else(binary)
     }
 
-    fn config(&self) -> PathBuf {
+    /// Writes its properties, and returns the path of that file.
+    pub fn config(&self) -> PathBuf {
         let path = self.home.join("server.properties");
         let text: String = self
             .properties

@@ -1,11 +1,11 @@
-//! Several nodes of one cluster that are formatted with `--standalone`.
+//! Several nodes that list each other, and are formatted with `--standalone`.
 
 use std::net::TcpListener;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use trialog_tests::broker::{Kind, Setup};
-use trialog_tests::cli::Cli;
+use trialog_tests::cli::{Cli, trialog};
 use trialog_tests::cluster::TIMEOUT;
 use trialog_tests::tls;
 
@@ -75,13 +75,45 @@ fn a_running_quorum_rejects_the_format_and_the_first_start_of_another() {
     Cli(third.bootstrap()).text("topic create t --replication-factor 2");
 }
 
+/// Formats the node as the package's instructions do, with a random cluster id.
+fn format_without_id(node: &Setup) -> Result<(), String> {
+    let file = node.config().display().to_string();
+    let outcome = trialog(&["format", "--standalone", "-c", &file]);
+    (outcome.code == 0).then_some(()).ok_or(outcome.text())
+}
+
+#[test]
+fn a_cluster_with_another_id_rejects_the_format_and_the_first_start_too() {
+    let home = tempfile::tempdir().expect("a home");
+    let nodes = [1, 2, 3].map(|id| setup(home.path(), id));
+    let servers = servers(&nodes);
+    let [first, second, third] = nodes.each_ref().map(|node| standalone(node, &servers));
+    format_without_id(&first).expect("all servers are silent");
+    format_without_id(&third).expect("all servers are silent");
+    let _running = third.start();
+
+    let error = format_without_id(&second).expect_err("rejected");
+    assert!(error.contains("already belongs to a cluster"), "{error}");
+    assert!(error.contains(REMEDY), "{error}");
+    assert!(!second.data().join("meta.properties").exists());
+    let error = first.try_start(TIMEOUT).err().expect("rejected");
+    assert!(error.contains("has one"), "{error}");
+
+    // A node that lists only itself is a separate cluster.
+    let separate = standalone(&nodes[1], &nodes[1].controllers());
+    format_without_id(&separate).expect("it lists no other node");
+    let _separate = separate.start();
+}
+
 #[test]
 fn one_of_three_nodes_that_start_together_runs() {
     let home = tempfile::tempdir().expect("a home");
     let nodes = [1, 2, 3].map(|id| setup(home.path(), id));
     let servers = servers(&nodes);
     let nodes = nodes.map(|node| standalone(&node, &servers));
-    nodes.iter().for_each(Setup::format);
+    // Two have the same cluster id, and one has another.
+    nodes[..2].iter().for_each(Setup::format);
+    format_without_id(&nodes[2]).expect("all servers are silent");
     let results = std::thread::scope(|scope| {
         let starts = (nodes.each_ref()).map(|node| scope.spawn(|| node.try_start(TIMEOUT)));
         starts.map(|start| start.join().expect("no panic"))
