@@ -206,6 +206,9 @@ pub struct LogDirBoot {
     pub path: String,
     /// Survives reboots and renames, but changes when the directory's files are copied. 0 if unknown.
     pub fingerprint: u64,
+    /// When the directory's files were created or copied, by the file system's account. It stays
+    /// where inode numbers, and so the fingerprint, change at a mount. 0 if unknown.
+    pub created_ns: u64,
     /// The file system shows that files of the node were replaced by copies.
     pub copied: bool,
 }

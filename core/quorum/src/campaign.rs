@@ -50,11 +50,8 @@ impl Quorum {
         let me = self.config.node_id;
         // Such a node still sends pre-votes, which report its log end to the others.
         let end = self.log_end(store);
-        // A node can become the only voter during its survey, which no report then ends.
-        let awaits_reports = self.is_surveying() && !self.is_alone();
         let is_unfit = !pre
-            && (awaits_reports
-                || self.state.is_below_survey(end)
+            && (self.is_vote_suspended(cx, end)
                 || self.reports.withholds_vote(cx, &self.membership, end));
         if self.is_storing_snapshot() || self.log.is_truncating() || is_unfit {
             // Wait for a leader instead.

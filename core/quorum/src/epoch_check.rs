@@ -8,8 +8,10 @@
 //! candidate that had B's vote would report a later one. A voter may stay down, so the check also
 //! ends when a deposed leader must have resigned for lack of fetches.
 //!
-//! In a dynamic quorum, B may have voted for a new voter that its own log does not list. No reports
-//! rule that out, so B always waits for the resignation there.
+//! In a dynamic quorum, B may have voted for a new voter that its own log does not list yet. That
+//! voter has every record of A before its addition, so B may confirm those. B therefore repeats the
+//! check before each fetch, with the voters of every set that it does not know to be superseded. A
+//! node that none of those sets lists needs no check, so a new controller fetches at once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +19,7 @@ use std::time::Duration;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_base::time::Instant;
-use trialog_wire::ids::{LeaderEpoch, NodeId};
+use trialog_wire::ids::{LeaderEpoch, NodeId, Offset};
 
 use super::membership::Membership;
 use crate::instrumentation::Mutant;
@@ -27,6 +29,7 @@ const RESIGNATION_TIMEOUTS: u32 = 2;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct EpochCheck {
+    /// Since when this node has withheld its fetches.
     started_at: Option<Instant>,
     /// The last epoch that each node has reported to this process.
     reported: BTreeMap<NodeId, LeaderEpoch>,
@@ -42,23 +45,29 @@ impl EpochCheck {
         self.reported.insert(node, epoch);
     }
 
-    /// Ends the check and returns true if this node may fetch from `leader`.
-    pub fn try_finish(
+    /// Whether this node may send its next Fetch to `leader`.
+    pub fn permits_fetch(
         &mut self,
         cx: &mut Cx,
         fetch_timeout: Duration,
         membership: &Membership,
+        high_watermark: Offset,
         (epoch, leader): (LeaderEpoch, NodeId),
     ) -> bool {
         let now = cx.now.mono;
         let waited = now.since(*self.started_at.get_or_insert(now));
-        let mut others = membership.other_voters().into_iter().map(|voter| voter.id);
-        let is_confirmed = others.all(|id| id == leader || self.reported.get(&id) == Some(&epoch));
-        let is_static = membership.kraft_version() == 0;
-        self.is_over =
-            waited >= fetch_timeout * RESIGNATION_TIMEOUTS || (is_confirmed && is_static);
-        mutate!(cx.mutants, Mutant::ConfirmEpochWithListedVoters if is_confirmed && !self.is_over
+        self.is_over = waited >= fetch_timeout * RESIGNATION_TIMEOUTS;
+        let is_confirmed = !membership.may_campaign(high_watermark)
+            || membership
+                .other_voters_since(high_watermark)
+                .all(|id| id == leader || self.reported.get(&id) == Some(&epoch));
+        mutate!(cx.mutants, Mutant::ConfirmEpochWithListedVoters
+            if is_confirmed && !self.is_over && membership.kraft_version() > 0
             => self.is_over = true);
-        self.is_over
+        if is_confirmed {
+            // The fetch keeps the leader in office.
+            self.started_at = None;
+        }
+        is_confirmed || self.is_over
     }
 }

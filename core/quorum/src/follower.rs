@@ -180,20 +180,19 @@ impl Quorum {
         if is_truncating {
             return;
         }
-        if self.state.is_lacking() && following.is_caught_up {
-            self.state.on_caught_up();
-            return self.save(cx, store);
-        }
+        let is_caught_up = following.is_caught_up;
         let (leader, epoch, from) = (following.leader, self.state.epoch(), self.log.end());
         if self.is_checking_epoch(cx) {
-            let timeout = self.config.fetch_timeout;
-            if !self
-                .epoch_check
-                .try_finish(cx, timeout, &self.membership, (epoch, leader))
-            {
+            let (timeout, committed) = (self.config.fetch_timeout, self.log.high_watermark());
+            let check = &mut self.epoch_check;
+            if !check.permits_fetch(cx, timeout, &self.membership, committed, (epoch, leader)) {
                 self.seek_leader(cx, store);
                 return self.reschedule_fetch(self.search.next_at());
             }
+        }
+        if self.state.is_lacking() && is_caught_up {
+            self.state.on_caught_up();
+            return self.save(cx, store);
         }
         if self.request_witness(cx, store) {
             return;
@@ -229,8 +228,7 @@ impl Quorum {
 
     /// Could this node have forgotten a vote in a later epoch? `epoch_check` has the rule.
     pub(super) fn is_checking_epoch(&self, cx: &mut Cx) -> bool {
-        let is_checking =
-            self.config.is_controller && self.state.is_lacking() && !self.epoch_check.is_over();
+        let is_checking = self.is_surveying() && !self.epoch_check.is_over();
         mutate!(cx.mutants, Mutant::FetchAfterForgottenVote => let is_checking = false);
         is_checking
     }

@@ -57,6 +57,8 @@ trialog_base::mutants! {
     RequestPreVoteOnce,
     CampaignAgainstLiveLeader,
     StartSecondQuorum,
+    TrustFormattedVoter,
+    TrustRestoredVotes,
 }
 
 trialog_base::marks! {

@@ -211,7 +211,7 @@ pub struct Quorum {
     head_start: suspicion::HeadStart,
     addition: Addition,
     bootstrap: Vec<MetadataRecord>,
-    /// A warning about why this node cannot vote or be elected has been logged.
+    /// A warning about why this node cannot be elected has been logged.
     warned: bool,
     /// When the next chunk of startup or replay is due.
     resume_at: Option<Instant>,

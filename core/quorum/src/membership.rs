@@ -106,6 +106,13 @@ impl Membership {
         keys.filter(|key| key.id != self.local.id).collect()
     }
 
+    /// The other nodes in the set at `high_watermark` and in all later ones, with repetitions.
+    pub fn other_voters_since(&self, high_watermark: Offset) -> impl Iterator<Item = NodeId> {
+        let sets = self.history.since(high_watermark);
+        let ids = sets.flat_map(|entry| entry.voters.keys().map(|key| key.id));
+        ids.filter(|id| *id != self.local.id)
+    }
+
     /// May this node start an election? A removed voter may until it knows that its removal is committed, because it could be the only
     /// node with that record (Ongaro's dissertation, section 4.2.2).
     pub fn may_campaign(&self, high_watermark: Offset) -> bool {

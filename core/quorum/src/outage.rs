@@ -77,8 +77,10 @@ impl Quorum {
             sentences.extend(problem);
         }
         let (all, needed) = (self.voters().len(), self.voters().majority());
-        if self.log.end() == Offset(0) {
-            sentences.push("This node has no metadata yet. If it has a new disk, it cannot vote until it has caught up with an active controller.".to_owned());
+        if self.is_majority_blank() && self.reports.has_records() {
+            sentences.push("A majority of the voters has no metadata, so they elect no leader. If they have lost their disks, stop all nodes and run `trialog recover` on the one with the longest metadata log. To add controllers to a cluster, use `trialog cluster upgrade-quorum` and `trialog cluster add-controller`.".to_owned());
+        } else if self.log.end() == Offset(0) {
+            sentences.push("This node has no metadata yet. If it has a new disk, it cannot vote until it has caught up with an active controller. Start the other voters. If they cannot return, stop all nodes and run `trialog recover` on the one with the longest metadata log.".to_owned());
         } else if all > 0 && all - missing < needed {
             sentences.push(format!(
                 "An election needs {needed} of the {all} voters, with their disks and at these addresses. If they cannot return, stop all nodes and run `trialog recover` on the one with the longest metadata log; this node's ends at offset {}.",
@@ -92,14 +94,14 @@ impl Quorum {
                     .map(NodeId::to_string),
             );
             sentences.push(format!(
-                "This node has lost quorum-state, and votes again only when all other voters run; it waits for {}. If a voter cannot return, stop all nodes and run `trialog recover` on the one with the longest metadata log.",
+                "This node was restored or has lost quorum-state, and votes again only when all other voters run; it waits for {}. If a voter cannot return, stop all nodes and run `trialog recover` on the one with the longest metadata log.",
                 voters.join(", ")
             ));
         } else if self.is_voter() && !self.reports.awaited(&self.membership).is_empty() {
             sentences.push("This node has restarted, and waits up to trialog.leader.verification.timeout.ms to compare its metadata log with those of the other voters.".to_owned());
         } else {
             sentences.push(
-                "Check that a majority of the controllers is running, and read their logs."
+                "Check that a majority of the controllers is running, and read their logs: a restored voter waits for all others."
                     .to_owned(),
             );
         }

@@ -162,7 +162,7 @@ impl Quorum {
         }
         let is_dynamic = self.kraft_version() > 0;
         self.state
-            .assess_missing_state(cx, store, &self.log, &self.membership, log_end);
+            .assess_vote_record(cx, store, &self.log, &self.membership, log_end);
         mutate!(cx.mutants, Mutant::ForgetCommittedMetadata
             if log_end > self.log.high_watermark() && !self.is_alone()
             => self.divergence = divergence::Divergence::default());

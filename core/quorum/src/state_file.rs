@@ -105,6 +105,10 @@ pub(super) struct VoteCopy {
     pub state: QuorumState,
     /// The fingerprint of the log directory in which it was written.
     pub fingerprint: u64,
+    /// When the files of that directory were created. Releases before 0.9.0 did not record it.
+    pub created_ns: Option<u64>,
+    /// A start has found the directory restored, and `quorum-state` may still be the backup's.
+    pub is_restored: bool,
     /// This voter elects no shorter log.
     pub min_log_end: Option<LogEnd>,
 }
@@ -125,8 +129,10 @@ impl VoteCopy {
             epoch: LeaderEpoch::NONE,
             offset: Offset(-1),
         });
+        let created = self.created_ns.map(|ns| format!("\"createdNs\":{ns},"));
+        let (created, restored) = (created.unwrap_or_default(), self.is_restored);
         format!(
-            "{state}\n{{\"version\":0,\"fingerprint\":{fingerprint},\"minLogEpoch\":{epoch},\"minLogEnd\":{offset}}}\n"
+            "{state}\n{{\"version\":0,\"fingerprint\":{fingerprint},{created}\"restored\":{restored},\"minLogEpoch\":{epoch},\"minLogEnd\":{offset}}}\n"
         )
     }
 
@@ -139,6 +145,8 @@ impl VoteCopy {
         (find("version")? == "0").then_some(VoteCopy {
             state: QuorumState::parse(text).ok()?,
             fingerprint: find("fingerprint")?.parse().ok()?,
+            created_ns: find("createdNs").and_then(|ns| ns.parse().ok()),
+            is_restored: find("restored") == Some("true"),
             min_log_end: (offset >= Offset(0)).then_some(LogEnd { epoch, offset }),
         })
     }

@@ -44,6 +44,9 @@ pub(super) struct StateWriter {
     /// The result of the survey: this node elects no shorter log, not even its own. The copy keeps
     /// it across restarts, so it can hold with any `record`.
     min_log_end: Option<LogEnd>,
+    /// The `quorum-state` on disk is from a backup. The copy says so until that file is replaced,
+    /// because the next start may no longer see the signs of the restore.
+    is_file_restored: bool,
     /// The writes of `quorum-state` and its copy that are in progress.
     saving: Vec<ReadId>,
     /// `state` has changed since those writes began.
@@ -64,6 +67,7 @@ impl StateWriter {
             record: VoteRecord::Blank,
             copy: CopyStatus::Unneeded,
             min_log_end: None,
+            is_file_restored: false,
             saving: Vec::new(),
             unsaved: false,
             held: Vec::new(),
@@ -177,6 +181,9 @@ impl StateWriter {
         if self.is_saving() {
             SaveProgress::Pending
         } else if std::mem::take(&mut self.unsaved) {
+            SaveProgress::Outdated
+        } else if self.is_file_restored && !self.record.is_lacking() {
+            self.is_file_restored = false;
             SaveProgress::Outdated
         } else {
             SaveProgress::Synced(std::mem::take(&mut self.held))

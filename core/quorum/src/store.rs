@@ -15,8 +15,10 @@ use super::LogEnd;
 pub struct DirectoryOrigin {
     /// Changes when the directory's files are copied; 0 if unknown.
     pub fingerprint: u64,
-    /// The log store has found the directory to be a copy.
-    pub is_copy: bool,
+    /// When its files were created or copied; 0 if unknown.
+    pub created_ns: u64,
+    /// The times of its files show that they are copies.
+    pub has_copied_files: bool,
     /// `trialog-incarnations` names a broker incarnation.
     pub lists_incarnations: bool,
 }
@@ -142,7 +144,8 @@ impl MetadataLog for LogStore {
         };
         DirectoryOrigin {
             fingerprint: self.fingerprint(dir),
-            is_copy: self.is_copied_directory(dir),
+            created_ns: self.created_ns(dir),
+            has_copied_files: self.has_copied_files(dir),
             lists_incarnations: self.lists_incarnations(dir),
         }
     }

@@ -1,9 +1,14 @@
-//! The survey of a voter that has lost the record of its votes: how the other voters' log ends
-//! reach it, and which epochs it skips afterwards. `lost_state` has the rules and their proof.
+//! Suspends the vote of a voter that may have forgotten votes or records, and runs its survey: how
+//! the other voters' log ends reach it, and which epochs it skips afterwards. `lost_state` has the
+//! rule and its proof.
+//!
+//! A blank voter cannot know whether it is new. So it may elect a candidate whose log is empty too,
+//! unless a voter has reported records. That takes a majority of empty logs: a new cluster, or one
+//! that has lost its quorum anyway. In a static quorum such a candidate needs every vote.
 
 use trialog_base::io::Cx;
 use trialog_base::mutate;
-use trialog_wire::ids::{LeaderEpoch, NodeId};
+use trialog_wire::ids::{LeaderEpoch, NodeId, Offset};
 
 use super::epochs::EPOCH_LIMIT;
 use super::log_end::{LogEnd, SyncedLogEnd};
@@ -18,9 +23,33 @@ use crate::instrumentation::Mutant;
 const FORGOTTEN_EPOCHS_MAX: i32 = 1_000;
 
 impl Quorum {
-    /// Does this node have metadata, but no record of its votes?
+    /// May this controller have forgotten votes or records?
     pub(super) fn is_surveying(&self) -> bool {
-        self.state.is_surveying(&self.log, &self.membership)
+        self.config.is_controller && self.state.is_lacking()
+    }
+
+    /// Whether what this node may have forgotten forbids its vote for a log that ends at `end`, which
+    /// may be its own.
+    pub(super) fn is_vote_suspended(&self, cx: &mut Cx, end: LogEnd) -> bool {
+        let begins_cluster =
+            self.has_blank_log() && end.offset == Offset(0) && !self.reports.has_records();
+        // A node can become the only voter during its survey, which no report then ends.
+        let awaits_reports = self.is_surveying() && !begins_cluster && !self.is_alone();
+        mutate!(cx.mutants, Mutant::VoteWithBlankDisk if self.has_blank_log()
+            => let awaits_reports = false);
+        awaits_reports || self.state.is_below_survey(end)
+    }
+
+    fn has_blank_log(&self) -> bool {
+        self.state.is_blank() && self.log.end() == Offset(0)
+    }
+
+    /// Whether a majority of the voters, this blank one included, is known to have empty logs. They
+    /// may have been the only ones with a committed record, so no survey can clear them.
+    pub(super) fn is_majority_blank(&self) -> bool {
+        let others = self.membership.other_voters().into_iter();
+        let empty = others.filter(|voter| self.reports.has_empty_log(voter.id));
+        self.has_blank_log() && self.is_voter() && empty.count() + 1 >= self.voters().majority()
     }
 
     /// Records that the log of `voter` ends at or before `end`. This node must already be in that voter's epoch, or a later one.
@@ -39,7 +68,9 @@ impl Quorum {
         let Some(log) = self.log.id().filter(|_| self.is_surveying()) else {
             return;
         };
-        if !self.reports.unreported(&self.membership).is_empty() {
+        let is_complete = self.reports.unreported(&self.membership).is_empty();
+        // The write that records a restore must end first. The voters repeat their reports.
+        if !is_complete || self.is_majority_blank() || self.is_saving() {
             return;
         }
         mutate!(cx.mutants, Mutant::AwaitLeaderWithoutState => return);

@@ -118,6 +118,11 @@ impl VoterReports {
         self.ends.values().copied().max()
     }
 
+    /// Has any voter reported a log with records?
+    pub fn has_records(&self) -> bool {
+        self.ends.values().any(|end| end.get().offset > Offset(0))
+    }
+
     pub fn has_empty_log(&self, voter: NodeId) -> bool {
         self.ends
             .get(&voter)

@@ -1,21 +1,16 @@
 //! Decides whether this voter grants a vote or a pre-vote (KIP-595, KIP-996). `campaign` has the
 //! candidate's side.
 //!
-//! A static voter whose disk was replaced must not elect a leader that lacks committed records. So
-//! a voter without `quorum-state` and with an empty log votes only for a candidate with an empty
-//! log, and such a candidate needs every vote. The first leader of a new cluster is thus elected by
-//! all its voters, each of which then has the file. `lost_state` has the rules for a voter that has
-//! records but lacks the file.
+//! `survey` decides for a voter that may have forgotten votes or records.
 //!
-//! In a dynamic quorum a request names its voter's directory instead, and a node votes for and
+//! In a dynamic quorum a request names its voter's directory, and a node votes for and
 //! follows nodes that its own log does not list yet (KIP-853).
 
 use trialog_base::decision::Subject;
-use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
 use trialog_base::trigger::Trigger;
 use trialog_base::{decision, invariant, mutate};
-use trialog_wire::ids::{LeaderEpoch, NodeId, Offset};
+use trialog_wire::ids::{LeaderEpoch, NodeId};
 use trialog_wire::{ErrorCode, Str, VoteRequest, VoteResponse, vote_response};
 
 use super::epochs::EPOCH_LIMIT;
@@ -167,23 +162,11 @@ impl Quorum {
         if pre && end == local_end && self.has_precedence_over(cx, candidate.id) {
             return Some("it has the same log, and takes precedence");
         }
-        if self.is_surveying() || self.state.is_below_survey(end) {
-            return Some("it has lost its state, and the candidate may lack committed records");
+        if self.is_vote_suspended(cx, end) {
+            return Some("it may have forgotten records that the candidate lacks");
         }
         if self.reports.withholds_vote(cx, &self.membership, end) {
             return Some("another voter's log is longer, or not known yet");
-        }
-        if self.state.is_lacking() && end.offset > Offset(0) {
-            mutate!(cx.mutants, Mutant::VoteWithBlankDisk => return None);
-            if !std::mem::replace(&mut self.warned, true) {
-                let candidate = candidate.id;
-                let message = format!(
-                    "cannot vote for controller {candidate}: this node has no quorum-state and an empty metadata log, and has not caught up. Start a majority of the controllers that have metadata. To add controllers to a cluster, use `trialog cluster upgrade-quorum` and `trialog cluster add-controller`"
-                );
-                let level = Level::Warn;
-                cx.out.event(Event::Note { level, message });
-            }
-            return Some("its disk is blank, and the candidate has records");
         }
         None
     }

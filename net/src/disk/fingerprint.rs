@@ -4,11 +4,16 @@
 use std::fs::{self, Metadata};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use trialog_core::ids::DirId;
 use trialog_core::io::LogDirBoot;
 use trialog_core::log::format::journal_link::{self, JournalLink};
+use trialog_core::log::format::names::METADATA_LOG;
+use trialog_core::quorum::state_file;
+
+/// FAT rounds modification times down to this, but not birth times.
+const TIME_GRANULARITY_MAX: Duration = Duration::from_secs(2);
 
 /// Describes the log directory at `path` to a node that is about to start.
 #[must_use]
@@ -17,8 +22,11 @@ pub fn describe(dir: DirId, path: &Path, journal_dir: Option<&Path>) -> LogDirBo
     LogDirBoot {
         dir,
         path: path.display().to_string(),
-        fingerprint: properties.map_or(0, |file| fingerprint(&file)),
-        copied: has_copied_journal(path) || has_copied_linked_journal(path, journal_dir),
+        fingerprint: properties.as_ref().map_or(0, fingerprint),
+        created_ns: properties.as_ref().map_or(0, created_ns),
+        copied: has_copied_journal(path)
+            || has_copied_linked_journal(path, journal_dir)
+            || has_copied_quorum_state(path),
     }
 }
 
@@ -27,6 +35,30 @@ fn fingerprint(file: &Metadata) -> u64 {
     let created = file.created().unwrap_or(UNIX_EPOCH);
     let created = created.duration_since(UNIX_EPOCH).unwrap_or_default();
     (created.as_secs() << 30 | u64::from(created.subsec_nanos())) ^ file.ino().reverse_bits()
+}
+
+/// The birth time, or else the change time. No tool can give a copy either of them.
+fn created_ns(file: &Metadata) -> u64 {
+    let birth = file.created().unwrap_or(UNIX_EPOCH);
+    let birth = birth.duration_since(UNIX_EPOCH).unwrap_or_default();
+    let time = if birth.is_zero() {
+        Duration::from_secs(file.ctime().unsigned_abs())
+            .saturating_add(Duration::from_nanos(file.ctime_nsec().unsigned_abs()))
+    } else {
+        birth
+    };
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
+}
+
+/// A backup of a stopped node has no journal. But every start replaces `quorum-state`, so a restore
+/// over the existing files leaves one that was modified before it was created.
+fn has_copied_quorum_state(path: &Path) -> bool {
+    let file = fs::metadata(path.join(METADATA_LOG).join(state_file::FILE_NAME));
+    let times = file.and_then(|file| Ok((file.created()?, file.modified()?)));
+    times.is_ok_and(|(created, modified)| {
+        let age = created.duration_since(modified);
+        age.is_ok_and(|age| age > TIME_GRANULARITY_MAX)
+    })
 }
 
 /// rsync may skip `meta.properties`, which rarely changes, but replaces the journal, which changes with every sync. Earlier releases
@@ -69,6 +101,23 @@ mod tests {
         fs::rename(&original, &renamed)?;
         assert_eq!(describe(DirId(0), &renamed, None).fingerprint, before);
         assert_ne!(describe(DirId(0), &copy, None).fingerprint, before);
+        Ok(())
+    }
+
+    #[test]
+    fn a_quorum_state_modified_before_its_creation_is_a_copy() -> std::io::Result<()> {
+        let home = tempfile::tempdir()?;
+        let log = home.path().join(METADATA_LOG);
+        fs::create_dir(&log)?;
+        let state = fs::File::create(log.join(state_file::FILE_NAME))?;
+        state.set_modified(state.metadata()?.modified()? - TIME_GRANULARITY_MAX / 2)?;
+        assert!(!describe(DirId(0), home.path(), None).copied);
+        state.set_modified(UNIX_EPOCH)?;
+        let has_birth_times = state.metadata()?.created().is_ok();
+        assert_eq!(
+            describe(DirId(0), home.path(), None).copied,
+            has_birth_times
+        );
         Ok(())
     }
 

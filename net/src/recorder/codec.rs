@@ -509,7 +509,7 @@ macro_rules! enums {
 structures! {
     Origin { version, payloads, properties, seed, boot }
     JournalDirBoot { dir, path }
-    LogDirBoot { dir, path, fingerprint, copied }
+    LogDirBoot { dir, path, fingerprint, created_ns, copied }
     ListenerBoot { name, host, port }
     BudgetUsage { budget, limit_bytes, used_bytes, waiting, waiting_since }
     Token { component, slot, generation }

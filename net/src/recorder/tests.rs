@@ -242,6 +242,7 @@ fn boot() -> Boot {
             dir: DirId(0),
             path: "/data".into(),
             fingerprint: 0,
+            created_ns: 0,
             copied: false,
         }],
         listeners: vec![ListenerBoot {

@@ -127,6 +127,8 @@ pub struct Machine {
     pub disk: Disk,
     /// The fingerprint of its log directories, which changes when they are replaced, or restored from a file copy.
     pub fingerprint: u64,
+    /// Stands for the birth time of their files. A change of the inode numbers alone keeps it.
+    created_ns: u64,
     /// Its clocks.
     pub clock: Clock,
     /// The number of the current incarnation. Events for an earlier one are dropped.
@@ -419,6 +421,7 @@ impl Machine {
             features: &[],
             clock: Clock::new(hardware.skew_ms, hardware.drift_ppm),
             fingerprint: 1,
+            created_ns: 1,
             incarnation: 0,
             paused_until: 0,
             slow_until: 0,
@@ -468,7 +471,20 @@ impl Machine {
             });
         }
         self.disks_replaced += 1;
+        self.renew_files();
+        self.format(self.features);
+        self.disk.note_fault();
+    }
+
+    /// Its files get new inodes and birth times, as by a format or a file copy.
+    pub fn renew_files(&mut self) {
         self.fingerprint += 1;
+        self.created_ns += 1;
+    }
+
+    /// Its disks are emptied, and formatted with the same flags and directory ids as before.
+    pub fn reformat(&mut self) {
+        self.renew_files();
         self.format(self.features);
         self.disk.note_fault();
     }
@@ -667,6 +683,7 @@ impl Machine {
                 dir,
                 path: path(nth),
                 fingerprint: self.fingerprint,
+                created_ns: self.created_ns,
                 copied: false,
             })
             .collect();

@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use trialog_core::ids::{Offset, Uuid};
+use trialog_core::ids::Offset;
 use trialog_core::quorum::{Quorum, ReplicaKey, state_file};
 use trialog_core::time::Instant;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_harness::Checked;
 
 use crate::corruption::Corruption;
-use crate::log::MemoryLog;
 use crate::process::record;
 use crate::setup::{FETCH_TIMEOUT, node_id, voter};
 use crate::world::World;
@@ -49,6 +48,8 @@ pub const TABLE: &[(Action, usize, u64)] = &[
     (World::fail_snapshot_writes, 3, 6),
     (World::send_invalid_request, 4, 8),
     (World::interrupt_truncation, 2, 4),
+    (World::forget_records, 4, 3),
+    (World::renumber_inodes, 2, 4),
 ];
 
 impl World {
@@ -98,12 +99,14 @@ impl World {
         }
     }
 
-    /// Whether a node still has the disk of this voter.
+    /// Whether a node still has the disk of this voter, and has not lost its metadata log.
     pub fn has_disk(&self, voter: ReplicaKey) -> bool {
-        voter.matches(self.disks[voter.id.0 as usize - 1].key())
+        let disk = &self.disks[voter.id.0 as usize - 1];
+        let is_emptied = self.setup.is_dynamic && self.has_lost_files && disk.files.is_empty();
+        voter.matches(disk.key()) && !is_emptied
     }
 
-    fn any_leader(&mut self) -> Option<usize> {
+    pub fn any_leader(&mut self) -> Option<usize> {
         let leaders = Vec::from_iter(self.leaders().map(|(node, _)| node));
         self.runtime.draws.choose(leaders)
     }
@@ -179,7 +182,7 @@ impl World {
         self.call(leader, |process, cx, _| process.quorum.resign(cx))
     }
 
-    fn lose_power(&mut self, node: usize) -> Checked {
+    pub fn lose_power(&mut self, node: usize) -> Checked {
         let until = self.begin_fault(node, "loses power");
         self.crash(node, until);
         Ok(())
@@ -506,32 +509,6 @@ impl World {
             self.call(leader, |process, cx, log| {
                 drop(process.quorum.remove_voter(cx, log, key))
             })?;
-        }
-        Ok(())
-    }
-
-    /// Once in a run, one of three or more voters gets an empty disk.
-    fn replace_disk(&mut self, node: usize) -> Checked {
-        let Some(leader) = self.any_leader().and_then(|leader| self.quorum(leader)) else {
-            return Ok(());
-        };
-        let is_settled = (0..self.setup.controllers).all(|other| {
-            self.disks[other].files.contains_key(state_file::COPY_NAME)
-                && self.quorum(other).is_some_and(|quorum| {
-                    (quorum.epoch(), quorum.committed_voters()) == (leader.epoch(), leader.voters())
-                        // A deposed leader's uncommitted set may need this voter for a majority.
- && quorum.voters() == leader.voters()
-                        && quorum.high_watermark() > Offset(0)
-                })
-        });
-        if is_settled && leader.voters().len() >= 3 && !self.has_lost_files {
-            self.has_lost_files = true;
-            self.lose_power(node)?;
-            self.runtime
-                .note(format_args!("node {} gets an empty disk", node_id(node)));
-            let empty = MemoryLog::new(ReplicaKey::new(node_id(node).0, Uuid([0x77; 16])));
-            let old = std::mem::replace(&mut self.disks[node], empty);
-            self.disks.push(old);
         }
         Ok(())
     }

@@ -29,6 +29,7 @@
 mod actions;
 mod checker;
 mod corruption;
+mod disks;
 mod invalid;
 mod liveness;
 mod log;

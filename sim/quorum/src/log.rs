@@ -55,6 +55,7 @@ enum Truncation {
 pub struct MemoryLog {
     /// The durable small files.
     pub files: BTreeMap<String, Bytes>,
+    pub origin: DirectoryOrigin,
     key: ReplicaKey,
     /// Begins at `durable_start`.
     batches: Vec<Batch>,
@@ -76,6 +77,7 @@ impl MemoryLog {
     pub fn new(key: ReplicaKey) -> MemoryLog {
         MemoryLog {
             files: BTreeMap::new(),
+            origin: DirectoryOrigin::default(),
             key,
             batches: Vec::new(),
             epochs: Epochs::default(),
@@ -89,6 +91,26 @@ impl MemoryLog {
             issued: Vec::new(),
             next_operation: 0,
         }
+    }
+
+    /// A file copy of what is durable now.
+    pub fn backup(&self) -> MemoryLog {
+        let mut backup = MemoryLog {
+            files: self.files.clone(),
+            origin: DirectoryOrigin {
+                fingerprint: u64::MAX / 2,
+                created_ns: self.origin.created_ns + 1,
+                ..self.origin
+            },
+            batches: self.batches.clone(),
+            epochs: self.epochs.clone(),
+            durable_start: self.durable_start,
+            start: self.durable_start,
+            high_watermark: self.durable_start,
+            ..MemoryLog::new(self.key)
+        };
+        backup.apply(Truncation::To(self.synced));
+        backup
     }
 
     pub fn key(&self) -> ReplicaKey {
@@ -392,7 +414,7 @@ impl MetadataLog for MemoryLog {
     }
 
     fn origin(&self, _: LogId) -> DirectoryOrigin {
-        DirectoryOrigin::default()
+        self.origin
     }
 
     fn topic_ids(&self) -> BTreeSet<Uuid> {

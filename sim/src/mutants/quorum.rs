@@ -126,9 +126,16 @@ bank! {
     /// A node with a new disk votes and counts as the voter that had its old disk, whose votes and records it has lost.
     IgnoreVoterDirectory: on quorum [Unsynced, Election, Progress],
 
-    /// A static voter with a new disk votes before it has caught up, as Kafka's does. It elects a voter that lacks the records which its
+    /// A voter with an empty disk votes before it has caught up, as Kafka's does. It elects a voter that lacks the records which its
     /// old disk helped to commit.
     VoteWithBlankDisk: on 3 [Election, Lost, InconsistentOffset],
+
+    /// A voter of a dynamic quorum that was formatted again with its directory id votes at once, as Kafka's does. It elects a voter that
+    /// lacks the records which its old disk helped to commit.
+    TrustFormattedVoter: on quorum [Lost, Fencing, LeaderEpoch, NodeInvariant],
+
+    /// A voter that was restored from a file copy trusts the `quorum-state` and the log of its backup.
+    TrustRestoredVotes: on quorum [Lost, Fencing, LeaderEpoch, NodeInvariant],
 
     /// A voter without `quorum-state` votes only after it has caught up with a leader. Once a majority has lost the file, there is none.
     AwaitLeaderWithoutState: on quorum [Progress, Election],

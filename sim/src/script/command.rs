@@ -118,6 +118,8 @@ enum Command {
     RemoveFile(String, Vec<MachineId>),
     Survivors,
     FormatStandalone(MachineId),
+    Reformat(MachineId),
+    RenumberInodes(MachineId),
     Replicas(String, i32),
     Sessions((String, i32)),
     Lead((String, i32), i32),
@@ -255,6 +257,8 @@ impl Statement {
             Command::RemoveFile(name, machines) => runner.remove_file(&name, &named(machines)),
             Command::Survivors => runner.survivors(),
             Command::FormatStandalone(machine) => runner.format_standalone(machine),
+            Command::Reformat(machine) => runner.reformat(machine),
+            Command::RenumberInodes(machine) => runner.renumber_inodes(machine),
             Command::Heal => runner.heal(),
             Command::Settle => runner.settle(),
             Command::Sessions((topic, index)) => runner.sessions(&topic, index),
@@ -315,6 +319,8 @@ impl Command {
             | Command::RemoveFile(..)
             | Command::Survivors
             | Command::FormatStandalone(_)
+            | Command::Reformat(_)
+            | Command::RenumberInodes(_)
             | Command::Replicas(..)
             | Command::Sessions(_)
             | Command::Lead(..) => false,
@@ -661,6 +667,8 @@ fn cluster_command(words: &[&str], nodes: usize) -> Option<Command> {
         )),
         ["survivors"] => Some(Command::Survivors),
         ["format", node, "standalone"] => Some(Command::FormatStandalone(machine(node, nodes)?)),
+        ["format", node, "again"] => Some(Command::Reformat(machine(node, nodes)?)),
+        ["renumber", "inodes", node] => Some(Command::RenumberInodes(machine(node, nodes)?)),
         ["wipe", node] => destroy(node, Fault::DisksWiped),
         [verb @ ("add" | "remove"), "voter", node] => Some(Command::ChangeVoter {
             voter: machine(node, nodes)?,

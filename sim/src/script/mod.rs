@@ -95,6 +95,8 @@ In a cluster only:
                                       snapshot
   wipe NODE                           replace its disk with a freshly formatted one
   format NODE standalone              in a dynamic quorum, format it as if it were the first node
+  format NODE again                   empty its disk, and format it with its directory id and the initial voters
+  renumber inodes NODE                its files keep their content and times, as at a mount without stable inodes
   lose objects TOPIC                  remove its segments from the object store
   deleted objects                     count the nodes' requests so far that delete an object
   remove quorum-state|trialog-vote [NODE...]    delete that file on these nodes, or on all; they must be down

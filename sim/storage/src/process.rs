@@ -332,6 +332,7 @@ fn boot(disk: &mut Disk, boot_id: u8) -> Boot {
         dir,
         path: format!("/d{}", dir.0),
         fingerprint: 0,
+        created_ns: 0,
         copied: false,
     });
     Boot {

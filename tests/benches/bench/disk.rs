@@ -36,6 +36,7 @@ pub fn boot(config: &Config) -> Boot {
                 dir: *dir,
                 path: (*path).to_owned(),
                 fingerprint: 0,
+                created_ns: 0,
                 copied: false,
             })
             .collect(),

@@ -64,6 +64,7 @@ async fn serve(config: Config, volume: Volume, seed: u64) {
             dir: DirId(0),
             path: "/data".into(),
             fingerprint: 0,
+            created_ns: 0,
             copied: false,
         }],
         listeners: bound,

@@ -103,6 +103,7 @@ impl Cluster {
                 dir: ROOT,
                 path: "/data".to_owned(),
                 fingerprint: 0,
+                created_ns: 0,
                 copied: false,
             }],
             listeners: vec![listener("PLAINTEXT", 9092), listener("CONTROLLER", 9093)],

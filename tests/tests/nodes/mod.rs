@@ -7,6 +7,7 @@ mod compose;
 mod disk_usage;
 mod failover;
 mod fetch_sessions;
+mod forgetful_voter;
 mod half_close;
 mod identity;
 mod image_variables;

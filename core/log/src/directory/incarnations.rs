@@ -36,6 +36,8 @@ pub struct Incarnations {
     root: Folder,
     boot_id: [u8; 16],
     fingerprint: u64,
+    created_ns: u64,
+    has_copied_files: bool,
     durable: List,
     writing: Option<List>,
     requested: List,
@@ -55,6 +57,8 @@ impl Incarnations {
             root,
             boot_id,
             fingerprint: boot.fingerprint,
+            created_ns: boot.created_ns,
+            has_copied_files: boot.copied,
             durable: List::default(),
             writing: None,
             requested: List::default(),
@@ -108,6 +112,14 @@ impl Incarnations {
 
     pub fn fingerprint(&self) -> u64 {
         self.fingerprint
+    }
+
+    pub fn created_ns(&self) -> u64 {
+        self.created_ns
+    }
+
+    pub fn has_copied_files(&self) -> bool {
+        self.has_copied_files
     }
 
     pub fn is_empty(&self) -> bool {

@@ -258,10 +258,16 @@ impl LogStore {
             .any(|directory| directory.incarnations.is_copy())
     }
 
-    /// Whether this directory is a copy.
+    /// Whether the times of this directory's files show that they are copies.
     #[must_use]
-    pub fn is_copied_directory(&self, dir: usize) -> bool {
-        self.dirs[dir].incarnations.is_copy()
+    pub fn has_copied_files(&self, dir: usize) -> bool {
+        self.dirs[dir].incarnations.has_copied_files()
+    }
+
+    /// When the directory's files were created or copied; 0 if unknown.
+    #[must_use]
+    pub fn created_ns(&self, dir: usize) -> u64 {
+        self.dirs[dir].incarnations.created_ns()
     }
 
     /// A number that changes when the directory's files are copied; 0 if unknown.

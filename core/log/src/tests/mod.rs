@@ -490,6 +490,7 @@ fn world_with_two_directories(seed: u64) -> (World, DirId) {
         dir: other,
         path: "/other".to_owned(),
         fingerprint: 0,
+        created_ns: 0,
         copied: false,
     });
     world.store = LogStore::new(config, &boot);

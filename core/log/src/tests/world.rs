@@ -51,6 +51,7 @@ pub(super) fn boot() -> Boot {
             dir: ROOT,
             path: "/data".to_owned(),
             fingerprint: 0,
+            created_ns: 0,
             copied: false,
         }],
         listeners: Vec::new(),

@@ -1,16 +1,23 @@
-//! How a controller votes again after it has lost `quorum-state`. Common start scripts delete that file at every start.
+//! How a controller votes again if it may have forgotten votes or records.
 //!
-//! Kafka starts such a voter as if it had never voted, so it can vote twice in one epoch. And in Trialog the missing file also marks a
-//! restored backup or a new disk, which may lack committed records. Two rules avoid both dangers.
+//! Raft needs a voter to remember both. One that was formatted again with its directory id, has
+//! lost its metadata log or was restored from a backup does not. Suppose that A and B commit a
+//! record while C is down, and B then forgets it. B and C would elect a leader without it. Kafka
+//! lets such a voter vote at once, and also one whose start script has deleted `quorum-state`.
 //!
-//! **The copy.** Every write of `quorum-state` also writes `trialog-vote`, and messages wait for both syncs. So the copy has every vote
-//! that left this node, the node has forgotten nothing, and Raft's argument applies unchanged: a majority of the voters is enough. The
-//! node distrusts the copy in a restored directory, and if the log has a later epoch, which means that other software has run there.
+//! **The rule.** A voter without a `quorum-state` of its own neither votes nor stands until it has
+//! caught up with a leader, or has completed a survey. `survey` applies the rule, and has its one
+//! exception: blank voters may begin a new cluster.
 //!
-//! **The survey.** Without a copy, the node neither votes nor stands until it has caught up with a leader, or until *every* other voter has
-//! reported its epoch and log end to this process. Voters without a leader do that with each pre-vote. The node then votes only in epochs
-//! above all reported ones, and only for logs that reach the greatest reported end. A voter reports only a synced end, so a power loss
-//! cannot leave all logs below it.
+//! **The copy.** Every write of `quorum-state` also writes `trialog-vote`, and messages wait for
+//! both syncs. So the copy has every vote that left this node, and can replace a deleted
+//! `quorum-state`, unless the log has a later epoch, which means that other software has run there.
+//! The copy also identifies the directory in which it was written, and so reveals a restore.
+//!
+//! **The survey.** *Every* other voter must report its epoch and log end to this process. Voters
+//! without a leader do that with each pre-vote. The node then votes only in epochs above all
+//! reported ones, and only for logs that reach the greatest reported end. A voter reports only a
+//! synced end, so a power loss cannot leave all logs below it.
 //!
 //! - *One leader per epoch.* Suppose that this node voted for C in epoch E and forgot it. C's report is later than that vote. If C still
 //!   runs or has its state, it reports E or more. Otherwise C has restarted, so its campaign or leadership is over. A leader serves no record
@@ -39,7 +46,9 @@ use crate::local_log::LocalLog;
 use crate::log_end::{LogEnd, SyncedLogEnd};
 use crate::membership::Membership;
 use crate::state_file::{self, VoteCopy};
-use crate::{MetadataLog, QuorumConfig};
+use crate::{DirectoryOrigin, MetadataLog, QuorumConfig};
+
+const SUSPENDED: &str = "so this node may have forgotten a vote. It votes again once it has caught up with an active controller, or once all other voters are running.";
 
 /// Whether this node keeps the copy, `trialog-vote`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +65,11 @@ impl StateWriter {
     /// Does this node have no record of its votes?
     pub fn is_lacking(&self) -> bool {
         self.record.is_lacking()
+    }
+
+    /// Has this node neither voted nor caught up since it started with an empty log?
+    pub fn is_blank(&self) -> bool {
+        self.record == VoteRecord::Blank
     }
 
     /// Did the last write include the copy?
@@ -77,23 +91,30 @@ impl StateWriter {
         config: &QuorumConfig,
         file: Option<&Bytes>,
     ) {
-        let Some(copy) = file.and_then(|bytes| VoteCopy::parse(&String::from_utf8_lossy(bytes)))
-        else {
-            return;
-        };
-        self.min_log_end = copy.min_log_end;
-        self.copy = CopyStatus::Due;
-        if self.record != VoteRecord::Missing {
+        let copy = file.and_then(|bytes| VoteCopy::parse(&String::from_utf8_lossy(bytes)));
+        if let Some(copy) = copy {
+            self.min_log_end = copy.min_log_end;
+            self.copy = CopyStatus::Due;
+        }
+        let origin = store.origin(log);
+        if self.record == VoteRecord::Known {
+            if is_restored(origin, copy) {
+                mutate!(cx.mutants, Mutant::TrustRestoredVotes => return);
+                self.record = VoteRecord::Restored;
+            }
             return;
         }
+        let Some(copy) = copy else {
+            return;
+        };
         mutate!(cx.mutants, Mutant::AwaitLeaderWithoutState => return);
         mutate!(cx.mutants, Mutant::VoteWithoutState => return);
-        let origin = store.origin(log);
-        // The manual has the operator delete the list of incarnations after a restore that the file system does not reveal.
-        let is_restored = origin.is_copy
-            || origin.fingerprint != copy.fingerprint
+        // Without `quorum-state`, weaker signs count too. The manual has the operator delete the list
+        // of incarnations after a restore that the file system does not reveal.
+        let may_be_restored = is_restored(origin, Some(copy))
+            || (copy.created_ns.is_none() && origin.fingerprint != copy.fingerprint)
             || (config.is_broker && !origin.lists_incarnations);
-        if is_restored {
+        if may_be_restored {
             // The next start may no longer see those signs.
             store.remove_file(cx, log, state_file::COPY_NAME);
         } else {
@@ -102,11 +123,11 @@ impl StateWriter {
         }
     }
 
-    /// Decides at the end of startup whether a missing `quorum-state` suspends this node's vote, and logs the result.
-    pub fn assess_missing_state<L: MetadataLog>(
+    /// Decides at the end of startup whether this node may have forgotten a vote, and logs why.
+    pub fn assess_vote_record<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
-        store: &L,
+        store: &mut L,
         log: &LocalLog,
         membership: &Membership,
         log_end: Offset,
@@ -118,9 +139,22 @@ impl StateWriter {
         } else {
             ScannedLog::WithinEpoch
         };
-        let was_missing = self.record.awaits_scan();
-        self.record = self.record.after_scan(scanned, membership);
-        if !was_missing || scanned == ScannedLog::Empty {
+        let found = self.record;
+        self.record = found.after_scan(scanned, membership);
+        mutate!(cx.mutants, Mutant::TrustFormattedVoter
+            if found == VoteRecord::Missing && self.is_blank() && membership.kraft_version() > 0
+            => self.record = VoteRecord::Known);
+        if found == VoteRecord::Restored {
+            if let Some(log) = log.id().filter(|_| self.is_lacking()) {
+                self.is_file_restored = true;
+                let write = self.save_vote_copy(cx, store, log, membership);
+                self.saving.extend(write);
+                let message = format!("The metadata log was restored or copied, {SUSPENDED}");
+                crate::note(cx, message);
+            }
+            return;
+        }
+        if !found.awaits_scan() || scanned == ScannedLog::Empty {
             return;
         }
         mutate!(cx.mutants, Mutant::VoteWithoutState if self.is_lacking()
@@ -131,15 +165,15 @@ impl StateWriter {
         let (level, result) = match (membership.is_alone(), self.is_lacking()) {
             (true, _) => (
                 Level::Info,
-                "This node is the only voter, and continues from its metadata log.",
+                "This node is the only voter, and continues from its metadata log.".to_owned(),
             ),
             (false, false) => (
                 Level::Info,
-                "This node continues from the copy in trialog-vote.",
+                "This node continues from the copy in trialog-vote.".to_owned(),
             ),
             (false, true) => (
                 Level::Warn,
-                "There is no usable copy in trialog-vote, so this node may have forgotten a vote. It votes again once it has caught up with an active controller, or once all other voters are running.",
+                format!("There is no usable copy in trialog-vote, {SUSPENDED}"),
             ),
         };
         let message = format!("__cluster_metadata-0/quorum-state is missing. {result}");
@@ -164,9 +198,12 @@ impl StateWriter {
             return None;
         });
         self.copy = CopyStatus::Written;
+        let origin = store.origin(log);
         let copy = VoteCopy {
             state: self.state,
-            fingerprint: store.origin(log).fingerprint,
+            fingerprint: origin.fingerprint,
+            created_ns: Some(origin.created_ns),
+            is_restored: self.is_file_restored,
             min_log_end: self.min_log_end,
         };
         Some(store.replace_file(cx, log, state_file::COPY_NAME, Bytes::from(copy.to_text())))
@@ -198,17 +235,6 @@ impl StateWriter {
         cx.out.event(Event::Note { level, message });
     }
 
-    /// Does this node have metadata, but no record of its votes?
-    pub fn is_surveying(&self, log: &LocalLog, membership: &Membership) -> bool {
-        match self.record {
-            VoteRecord::Lost => true,
-            VoteRecord::Missing | VoteRecord::Blank => {
-                membership.is_controller() && log.end() > Offset(0)
-            }
-            VoteRecord::Copied | VoteRecord::Known => false,
-        }
-    }
-
     /// The last epoch of the greatest log that a survey has found, unless this node's `end` is beyond it.
     pub fn surveyed_log_epoch(&self, end: LogEnd) -> Option<LeaderEpoch> {
         self.min_log_end
@@ -220,4 +246,16 @@ impl StateWriter {
     pub fn is_below_survey(&self, end: LogEnd) -> bool {
         Some(end) < self.min_log_end
     }
+}
+
+/// Whether the directory is a copy of the one in which this voter last saved its vote.
+///
+/// A new fingerprint alone proves nothing: some file systems renumber their inodes at each mount,
+/// and their intact voters must not wait. Nor does a new time, which may be that of a `chown`.
+fn is_restored(origin: DirectoryOrigin, copy: Option<VoteCopy>) -> bool {
+    let is_foreign = |copy: VoteCopy| {
+        copy.fingerprint != origin.fingerprint
+            && copy.created_ns.is_some_and(|ns| ns != origin.created_ns)
+    };
+    origin.has_copied_files || copy.is_some_and(|copy| copy.is_restored || is_foreign(copy))
 }

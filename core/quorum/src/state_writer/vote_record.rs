@@ -3,11 +3,13 @@
 //! | Startup finds | The log is empty | The log has records |
 //! |---|---|---|
 //! | `quorum-state` | `Known` | `Known` |
+//! | `quorum-state` in a restored directory: `Restored` | `Blank` | `Lost` |
 //! | only its copy: `Copied` | `Known` | `Known`, or `Lost` if the log has a later epoch |
-//! | neither: `Missing` | `Blank`, or `Known` in a dynamic quorum | `Lost` |
+//! | neither: `Missing` | `Blank` | `Lost` |
 //!
-//! `Blank` and `Lost` end when the node catches up with a leader, completes its survey, votes or
-//! leads. Nothing leads back from `Known`.
+//! The only voter has no other to learn from, so it takes a restored or an empty directory as
+//! `Known`. `Blank` and `Lost` end when the node catches up with a leader, completes its survey,
+//! votes or leads. Nothing leads back from `Known`.
 
 use crate::membership::Membership;
 
@@ -18,11 +20,13 @@ pub(super) enum VoteRecord {
     Missing,
     /// During startup: this controller has found no `quorum-state`, and has loaded the copy.
     Copied,
-    /// The node has never been in the quorum, or its disk was replaced. A broker without
-    /// `quorum-state` also starts here. A controller surveys as soon as its log has records.
+    /// During startup: this controller's `quorum-state` is from a backup.
+    Restored,
+    /// The log was empty at startup: the node is new, or has lost its disk or its metadata log. A
+    /// broker without `quorum-state` also starts here.
     Blank,
-    /// The log had records at startup, so this controller may have forgotten a vote. It surveys,
-    /// even if a truncation empties the log.
+    /// The log had records at startup, so this controller is not new, even if a truncation empties
+    /// the log.
     Lost,
     /// The state has every vote that can still matter.
     Known,
@@ -41,19 +45,15 @@ pub(super) enum ScannedLog {
 impl VoteRecord {
     /// The record after a scan of the log. One also follows each snapshot that replaces the log.
     pub fn after_scan(self, log: ScannedLog, membership: &Membership) -> VoteRecord {
-        // In a dynamic quorum the directory id distinguishes a new disk from the voter. A restored
-        // backup keeps that id, but it has records.
-        let is_static = membership.kraft_version() <= 0 && !membership.voters().is_empty();
+        let is_alone = membership.is_alone();
         match (self, log) {
             (Self::Known, _) | (Self::Copied, ScannedLog::Empty | ScannedLog::WithinEpoch) => {
                 Self::Known
             }
             (Self::Copied, ScannedLog::BeyondEpoch) => Self::Lost,
-            (Self::Missing | Self::Blank | Self::Lost, ScannedLog::Empty) if !is_static => {
-                Self::Known
-            }
-            (Self::Missing, ScannedLog::Empty) | (Self::Blank, _) => Self::Blank,
-            (Self::Missing | Self::Lost, _) => Self::Lost,
+            (Self::Restored, _) | (_, ScannedLog::Empty) if is_alone => Self::Known,
+            (Self::Missing | Self::Restored, ScannedLog::Empty) | (Self::Blank, _) => Self::Blank,
+            (Self::Missing | Self::Restored | Self::Lost, _) => Self::Lost,
         }
     }
 
@@ -66,13 +66,13 @@ impl VoteRecord {
         *self = Self::Known;
     }
 
-    /// Is this a controller without `quorum-state` that has not scanned its log yet?
+    /// Does the scan of the log have yet to decide about this controller's votes?
     pub fn awaits_scan(self) -> bool {
-        matches!(self, Self::Missing | Self::Copied)
+        matches!(self, Self::Missing | Self::Copied | Self::Restored)
     }
 
     /// Could the state lack a vote that this node has cast?
     pub fn is_lacking(self) -> bool {
-        matches!(self, Self::Missing | Self::Blank | Self::Lost)
+        !matches!(self, Self::Copied | Self::Known)
     }
 }

@@ -117,24 +117,25 @@ fn the_only_voter_stands_without_ending_its_survey() {
         state
             .load(None, membership)
             .expect("a missing file is no error");
-        state.assess_missing_state(cx, store, log, membership, Offset(3));
-        assert!(state.is_surveying(log, membership));
+        state.assess_vote_record(cx, store, log, membership, Offset(3));
+        assert!(quorum.is_surveying());
         quorum.start_election(cx, store, false);
     });
     assert_eq!(world.quorum.epoch(), LeaderEpoch(1));
 }
 
 #[test]
-fn a_survey_continues_after_a_truncation_has_emptied_the_log() {
-    for (end_at_startup, is_surveying) in [(0, false), (3, true)] {
+fn a_voter_whose_log_a_truncation_has_emptied_begins_no_cluster() {
+    for (end_at_startup, is_suspended) in [(0, false), (3, true)] {
         voter().with(|quorum, cx, store| {
             let (state, log, membership) = (&mut quorum.state, &quorum.log, &quorum.membership);
             state
                 .load(None, membership)
                 .expect("a missing file is no error");
-            state.assess_missing_state(cx, store, log, membership, Offset(end_at_startup));
+            state.assess_vote_record(cx, store, log, membership, Offset(end_at_startup));
             assert_eq!(log.end(), Offset(0));
-            assert_eq!(state.is_surveying(log, membership), is_surveying);
+            let empty = quorum.log_end(store);
+            assert_eq!(quorum.is_vote_suspended(cx, empty), is_suspended);
         });
     }
 }

@@ -150,6 +150,7 @@ impl Cluster {
             dir,
             path: path.clone(),
             fingerprint: 0,
+            created_ns: 0,
             copied: false,
         });
         let boot = Boot {

@@ -161,6 +161,7 @@ impl World {
                 dir: ROOT,
                 path: "/data".to_owned(),
                 fingerprint: 0,
+                created_ns: 0,
                 copied: false,
             }],
             listeners: vec![listener("PLAINTEXT", 9092), listener("CONTROLLER", 9093)],

@@ -169,6 +169,19 @@ impl Runner {
         "done".to_owned()
     }
 
+    pub(crate) fn reformat(&mut self, machine: MachineId) -> String {
+        if self.env.machines[machine].runs() {
+            return "the node is running".to_owned();
+        }
+        self.env.machines[machine].reformat();
+        "done".to_owned()
+    }
+
+    pub(crate) fn renumber_inodes(&mut self, machine: MachineId) -> String {
+        self.env.machines[machine].fingerprint += 1;
+        "done".to_owned()
+    }
+
     pub(crate) fn survivors(&mut self) -> String {
         self.env
             .with(|lost: &mut LostMetadata, env| lost.describe_survivors(env))

@@ -34,6 +34,9 @@ use crate::world::host::{Env, Simulation};
 /// How long followers are watched after every broker serves again, in nanoseconds.
 const WATCH: u64 = 5 * SECOND;
 
+/// How late a broker returns at most after a restore. A restored voter may wait for it.
+const LATENESS_MAX: u64 = 20 * SECOND;
+
 type Key = (Uuid, PartitionIndex);
 
 /// The disaster that ends the run, and the backups that it restores.
@@ -138,7 +141,9 @@ impl Disasters {
         }
         victim.disk = backup;
         victim.disk.note_fault();
-        victim.fingerprint += u64::from(fault == Fault::DisksRestored);
+        if fault == Fault::DisksRestored {
+            victim.renew_files();
+        }
         Ok(())
     }
 
@@ -243,10 +248,13 @@ fn recover(
                 env.start(machine);
             }
         }
+        let is_bounded = absent.is_some() && fault == Fault::DisksRestored;
+        let returns_at = is_bounded.then_some(env.now + LATENESS_MAX);
         run_nodes(env, &mut watch, |env| {
-            env.machines.iter().all(|machine| {
-                !machine.runs() || machine.serves() && machine.paused_until <= env.now
-            })
+            returns_at.is_some_and(|at| env.now >= at)
+                || env.machines.iter().all(|machine| {
+                    !machine.runs() || machine.serves() && machine.paused_until <= env.now
+                })
         });
     }
     let until = env.now + WATCH;

@@ -111,9 +111,10 @@ fn other_voters(env: &Env, machine: MachineId) -> impl Iterator<Item = &Machine>
     })
 }
 
-/// Whether a controller has new disks, and has not caught up since.
+/// Whether a controller has neither voted nor caught up since its format, so that it cannot vote.
+/// In a static quorum, every voter has voted in the first election.
 pub(super) fn is_blank(machine: &Machine) -> bool {
-    machine.has_new_disks() && saved_epoch(machine).is_none()
+    (machine.has_new_disks() || machine.has_dynamic_quorum()) && saved_epoch(machine).is_none()
 }
 
 /// The epoch in `quorum-state`, or in the first line of its copy.
