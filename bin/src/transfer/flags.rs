@@ -36,8 +36,8 @@ pub struct GroupFlags {
 
 #[derive(clap::Args)]
 pub struct PlacementFlags {
-    /// Replicas of each new partition. Default: as in the original topic, but at most the number of
-    /// brokers.
+    /// Replicas of each new partition. Default: as in the original topic, or the cluster's default
+    /// if that is more, but at most the number of brokers.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
     /// Set a property of the topics, such as min.insync.replicas=2. It replaces the original one.

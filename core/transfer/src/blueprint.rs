@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use trialog_base::config::replication::copied_factor;
 use trialog_base::config::table;
 
 use crate::io::{Error, Result};
@@ -17,7 +18,7 @@ const UNLIMITED: &str = "-1";
 /// What the operator chooses for the new topics.
 #[derive(Clone, Debug, Default)]
 pub struct Placement {
-    /// The default is the source's, or the number of brokers if that is lower.
+    /// The default is [`copied_factor`].
     pub replication_factor: Option<i16>,
     /// Topic properties that replace those of the source.
     pub properties: Properties,
@@ -101,11 +102,13 @@ impl Blueprint {
         values.into_iter().flatten().collect()
     }
 
-    /// The replication factor in a cluster of so many brokers. -1 is the cluster's default.
+    /// The replication factor to request, unless the operator has chosen one, from a cluster with
+    /// so many `brokers` and this `default`. It is -1 if the default will do: the controller then
+    /// adds replicas if further brokers are still starting.
     #[must_use]
-    pub fn replicas(&self, brokers: i16) -> i16 {
-        let original = Some(self.topic.replicas.min(brokers)).filter(|replicas| *replicas > 0);
-        self.replication_factor.or(original).unwrap_or(-1)
+    pub fn replicas(&self, brokers: i16, default: i16) -> i16 {
+        let factor = copied_factor(self.topic.replicas, default, brokers);
+        if factor == default { -1 } else { factor }
     }
 
     /// The properties with which the topic is created.

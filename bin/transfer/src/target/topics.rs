@@ -19,14 +19,10 @@ pub fn create(
     name: &str,
     reporter: &Reporter,
 ) -> Result<()> {
-    let brokers = client.retry(registered_brokers)?;
-    let replication_factor = blueprint.replicas(brokers);
-    if blueprint.replication_factor.is_none() && brokers < blueprint.topic.replicas {
-        reporter.warn(&format!(
-            "topics get {brokers} instead of {} replicas, because the cluster has no more brokers",
-            blueprint.topic.replicas
-        ));
-    }
+    let replication_factor = match blueprint.replication_factor {
+        Some(chosen) => chosen,
+        None => derive_factor(blueprint, client, name, reporter)?,
+    };
     let configs = blueprint
         .initial_properties()
         .into_iter()
@@ -114,6 +110,52 @@ pub fn await_listing<T>(client: &mut Client, names: &BTreeMap<String, T>) -> Res
             None => Ok(listing),
         }
     })
+}
+
+fn derive_factor(
+    blueprint: &Blueprint,
+    client: &mut Client,
+    name: &str,
+    reporter: &Reporter,
+) -> Result<i16> {
+    let brokers = client.retry(registered_brokers)?;
+    if brokers < blueprint.topic.replicas {
+        reporter.warn(&format!(
+            "topics get {brokers} instead of {} replicas, because the cluster has no more brokers",
+            blueprint.topic.replicas
+        ));
+    }
+    let default = client.retry(|client| default_factor(client, name))?;
+    Ok(blueprint.replicas(brokers, default))
+}
+
+/// The factor that the controller would give the topic, or 0 if it does not say. Unlike a broker's
+/// properties, a dry run of the creation shows the controller's own, and needs no further right.
+fn default_factor(client: &mut Client, name: &str) -> Result<i16> {
+    let request = CreateTopicsRequest {
+        topics: vec![CreatableTopic {
+            name: name.to_owned().into(),
+            num_partitions: 1,
+            replication_factor: -1,
+            ..Default::default()
+        }],
+        timeout_ms: client.broker_timeout_ms(),
+        validate_only: true,
+        ..Default::default()
+    };
+    let result = client.call_controller(&request)?.topics.pop();
+    let result = result.ok_or_else(|| Error::omitted(name))?;
+    match result.error_code {
+        // It exceeds the brokers.
+        ErrorCode::INVALID_REPLICATION_FACTOR => Ok(i16::MAX),
+        // The creation reports that.
+        ErrorCode::TOPIC_ALREADY_EXISTS => Ok(0),
+        code => {
+            let action = format_args!("create topic {name}");
+            Error::check(code, result.error_message.as_ref(), action)?;
+            Ok(result.replication_factor.max(0))
+        }
+    }
 }
 
 /// A broker that is restarting counts, or new topics would keep too few replicas.

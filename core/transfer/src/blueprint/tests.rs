@@ -174,3 +174,21 @@ fn properties_of_other_software_are_translated() {
     let compacted = topic("cleanup.policy=compact delete.retention.ms=-1", "");
     assert_eq!(compacted.tombstone_window_ms(), never);
 }
+
+#[test]
+fn a_copy_has_no_fewer_replicas_than_its_source_or_the_default_if_the_brokers_allow() {
+    // The source's replicas, the target's brokers and default, and the factor to request.
+    for (replicas, brokers, default, expected) in [
+        (1, 3, 3, -1),
+        (3, 1, 1, -1),
+        (3, 3, 1, 3),
+        (5, 4, 3, 4),
+        (1, 2, i16::MAX, 2),
+        (2, 3, 0, 2),
+        (0, 3, 0, -1),
+    ] {
+        let mut blueprint = mirror("", "");
+        blueprint.topic.replicas = replicas;
+        assert_eq!(blueprint.replicas(brokers, default), expected);
+    }
+}

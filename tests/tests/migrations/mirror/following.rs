@@ -111,6 +111,41 @@ fn a_mirror_and_a_restore_raise_the_minimum_isr_below_the_replica_count() {
 }
 
 #[test]
+fn a_mirror_and_a_restore_of_a_single_node_survive_the_loss_of_a_disk() {
+    let source = setup().with_default_replication().format_and_start();
+    source.cli().text("topic create t");
+    produce(&source.cli(), "t", "a b");
+    let mut target = Cluster::start_separate_with(1, |setup| {
+        setup.with_all(&PROPERTIES).with_default_replication()
+    });
+    let cli = target.cli();
+    let pair = Pair::new(&source.cli(), &cli);
+    let _mirror = pair.run("--topics t");
+    pair.await_copy("t");
+    pair.promote("t");
+    let backup = Backup::temporary();
+    backup.run_once(&source);
+    let restore = format!("restore -b {} --topic t --as", cli.0);
+    backup.json(&format!("{restore} restored"));
+    backup.json(&format!("{restore} chosen --replication-factor 2"));
+
+    let describe = |topic| cli.json(&format!("topic describe {topic} --all-configs"));
+    for (topic, replicas, min_isr) in [("t", 3, "2"), ("restored", 3, "2"), ("chosen", 2, "1")] {
+        let topic = describe(topic);
+        let assigned = topic["partitions"][0]["replicas"].as_array();
+        assert_eq!(assigned.map(Vec::len), Some(replicas), "{topic}");
+        assert_eq!(topic["configs"]["min.insync.replicas"], min_isr);
+    }
+    cli.await_health();
+    let leader = describe("t")["partitions"][0]["leader"].as_u64();
+    target.replace_disk(leader.expect("a leader") as usize - 1);
+    cli.await_health();
+    for topic in ["t", "restored"] {
+        assert_eq!(consume(&cli, topic), "0=a 1=b");
+    }
+}
+
+#[test]
 fn a_read_only_user_mirrors_over_tls_and_sasl() {
     const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     let address = free_address();
