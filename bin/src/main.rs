@@ -32,6 +32,7 @@ mod sim;
 mod start;
 mod state_topics;
 mod status;
+mod stopped_brokers;
 mod systemd;
 mod tools;
 mod top;

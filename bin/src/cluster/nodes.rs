@@ -13,6 +13,7 @@ use super::plan::named;
 use crate::endpoint::Endpoint;
 use crate::exit::Failure;
 use crate::output::{counted, joined, plain};
+use crate::stopped_brokers::has_only_unstarted;
 use crate::tools::options::Options;
 
 /// A node that has not fetched metadata for this long counts as down. Nodes fetch twice a second.
@@ -68,9 +69,9 @@ pub fn upgrade_quorum(options: &Options) -> Result<(), Failure> {
 pub fn unregister(&Node { id }: &Node, options: &Options) -> Result<(), Failure> {
     let client = &mut options.connect()?;
     let replicas = replicas_on(client, id)?;
-    if !replicas.is_empty() {
+    if !replicas.is_empty() && !has_only_unstarted(client, id, replicas.len()) {
         return Err(Failure::failed(format_args!(
-            "broker {id} still has {}: {}. Run `trialog cluster drain {id}` first.",
+            "broker {id} still has {}: {}. Run `trialog cluster drain {id}` first, and name any other broker that is gone for good in that command too.",
             counted(replicas.len(), "replica"),
             plain(&named(&replicas))
         )));
@@ -89,10 +90,41 @@ pub fn unregister(&Node { id }: &Node, options: &Options) -> Result<(), Failure>
             "broker {id} is not registered.{hint}"
         )));
     }
-    let result = json!({ "id": id, "broker": broker, "controller": controller });
+    let dropped = await_dropped(client, id, &replicas)?;
+    let mut result = json!({ "id": id, "broker": broker, "controller": controller });
+    if !replicas.is_empty() {
+        result["dropped_replicas"] = replicas.len().into();
+    }
     options.print(&json!({ "unregistered": result }), |_| {
-        format!("Unregistered node {id}.{hint}")
+        format!("Unregistered node {id}.{dropped}{hint}")
     })
+}
+
+/// Confirms that the controller has dropped the unstarted `replicas` of a broker, and returns the
+/// sentence that says so. A controller of Kafka or of an earlier release drops none.
+fn await_dropped(
+    client: &mut Client,
+    id: i32,
+    replicas: &[TopicPartition],
+) -> Result<String, Failure> {
+    if replicas.is_empty() {
+        return Ok(String::new());
+    }
+    let is_gone = |assignments: &reassignments::Assignments| {
+        let mut partitions = assignments.values();
+        partitions.all(|partition| !partition.replica_nodes.contains(&id))
+    };
+    reassignments::await_assignments(client, &is_gone);
+    if !is_gone(&client.retry(reassignments::assignments)?) {
+        return Err(Failure::failed(format_args!(
+            "broker {id} is unregistered, but the active controller has kept replicas on it. Run `trialog cluster drain {id}`."
+        )));
+    }
+    Ok(format!(
+        " Dropped {} that had never been in sync: {}.",
+        counted(replicas.len(), "replica"),
+        plain(&named(replicas))
+    ))
 }
 
 /// The partitions that have a replica on a broker. Fails if ACLs hide one.

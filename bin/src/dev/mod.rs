@@ -252,7 +252,7 @@ fn bracketed(host: &str) -> String {
     }
 }
 
-/// A broker and controller of its own; internal topics without further replicas.
+/// A broker and controller of its own.
 fn defaults() -> BTreeMap<String, String> {
     owned([
         ("process.roles", "broker,controller"),
@@ -261,11 +261,6 @@ fn defaults() -> BTreeMap<String, String> {
         ("controller.listener.names", "CONTROLLER"),
         // The first consumer of a group need not wait for others.
         ("group.initial.rebalance.delay.ms", "0"),
-        ("offsets.topic.replication.factor", "1"),
-        ("transaction.state.log.replication.factor", "1"),
-        ("transaction.state.log.min.isr", "1"),
-        ("share.coordinator.state.topic.replication.factor", "1"),
-        ("share.coordinator.state.topic.min.isr", "1"),
     ])
 }
 

@@ -84,9 +84,7 @@ impl<'a> Plan<'a> {
         }
         let mut overrides = super::flag_overrides(None, None, args.data.as_deref())?;
         overrides.extend(args.overrides.iter().cloned());
-        let copies = count.min(3).to_string();
-        let copies = ("default.replication.factor", copies.as_str());
-        let quick = super::owned(QUICK.iter().copied().chain([copies]));
+        let quick = super::owned(QUICK.iter().copied());
         let environment = super::environment::below(args, properties::variables());
         let mut common = Properties::from(quick).under(environment, &overrides);
         common.retain(|name| !PER_NODE.contains(&name));

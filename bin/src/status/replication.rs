@@ -1,9 +1,10 @@
-//! Notes where the replication is weaker than the cluster's size or its files suggest.
+//! Notes where the replication is weaker than the cluster's size or its files suggest, and how to
+//! do without brokers that are gone.
 //!
-//! Neither is a problem: an operator may have chosen it, and a rolling restart that waits for a
+//! A weak setting is no problem: an operator may have chosen it, and a rolling restart that waits for a
 //! healthy cluster could not end it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::config::broker_key::MIN_INSYNC_REPLICAS;
 use trialog_core::config::log::Source;
@@ -12,10 +13,10 @@ use trialog_core::metadata::Resource;
 use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
 use trialog_core::wire::{DescribeConfigsRequest, DescribeConfigsResponse};
 
-use super::cluster::{Cluster, NAMED_MAX, Problem};
+use super::cluster::{Cluster, NAMED_MAX, Problem, State};
 use super::{Probes, Responses};
 use crate::output::{counted, plain};
-use crate::state_topics;
+use crate::{state_topics, stopped_brokers};
 
 /// A broker's `min.insync.replicas`, where a lower one in the metadata overrides its file.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,6 +50,7 @@ impl OverriddenMinIsr {
 }
 
 pub fn check(cluster: &mut Cluster, responses: &Responses, probes: &Probes) {
+    cluster.notes.extend(way_out(cluster, responses));
     cluster.notes.extend(single_replicas(responses));
     let mut overridden: BTreeMap<OverriddenMinIsr, Vec<String>> = BTreeMap::new();
     for (id, probe) in probes {
@@ -67,6 +69,27 @@ pub fn check(cluster: &mut Cluster, responses: &Responses, probes: &Probes) {
             ),
         });
     }
+}
+
+/// The problem itself is reported with the partitions. Without a quorum, no broker can be removed.
+fn way_out(cluster: &Cluster, responses: &Responses) -> Option<Problem> {
+    responses.quorum.as_ref().ok()?;
+    let topics = responses.metadata.topics.iter().filter_map(|topic| {
+        let min_isr = responses.min_in_sync.get(topic.name.as_ref()?)?;
+        Some(stopped_brokers::blocking(topic, *min_isr))
+    });
+    let mut brokers = BTreeSet::from_iter(topics.flatten());
+    brokers.retain(|id| {
+        let mut nodes = cluster.nodes.iter();
+        nodes.any(|node| node.id == *id && node.state == State::Down && node.address.is_some())
+    });
+    (!brokers.is_empty()).then(|| Problem {
+        what: format!(
+            "Writes with acks=all wait for {}.",
+            stopped_brokers::named(&brokers)
+        ),
+        to_do: stopped_brokers::way_out(&brokers),
+    })
 }
 
 fn single_replicas(responses: &Responses) -> Option<Problem> {

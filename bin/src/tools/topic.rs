@@ -14,6 +14,7 @@ use super::{copy, delete_records};
 use crate::exit::Failure;
 use crate::imports::{self, Import};
 use crate::output::{counted, joined, or_dash, plain, table};
+use crate::stopped_brokers;
 
 /// The arguments of `trialog topic`.
 #[derive(clap::Args)]
@@ -137,11 +138,17 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
                 }
             }
             options.print_each(&args.topics, "\n", |topic| {
-                let verb = match create(client, topic, args)? {
-                    true => "Created",
-                    false => "Kept the existing",
+                let is_new = create(client, topic, args)?;
+                let found = client.topic(topic)?;
+                if is_new {
+                    stopped_brokers::warn_of_new_topic(client, &found);
+                }
+                let verb = if is_new {
+                    "Created"
+                } else {
+                    "Kept the existing"
                 };
-                let summary = Summary::of(&client.topic(topic)?);
+                let summary = Summary::of(&found);
                 Ok((summary.sentence(verb), summary))
             })
         }

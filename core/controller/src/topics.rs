@@ -23,7 +23,7 @@ use trialog_wire::{
 use super::changes::MIN_INSYNC_REPLICAS;
 use super::creation::NewPartitions;
 use super::names::{self, CLUSTER_METADATA};
-use super::placement::{Factor, Placed};
+use super::placement::Placed;
 use super::{
     ApiError, Controller, Outcome, REQUEST_RECORDS_MAX, VersionedRecord, configs, imports, quotas,
 };
@@ -74,6 +74,8 @@ impl Controller {
         let mut created: Vec<NewPartitions> = Vec::new();
         let mut placed = BTreeMap::new();
         let mut plain = None;
+        // Kafka would not write the records about replication, so they do not count.
+        let mut requested_records = 0;
         // Two new names of one request do not collide with each other, as with Kafka: all are checked before one is created.
         let checked: Vec<_> = requested
             .into_iter()
@@ -86,12 +88,13 @@ impl Controller {
             {
                 Ok(new) => {
                     results.push(self.created(topic, &new, version, &mut plain));
+                    requested_records += 1 + topic.configs.len() + new.partitions.placed.len();
                     created.push(new.partitions);
                 }
                 Err(error) => results.push(not_created(&topic.name, &error)),
             }
         }
-        if created.iter().map(NewPartitions::records).sum::<usize>() > REQUEST_RECORDS_MAX {
+        if requested_records > REQUEST_RECORDS_MAX {
             let why = "Unable to perform excessively large batch operation.";
             return excessive(request, why);
         }
@@ -142,16 +145,11 @@ impl Controller {
         }
         let (known, mut results) = self.topics_to_delete(request);
         let mut records: Vec<VersionedRecord> = Vec::new();
+        let mut deleted = 0;
         for (id, name) in known {
             let topic = self.image.topics.by_id(id);
             let import_end = imports::end_record(&self.image, &name);
-            let cleanup = [
-                import_end,
-                self.forget_growth(id),
-                self.forget_saved_min_isr(id),
-            ];
-            let cleanup = Vec::from_iter(cleanup.into_iter().flatten());
-            let allowed = match records.len() + cleanup.len() {
+            let allowed = match deleted {
                 REQUEST_RECORDS_MAX.. => Err(ApiError::bare(ErrorCode::UNKNOWN_SERVER_ERROR)),
                 _ => self.protect_remote_metadata(&name).and_then(|()| {
                     quotas::spend(budget, topic.map_or(0, |topic| topic.partitions.len()))
@@ -171,8 +169,11 @@ impl Controller {
                 topic_id: id,
                 ..Default::default()
             };
-            let removal = std::iter::once(record.into()).chain(cleanup);
-            records.extend(self.write(removal.collect()));
+            let mut removal = vec![record.into()];
+            removal.extend(import_end);
+            removal.extend(self.forget_replication(id));
+            records.extend(self.write(removal));
+            deleted += 1;
             results.push(DeletableTopicResult {
                 name: Some(name),
                 topic_id: id,
@@ -239,9 +240,7 @@ impl Controller {
             };
             record.into()
         }));
-        let is_derived =
-            topic.assignments.is_empty() && matches!(self.factor(topic), Factor::Derived(_));
-        let growth = self.growth_of_new_topic(&name, factor, is_derived);
+        let growth = self.growth_of_new_topic(topic, factor);
         head.extend(growth.map(|growth| growth.record(id)));
         let partitions = NewPartitions {
             id,
@@ -354,16 +353,6 @@ impl Controller {
             ));
         }
         Ok(placed)
-    }
-
-    /// The replication factor of a topic without a manual assignment.
-    fn factor(&self, topic: &CreatableTopic) -> Factor {
-        let default = self.config.default_replication_factor();
-        match (topic.replication_factor, self.derived_factor()) {
-            (-1, Some(derived)) => Factor::Derived(i16::try_from(derived).unwrap_or(i16::MAX)),
-            (-1, None) => Factor::Set(i16::try_from(default).unwrap_or(i16::MAX)),
-            (requested, _) => Factor::Set(requested),
-        }
     }
 
     fn assign_manually(

@@ -1,6 +1,9 @@
 //! UnregisterBroker: removes the registration of a broker that will not return. KIP-631.
 //!
-//! Moves no replica: the broker's replicas stay assigned to it until they are reassigned.
+//! Drops the broker's unstarted replicas (`replication/unstarted`), unlike Kafka. Its other replicas
+//! stay assigned to it until they are reassigned.
+
+use std::collections::BTreeSet;
 
 use trialog_base::collect::set_of;
 use trialog_wire::{
@@ -32,8 +35,13 @@ impl Controller {
             ..Leaving::default()
         };
         let (mut records, mut from) = (Vec::new(), None);
+        let mut shrunk = BTreeSet::new();
         loop {
             let (changes, last) = self.partition_changes(from, |topic, partition| {
+                if let Some(change) = self.without_unstarted(topic, partition, id) {
+                    shrunk.insert(topic);
+                    return Some(change);
+                }
                 let change = || self.without(topic, partition, &leaving);
                 leaving.concerns(partition).then(change).flatten()
             });
@@ -47,6 +55,7 @@ impl Controller {
             let why = "Unable to perform excessively large batch operation.";
             return rejected(&ApiError::new(ErrorCode::POLICY_VIOLATION, why));
         }
+        records.extend(shrunk.into_iter().filter_map(|id| self.allow_regrowth(id)));
         let record = UnregisterBrokerRecord {
             broker_id: id,
             broker_epoch,

@@ -29,6 +29,7 @@ pub(crate) mod transactions;
 
 use trialog_base::config::Config;
 
+pub use configs::unstarted_report;
 pub use configs::{
     activity_report, clock_report, disk_report, hidden_report, import_support, memory_report,
     progress_report, replica_report, software_report, stray_report,

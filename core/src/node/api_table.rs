@@ -211,6 +211,7 @@ api_table! {
                 .or_else(|| activity_report::handle(&request, node.config.node_id(), cx.now.mono, access!(node, ctx), &node.conns.activity, &node.partitions))
                 .or_else(|| hidden_report::handle(&request, &node.config, access!(node, ctx), &node.image, &node.store, &node.partitions))
                 .or_else(|| progress_report::handle(&request, cx.now.wall, access!(node, ctx), node.groups().machines().map(|(.., groups)| groups)))
+                .or_else(|| crate::api::unstarted_report::handle(&request, &node.image))
                 .or_else(|| import_support::handle(&request, node.config.node_id()))
                 .or_else(|| software_report::handle(&request, node.config.node_id()))
             {

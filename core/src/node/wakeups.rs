@@ -226,7 +226,7 @@ impl Node {
     /// Fires the keys of the quorum, of the metadata and of the replica assignment.
     pub(super) fn fire_metadata_keys(&mut self, cx: &mut Cx) {
         writer!(self).follow_voter_change(cx);
-        self.api.auto_creation.has_other_voters = !self.quorum.is_alone();
+        self.api.auto_creation.voters = self.quorum.voters().ids();
         let committed = Key::Metadata(Offset(i64::MIN))..=Key::Metadata(self.image.offset);
         let (delayed, env) = (&mut self.delayed, &mut handler_env!(self));
         delayed.notify_all(cx, env, committed, Progress::Reached);

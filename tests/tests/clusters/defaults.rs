@@ -121,12 +121,16 @@ fn the_last_broker_acknowledges_nothing_that_its_disk_could_lose() {
 }
 
 #[test]
-fn the_offsets_of_a_single_node_get_three_replicas_when_it_grows() {
+fn the_offsets_and_new_topics_of_a_single_node_get_three_replicas_when_it_grows() {
     let home = tempfile::tempdir().expect("a home");
     let setups = setups(home.path());
     let mut first = setups[0].format_and_start();
     let cli = first.cli();
+    cli.text("topic create t -r 1");
+    cli.text("topic create derived");
     cli.pipe("produce t", "a\nb\n");
+    cli.pipe("produce derived", "d\n");
+    cli.pipe("produce automatic", "e\n");
     assert_eq!(
         cli.text("consume t --group g --from-beginning -n 2"),
         "a\nb\n"
@@ -134,9 +138,11 @@ fn the_offsets_of_a_single_node_get_three_replicas_when_it_grows() {
     assert_eq!(sizes(&cli, "__consumer_offsets", "replicas"), [1; 12]);
 
     let others = [1, 2].map(|at| setups[at].format_and_start());
-    await_in_sync(&cli, "__consumer_offsets", 3);
+    for topic in ["__consumer_offsets", "derived", "automatic"] {
+        await_in_sync(&cli, topic, 3);
+    }
     assert_eq!(sizes(&cli, "t", "replicas"), [1]);
-    cli.await_status(&[], "only the user's topic has one replica", |status| {
+    cli.await_status(&[], "only a chosen factor stays", |status| {
         status.code == 0
             && status
                 .stdout
@@ -152,6 +158,62 @@ fn the_offsets_of_a_single_node_get_three_replicas_when_it_grows() {
     await_in_sync(&cli, "t", 2);
     cli.pipe("produce t", "c\n");
     assert_eq!(cli.text("consume t --group g --from-beginning -n 1"), "c\n");
+    assert_eq!(records(&cli, "derived"), "d\n");
+    assert_eq!(records(&cli, "automatic"), "e\n");
+}
+
+#[test]
+fn two_brokers_of_which_one_votes_serve_a_group() {
+    let home = tempfile::tempdir().expect("a home");
+    let [first, second, _] = setups(home.path());
+    let _first = first.format_and_start();
+    let second = second.only_broker().format_and_start();
+    let cli = second.cli();
+    cli.pipe("produce t", "a\n");
+    assert_eq!(cli.text("consume t --group g --from-beginning -n 1"), "a\n");
+    assert_eq!(sizes(&cli, "__consumer_offsets", "replicas"), [2; 12]);
+}
+
+#[test]
+fn unregistering_brokers_that_are_gone_lets_a_newer_topic_take_writes() {
+    let mut cluster = Cluster::start_separate_with(1, Setup::with_default_replication);
+    let cli = Cli(cluster.bootstraps().swap_remove(0));
+    cli.text("topic create old");
+    await_in_sync(&cli, "old", 3);
+    cluster.stop(1);
+    cluster.stop(2);
+    let way_out = "run `trialog cluster unregister 2` and `trialog cluster unregister 3`.";
+    let mut create = cli.spawn("topic create new -p 2");
+    assert_eq!(create.wait(), 0);
+    assert!(create.stderr().contains(way_out), "{}", create.stderr());
+    cli.await_status(&["--json"], "the way out is named", |status| {
+        status.code == 1 && status.stdout.contains(way_out)
+    });
+
+    // The replicas of `old` have been in sync, although they have no record.
+    let mut refused = cli.spawn("cluster unregister 2");
+    assert_eq!(refused.wait(), 1);
+    assert!(refused.stderr().contains("`trialog cluster drain 2`"));
+    assert_eq!(sizes(&cli, "new", "replicas"), [3, 3]);
+    cli.text("topic delete old");
+
+    // Neither the new leader epochs nor a new controller hide which replicas never started.
+    for at in [0, 3] {
+        cluster.stop(at);
+        cluster.start_node(at);
+    }
+    await_in_sync(&cli, "new", 1);
+    let unregistered = cli.text("cluster unregister 2");
+    assert!(
+        unregistered.contains("Dropped 2 replicas"),
+        "{unregistered}"
+    );
+    cli.pipe("produce new -p 0", "a\n");
+    cli.text("cluster unregister 3");
+    assert_eq!(sizes(&cli, "new", "replicas"), [1, 1]);
+    cli.pipe("produce new -p 0", "b\n");
+    assert_eq!(records(&cli, "new"), "a\nb\n");
+    cli.await_health();
 }
 
 #[test]

@@ -173,7 +173,7 @@ fn an_added_broker_gets_replicas_and_is_remembered() {
         out
     };
     let mut cluster = DevCluster::start_with(&arguments);
-    succeeds(&cluster, "topic create t -p 4");
+    succeeds(&cluster, "topic create t -p 4 -r 1");
     assert!(succeeds(&cluster, "dev add").starts_with("node 2 serves clients at "));
     cluster.status_when(0, |all| all["nodes"][1]["state"] == "up");
     let plan = succeeds(&cluster, "cluster rebalance --yes");
@@ -186,6 +186,8 @@ fn an_added_broker_gets_replicas_and_is_remembered() {
     let all = cluster.status_when(0, |all| all["nodes"][1]["leads"] == 2);
     assert_eq!(all["nodes"][1]["is_controller"], false);
     assert!(succeeds(&cluster, "dev add").starts_with("node 3 serves clients at "));
+    cluster.status_when(0, |all| all["nodes"][2]["state"] == "up");
+    assert!(succeeds(&cluster, "topic create later").contains("replication factor 3"));
 }
 
 #[test]

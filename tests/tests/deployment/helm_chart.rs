@@ -687,6 +687,8 @@ fn a_single_pod_grows_into_a_quorum() {
     let mut release = Release::install("replicas=1");
     release.start(0);
     release.await_probes(0);
+    // A derived factor would grow by itself, without the throttle.
+    output(release.exec(0, "topic create t --replication-factor 1"));
     release.produce(0, "first\n");
     release.objects = render("replicas=3");
     release.start(1);

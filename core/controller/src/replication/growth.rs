@@ -1,22 +1,22 @@
-//! Derives the replication factor of a new topic, and adds replicas where it was derived too early.
+//! Adds replicas to the topics that have got too few for lack of brokers.
 //!
-//! Two kinds of topics grow: the internal topics of a cluster that began as one node, and topics
-//! that were created while the brokers of a new cluster were still starting. Growth consists of
-//! ordinary reassignments (KIP-455) that remove no replica, so any controller completes them.
+//! Internal topics grow whenever the cluster reaches three brokers. Any other topic grows only
+//! while it is [`Growth::Pending`]. Growth consists of ordinary reassignments (KIP-455) that remove
+//! no replica, so any controller completes them.
 
 use std::collections::BTreeMap;
 
-use trialog_base::config::replication::{FACTOR, derived_factor, growth_property};
+use trialog_base::config::replication::{FACTOR, growth_property};
 use trialog_base::config::{BrokerKey, broker_key, tiering};
+use trialog_base::time::Instant;
 use trialog_metadata::{
     OFFSETS_TOPIC, Partition, Resource, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, Topic,
 };
 use trialog_wire::ids::{NodeId, Uuid};
 use trialog_wire::{MetadataRecord, PartitionChangeRecord};
 
-use super::{Formation, property};
+use super::property;
 use crate::Controller;
-use crate::placement::has_open_directory;
 use crate::reassignments::is_reassigned;
 
 /// Each internal topic, with the property for its replication factor.
@@ -42,84 +42,83 @@ const MOVES_PER_TOPIC: usize = 10;
 /// A stored exception to the rule that only internal topics grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Growth {
-    /// The topic got its factor while more brokers were expected, or while some were cordoned.
-    Pending,
+    /// The topic gets up to so many replicas from the brokers that register during its wait
+    /// (`waits`). Its factor was derived from too few brokers, or it has lost unstarted replicas.
+    Pending(usize),
     /// An operator has chosen the topic's factor.
     Forbidden,
 }
 
 impl Growth {
     pub(crate) fn record(self, topic: Uuid) -> MetadataRecord {
-        let text = Some(self.text().to_owned());
-        property(Resource::all_brokers(), growth_property(topic), text)
+        let text = match self {
+            Growth::Pending(FACTOR) => "pending".to_owned(),
+            Growth::Pending(factor) => format!("pending:{factor}"),
+            Growth::Forbidden => "forbidden".to_owned(),
+        };
+        property(Resource::all_brokers(), growth_property(topic), Some(text))
     }
 
-    fn text(self) -> &'static str {
-        match self {
-            Growth::Pending => "pending",
-            Growth::Forbidden => "forbidden",
+    fn parse(text: &str) -> Option<Growth> {
+        match text {
+            "pending" => Some(Growth::Pending(FACTOR)),
+            "forbidden" => Some(Growth::Forbidden),
+            _ => Some(Growth::Pending(
+                text.strip_prefix("pending:")?.parse().ok()?,
+            )),
         }
     }
 }
 
 impl Controller {
-    /// The factor of a new topic that requests none. `None` if `default.replication.factor` is set.
-    /// Brokers that are down count, or an outage would leave topics with fewer replicas for good.
-    pub(crate) fn derived_factor(&self) -> Option<usize> {
-        let is_set = self
-            .config
-            .explicit(broker_key::DEFAULT_REPLICATION_FACTOR)
-            .is_some();
-        (!is_set).then(|| derived_factor(self.brokers_for_placement()))
-    }
-
-    /// The exception that a new topic with so many `replicas` needs.
-    pub(crate) fn growth_of_new_topic(
-        &self,
-        name: &str,
-        replicas: usize,
-        is_derived: bool,
-    ) -> Option<Growth> {
-        if replicas >= FACTOR {
-            None
-        } else if is_derived {
-            let is_short = replicas < derived_factor(self.image.brokers.len());
-            (is_short || self.expects_brokers()).then_some(Growth::Pending)
-        } else {
-            // Only a single voter lowers the factor of an internal topic by itself. It does so by
-            // the committed metadata, which may lack brokers that have just registered.
-            let is_alone = self.reviews.voters.len() <= 1;
-            (!is_alone && self.grows_by_default(name)).then_some(Growth::Forbidden)
-        }
-    }
-
     /// The record that keeps a topic from growing again, after an operator has taken replicas
     /// from a partition and left it with so many `replicas`.
     pub(crate) fn forbid_growth(&self, topic: &Topic, replicas: usize) -> Option<MetadataRecord> {
-        let is_needed = replicas < FACTOR && self.factor_to_reach(topic).is_some();
+        let is_needed = self
+            .final_factor(topic)
+            .is_some_and(|factor| replicas < factor);
         is_needed.then(|| Growth::Forbidden.record(topic.id))
     }
 
+    /// The record that lets a topic replace the replicas that it is about to lose, if it needs one.
+    pub(crate) fn allow_regrowth(&self, id: Uuid) -> Option<MetadataRecord> {
+        let topic = self.image.topics.by_id(id)?;
+        let target = |each: &Partition| {
+            let removing = each.removing_replicas.len();
+            each.replicas.len().saturating_sub(removing)
+        };
+        let factor = topic.partitions.values().map(target).min()?;
+        let is_needed = self.growth(id).is_none() && !self.grows_by_default(&topic.name);
+        is_needed.then(|| Growth::Pending(factor).record(id))
+    }
+
     /// The record that deletes a topic's exception, if it has one.
-    pub(crate) fn forget_growth(&self, topic: Uuid) -> Option<MetadataRecord> {
+    pub(super) fn forget_growth(&self, topic: Uuid) -> Option<MetadataRecord> {
         self.growth(topic)
             .map(|_| property(Resource::all_brokers(), growth_property(topic), None))
     }
 
     /// The records that start the next reassignments of a topic, or that end its growth.
-    pub(super) fn review_growth(&self, id: Uuid) -> Vec<MetadataRecord> {
+    pub(super) fn review_growth(&mut self, id: Uuid, now: Instant) -> Vec<MetadataRecord> {
         let topic = self.image.topics.by_id(id);
-        let Some((topic, factor)) =
-            topic.and_then(|each| Some((each, self.factor_to_reach(each)?)))
+        let Some((topic, mut factor)) =
+            topic.and_then(|each| Some((each, self.final_factor(each)?)))
         else {
             return Vec::new();
         };
+        let brokers = self.image.brokers.len();
+        let mut is_waiting = false;
+        // An internal topic skips two replicas: with its own minimum of 2, either broker stops it.
+        if brokers < factor && self.growth(id).is_some() {
+            factor = brokers;
+            is_waiting = now < self.reviews.waits.start(id, now);
+        }
         let partitions = || topic.partitions.iter();
         let moving = partitions().filter(|(_, each)| is_reassigned(each)).count();
         let mut short = partitions()
             .filter(|(_, each)| !is_reassigned(each) && each.replicas.len() < factor)
             .peekable();
-        if moving == 0 && short.peek().is_none() && !self.expects_brokers() {
+        if moving == 0 && short.peek().is_none() && !is_waiting {
             return Vec::from_iter(self.forget_growth(id));
         }
         let mut placed = BTreeMap::new();
@@ -144,47 +143,29 @@ impl Controller {
             && self.grows_by_default(&topic.name)
     }
 
-    /// `None` if the topic does not grow.
-    fn factor_to_reach(&self, topic: &Topic) -> Option<usize> {
+    /// The factor that a topic reaches if there are enough brokers. `None` if it does not grow.
+    fn final_factor(&self, topic: &Topic) -> Option<usize> {
         match self.growth(topic.id) {
-            Some(Growth::Pending) => Some(derived_factor(self.image.brokers.len())),
+            Some(Growth::Pending(factor)) => Some(factor),
             Some(Growth::Forbidden) => None,
-            // Two replicas would not do: with their own minimum of 2, either broker stops them.
             None => self.grows_by_default(&topic.name).then_some(FACTOR),
         }
     }
 
-    /// Whether this is an internal topic for which no file sets a lower factor. Brokers read that
-    /// property, so the file of a mere controller proves nothing.
-    fn grows_by_default(&self, name: &str) -> bool {
+    /// Whether this is an internal topic for which no voter's file sets a lower factor. Brokers
+    /// read that property, so the files prove nothing unless one of them is a broker's.
+    pub(super) fn grows_by_default(&self, name: &str) -> bool {
         let mut internal = INTERNAL_TOPICS.into_iter();
         let allows = |setting: Option<i64>| setting.is_none_or(|factor| factor >= FACTOR as i64);
-        self.file.roles().broker
-            && internal
-                .any(|(topic, key)| topic == name && self.settings_of_voters(key).all(allows))
+        let is_reporting_broker = |id: &NodeId| {
+            self.image.brokers.contains_key(&id.0) && self.image.controllers.contains_key(&id.0)
+        };
+        internal.any(|(topic, key)| topic == name && self.settings_of_voters(key).all(allows))
+            && (self.file.roles().broker || self.reviews.voters.iter().any(is_reporting_broker))
     }
 
     fn growth(&self, topic: Uuid) -> Option<Growth> {
-        let text = self.cluster_property(&growth_property(topic))?;
-        let mut all = [Growth::Pending, Growth::Forbidden].into_iter();
-        all.find(|growth| growth.text() == text)
-    }
-
-    /// Whether brokers may still be starting. A voter without a broker shows that: either its own
-    /// has not registered yet, or the brokers are separate nodes, whose number is unknown. So
-    /// do further bootstrap servers, which become voters only after their start.
-    pub(super) fn expects_brokers(&self) -> bool {
-        let mut voters = self.reviews.voters.iter();
-        let brokers = &self.image.brokers;
-        self.reviews.formation != Formation::Over
-            && brokers.len() < FACTOR
-            && (voters.any(|id| !brokers.contains_key(&id.0))
-                || self.file.controller_quorum_bootstrap_servers().len() > brokers.len())
-    }
-
-    fn brokers_for_placement(&self) -> usize {
-        let brokers = self.image.brokers.values();
-        brokers.filter(|broker| has_open_directory(broker)).count()
+        Growth::parse(self.cluster_property(&growth_property(topic))?)
     }
 
     /// The partition's replicas and enough others, in new racks and on the brokers with the fewest.

@@ -131,7 +131,7 @@ impl Controller {
     }
 
     /// The record that deletes the saved minimum of a topic, if it has one.
-    pub(crate) fn forget_saved_min_isr(&self, topic: Uuid) -> Option<MetadataRecord> {
+    pub(super) fn forget_saved_min_isr(&self, topic: Uuid) -> Option<MetadataRecord> {
         let name = saved_min_isr_property(topic);
         let is_saved = self.cluster_property(&name).is_some();
         is_saved.then(|| property(Resource::all_brokers(), name, None))

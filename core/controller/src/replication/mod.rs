@@ -1,16 +1,19 @@
 //! Applies the defaults of replication, which are safer than Kafka's: three replicas and a minimum
 //! ISR of 2, as far as the brokers allow.
 //!
-//! `min_isr` keeps the stored minimums right, and `growth` adds replicas. This file schedules them:
-//! each record that the controller writes queues the topics that it may concern. A review depends
-//! only on the replayed state, so the next controller starts again with all topics.
+//! `factor` decides the replicas of a new topic, `growth` adds more, `min_isr` keeps the stored
+//! minimums right, and `unstarted` notes the replicas that no broker has opened. This file schedules
+//! the last three: each record that the controller writes queues the topics that it may concern. A
+//! review depends only on the replayed state, so the next controller starts again with all topics.
 
+mod factor;
 mod files;
 mod growth;
 mod min_isr;
+mod unstarted;
+mod waits;
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use trialog_base::config::broker_key;
 use trialog_base::config::replication;
@@ -23,9 +26,9 @@ use trialog_wire::{ConfigRecord, MetadataRecord, Str};
 use crate::changes::MIN_INSYNC_REPLICAS;
 use crate::{Controller, VersionedRecord};
 pub(crate) use files::reported_settings;
+pub use unstarted::{ReplicaCounts, replicas_of_inactive_brokers};
+use waits::Waits;
 
-/// Brokers that first register within this time of each other count as starting together.
-const FORMATION: Duration = Duration::from_secs(600);
 /// One step reviews topics until they have this many partitions, or need this many records.
 const PARTITIONS_PER_STEP: usize = 2_000;
 const RECORDS_PER_STEP: usize = 200;
@@ -35,19 +38,9 @@ const RECORDS_PER_STEP: usize = 200;
 pub(crate) struct Reviews {
     /// The quorum's voters. Empty until the first review.
     voters: Vec<NodeId>,
-    formation: Formation,
+    waits: Waits,
     sweep: Sweep,
     topics: BTreeSet<Uuid>,
-}
-
-/// The time in which further brokers may belong to the start of the cluster.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Formation {
-    /// It begins with the next review.
-    #[default]
-    Begins,
-    Until(Instant),
-    Over,
 }
 
 /// The progress of a review of the cluster's minimum ISR and then of all topics.
@@ -63,6 +56,15 @@ impl Reviews {
     /// Queues what `record` may concern. `image` does not have it yet.
     pub(crate) fn observe(&mut self, image: &Image, record: &MetadataRecord) {
         match record {
+            MetadataRecord::Partition(new) if new.isr.len() < new.replicas.len() => {
+                self.topics.insert(new.topic_id);
+            }
+            MetadataRecord::Config(config)
+                if let Some(topic) = replication::topic_of_growth_property(&config.name) =>
+            {
+                self.waits.remove(topic);
+                self.topics.extend(config.value.is_some().then_some(topic));
+            }
             MetadataRecord::PartitionChange(change)
                 if change.replicas.is_some()
                     || change.adding_replicas.is_some()
@@ -86,7 +88,8 @@ impl Reviews {
             MetadataRecord::RegisterBroker(broker)
                 if !image.brokers.contains_key(&broker.broker_id) =>
             {
-                self.formation = Formation::Begins;
+                // More may follow, so the sweep starts all waits again.
+                self.waits = Waits::default();
                 self.sweep = Sweep::Due;
             }
             // A broker that is fenced or shuts down enables nothing.
@@ -119,10 +122,7 @@ impl Controller {
         if self.has_replication_to_review() {
             return Some((Instant(0), Wake::Continue));
         }
-        match self.reviews.formation {
-            Formation::Until(end) if self.expects_brokers() => Some((end, Wake::Broker)),
-            Formation::Begins | Formation::Until(_) | Formation::Over => None,
-        }
+        Some((self.reviews.waits.next_end()?, Wake::Broker))
     }
 
     /// Does the chunk of work that is due, if any. Returns the records to append as one batch.
@@ -137,14 +137,6 @@ impl Controller {
         }
         self.next_replication_review()
             .filter(|(at, _)| *at <= now)?;
-        match self.reviews.formation {
-            Formation::Begins => self.reviews.formation = Formation::Until(now + FORMATION),
-            Formation::Until(end) if end <= now => {
-                self.reviews.formation = Formation::Over;
-                self.reviews.sweep = Sweep::Due;
-            }
-            Formation::Until(_) | Formation::Over => {}
-        }
         if self.reviews.sweep == Sweep::Due {
             let changes = self.review_cluster_min_isr();
             if !changes.is_empty() {
@@ -152,28 +144,40 @@ impl Controller {
             }
             self.reviews.sweep = Sweep::After(Uuid::ZERO);
         }
-        Some(self.review_topics())
+        Some(self.review_topics(now))
     }
 
-    fn review_topics(&mut self) -> Vec<VersionedRecord> {
+    /// The records that delete all that is stored about the replication of a topic.
+    pub(crate) fn forget_replication(&self, topic: Uuid) -> impl Iterator<Item = MetadataRecord> {
+        let records = [
+            self.forget_growth(topic),
+            self.forget_saved_min_isr(topic),
+            self.forget_unstarted(topic),
+        ];
+        records.into_iter().flatten()
+    }
+
+    fn review_topics(&mut self, now: Instant) -> Vec<VersionedRecord> {
         let mut records = Vec::new();
         let mut partitions = 0;
         while partitions < self.chunks.items(PARTITIONS_PER_STEP)
             && records.len() < self.chunks.items(RECORDS_PER_STEP)
-            && let Some(id) = self.next_topic_to_review()
+            && let Some(id) = self.next_topic_to_review(now)
         {
             let topic = self.image.topics.by_id(id);
             partitions += topic.map_or(1, |topic| topic.partitions.len());
+            let change = self.review_unstarted(id);
+            records.extend(self.write(Vec::from_iter(change)));
             // A lower minimum must precede the new replicas, or writes would pause in between.
             let changes = self.review_topic_min_isr(id);
             records.extend(self.write_min_isr(changes));
-            let changes = self.review_growth(id);
+            let changes = self.review_growth(id, now);
             records.extend(self.write_because("the cluster has grown", changes));
         }
         records
     }
 
-    fn next_topic_to_review(&mut self) -> Option<Uuid> {
+    fn next_topic_to_review(&mut self, now: Instant) -> Option<Uuid> {
         if let Sweep::After(last) = self.reviews.sweep {
             let mut later = self.image.topics.partitions_after(Some((last, i32::MAX)));
             let next = later.next().map(|(id, _, _)| id);
@@ -182,7 +186,8 @@ impl Controller {
                 return next;
             }
         }
-        self.reviews.topics.pop_first()
+        let queued = self.reviews.topics.pop_first();
+        queued.or_else(|| self.reviews.waits.take_ended(now))
     }
 
     fn cluster_property(&self, name: &str) -> Option<&str> {

@@ -3,10 +3,10 @@
 use trialog_base::config::replication::{MIN_ISR_ORIGIN, is_state};
 use trialog_metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
 use trialog_metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
-use trialog_wire::AlterPartitionReassignmentsRequest;
 use trialog_wire::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
+use trialog_wire::{AlterPartitionReassignmentsRequest, UnregisterBrokerRequest};
 
 use super::*;
 use crate::changes::MIN_INSYNC_REPLICAS;
@@ -143,6 +143,39 @@ impl Cluster {
         outcome.response[0].is_ok()
     }
 
+    fn fence(&mut self, ids: &[i32]) {
+        self.world.controller.fence(ids.iter().copied().collect());
+        self.settle();
+    }
+
+    fn unregister(&mut self, broker_id: i32) {
+        let request = UnregisterBrokerRequest {
+            broker_id,
+            ..Default::default()
+        };
+        let outcome = self.world.controller.unregister_broker(&request);
+        self.world.append(outcome.records);
+        self.settle();
+    }
+
+    fn pass_minutes(&mut self, minutes: u64) {
+        self.now = self.now + std::time::Duration::from_mins(minutes);
+        self.settle();
+    }
+
+    /// Whether the controller stores nothing about any topic.
+    fn has_no_state(&self) -> bool {
+        let state = self.world.committed.config(&Resource::all_brokers());
+        let state = state.keys().filter(|name| is_state(name));
+        state.eq([MIN_ISR_ORIGIN])
+    }
+
+    /// How many replicas a broker has, and how many of them are unstarted.
+    fn unstarted(&self, broker: i32) -> (usize, usize) {
+        let counts = crate::replicas_of_inactive_brokers(&self.world.committed)[&broker];
+        (counts.assigned, counts.unstarted)
+    }
+
     /// The number of replicas of each partition.
     fn replicas(&self, name: &str) -> Vec<usize> {
         let topic = self.world.committed.topics.by_name(name).expect("a topic");
@@ -160,8 +193,10 @@ impl Cluster {
 fn the_derived_factor_counts_brokers_that_are_down_or_stopping() {
     let mut cluster = Cluster::new(1, &[]);
     cluster.create("one", 1, -1);
+    cluster.pass_minutes(10);
     cluster.add_brokers(&[2]);
     cluster.create("two", 1, -1);
+    cluster.pass_minutes(10);
     cluster.add_brokers(&[3]);
     cluster.world.controller.fence([2].into());
     cluster.world.controller.jobs.push_back(Job::ShutDown(3));
@@ -186,23 +221,120 @@ fn a_topic_grows_only_with_brokers_that_start_in_time() {
         [[2], [1]]
     );
 
-    cluster.now = cluster.now + std::time::Duration::from_secs(600);
-    cluster.settle();
+    cluster.pass_minutes(10);
     cluster.add_brokers(&[3]);
     assert_eq!(cluster.replicas("t"), [2]);
-    let state = cluster.world.committed.config(&Resource::all_brokers());
-    let state = state.keys().filter(|name| is_state(name));
-    assert_eq!(Vec::from_iter(state), [MIN_ISR_ORIGIN]);
+    assert!(cluster.has_no_state());
 }
 
 #[test]
-fn further_bootstrap_servers_are_brokers_that_are_still_starting() {
-    let servers = ("controller.quorum.bootstrap.servers", "a:1,b:1,c:1");
-    let mut cluster = Cluster::new(1, &[servers]);
-    cluster.create("t", 1, -1);
-    cluster.add_brokers(&[2, 3]);
+fn each_topic_of_a_single_node_waits_ten_minutes_for_the_next_broker() {
+    let mut cluster = Cluster::new(1, &[]);
+    cluster.pass_minutes(60);
+    cluster.create("old", 1, -1);
+    cluster.pass_minutes(5);
+    cluster.create("new", 1, -1);
+    cluster.pass_minutes(9);
+    cluster.add_brokers(&[2]);
     cluster.catch_up();
+    cluster.pass_minutes(9);
+    cluster.world.restart(2);
+    cluster.add_brokers(&[1, 2, 3]);
+    cluster.catch_up();
+    assert_eq!(
+        ["old", "new"].map(|name| cluster.replicas(name)),
+        [[1], [3]]
+    );
+    assert_eq!(["old", "new"].map(|name| cluster.min_isr(name)), [1, 2]);
+    assert!(cluster.has_no_state());
+}
+
+#[test]
+fn the_records_about_replication_do_not_count_towards_the_limit_of_a_request() {
+    let mut cluster = Cluster::new(1, &[]);
+    let topics = (0..4_000).map(|nth| CreatableTopic {
+        replication_factor: -1,
+        ..topic(&format!("t{nth}"), 1)
+    });
+    let results = cluster.world.create(topics.collect());
+    assert!(results.iter().all(|result| result.1 == ErrorCode::NONE));
+}
+
+#[test]
+fn unregistering_drops_only_the_replicas_that_were_never_in_sync() {
+    let mut cluster = Cluster::new(1, &[]);
+    cluster.add_brokers(&[2, 3]);
+    cluster.create("old", 1, -1);
+    cluster.fence(&[2, 3]);
+    cluster.create("new", 2, -1);
+    // The partitions themselves no longer show that they began without brokers 2 and 3.
+    cluster.fence(&[1]);
+    cluster.add_brokers(&[1]);
+    assert_eq!([2, 3].map(|id| cluster.unstarted(id)), [(3, 2); 2]);
+
+    cluster.unregister(2);
+    assert_eq!(
+        (cluster.replicas("new"), cluster.min_isr("new")),
+        (vec![2, 2], 1)
+    );
+    cluster.unregister(3);
+    assert_eq!(cluster.replicas("new"), [1, 1]);
+    assert_eq!(
+        (cluster.replicas("old"), cluster.min_isr("old")),
+        (vec![3], 2)
+    );
+    cluster.pass_minutes(10);
+    assert!(cluster.has_no_state());
+}
+
+#[test]
+fn a_broker_that_has_run_since_keeps_its_replicas() {
+    let mut cluster = Cluster::new(1, &[]);
+    cluster.add_brokers(&[2, 3]);
+    cluster.fence(&[3]);
+    cluster.create("t", 1, -1);
+    cluster.add_brokers(&[3]);
+    let controller = &cluster.world.controller;
+    let (joined, _) = controller.partition_changes(None, |topic, partition| {
+        controller.with_isr(topic, partition, partition.replicas.clone(), 0)
+    });
+    cluster.write(joined);
+    cluster.fence(&[3]);
+    assert_eq!(cluster.unstarted(3), (1, 0));
+    cluster.unregister(3);
     assert_eq!(cluster.replicas("t"), [3]);
+    assert!(cluster.has_no_state());
+}
+
+#[test]
+fn a_dropped_replica_is_replaced_up_to_the_topics_own_factor() {
+    let mut cluster = Cluster::new(1, &[]);
+    cluster.add_brokers(&[2]);
+    cluster.fence(&[2]);
+    cluster.create("pair", 1, 2);
+    cluster.add_brokers(&[3, 4]);
+    cluster.unregister(2);
+    cluster.catch_up();
+    let topic = cluster.world.committed.topics.by_name("pair");
+    assert_eq!(topic.expect("a topic").partitions[&0].replicas, [1, 3]);
+    assert!(cluster.has_no_state());
+}
+
+#[test]
+fn a_mere_controller_grows_internal_topics_only_if_some_voter_is_a_broker() {
+    let mut cluster = Cluster::new(1, &[]);
+    cluster.create(OFFSETS_TOPIC, 1, 1);
+    let file = [
+        ("process.roles", "controller"),
+        ("listeners", "CONTROLLER://:9093"),
+    ];
+    cluster.world.controller.file = Config::single(9, &["/a"], &file).expect("valid");
+    cluster.voters = vec![NodeId(9)];
+    cluster.add_brokers(&[2, 3]);
+    assert_eq!(cluster.replicas(OFFSETS_TOPIC), [1]);
+    cluster.voters.push(NodeId(1));
+    cluster.settle();
+    assert_eq!(cluster.replicas(OFFSETS_TOPIC), [3]);
 }
 
 #[test]
@@ -225,9 +357,7 @@ fn an_internal_topic_gets_its_own_minimum_back_after_its_growth() {
     assert_eq!(cluster.min_isr(TRANSACTIONS_TOPIC), 1);
     cluster.catch_up();
     assert_eq!(cluster.min_isr(TRANSACTIONS_TOPIC), 3);
-    let state = cluster.world.committed.config(&Resource::all_brokers());
-    let state = state.keys().filter(|name| is_state(name));
-    assert_eq!(Vec::from_iter(state), [MIN_ISR_ORIGIN]);
+    assert!(cluster.has_no_state());
 }
 
 #[test]

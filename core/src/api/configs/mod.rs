@@ -17,3 +17,4 @@ mod report;
 pub mod software_report;
 pub mod store_report;
 pub mod stray_report;
+pub mod unstarted_report;

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use trialog_base::config::replication::internal_factor;
 use trialog_base::config::{BrokerKey, Config, broker_key};
 use trialog_base::event::{Event, Level, Requester};
 use trialog_base::io::Cx;
@@ -12,6 +13,7 @@ use trialog_base::trigger::Trigger;
 use trialog_controller::is_internal_topic;
 use trialog_metadata::Image;
 use trialog_wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use trialog_wire::ids::NodeId;
 use trialog_wire::{
     CreateTopicsRequest, EnvelopeRequest, ErrorCode, Str, decode_response, request_frame,
 };
@@ -32,8 +34,8 @@ const FAILURES_MAX: usize = 1000;
 
 #[derive(Clone, Debug, Default)]
 pub struct AutoCreation {
-    /// This node is not the only voter, so more brokers are expected.
-    pub has_other_voters: bool,
+    /// The quorum's voters.
+    pub voters: Vec<NodeId>,
     /// Each with the client whose rights and quota apply, if any.
     unsent: Vec<(CreateTopicsRequest, Option<Client>)>,
     /// The topics that are unsent or wait for the controller's response.
@@ -66,9 +68,11 @@ impl AutoCreation {
         if missing.is_empty() {
             return;
         }
-        let alone = !self.has_other_voters && image.brokers.len() <= 1;
-        let create = create_request(config, &missing, alone);
         let brokers = image.brokers.len();
+        let is_broker = |id: &NodeId| image.brokers.contains_key(&id.0);
+        let are_all_voters_brokers = !self.voters.is_empty() && self.voters.iter().all(is_broker);
+        let unset_factor = internal_factor(brokers, are_all_voters_brokers);
+        let create = create_request(config, &missing, unset_factor);
         for topic in &create.topics {
             let (name, factor) = (&topic.name, topic.replication_factor);
             if usize::try_from(factor).is_ok_and(|factor| factor > brokers)
@@ -222,8 +226,9 @@ fn in_envelope(client: &Client, request: &CreateTopicsRequest) -> Option<Envelop
     Some(envelope::wrap(client, frame.to_bytes().slice(4..)))
 }
 
-/// The request that creates `names`. `alone`: this node is the entire cluster.
-fn create_request(config: &Config, names: &[Str], alone: bool) -> CreateTopicsRequest {
+/// The request that creates `names`. An internal topic gets `unset_factor` replicas unless its
+/// property is set.
+fn create_request(config: &Config, names: &[Str], unset_factor: usize) -> CreateTopicsRequest {
     // This broker's explicit settings override the controller's defaults.
     let set = |key: BrokerKey<i64>| {
         if config.set().contains_key(key.name) {
@@ -243,7 +248,7 @@ fn create_request(config: &Config, names: &[Str], alone: bool) -> CreateTopicsRe
         match name.as_str() {
             "__consumer_offsets" => internal(
                 config,
-                alone,
+                unset_factor,
                 topic,
                 InternalKeys {
                     partitions: broker_key::OFFSETS_TOPIC_NUM_PARTITIONS,
@@ -258,7 +263,7 @@ fn create_request(config: &Config, names: &[Str], alone: bool) -> CreateTopicsRe
             ),
             trialog_base::config::tiering::METADATA_TOPIC => internal(
                 config,
-                alone,
+                unset_factor,
                 topic,
                 InternalKeys {
                     partitions: broker_key::RLMM_CONFIG_REMOTE_LOG_METADATA_TOPIC_NUM_PARTITIONS,
@@ -280,7 +285,7 @@ fn create_request(config: &Config, names: &[Str], alone: bool) -> CreateTopicsRe
             ),
             "__transaction_state" => internal(
                 config,
-                alone,
+                unset_factor,
                 topic,
                 InternalKeys {
                     partitions: broker_key::TRANSACTION_STATE_LOG_NUM_PARTITIONS,
@@ -296,7 +301,7 @@ fn create_request(config: &Config, names: &[Str], alone: bool) -> CreateTopicsRe
             ),
             "__share_group_state" => internal(
                 config,
-                alone,
+                unset_factor,
                 topic,
                 InternalKeys {
                     partitions: broker_key::SHARE_COORDINATOR_STATE_TOPIC_NUM_PARTITIONS,
@@ -332,16 +337,14 @@ struct InternalKeys {
 /// An internal topic, configured by `keys` and the topic properties `fixed`.
 fn internal(
     config: &Config,
-    alone: bool,
+    unset_factor: usize,
     topic: CreatableTopic,
     keys: InternalKeys,
     fixed: &[(&'static str, &'static str)],
 ) -> CreatableTopic {
-    // With Kafka's default of three replicas, the creation waits for three brokers. A single node would wait for ever.
-    let factor = match alone && !config.set().contains_key(keys.replication_factor.name) {
-        true => 1,
-        false => config.get(keys.replication_factor),
-    };
+    // The request never leaves it open, for which Kafka's controller would choose one replica.
+    let factor = config.explicit(keys.replication_factor);
+    let factor = factor.unwrap_or(unset_factor as i64);
     let property = |name: &'static str, value: String| CreatableTopicConfig {
         name: name.into(),
         value: Some(Str::from(value)),
@@ -388,7 +391,7 @@ mod tests {
                 "__share_group_state".into(),
                 "t".into(),
             ],
-            true,
+            1,
         );
         let shapes: Vec<_> = request
             .topics
@@ -402,7 +405,7 @@ mod tests {
             })
             .collect();
         assert_eq!(shapes, [(7, 1, 3), (50, 3, 5), (50, 1, 5), (-1, -1, 0)]);
-        let request = create_request(&config, &["__consumer_offsets".into()], false);
+        let request = create_request(&config, &["__consumer_offsets".into()], 3);
         assert_eq!(request.topics[0].replication_factor, 3);
     }
 
@@ -410,7 +413,7 @@ mod tests {
     fn other_topics_use_the_explicit_broker_defaults() {
         let set = [("num.partitions", "7"), ("default.replication.factor", "2")];
         let config = Config::single(1, &["/a"], &set).expect("valid");
-        let topic = &create_request(&config, &["t".into()], false).topics[0];
+        let topic = &create_request(&config, &["t".into()], 3).topics[0];
         assert_eq!((topic.num_partitions, topic.replication_factor), (7, 2));
     }
 }

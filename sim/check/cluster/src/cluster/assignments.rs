@@ -175,10 +175,12 @@ impl AdminRequests {
     fn replication_factors(&self, cx: Context<'_>, metadata: &Metadata, name: &Str) -> Vec<usize> {
         let configured = |property| usize::try_from(cx.machine.property(property)).unwrap_or(0);
         if let Some(key) = defaults::internal_factor(name) {
-            // A single node that is the only voter does not wait for more brokers.
-            let is_alone = cx.node.image().brokers.len() == 1 && cx.node.quorum().is_alone();
-            let is_derived = is_alone && !cx.machine.properties().contains_key(key.name);
-            return Vec::from_iter(is_derived.then_some(1).into_iter().chain([configured(key)]));
+            // If each voter is a broker, nothing suggests that more brokers will follow.
+            let (brokers, voters) = (&cx.node.image().brokers, cx.node.quorum().voters().ids());
+            let is_complete = voters.iter().all(|id| brokers.contains_key(&id.0));
+            let is_derived = is_complete && !cx.machine.properties().contains_key(key.name);
+            let derived = (voters.len()..=brokers.len().min(3)).filter(|_| is_derived);
+            return Vec::from_iter(derived.chain([configured(key)]));
         }
         let default = defaults::derived_factor(cx, metadata)
             .unwrap_or_else(|| configured(broker_key::DEFAULT_REPLICATION_FACTOR));
