@@ -8,7 +8,7 @@ use trialog_log::{Append, AppendError, Appended, LogStore, Origin};
 use trialog_wire::ErrorCode;
 use trialog_wire::ids::LogId;
 
-use super::{Acks, Partitions};
+use super::{Acks, Partitions, append_time};
 use crate::instrumentation::Mutant;
 
 /// The reason why a batch was not appended.
@@ -66,7 +66,7 @@ pub fn append<E>(
         return Err(AppendRejection::TooFewReplicas);
     }
     let append = Append {
-        batch: batch.map_err(AppendRejection::Batch)?,
+        batch: append_time::stamp(batch.map_err(AppendRejection::Batch)?, cx.now.wall),
         epoch: partition.assignment().leader_epoch,
         origin,
     };

@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 pub mod append;
+mod append_time;
 mod counters;
 pub mod eligibility;
 pub mod fetch;

@@ -173,7 +173,8 @@ pub struct ValidateRules {
     pub record_errors_max: usize,
     /// Return a copy of the batch, so that it does not keep the rest of its request in memory.
     pub detach: bool,
-    /// The wall clock when the job was issued. Timestamps are checked against it, and it is the time for `LogAppendTime`.
+    /// The wall clock when the job was issued. Timestamps are checked against it. For
+    /// `LogAppendTime` it stands in until the append.
     pub now: WallMs,
 }
 
