@@ -70,6 +70,10 @@ impl Readable {
         }
     }
 
+    pub fn end(&self, partition: &TopicPartition) -> Option<i64> {
+        self.ends.get(partition).copied()
+    }
+
     /// Where `group` continues in `partition`, and the number of readable offsets from there.
     pub fn unread(&self, group: &Progress, partition: &TopicPartition) -> Option<(Position, i64)> {
         let start = *self.starts.get(partition)?;

@@ -8,6 +8,7 @@ use serde::Serialize;
 use trialog_client::{Client, Offsets, TopicPartition, groups};
 use trialog_core::wire::Str;
 
+use super::arrivals::Arrivals;
 use super::per_second;
 use super::sample::Sample;
 use crate::lag::{self, Backlog, Lookahead, Progress, Readable};
@@ -52,6 +53,7 @@ struct History {
     /// The partitions that have been seen without a backlog, so `waits` has their whole wait. A
     /// record's timestamp can be much older: it may be an event time, or from a long transaction.
     caught_up: BTreeSet<TopicPartition>,
+    arrivals: BTreeMap<TopicPartition, Arrivals>,
 }
 
 impl GroupWatch {
@@ -86,8 +88,9 @@ impl GroupWatch {
                     Some(lags) => lags.get(key).copied(),
                     None => Some(backlogs.get(key)?.count()),
                 });
-                row.lag_seconds = lag_seconds(row.lag, &backlogs);
                 let history = self.histories.entry(id.clone()).or_default();
+                history.add_arrivals(&backlogs, [before, after]);
+                row.lag_seconds = history.lag_seconds(row.lag, &backlogs, after.time);
                 if let Some(earlier) = committed(before, id) {
                     let interval = (before.time, after.time - before.time);
                     row.records_per_second = Some(history.add_advance(interval, earlier, progress));
@@ -196,6 +199,44 @@ impl History {
         per_second(advances.fold(0, u64::saturating_add), time)
     }
 
+    /// The first refresh has two samples, and each later one adds the second.
+    fn add_arrivals(
+        &mut self,
+        backlogs: &BTreeMap<TopicPartition, Backlog>,
+        [before, after]: [&Sample; 2],
+    ) {
+        let arrivals = backlogs.iter().filter_map(|(key, backlog)| {
+            let end = after.readable.end(key)?;
+            let next = end.saturating_sub(backlog.count());
+            let earlier = self.arrivals.get(key).copied().or_else(|| {
+                Some(Arrivals::after(
+                    None,
+                    next,
+                    before.readable.end(key)?,
+                    before.time,
+                ))
+            });
+            Some((key.clone(), Arrivals::after(earlier, next, end, after.time)))
+        });
+        self.arrivals = arrivals.collect();
+    }
+
+    /// `None` if records may wait, and none of them has been examined.
+    fn lag_seconds(
+        &self,
+        lag: Option<i64>,
+        backlogs: &BTreeMap<TopicPartition, Backlog>,
+        time: Instant,
+    ) -> Option<u64> {
+        if lag == Some(0) {
+            return Some(0);
+        }
+        let ages = backlogs.iter().filter_map(|(key, backlog)| {
+            Some(backlog.age()?.min(self.arrivals.get(key)?.wait_max(time)))
+        });
+        ages.max().map(|age| age.as_secs())
+    }
+
     fn add_caught_up(&mut self, group: &Progress, backlogs: &BTreeMap<TopicPartition, Backlog>) {
         self.caught_up.retain(|key| group.partitions.contains(key));
         let empty = backlogs
@@ -229,13 +270,4 @@ impl History {
 
 fn committed<'a>(sample: &'a Sample, id: &Str) -> Option<&'a Offsets> {
     Some(&sample.groups.get(id)?.progress.as_ref()?.committed)
-}
-
-/// `None` if records may wait, and none of them has been examined.
-fn lag_seconds(lag: Option<i64>, backlogs: &BTreeMap<TopicPartition, Backlog>) -> Option<u64> {
-    if lag == Some(0) {
-        return Some(0);
-    }
-    let ages = backlogs.values().filter_map(|backlog| backlog.age());
-    ages.max().map(|age| age.as_secs())
 }

@@ -3,6 +3,7 @@
 //! `sample` reads totals and offsets, `traffic` and `groups` compare two samples, `text` lays the
 //! result out, and `terminal` shows it. The command changes nothing in the cluster.
 
+mod arrivals;
 mod groups;
 mod sample;
 mod terminal;
