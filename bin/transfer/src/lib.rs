@@ -10,6 +10,7 @@
 //! end, and that of a backup is its newest point. So each continues after a kill.
 #![forbid(unsafe_code)]
 
+mod arrival;
 pub mod backup;
 mod fetch;
 mod groups;

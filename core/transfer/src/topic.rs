@@ -57,6 +57,8 @@ pub struct Listing {
     pub epochs: BTreeMap<String, Vec<i32>>,
     /// The other topics that exist, but cannot be described.
     pub problems: BTreeMap<String, Error>,
+    /// The cluster is known to count the retention of records from their arrival.
+    pub counts_from_arrival: bool,
 }
 
 impl Topic {

@@ -60,6 +60,7 @@ impl backup::Source for Source {
         });
         let vanished = Vec::from_iter(vanished.map(|name| name.clone().into()));
         topics::add_hidden(&mut self.client, &vanished, &mut listing).map_err(core_error)?;
+        listing.counts_from_arrival = crate::arrival::is_counted(&mut self.client);
         self.restoring.clear();
         // Managed clusters do not show their properties, and have no imports.
         for (name, import) in imports::read(&mut self.client).unwrap_or_default() {

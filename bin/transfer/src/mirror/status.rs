@@ -15,7 +15,7 @@ use super::{
 };
 use crate::report::total_lag;
 use crate::target::imports;
-use crate::{Selection, fetch, now_ms, topics};
+use crate::{Selection, arrival, fetch, now_ms, topics};
 
 /// A running mirror reports at least every ten minutes.
 const REPORT_AGE_MAX_MS: i64 = 25 * 60_000;
@@ -65,7 +65,7 @@ pub struct PartitionStatus {
     pub end: Option<i64>,
     /// The offsets that remain to be copied.
     pub lag: Option<i64>,
-    /// The time until `retention.ms` lets the source delete the next record to copy.
+    /// The least time until `retention.ms` lets the source delete the next record to copy.
     pub expires_in_ms: Option<i64>,
 }
 
@@ -74,6 +74,7 @@ struct Source {
     listing: Listing,
     starts: Offsets,
     ends: Offsets,
+    counts_from_arrival: bool,
 }
 
 /// Without a connection to the `source`, it reports what the target knows.
@@ -93,6 +94,7 @@ pub fn status(source: Result<Client>, mut target: Client, selection: &Selection)
         let starts = topics::available(&mut client, &listing.partitions(), EARLIEST);
         let ends = topics::available(&mut client, &listing.partitions(), LATEST);
         Ok(Source {
+            counts_from_arrival: arrival::is_counted(&mut client),
             client,
             listing,
             starts,
@@ -163,7 +165,7 @@ fn describe(
             expires_in_ms: None,
         };
         if let Some((source, topic)) = &mut source {
-            source.complete(&mut status, &partition, topic);
+            source.complete(&mut status, &partition, topic, import);
         }
         status
     }));
@@ -202,6 +204,7 @@ impl Source {
         status: &mut PartitionStatus,
         partition: &TopicPartition,
         topic: &Topic,
+        import: &Import,
     ) {
         status.source_start = self.starts.get(partition).copied();
         status.source_end = self.ends.get(partition).copied();
@@ -216,11 +219,17 @@ impl Source {
             let timestamp = fetch::first_timestamp(&mut self.client, partition, next..end)
                 .ok()
                 .flatten();
-            status.expires_in_ms = timestamp.map(|ms| {
-                ms.saturating_add(retention_ms)
+            // A record that is not copied has arrived after the time that the mirror covers.
+            let arrival = import.covers_ms.filter(|_| self.counts_from_arrival);
+            let left_ms = timestamp.map(|ms| {
+                let since_ms = arrival.map_or(ms, |arrival| arrival.max(ms));
+                since_ms
+                    .saturating_add(retention_ms)
                     .saturating_sub(now_ms())
-                    .max(0)
             });
+            // Before a first copy is complete, an old timestamp may belong to a fresh backfill.
+            let is_dated = !self.counts_from_arrival || arrival.is_some();
+            status.expires_in_ms = left_ms.filter(|ms| is_dated || *ms > 0).map(|ms| ms.max(0));
         }
     }
 }

@@ -7,7 +7,7 @@ use trialog_transfer_core::import::Imports;
 use trialog_transfer_core::restore::Plan;
 
 use crate::target::notes;
-use crate::{fetch, now_ms};
+use crate::{arrival, fetch, now_ms};
 
 const PREFIX: &str = "trialog.suspended.";
 
@@ -57,11 +57,15 @@ pub fn suspend(
     imports: &mut Imports,
 ) -> Result<Vec<Suspension>> {
     let mut suspensions = Vec::new();
+    let counts_from_arrival = arrival::is_counted(target);
     for (name, import) in imports.iter_mut().filter(|_| !plan.options.apply_retention) {
         let planned = &plan.topics[name];
         let topic = &planned.blueprint.topic;
+        // No record has arrived before the restore began.
+        let time = (topic.limit("retention.ms"))
+            .filter(|ms| !counts_from_arrival || now_ms() - import.started_ms >= *ms);
         // The oldest record has expired, or cannot be examined.
-        let time = topic.limit("retention.ms").filter(|retention_ms| {
+        let time = time.filter(|retention_ms| {
             topic
                 .partitions(name)
                 .zip(&planned.offsets)

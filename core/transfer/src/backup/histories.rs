@@ -41,6 +41,8 @@ pub struct Histories {
     pub restarts: BTreeMap<TopicPartition, u32>,
     /// The newest survey that has arrived, or 0.
     pub survey: u64,
+    /// As of that survey, the source counts the retention of records from their arrival.
+    counts_from_arrival: bool,
 }
 
 /// A run for a pack of this class.
@@ -73,12 +75,14 @@ impl Histories {
             skipped_offsets: 0,
             restarts: BTreeMap::new(),
             survey: 0,
+            counts_from_arrival: false,
         }
     }
 
     /// Takes the present topics of the source. One that cannot be described stays as it is.
     pub fn follow(&mut self, host: &mut dyn Host, survey: &Survey) {
         self.survey = survey.number;
+        self.counts_from_arrival = survey.listing.counts_from_arrival;
         self.stopped.clear();
         let mut previous = std::mem::take(&mut self.point.topics);
         let listing = &survey.listing;
@@ -258,7 +262,9 @@ impl Histories {
             };
         history.confirmed = Some((fetched.fetch.survey, fetched.leader.epoch));
         let copied = run.map(|run| {
-            history.on_run(&run, retention.as_ref(), fetched.received_ms);
+            // These records were not in the last cut, so they have arrived after it.
+            let arrival_ms = history.covers_ms.filter(|_| self.counts_from_arrival);
+            history.on_run(&run, retention.as_ref(), arrival_ms, fetched.received_ms);
             Copied {
                 history: history.id,
                 class: class_of(topic),
@@ -422,12 +428,19 @@ impl SavedPartition {
 }
 
 impl History {
-    fn on_run(&mut self, run: &Run, retention: Option<&Retention>, now_ms: i64) {
+    fn on_run(
+        &mut self,
+        run: &Run,
+        retention: Option<&Retention>,
+        arrival_ms: Option<i64>,
+        now_ms: i64,
+    ) {
         self.bytes = self.bytes.saturating_add(run.batches.len() as u64);
         for batch in batch::batches(&run.batches).map_while(Result::ok) {
             self.ledger.on_batch(&batch);
             if let Some(retention) = retention {
-                self.ages.on_batch(&batch.header, retention, now_ms);
+                self.ages
+                    .on_batch(&batch.header, arrival_ms, retention, now_ms);
             }
         }
     }

@@ -27,7 +27,7 @@ pub struct Retention {
     purged_ms: Option<i64>,
 }
 
-/// The offsets and timestamps of a few batches of a history, oldest first.
+/// The offsets of a few batches of a history, oldest first, each with the start of its retention.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Ages(Vec<(i64, i64)>);
 
@@ -82,8 +82,16 @@ impl Retention {
 }
 
 impl Ages {
-    pub fn on_batch(&mut self, header: &BatchHeader, retention: &Retention, now_ms: i64) {
-        let timestamp = header.max_timestamp.min(now_ms);
+    /// `arrival_ms` is the earliest arrival of the batch, if its retention counts from that.
+    pub fn on_batch(
+        &mut self,
+        header: &BatchHeader,
+        arrival_ms: Option<i64>,
+        retention: &Retention,
+        now_ms: i64,
+    ) {
+        let timestamp = header.max_timestamp.max(arrival_ms.unwrap_or(i64::MIN));
+        let timestamp = timestamp.min(now_ms);
         let last = self.0.last();
         let is_due =
             last.is_none_or(|(_, ms)| timestamp.saturating_sub(*ms) >= retention.ms / SAMPLES);

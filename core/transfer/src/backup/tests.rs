@@ -125,7 +125,7 @@ fn history(retention: &Retention) -> History {
             header.max_timestamp = hour * HOUR_MS
         });
         cursor.advance(&batch, 100, Removals::Harmless).unwrap();
-        ages.on_batch(&header(&batch), retention, hour * HOUR_MS);
+        ages.on_batch(&header(&batch), None, retention, hour * HOUR_MS);
     }
     History {
         id: HistoryId(0),

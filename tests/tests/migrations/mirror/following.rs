@@ -4,6 +4,7 @@ use serde_json::json;
 use trialog_core::sasl::Mechanism;
 use trialog_core::sasl::scram::Hash;
 use trialog_tests::broker::{free_address, full_or_smoke};
+use trialog_tests::client::{PLAIN, batch_at, now_ms};
 use trialog_tests::cluster::Cluster;
 use trialog_tests::load::Load;
 use trialog_tests::wait::{Wait, until};
@@ -201,6 +202,21 @@ fn a_read_only_user_mirrors_over_tls_and_sasl() {
         target.cli().text(&format!("mirror {subcommand} {from}"));
     }
     assert_eq!(consume(&target.cli(), "t -g g"), "2=c");
+}
+
+#[test]
+fn the_time_left_for_a_backfill_counts_from_its_arrival() {
+    const DAY_MS: i64 = 86_400_000;
+    let (source, _target, pair) = Pair::start();
+    source.cli().text("topic create t -p 1");
+    produce(&source.cli(), "t", "a");
+    pair.json("run --topics t --once");
+    let backfill = batch_at(now_ms() - 8 * DAY_MS, &[b"b".to_vec()], PLAIN);
+    let produced = source.client().produce("t", 0, -1, backfill);
+    assert_eq!(produced.expect("a response"), (0, 1));
+    let (_, status) = pair.outcome("status");
+    let left_ms = status["topics"][0]["partitions"][0]["expires_in_ms"].as_i64();
+    assert!(left_ms > Some(6 * DAY_MS), "{status}");
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::process::Command;
 
 use serde_json::json;
 use trialog_tests::broker::run;
+use trialog_tests::client::{PLAIN, now_ms};
 use trialog_tests::wait::{TIMEOUT, until};
 
 use super::harness::{Backup, Service, Topics, start_node, start_node_with};
@@ -126,6 +127,21 @@ fn records_that_were_deleted_before_their_backup_are_reported() {
     node.assert_numbered("after", 5..7);
     backup.restore(&node, "--topic t --as before --point 1");
     node.assert_numbered("before", 0..2);
+}
+
+#[test]
+fn the_purge_of_a_backfill_is_named() {
+    let (node, backup) = (start_node(), Backup::temporary());
+    node.create_topic("t", 1, &[]);
+    backup.run_once(&node);
+    node.append_as(PLAIN, now_ms() - 8 * 86_400_000, "t", 0..2);
+    backup.run_once(&node);
+    node.cli().text("topic delete-records t --before end");
+    backup.run_once(&node);
+    backup.run_once(&node);
+    let list = backup.json("backup list");
+    let ended = &list["points"].as_array().unwrap().last().unwrap()["ended"];
+    assert_eq!(ended[0]["cause"], "purged", "{list}");
 }
 
 #[test]

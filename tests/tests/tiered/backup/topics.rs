@@ -101,6 +101,13 @@ fn retention_that_would_delete_restored_records_is_suspended() {
     source.append_as(PLAIN, now_ms() - 7_200_000, "old", 0..2);
     backup.run_once(&source);
 
+    // Retention counts from the arrival here, so it deletes nothing at once.
+    assert_eq!(
+        backup.restore(&source, "--topic old --as arrived")["suspended_retention"],
+        json!({})
+    );
+    assert_eq!(source.properties("arrived")["retention.ms"], "3600000");
+
     let target = start_node_with(&[
         ("log.retention.ms", "1"),
         (CHECK_INTERVAL, "50"),
