@@ -7,6 +7,8 @@ use trialog_base::work::TimestampType;
 use trialog_wire::batch::Compression;
 use trialog_wire::ids::NodeId;
 
+use crate::producer_budget::ProducerBudget;
+
 /// The size of the smallest block that is read from a segment.
 pub const BLOCK_BYTES_MIN: u64 = 256 << 10;
 
@@ -285,6 +287,8 @@ pub struct StoreConfig {
     pub reserve_bytes: u64,
     /// `producer.id.expiration.ms`.
     pub producer_id_expiration_ms: i64,
+    /// Within it, a producer also stays for that time after the arrival of its last batch.
+    pub producer_budget: ProducerBudget,
     /// `log.flush.offset.checkpoint.interval.ms`, and of the start offsets and high watermarks.
     pub checkpoint_interval_ms: u64,
     /// `log.retention.check.interval.ms`.
@@ -347,6 +351,7 @@ impl Default for StoreConfig {
             file_max: 1 << 30,
             reserve_bytes: 16 << 20,
             producer_id_expiration_ms: 24 * 3_600_000,
+            producer_budget: ProducerBudget::default(),
             checkpoint_interval_ms: 60_000,
             retention_check_interval_ms: 300_000,
             first_retention_check_ms: None,

@@ -560,6 +560,7 @@ pub fn store_config(config: &Config) -> StoreConfig {
         hot_bytes: config.cache_bytes() - config.block_cache_bytes(),
         cold_bytes: config.block_cache_bytes(),
         producer_id_expiration_ms: config.producer_id_expiration_ms(),
+        producer_budget: config.into(),
         // Kafka accepts 0, meaning no pause between checkpoints.
         checkpoint_interval_ms: positive(config.log_flush_offset_checkpoint_interval_ms()).max(1),
         retention_check_interval_ms: positive(config.log_retention_check_interval_ms()),

@@ -203,8 +203,7 @@ impl Node {
             let config = self.file.overlaid(self.image.dynamic(self.file.node_id()));
             let previous = std::mem::replace(&mut self.config, config);
             self.report_log_level(cx, previous.trialog_log_level());
-            self.store
-                .expire_producers_after(self.config.producer_id_expiration_ms());
+            self.store.configure_producer_expiry(&self.config);
             self.store
                 .configure_cleaner(cx.now.mono, (&self.config).into());
             self.store

@@ -24,6 +24,14 @@ bank! {
     /// Records are compacted before `min.compaction.lag.ms` has passed.
     IgnoreMinCompactionLag: on 1 [Compaction],
 
+    /// `min.compaction.lag.ms` ignores the arrival of records, so a backfill is compacted at once.
+    CompactBackfillByTimestamp: on 1 [Compaction]
+        missed "the model dates records by their timestamps; the scenario compaction_lag covers it",
+
+    /// Only a write rolls the active segment, so an idle partition keeps an erased value beyond `max.compaction.lag.ms`.
+    KeepOverdueSegmentActive: on 1 [Compaction]
+        missed "no checker has a deadline for a pass; the scenario compaction_lag covers it",
+
     /// The records that did not fit into the key map count as clean, so their older values stay for ever.
     CleanBeyondFullMap: on 1 [Compaction, Undeleted],
 

@@ -20,6 +20,10 @@ bank! {
     /// All producers of a packed chunk expire with the oldest of them.
     ExpireWholeProducerChunk: on 1 [Derived, Duplicate],
 
+    /// A producer expires by its timestamps alone, as in Kafka, so the retry of a backfilled batch is appended again.
+    ExpireProducerByTimestamp: on 1 [Duplicate]
+        missed "a wrong clock or a limit may expire such a producer too, so no client demands more; the scenario producer_backfill covers it",
+
     /// A producer expires although it has an open transaction, whose marker then ends nothing.
     ExpireProducerInTransaction: on 1 [Derived, Atomicity, Order, Protocol],
 

@@ -11,6 +11,7 @@ mod groups;
 mod groups_faults;
 mod healing;
 mod rebalance;
+mod record_ages;
 mod replication;
 mod retention;
 mod scaling;

@@ -20,6 +20,7 @@ use super::volume::Volume;
 use super::waiter::{DirectoryPlan, DiskResult, FileUse, Lane, LogPlan, PlanId, Purpose, Signal};
 use crate::cache::{BlockCache, TailBudget};
 use crate::config::StoreConfig;
+use crate::producer_budget::ProducerUsage;
 use crate::types::{DiskUsage, LogEvent};
 
 #[derive(Clone, Debug)]
@@ -44,6 +45,8 @@ pub struct Io {
     pub stopping: bool,
     /// The bytes that the scrubber has verified.
     pub scrubbed_bytes: u64,
+    /// The producers of all logs at the start of the last check, and those recovered since.
+    pub producer_usage: ProducerUsage,
     plans: BTreeMap<PlanId, Plan>,
     file_reads: FileReads,
     signals: Vec<Signal>,
@@ -70,6 +73,7 @@ impl Io {
             held: BTreeMap::new(),
             stopping: false,
             scrubbed_bytes: 0,
+            producer_usage: ProducerUsage::default(),
             plans: BTreeMap::new(),
             file_reads: FileReads::default(),
             signals: Vec::new(),

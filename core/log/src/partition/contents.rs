@@ -18,6 +18,7 @@ use super::epoch_cache::EpochCache;
 use super::gaps::Gaps;
 use super::holes::{Cause, Holes};
 use super::offsets::Offsets;
+use super::producer_expiry::ArrivalSamples;
 use super::producers::Producers;
 use super::segment::Segment;
 use super::tail::Tail;
@@ -97,6 +98,7 @@ pub struct Contents {
     pub tail: Tail,
     pub epochs: EpochCache,
     pub producers: Producers,
+    pub arrival_samples: ArrivalSamples,
     pub aborted: AbortedTransactions,
     /// The offsets of the producer snapshots on disk.
     pub snapshots: BTreeSet<Offset>,
@@ -153,6 +155,7 @@ impl Contents {
             tail: Tail::default(),
             epochs: EpochCache::default(),
             producers: Producers::default(),
+            arrival_samples: ArrivalSamples::default(),
             aborted: AbortedTransactions::default(),
             snapshots: BTreeSet::new(),
             metadata_snapshots: Vec::new(),

@@ -64,6 +64,11 @@ impl<'a> DurableLog<'a> {
         arrival::of_first(&self.0.segments, now_ms)
     }
 
+    /// The same for the segment at `index`.
+    pub fn arrival_ms(self, index: usize, now_ms: i64) -> i64 {
+        arrival::of_first(&self.0.segments[index..], now_ms)
+    }
+
     pub fn tier(self) -> Option<Tier> {
         self.0.tier
     }

@@ -17,6 +17,7 @@ mod holes;
 mod index_flush;
 mod log;
 mod offsets;
+mod producer_expiry;
 mod producers;
 mod read;
 mod recovery;

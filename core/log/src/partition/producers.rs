@@ -19,6 +19,7 @@ use trialog_wire::ids::{Offset, ProducerId};
 
 use crate::format::transaction_index::Aborted;
 use crate::instrumentation::Mutant;
+use crate::producer_budget::ProducerUsage;
 use crate::types::{AppendError, Origin, ProducerState};
 use producer::{
     BATCHES_REMEMBERED, Continuation, NO_EPOCH, ProducedBatch, Producer, SNAPSHOT_ENTRY,
@@ -75,6 +76,13 @@ impl Producers {
 
     pub fn memory_bytes(&self) -> usize {
         self.producers.memory_bytes()
+    }
+
+    pub fn usage(&self) -> ProducerUsage {
+        ProducerUsage {
+            ids: self.len(),
+            bytes: self.memory_bytes(),
+        }
     }
 
     /// Before the producer's next batch pushes its oldest one out of the window, keeps that one if the leader has changed since.
@@ -352,24 +360,32 @@ impl Producers {
         ))
     }
 
-    /// Forgets producers that were idle for `expiration_ms` and have no transaction under way.
-    pub fn expire(&mut self, now: ExpiryTime, expiration_ms: i64, mutants: &mut Mutants) {
+    /// Forgets producers that were idle for `expiration_ms` and have no transaction under way. The
+    /// batches from `old_end` on count as recent, whatever their timestamps.
+    pub fn expire(
+        &mut self,
+        now: ExpiryTime,
+        expiration_ms: i64,
+        old_end: Offset,
+        mutants: &mut Mutants,
+    ) {
         let is_recent = |time: i64| now.age_ms(time) < expiration_ms;
         let stays = |producer: &Producer| {
             // A marker is activity too: its coordinator epoch must stay known (KAFKA-9144).
-            let is_active = is_recent(producer.last_timestamp);
+            let is_active = is_recent(producer.last_timestamp) || producer.last_offset() >= old_end;
             mutate!(mutants, Mutant::ExpireProducerDespiteMarker
                 => let is_active = is_recent(producer.batches.back().map_or(0, |b| b.timestamp)));
             mutate!(mutants, Mutant::ExpireBusyProducer if producer.transaction.is_none()
                 => let is_active = producer.batches.front()
                     .map_or(is_active, |first| is_recent(first.timestamp)));
             let stays = producer.transaction.is_some() || is_active;
-            mutate!(mutants, Mutant::ExpireProducerInTransaction => let stays = is_active);
+            mutate!(mutants, Mutant::ExpireProducerInTransaction if producer.transaction.is_some()
+                => let stays = is_recent(producer.last_timestamp));
             stays
         };
         self.producers.retain_unpacked(stays);
         self.producers
-            .expire_packed(|time| !is_recent(time), mutants);
+            .expire_packed(|time| !is_recent(time), old_end, mutants);
     }
 
     /// The `.snapshot` file.
@@ -566,7 +582,7 @@ mod tests {
     fn undo_restores_a_producer_that_has_expired() {
         undo_batches(|producers, steps| {
             producers.detach_undos(steps.iter_mut().rev().map(|(_, undo)| undo));
-            producers.expire(at(1_000), 1, &mut Mutants::default());
+            producers.expire(at(1_000), 1, Offset(16), &mut Mutants::default());
             assert_eq!(producers.len(), 0);
         });
     }
@@ -640,7 +656,7 @@ mod tests {
                 };
                 let _ = producers.apply(&header, Offset(i64::from(sequence)), None);
             }
-            producers.expire(at(150), 100, &mut mutants);
+            producers.expire(at(150), 100, Offset(2), &mut mutants);
             producers.len() > 0
         };
         assert!(stays(Mutants::NONE));
@@ -651,9 +667,11 @@ mod tests {
     fn idle_producers_expire() {
         let mut producers = Producers::default();
         producers.apply(&batch(3, 0, 10), Offset(5), None);
-        producers.expire(at(104), 100, &mut Mutants::default());
+        producers.expire(at(104), 100, Offset(15), &mut Mutants::default());
         assert_eq!(producers.len(), 1);
-        producers.expire(at(105), 100, &mut Mutants::default());
+        producers.expire(at(105), 100, Offset(14), &mut Mutants::default());
+        assert_eq!(producers.len(), 1, "its batch has arrived later");
+        producers.expire(at(105), 100, Offset(15), &mut Mutants::default());
         assert_eq!(producers.len(), 0);
     }
 }

@@ -71,10 +71,12 @@ impl Cleaner {
             let (ids, next) = logs.chunk_from(cx, from);
             for id in ids {
                 // A pass needs space for a new segment.
-                let log = logs
-                    .get(id)
-                    .filter(|log| !dirs[log.dir()].reserve.is_full());
-                let ratio = log.and_then(|log| log.dirty_ratio(cx, io));
+                let log = logs.get_mut(id);
+                let Some(log) = log.filter(|log| !dirs[log.dir()].reserve.is_full()) else {
+                    continue;
+                };
+                log.roll_overdue_segment(cx, io);
+                let ratio = log.dirty_ratio(cx, io);
                 self.queue.extend(ratio.map(|ratio| (ratio, id)));
             }
             self.cursor = next;

@@ -62,9 +62,10 @@ impl LogStore {
         self.io.next_event()
     }
 
-    /// Sets `producer.id.expiration.ms`.
-    pub fn expire_producers_after(&mut self, ms: i64) {
-        self.io.config.producer_id_expiration_ms = ms;
+    /// Takes `producer.id.expiration.ms` and the limits on producer ids.
+    pub fn configure_producer_expiry(&mut self, config: &trialog_base::config::Config) {
+        self.io.config.producer_id_expiration_ms = config.producer_id_expiration_ms();
+        self.io.config.producer_budget = config.into();
     }
 
     /// Sets the `log.cleaner.*` properties. A pass in progress keeps its key map.

@@ -4,7 +4,8 @@ use trialog_base::io::Cx;
 use trialog_wire::ids::LogId;
 
 use crate::disk::{Io, Task, Timer};
-use crate::partition::Logs;
+use crate::partition::{Log, Logs};
+use crate::producer_budget::ProducerUsage;
 
 /// Sets the timer of the next check, unless the retention checks are frequent enough.
 pub fn schedule(cx: &Cx<'_>, io: &mut Io) {
@@ -17,6 +18,12 @@ pub fn schedule(cx: &Cx<'_>, io: &mut Io) {
     {
         io.schedule.after(cx, interval_ms, Timer::Producers);
     }
+}
+
+/// Counts the producers of all logs, at the start of either check.
+pub fn count(io: &mut Io, logs: &Logs) {
+    let usages = logs.iter().map(Log::producer_usage);
+    io.producer_usage = usages.fold(ProducerUsage::default(), ProducerUsage::plus);
 }
 
 /// Checks the chunk of logs that begins at `from`.

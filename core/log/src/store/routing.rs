@@ -239,8 +239,14 @@ impl LogStore {
             // `submit` starts it.
             Timer::Commit => {}
             Timer::JournalWatch(dir) => dirs[dir].on_watch_timer(cx, io),
-            Timer::Retention => self.retention.on_timer(cx, io, logs),
-            Timer::Producers => super::producer_check::resume(cx, io, logs, LogId(0)),
+            Timer::Retention => {
+                super::producer_check::count(io, logs);
+                self.retention.on_timer(cx, io, logs);
+            }
+            Timer::Producers => {
+                super::producer_check::count(io, logs);
+                super::producer_check::resume(cx, io, logs, LogId(0));
+            }
             Timer::IdleLogs(from) => super::idle_check::resume(cx, io, logs, from),
             Timer::Scrub => self.scrubber.on_timer(cx, io, logs),
             Timer::Corruption(id) => _ = self.with_log(cx, id, Log::on_corruption_timer),

@@ -1,10 +1,11 @@
 //! A fleet of idempotent producers that write to one partition, and are idle most of the time.
 //!
-//! All of them write a batch within the first seconds. About half use timestamps that make them
-//! expire during the run, since Kafka's `ProducerStateManager` dates a producer by its last batch.
-//! The others are *live*, and must stay known between expiring neighbours. Later, single producers
-//! continue or repeat their last batch, and new ones arrive with two batches in flight, between
-//! which their sequence wraps.
+//! All of them write a batch within the first seconds. About half use timestamps that reach the age
+//! of expiry during the run, so that only the arrival of their batches keeps them known. The others
+//! are *live*, and must stay known whatever happens to their neighbours.
+//!
+//! Later, single producers continue or repeat their last batch, and new ones arrive with two batches
+//! in flight, between which their sequence wraps.
 //!
 //! They look like producers of an old cluster: their ids differ only above the low 32 bits, and many
 //! have one of the last epochs and sequences. They do not request these ids. A partition of Kafka

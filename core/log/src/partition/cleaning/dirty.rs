@@ -8,6 +8,7 @@ use trialog_wire::ids::Offset;
 use crate::config::LogConfig;
 use crate::instrumentation::Mutant;
 use crate::partition::durable::DurableLog;
+use crate::partition::segment::Segment;
 
 /// The records that the next pass may map.
 #[derive(Clone, Copy, Debug)]
@@ -32,23 +33,24 @@ pub fn dirty_section(
     }
     let (start, stable) = (log.cleaned_end(mutants), log.stable_end(mutants));
     let (mut end, mut clean_bytes, mut dirty_bytes, mut is_overdue) = (start, 0, 0, false);
-    for (segment, next_base) in log.sealed_segments() {
+    for (index, (segment, next_base)) in log.sealed_segments().enumerate() {
         if next_base <= start {
             clean_bytes += u64::from(segment.size);
             continue;
         }
         // After a restart the timestamps are not loaded. The estimate only delays the pass, which checks the batches themselves.
         let newest = segment.largest_timestamp().unwrap_or(segment.modified.0);
+        let arrival = (config.retention_from_arrival && config.min_compaction_lag_ms > 0)
+            .then(|| log.arrival_ms(index, now.ms()));
+        mutate!(mutants, Mutant::CompactBackfillByTimestamp => let arrival = None::<i64>);
+        let newest = arrival.map_or(newest, |arrival| arrival.max(newest));
         // KAFKA-13194: an uncommitted record may be truncated after it has replaced a committed one.
         let is_unstable = next_base > stable;
         mutate!(mutants, Mutant::CleanAboveHighWatermark => let is_unstable = false);
         if is_unstable || is_too_young(config, newest, now, mutants) {
             break;
         }
-        is_overdue |= match segment.first_timestamp {
-            Some(first) => first > 0 && now.age_ms(first) > config.max_compaction_lag_ms,
-            None => config.max_compaction_lag_ms < i64::MAX,
-        };
+        is_overdue |= exceeds_max_lag(config, segment, now);
         dirty_bytes += u64::from(segment.size);
         end = next_base;
     }
@@ -61,6 +63,20 @@ pub fn dirty_section(
             ratio_ppm,
         },
     )
+}
+
+/// Whether the first record of a segment may be older than `max.compaction.lag.ms`.
+///
+/// That lag is a deadline for erasing data, so this age errs the other way. A record is no newer
+/// than the last write to its segment, whatever its timestamp says.
+pub fn exceeds_max_lag(config: &LogConfig, segment: &Segment, now: ExpiryTime) -> bool {
+    let first_ms = match segment.first_timestamp {
+        Some(first @ 1..) => first.min(segment.modified.0),
+        Some(_) => segment.created.min(segment.modified).0,
+        // A restart does not load it for a rolled segment.
+        None => return config.max_compaction_lag_ms < i64::MAX,
+    };
+    now.age_ms(first_ms) > config.max_compaction_lag_ms
 }
 
 /// Whether `min.compaction.lag.ms` protects a record with this timestamp.

@@ -12,5 +12,5 @@ mod pass;
 mod rules;
 mod swap;
 
-pub use dirty::dirty_section;
+pub use dirty::{dirty_section, exceeds_max_lag};
 pub use pass::{CleaningInput, Outcome, Pass};

@@ -11,8 +11,9 @@ use super::state::{Change, Cleanup, Log, State};
 use crate::disk::{Io, LogPlan, Purpose, Signal};
 use crate::format::checkpoint::CheckpointKind;
 use crate::instrumentation::Mutant;
-use crate::partition::cleaning::{CleaningInput, Outcome, Pass, dirty_section};
+use crate::partition::cleaning::{CleaningInput, Outcome, Pass, dirty_section, exceeds_max_lag};
 use crate::partition::durable::DurableLog;
+use crate::partition::rolling;
 
 /// A failed pass is retried after this many `log.cleaner.backoff.ms`. The disk may have space by then, or retention may have removed the damage.
 const BACKOFFS_AFTER_FAILURE: u64 = 20;
@@ -35,6 +36,31 @@ impl Log {
             && !io.stopping;
         mutate!(cx.mutants, Mutant::CleanDuringMove if is_ready && self.is_moving => return true);
         is_ready && !self.is_moving
+    }
+
+    /// Rolls the active segment once it exceeds `max.compaction.lag.ms`. No pass touches it before
+    /// that, and an idle partition has no write that would roll it. KIP-354.
+    ///
+    /// A backfill exceeds the lag as it arrives. So this rolls at most once within that time, or
+    /// each of the cleaner's checks would start a pass over the entire log.
+    pub fn roll_overdue_segment(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        let config = &self.data.config;
+        let is_overdue = config.compact
+            && (self.data.segments.last()).is_some_and(|active| {
+                active.size > 0 && exceeds_max_lag(config, active, cx.expiry)
+            });
+        mutate!(cx.mutants, Mutant::KeepOverdueSegmentActive => let is_overdue = false);
+        let lag = Duration::from_millis(config.max_compaction_lag_ms.unsigned_abs());
+        if is_overdue
+            && self.overdue_roll.is_none_or(|at| cx.now.mono - at >= lag)
+            && self.change.is_none()
+            && self.writer.disk_full().is_none()
+            && self.may_be_cleaned(cx, io)
+        {
+            self.overdue_roll = Some(cx.now.mono);
+            rolling::roll_in_memory(cx, io, &mut self.data);
+            self.request_roll(cx, io);
+        }
     }
 
     /// The dirty ratio in millionths, if the log needs a pass and could start one now.

@@ -18,11 +18,13 @@ use crate::partition::arrival::{self, Ages};
 use crate::partition::cleaning::CleaningInput;
 use crate::partition::durable::{DurableLog, Measurement};
 use crate::partition::offsets::{DurableStart, Offsets};
+use crate::partition::producer_expiry;
 use crate::partition::read::Goal;
 use crate::partition::recovery::{Recovery, RecoveryInput};
 use crate::partition::retention::{self, Check, Decision};
 use crate::partition::rolling;
 use crate::partition::tier::Tier;
+use crate::producer_budget::ProducerUsage;
 use crate::types::{LogEvent, ReadError, Role};
 
 impl Log {
@@ -222,29 +224,13 @@ impl Log {
     /// Forgets the producers that have been idle for `producer.id.expiration.ms`.
     pub fn expire_producers(&mut self, cx: &mut Cx<'_>, io: &Io) {
         if self.is_serving() {
-            let known = cx
-                .out
-                .decisions
-                .is_enabled()
-                .then(|| self.data.producers.last_writes());
             self.writer.detach_undos(&self.data);
-            self.data
-                .producers
-                .expire(cx.expiry, io.config.producer_id_expiration_ms, cx.mutants);
-            for (producer, written_ms) in known.into_iter().flatten() {
-                if !self.data.producers.knows(producer) {
-                    decision!(
-                        cx.out,
-                        self.data.identity.subject(),
-                        "forgets a producer",
-                        "its id has expired",
-                        producer,
-                        idle_ms = cx.expiry.age_ms(written_ms),
-                        expiration_ms = io.config.producer_id_expiration_ms
-                    );
-                }
-            }
+            producer_expiry::expire(cx, io, &mut self.data, io.producer_usage);
         }
+    }
+
+    pub fn producer_usage(&self) -> ProducerUsage {
+        self.data.producers.usage()
     }
 
     pub fn set_role(&mut self, role: Role) {

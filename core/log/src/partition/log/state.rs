@@ -47,6 +47,8 @@ pub struct Log {
     pub(super) cleanup: Cleanup,
     /// After a failed cleaning pass, the time of the next attempt.
     pub(super) cleaning_retry: Option<Instant>,
+    /// When the cleaner has last rolled the active segment.
+    pub(super) overdue_roll: Option<Instant>,
     /// The oldest segment that was sealed since files were last released.
     pub(super) newly_sealed: Option<Offset>,
     /// The log is offline because its files have lost or changed synced data.
@@ -158,6 +160,7 @@ impl Log {
             truncations: VecDeque::new(),
             cleanup,
             cleaning_retry: None,
+            overdue_roll: None,
             newly_sealed: None,
             is_corrupt: false,
             is_moving: false,

@@ -42,6 +42,8 @@ struct Chunk {
     last_id: ProducerId,
     /// The earliest `last_timestamp`.
     oldest_ms: i64,
+    /// The lowest [`Producer::last_offset`].
+    lowest_offset: Offset,
 }
 
 impl Packed {
@@ -90,13 +92,23 @@ impl Packed {
         Some(producer)
     }
 
-    /// Removes the producers whose last timestamp `is_expired`.
-    pub fn expire(&mut self, is_expired: impl Fn(i64) -> bool, mutants: &mut Mutants) {
-        let due = self.chunks.iter();
-        let due = due.filter(|(_, chunk)| is_expired(chunk.oldest_ms));
-        for first in Vec::from_iter(due.map(|(first, _)| *first)) {
+    /// Removes the producers whose last timestamp `is_old`, and whose last batch is below `old_end`.
+    pub fn expire(&mut self, is_old: impl Fn(i64) -> bool, old_end: Offset, mutants: &mut Mutants) {
+        let old = self
+            .chunks
+            .iter()
+            .filter(|(_, chunk)| is_old(chunk.oldest_ms));
+        let old = Vec::from_iter(old.map(|(first, chunk)| (*first, chunk.lowest_offset)));
+        for (first, lowest_offset) in old {
+            let is_due = lowest_offset < old_end;
+            mutate!(mutants, Mutant::ExpireWholeProducerChunk => let is_due = true);
+            if !is_due {
+                continue;
+            }
             let mut entries = self.take(first);
-            entries.retain(|(_, producer)| !is_expired(producer.last_timestamp));
+            entries.retain(|(_, producer)| {
+                !is_old(producer.last_timestamp) || producer.last_offset() >= old_end
+            });
             mutate!(mutants, Mutant::ExpireWholeProducerChunk if !entries.is_empty() => continue);
             self.put(&entries);
         }
@@ -155,6 +167,7 @@ impl Chunk {
     fn encode(entries: &[Entry]) -> Chunk {
         let mut out = Encoder::default();
         let mut oldest_ms = i64::MAX;
+        let mut lowest_offset = Offset(i64::MAX);
         for (id, producer) in entries {
             assert!(
                 producer.transaction.is_none(),
@@ -178,11 +191,13 @@ impl Chunk {
                 out.put(Kind::Offset, marker.0);
             }
             oldest_ms = oldest_ms.min(producer.last_timestamp);
+            lowest_offset = lowest_offset.min(producer.last_offset());
         }
         Chunk {
             bytes: out.bytes.as_slice().into(),
             last_id: entries[entries.len() - 1].0,
             oldest_ms,
+            lowest_offset,
         }
     }
 

@@ -68,6 +68,12 @@ impl Producer {
         self.batches.back().map_or(NO_SEQUENCE, |b| b.last_sequence)
     }
 
+    /// The last offset of its last batch, or -1. A marker does not count: its timestamp is a
+    /// broker's, and so says when it has arrived.
+    pub fn last_offset(&self) -> Offset {
+        self.batches.back().map_or(Offset(-1), |b| b.last_offset)
+    }
+
     pub fn state(&self, id: ProducerId) -> ProducerState {
         ProducerState {
             id,

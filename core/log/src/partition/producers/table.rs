@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
-use trialog_wire::ids::ProducerId;
+use trialog_wire::ids::{Offset, ProducerId};
 
 use super::packed::Packed;
 use super::producer::Producer;
@@ -110,9 +110,14 @@ impl ProducerTable {
         (self.unpacked).retain(|_, unpacked| stays(&unpacked.producer));
     }
 
-    /// Removes each packed producer whose last timestamp `is_expired`.
-    pub fn expire_packed(&mut self, is_expired: impl Fn(i64) -> bool, mutants: &mut Mutants) {
-        self.packed.expire(is_expired, mutants);
+    /// Removes each packed producer whose last timestamp `is_old`, and whose last batch is below `old_end`.
+    pub fn expire_packed(
+        &mut self,
+        is_old: impl Fn(i64) -> bool,
+        old_end: Offset,
+        mutants: &mut Mutants,
+    ) {
+        self.packed.expire(is_old, old_end, mutants);
     }
 
     fn pack(&mut self) {
@@ -141,7 +146,6 @@ impl Eq for ProducerTable {}
 #[cfg(test)]
 mod tests {
     use trialog_base::rng::keyed;
-    use trialog_wire::ids::Offset;
 
     use super::*;
     use crate::partition::producers::producer::ProducedBatch;
@@ -180,10 +184,16 @@ mod tests {
             match keyed(2, step, [0; 4]) % 1000 {
                 0 => {
                     let stays = |producer: &Producer| {
-                        producer.transaction.is_some() || producer.last_timestamp >= 0
+                        producer.transaction.is_some()
+                            || producer.last_timestamp >= 0
+                            || producer.last_offset() >= Offset(0)
                     };
                     table.retain_unpacked(stays);
-                    table.expire_packed(|timestamp| timestamp < 0, &mut Mutants::default());
+                    table.expire_packed(
+                        |timestamp| timestamp < 0,
+                        Offset(0),
+                        &mut Mutants::default(),
+                    );
                     map.retain(|_, producer| stays(producer));
                 }
                 1..200 => assert_eq!(table.remove(id), map.remove(&id)),

@@ -33,6 +33,7 @@ use crate::format::truncation::Target;
 use crate::format::{compacted, recovery_snapshot};
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::contents::Contents;
+use crate::partition::producer_expiry;
 use crate::partition::producers::Producers;
 use crate::partition::segment::Segment;
 use crate::partition::sync::SyncState;
@@ -609,8 +610,7 @@ impl Recovery {
         if evidence.is_clean() {
             data.confirm_first_segment();
         }
-        data.producers
-            .expire(cx.expiry, io.config.producer_id_expiration_ms, cx.mutants);
+        producer_expiry::after_recovery(cx, io, data);
         mutate!(cx.mutants, Mutant::ForgetProducerState if data.producers.len() > 0
             => data.producers = Producers::default());
         data.aborted.truncate_end(end);

@@ -43,7 +43,7 @@ pub enum Compaction {
     /// It is, but a stray whose records are not all on a witness needs two of them.
     OneWitness,
     On {
-        /// `min.compaction.lag.ms` protects the batches that are newer than this timestamp.
+        /// `min.compaction.lag.ms` protects the batches that are newer, or have arrived later.
         protected_after_ms: i64,
         /// The tombstones and markers that have arrived before this time may be gone.
         tombstones_before_ms: i64,
@@ -240,7 +240,8 @@ impl Proof {
     fn is_cleanable(&self, batch: &BatchHeader, is_removed: bool) -> bool {
         let is_needed_marker = batch.is_control() && is_removed && !self.has_expired_markers;
         matches!(self.rules.compaction, Compaction::On { protected_after_ms, .. }
-            if batch.max_timestamp <= protected_after_ms && !is_needed_marker)
+            if Some(batch.max_timestamp).max(self.arrival_ms) <= Some(protected_after_ms)
+                && !is_needed_marker)
     }
 
     fn shorten(&mut self, end: Offset) {

@@ -111,6 +111,7 @@ impl Host for Generator<'_> {
 impl Source for Generator<'_> {
     fn listing(&mut self, _: &BTreeSet<String>) -> Result<Listing> {
         Ok(Listing {
+            counts_from_arrival: false,
             cluster_id: CLUSTER_ID.to_owned(),
             topics: [(TOPIC.to_owned(), self.topic.clone())].into(),
             epochs: [(TOPIC.to_owned(), vec![0; self.topic.partitions as usize])].into(),
