@@ -5,6 +5,8 @@ trialog_base::mutants! {
     AcceptWriteDuringImport,
     ExpireByLocalClock,
     IgnoreClocksOfPeers,
+    TrustMonotonicClock,
+    WriteOwnTimeWithoutMajority,
     CompareLogsWithOutdatedMetadata,
     AppendMarkerDuringImport,
     ImportAfterPromotion,

@@ -119,7 +119,7 @@ use crate::api::delayed::DelayedOperations;
 use crate::api::sasl::Credentials;
 use crate::broker::{Broker, Shutdown};
 use crate::broker_monitor::BrokerMonitor;
-use crate::clock::Clock;
+use crate::clock::{Clock, PastTimes};
 use crate::controller_client::{ControllerClient, StandbyRegistration};
 use crate::coordinators::Coordinators;
 
@@ -327,7 +327,10 @@ impl Node {
         let mut mutants = self.mutants;
         let mut cx = Cx::new(now, out, &rng, &mut mutants);
         cx.chunks = self.chunks;
-        self.clock.advance(&mut cx);
+        let recorded = self.quorum.latest_timestamp();
+        if self.clock.advance(&mut cx, recorded) == PastTimes::WereTooEarly {
+            self.store.date_arrivals_again(&mut cx);
+        }
         // An input within a batch may run no tasks.
         self.scheduler.wake(&mut cx.triggers);
         self.replay.records = 0;

@@ -44,42 +44,136 @@ pub struct WallMs(pub i64);
 pub struct Now {
     /// For timeouts and delays.
     pub mono: Instant,
-    /// For timestamps. Ages that delete something need an [`ExpiryTime`].
+    /// For timestamps: within a node, the latest plausible present. Ages that delete something need
+    /// an [`ExpiryTime`].
     pub wall: WallMs,
 }
 
-/// A time that has certainly been reached, even if one clock of the cluster is wrong. Whatever
-/// deletes by age compares timestamps with it, and never with [`Now::wall`].
+/// A broker's time is from a wrong clock if it is later than the present by more than this. It is
+/// also the default of `message.timestamp.after.max.ms`.
+const FUTURE_MS: i64 = 3_600_000;
+
+/// The present as far as ages are concerned. Whatever deletes by age asks it, and never compares
+/// with [`Now::wall`].
 ///
-/// It may lag far behind the true time, and it may go back. So never store it as a timestamp.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ExpiryTime(i64);
+/// An age is never overestimated, even if one clock of the cluster is wrong. It counts from the
+/// latest plausible time of arrival, which is what a broker writes, up to the earliest plausible
+/// present, which is this. It may lag far behind the true time, and it may go back. So never store
+/// it as a timestamp.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ExpiryTime {
+    earliest_ms: i64,
+    /// The latest plausible present.
+    latest_ms: i64,
+    /// For how long that has advanced without a step.
+    steady_ms: i64,
+}
 
 impl ExpiryTime {
     /// The time of a node that cannot trust its clock yet. Nothing has an age.
-    pub const UNKNOWN: ExpiryTime = ExpiryTime(0);
+    pub const UNKNOWN: ExpiryTime = ExpiryTime {
+        earliest_ms: 0,
+        latest_ms: i64::MAX,
+        steady_ms: 0,
+    };
+
+    /// The present is between `earliest` and `latest`, and the node's time has not stepped for
+    /// `steady`. Only the node's clock and tests may decide that.
+    #[must_use]
+    pub fn new(earliest: WallMs, latest: WallMs, steady: Duration) -> ExpiryTime {
+        ExpiryTime {
+            earliest_ms: earliest.0,
+            latest_ms: latest.0,
+            steady_ms: millis(steady),
+        }
+    }
 
     /// Takes a wall clock at its word. Only the node's clock and tests may do that.
     #[must_use]
     pub const fn trusting(wall: WallMs) -> ExpiryTime {
-        ExpiryTime(wall.0)
+        ExpiryTime {
+            earliest_ms: wall.0,
+            latest_ms: wall.0,
+            steady_ms: 0,
+        }
     }
 
     /// The minimum age of what has this timestamp; negative if the timestamp is later.
     #[must_use]
     pub fn age_ms(self, timestamp_ms: i64) -> i64 {
-        self.0.saturating_sub(timestamp_ms)
+        self.earliest_ms.saturating_sub(timestamp_ms)
+    }
+
+    /// The minimum age of what a broker has dated with its own time.
+    ///
+    /// A time in the future must not stop expiry. This node has written it before its time last
+    /// stepped, or has found it at its start, so it counts as that moment. For example, a clock is a
+    /// year ahead until 12:00. At 12:05, what it has dated is five minutes old.
+    ///
+    /// The stored time stays as it is, because it may be the present that is wrong: a machine that
+    /// boots in 1970 finds all its data in the future. For a time that has come from another node
+    /// since the start, use [`ExpiryTime::known_for`] first.
+    #[must_use]
+    pub fn written_age_ms(self, written_ms: i64) -> i64 {
+        if self.is_future(written_ms) {
+            self.steady_ms
+        } else {
+            self.age_ms(written_ms)
+        }
+    }
+
+    /// Whether a broker that has written this time had a wrong clock.
+    #[must_use]
+    pub fn is_future(self, written_ms: i64) -> bool {
+        written_ms.saturating_sub(self.latest_ms) > FUTURE_MS
+    }
+
+    /// The same present, for times that this node has known only for `span`.
+    #[must_use]
+    pub fn known_for(self, span: Duration) -> ExpiryTime {
+        ExpiryTime {
+            steady_ms: self.steady_ms.min(millis(span)),
+            ..self
+        }
+    }
+
+    /// For how long the node's clocks have run without a step. A longer wait on the monotonic clock
+    /// proves no age, because that clock can jump too.
+    #[must_use]
+    pub fn steady_ms(self) -> i64 {
+        self.steady_ms
     }
 
     /// The timestamp below which everything is older than `age_ms`.
     #[must_use]
     pub fn cutoff_ms(self, age_ms: i64) -> i64 {
-        self.0.saturating_sub(age_ms)
+        self.earliest_ms.saturating_sub(age_ms)
     }
 
     /// In milliseconds since 1970.
     #[must_use]
     pub fn ms(self) -> i64 {
-        self.0
+        self.earliest_ms
+    }
+}
+
+fn millis(span: Duration) -> i64 {
+    i64::try_from(span.as_millis()).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_time_of_a_broker_in_the_future_counts_from_the_last_step() {
+        let time = ExpiryTime::new(WallMs(1000), WallMs(5000), Duration::from_millis(300));
+        let (late, future) = (5000 + FUTURE_MS, 5001 + FUTURE_MS);
+        let ages = [400, late, future].map(|ms| time.written_age_ms(ms));
+        assert_eq!(ages, [600, 1000 - late, 300]);
+        assert_eq!(time.age_ms(future), 1000 - future);
+        let loaded = time.known_for(Duration::from_millis(20));
+        assert_eq!([400, future].map(|ms| loaded.written_age_ms(ms)), [600, 20]);
+        assert!(ExpiryTime::UNKNOWN.written_age_ms(future) < 0);
     }
 }

@@ -113,6 +113,7 @@ impl<M: Machine> Coordinator<M> {
                 epoch,
                 is_read_only,
                 load: Some(Load::First),
+                loaded_at: cx.now.mono,
                 machine: M::default(),
                 committed: None,
                 end: Offset(0),

@@ -119,6 +119,8 @@ struct Shard<M: Machine> {
     is_read_only: bool,
     /// The stage of the load; `None` once the machine serves requests.
     load: Option<Load>,
+    /// When the last load ended. Other nodes may have written its records until then.
+    loaded_at: Instant,
     machine: M,
     /// `None` until the first load ends. Serves reads during a reload, which may wait for replication.
     committed: Option<Committed<M>>,
@@ -373,7 +375,7 @@ impl<M: Machine> Coordinator<M> {
             &mut self.ids_generated,
         );
         ctx.chunks = cx.chunks;
-        ctx.expiry = cx.expiry;
+        ctx.expiry = cx.expiry.known_for(cx.now.mono.since(shard.loaded_at));
         shard.machine.on_position(shard.end);
         act(&mut shard.machine, &mut ctx);
         for (id, bytes) in &ctx.unstored_bytes {

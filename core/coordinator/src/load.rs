@@ -297,6 +297,7 @@ impl<M: Machine> Coordinator<M> {
         );
         self.full = None;
         shard.load = None;
+        shard.loaded_at = cx.now.mono;
         shard.committed = Some(Committed::new(shard.machine.clone()));
         self.trace.push(|| {
             let end = world

@@ -85,6 +85,7 @@ pub(super) fn loaded_shard() -> Shard<TestMachine> {
         epoch: LeaderEpoch(0),
         is_read_only: false,
         load: None,
+        loaded_at: Instant(0),
         machine: TestMachine::default(),
         committed: None,
         end: Offset(0),

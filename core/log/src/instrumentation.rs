@@ -77,6 +77,8 @@ trialog_base::mutants! {
     ExpireBackfillByTimestamp,
     ExpireOnFollower,
     KeepArrivalAtReplay,
+    DateFileOnlyAtSeal,
+    AwaitFutureTimeOfBroker,
     DateMovedSegmentByListing,
     StopRetentionAtDeletedLog,
     ServeDeletedRecords,

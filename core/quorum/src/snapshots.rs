@@ -37,6 +37,8 @@ pub(super) struct Snapshots {
     taken_at: Option<Instant>,
     /// The timestamp of the last committed record, in ms.
     last_timestamp: i64,
+    /// The greatest timestamp of the committed records that this incarnation has seen, in ms.
+    pub max_timestamp: i64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,6 +99,11 @@ impl Snapshots {
 
     pub fn on_applied(&mut self, batch: &Batch) {
         self.last_timestamp = batch.timestamp;
+        self.note_timestamp(batch.timestamp);
+    }
+
+    pub fn note_timestamp(&mut self, ms: i64) {
+        self.max_timestamp = self.max_timestamp.max(ms);
     }
 
     fn due_at(&self, config: &QuorumConfig) -> Option<Instant> {
@@ -295,6 +302,7 @@ impl Snapshots {
         let head = std::mem::take(&mut reader.head);
         self.reading = None;
         self.last_timestamp = head.last_timestamp;
+        self.note_timestamp(head.last_timestamp);
         // The older snapshots are not read, but none has a later timestamp.
         for taken in &mut self.taken {
             taken.last_timestamp = head.last_timestamp;

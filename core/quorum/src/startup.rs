@@ -255,9 +255,12 @@ impl Quorum {
             });
         match batches {
             Err(message) => return self.fail(message),
-            Ok(batches) => batches
-                .into_iter()
-                .for_each(|batch| self.applier.replay(batch)),
+            Ok(batches) => {
+                for batch in batches {
+                    self.snapshots.note_timestamp(batch.timestamp);
+                    self.applier.replay(batch);
+                }
+            }
         }
         let (_, end) = self
             .log

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trialog_base::time::Instant;
+use trialog_base::time::{Instant, WallMs};
 use trialog_wire::ids::{LeaderEpoch, NodeId, Offset};
 
 use super::{Quorum, Role};
@@ -25,6 +25,12 @@ pub struct QuorumStatus {
 }
 
 impl Quorum {
+    /// The greatest timestamp of the committed metadata that this incarnation has seen.
+    #[must_use]
+    pub fn latest_timestamp(&self) -> WallMs {
+        WallMs(self.snapshots.max_timestamp)
+    }
+
     /// Whether this node leads, or has applied everything that its leader reported as committed within the last second.
     #[must_use]
     pub fn is_current(&self, now: Instant) -> bool {

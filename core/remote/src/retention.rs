@@ -8,6 +8,7 @@ use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::event::{DeletionEvent, DeletionReason};
 use trialog_base::mutate;
+use trialog_base::time::{ExpiryTime, Now};
 use trialog_log::Epochs;
 use trialog_wire::ids::{LogId, Offset};
 
@@ -81,27 +82,35 @@ pub fn retained<'a>(
     log.chain(epochs, start..range.end).collect()
 }
 
-/// The end of the leading segments that have no record from `oldest_ms` on.
-pub fn expired_by_time(chain: &[(&Segment, Range<Offset>)], oldest_ms: i64) -> Option<Offset> {
-    let expired = chain
-        .iter()
-        .take_while(|(segment, _)| segment.max_timestamp < oldest_ms);
-    expired.last().map(|(_, offsets)| offsets.end)
-}
-
-/// The leading segments whose records have arrived before `oldest_ms`.
+/// The end of the leading segments that are older than `retention_ms`.
 ///
-/// A time after `now_ms` is from a wrong clock, and must not stop retention for good. The next
-/// segment then decides, whose records have arrived later.
-fn arrived_before<'a, 'b>(
-    chain: &'a [(&'b Segment, Range<Offset>)],
-    oldest_ms: i64,
-    now_ms: i64,
-) -> &'a [(&'b Segment, Range<Offset>)] {
-    let times = chain.iter().map(|(segment, _)| segment.arrival_ms);
-    let plausible = times.zip(1..).filter(|(ms, _)| *ms <= now_ms);
-    let last = plausible.take_while(|(ms, _)| *ms < oldest_ms).last();
-    &chain[..last.map_or(0, |(_, count)| count)]
+/// A time of arrival after the present is from a wrong clock, and must not stop retention. The
+/// segment is at least as old as the next one, whose records have arrived later. A timestamp in the
+/// future keeps its segment only if it is a producer's, which the upload shows by an earlier arrival.
+fn expired_by_age(
+    chain: &[(&Segment, Range<Offset>)],
+    (now, time): (Now, ExpiryTime),
+    retention_ms: i64,
+    counts_from_arrival: bool,
+) -> Option<Offset> {
+    let (mut arrival_age_ms, mut end) = (i64::MIN, None);
+    for (segment, offsets) in chain.iter().rev() {
+        let (arrival_ms, newest_ms) = (segment.arrival_ms, segment.max_timestamp);
+        let time = time.known_for(now.mono.since(segment.since));
+        if arrival_ms <= now.wall.0 {
+            arrival_age_ms = i64::MIN;
+        }
+        arrival_age_ms = arrival_age_ms.max(time.written_age_ms(arrival_ms));
+        let age_ms = if time.is_future(newest_ms) && newest_ms <= arrival_ms {
+            arrival_age_ms
+        } else if counts_from_arrival {
+            arrival_age_ms.min(time.age_ms(newest_ms))
+        } else {
+            time.age_ms(newest_ms)
+        };
+        end = (age_ms > retention_ms).then(|| end.unwrap_or(offsets.end));
+    }
+    end
 }
 
 /// The end of the last segment that at least `limit` bytes follow. One that overlaps bytes which are counted already counts as empty.
@@ -148,19 +157,18 @@ pub fn apply(ctx: &mut Context, catalog: &Catalog, log: LogId) -> Option<()> {
         .ok()
         .and_then(|limit| expired_by_size(&chain, local, limit));
     let ms = Some(view.config.retention_ms).filter(|ms| *ms >= 0);
-    let now_ms = ctx.cx.now.wall.0;
     let by_time = ms.and_then(|ms| {
-        let oldest_ms = ctx.cx.expiry.cutoff_ms(ms);
-        let by_timestamp = expired_by_time(&chain, oldest_ms);
-        if !view.config.retention_from_arrival {
-            mutate!(ctx.cx.mutants, Mutant::ExpirePastUnexpiredRemoteSegment
-                => let by_timestamp = chain.iter()
-                    .rfind(|(segment, _)| segment.max_timestamp < oldest_ms)
-                    .map(|(_, offsets)| offsets.end));
-            return by_timestamp;
-        }
-        let end = expired_by_time(arrived_before(&chain, oldest_ms, now_ms), oldest_ms);
-        mutate!(ctx.cx.mutants, Mutant::ExpireRemoteBackfillByTimestamp => let end = by_timestamp);
+        let (times, from_arrival) = (
+            (ctx.cx.now, ctx.cx.expiry),
+            view.config.retention_from_arrival,
+        );
+        let end = expired_by_age(&chain, times, ms, from_arrival);
+        mutate!(ctx.cx.mutants, Mutant::ExpirePastUnexpiredRemoteSegment if !from_arrival
+            => let end = chain.iter()
+                .rfind(|(segment, _)| times.1.age_ms(segment.max_timestamp) > ms)
+                .map(|(_, offsets)| offsets.end));
+        mutate!(ctx.cx.mutants, Mutant::ExpireRemoteBackfillByTimestamp if from_arrival
+            => let end = expired_by_age(&chain, times, ms, false));
         end
     });
     let start = by_size
@@ -227,6 +235,10 @@ fn unreadable(log: &RemoteLog, epochs: &Epochs, range: Range<Offset>) -> Option<
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use trialog_base::time::{Instant, WallMs};
+
     use std::fmt::Display;
 
     use super::*;
@@ -306,17 +318,49 @@ mod tests {
             arrival_ms: 9000,
             ..chain[0].0.clone()
         };
-        assert_eq!(arrived_before(&chain, 111, 200).len(), 1);
+        assert_eq!(expired_at(&chain, 200, 89, true), Some(Offset(10)));
         chain[0].0 = &misdated;
-        assert_eq!(arrived_before(&chain, 120, 200).len(), 0);
-        assert_eq!(arrived_before(&chain, 121, 200).len(), 2);
+        assert_eq!(expired_at(&chain, 200, 80, true), None);
+        assert_eq!(expired_at(&chain, 200, 79, true), Some(Offset(20)));
+    }
+
+    #[test]
+    fn only_a_timestamp_of_a_producer_in_the_future_keeps_a_segment() {
+        const YEAR: i64 = 365 * 86_400_000;
+        let log = log_of(&[(0, 10, 0)]);
+        let chain = retained(&log, &epochs(&[(0, 0)]), Offset(0)..Offset(10));
+        for counts_from_arrival in [false, true] {
+            let expires = |arrival_ms, retention_ms| {
+                let segment = Segment {
+                    max_timestamp: YEAR,
+                    arrival_ms,
+                    ..chain[0].0.clone()
+                };
+                let chain = [(&segment, Offset(0)..Offset(10))];
+                expired_at(&chain, 200, retention_ms, counts_from_arrival).is_some()
+            };
+            assert!(expires(YEAR, 199) && !expires(YEAR, 200) && !expires(100, 0));
+        }
+    }
+
+    /// The node has run for `now_ms`, since 1970.
+    fn expired_at(
+        chain: &[(&Segment, Range<Offset>)],
+        now_ms: u32,
+        retention_ms: i64,
+        counts_from_arrival: bool,
+    ) -> Option<Offset> {
+        let (wall, uptime) = (WallMs(now_ms.into()), Duration::from_millis(now_ms.into()));
+        let mono = Instant(0) + uptime;
+        let times = (Now { mono, wall }, ExpiryTime::new(wall, wall, uptime));
+        expired_by_age(chain, times, retention_ms, counts_from_arrival)
     }
 
     #[test]
     fn a_hole_at_the_start_expires_with_the_next_segment() {
         let log = log_of(&[(10, 20, 0), (20, 30, 0)]);
         let chain = retained(&log, &epochs(&[(0, 0)]), Offset(0)..Offset(30));
-        assert_eq!(expired_by_time(&chain, 20), None);
-        assert_eq!(expired_by_time(&chain, 21), Some(Offset(20)));
+        assert_eq!(expired_at(&chain, 20, 0, false), None);
+        assert_eq!(expired_at(&chain, 21, 0, false), Some(Offset(20)));
     }
 }

@@ -165,6 +165,14 @@ impl Verification {
                 .chain(epochs.entries())
                 .copied(),
         );
+        // Retention knows a broker's timestamp in the future by an arrival that is no earlier.
+        let is_future = |ms| ctx.cx.expiry.is_future(ms);
+        let arrival_ms =
+            if is_future(summary.max_timestamp()) && !is_future(summary.producer_max_timestamp()) {
+                summary.max_timestamp()
+            } else {
+                self.closed.arrival_ms.min(ctx.cx.now.wall.0)
+            };
         let segment = Segment {
             id: self.id,
             start: summary.start(),
@@ -173,7 +181,7 @@ impl Verification {
             max_timestamp: Some(summary.max_timestamp())
                 .filter(|ms| *ms >= 0)
                 .unwrap_or(ctx.cx.now.wall.0),
-            arrival_ms: self.closed.arrival_ms.min(ctx.cx.now.wall.0),
+            arrival_ms,
             epochs: epochs.entries().into(),
             state: State::CopyStarted,
             since: ctx.now(),

@@ -389,8 +389,9 @@ impl Logins {
     ) -> Option<Duration> {
         let mut mechanisms = self.listener(listener)?.mechanisms.iter();
         let (_, configured) = mechanisms.find(|(candidate, _)| *candidate == mechanism)?;
-        // To the client, 0 would mean that the session never ends.
-        let left_ms = expires_ms.map(|at| at.saturating_sub(cx.now.wall.0).max(1));
+        // The driver has checked the credential by the machine's clock. To the client, 0 would mean
+        // that the session never ends.
+        let left_ms = expires_ms.map(|at| at.saturating_sub(cx.machine_wall.0).max(1));
         let left = left_ms.map(|ms| Duration::from_millis(ms.unsigned_abs()));
         left.into_iter().chain(*configured).min()
     }

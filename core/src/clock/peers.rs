@@ -1,6 +1,7 @@
-//! Reads the clocks of the other brokers: when one is unfenced, and then at intervals.
+//! Reads the clocks of the other brokers: when one is unfenced, and then at intervals. While this
+//! node's own clock is in doubt it reads them sooner, because clocks are often corrected one by one.
 //!
-//! A reading keeps advancing with this node's monotonic clock, so it outlasts its broker's failure.
+//! A reading keeps advancing with this node's uptime, so it outlasts its broker's failure.
 //! A broker without a reading since this node's start or last jump has no vote once it has been
 //! silent for `trialog.clock.hold.ms`, so a dead one cannot stop expiry for good. Only the time in
 //! which this node follows the metadata counts for that. Otherwise an isolated node would come to
@@ -26,6 +27,8 @@ const INTERVAL: Duration = Duration::from_secs(30);
 /// A reading lags by the delay of its response, so this must be well within the tolerance.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const JITTER_MS: u64 = 1000;
+/// The shortest wait before a clock is read again.
+const REREAD_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
 pub struct PeerClocks {
@@ -40,10 +43,20 @@ pub struct PeerClocks {
     /// The other registered brokers; `None` until the metadata has been current.
     brokers: Option<BTreeMap<NodeId, Broker>>,
     next_round: Instant,
+    doubt: Option<Doubt>,
+    /// The clock of the latest timestamp in the metadata log.
+    recorded: Option<Offset>,
     /// The last forward jump of this node's clock.
     jumped_at: Instant,
     /// The votes may have changed since they were last counted.
     has_changed: bool,
+}
+
+/// The other clocks have not confirmed this node's.
+#[derive(Clone, Copy, Debug)]
+struct Doubt {
+    since: Instant,
+    reread_at: Instant,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -51,6 +64,8 @@ struct Broker {
     reading: Reading,
     /// The broker epoch for which this round's request was sent.
     requested_epoch: Option<i64>,
+    /// The last request has neither been answered nor failed.
+    is_pending: bool,
     /// The rounds that have begun since its last response.
     silent_rounds: u32,
 }
@@ -83,13 +98,15 @@ impl PeerClocks {
             hold,
             brokers: None,
             next_round: Instant::default(),
+            doubt: None,
+            recorded: None,
             jumped_at: Instant::default(),
             has_changed: false,
         }
     }
 
     /// Follows the brokers of `image`, which has been current, and exchanges what is due with them.
-    pub fn poll(&mut self, cx: &mut Cx, image: &Image) {
+    pub(super) fn poll(&mut self, cx: &mut Cx, image: &Image, uptime: Instant) {
         self.follow(cx, image);
         let is_down = |id: NodeId| !image.is_unfenced(id.0);
         self.client.forget(cx, is_down);
@@ -101,6 +118,7 @@ impl PeerClocks {
                 && let Some((host, port)) = image.broker_address(id, &self.listener)
             {
                 broker.requested_epoch = epoch;
+                broker.is_pending = true;
                 self.client.set_address(cx, id, host, port);
                 let request = clock_report::request(id.0);
                 self.client.send(cx, id, request, TIMEOUT, cx.now.mono);
@@ -108,9 +126,11 @@ impl PeerClocks {
         }
         while let Some(reply) = self.client.next_reply() {
             let brokers = self.brokers.as_mut();
-            if let Some(broker) = brokers.and_then(|all| all.get_mut(&reply.from))
-                && let Some(reading) = Reading::of(&reply, cx.now.mono)
-            {
+            let Some(broker) = brokers.and_then(|all| all.get_mut(&reply.from)) else {
+                continue;
+            };
+            broker.is_pending = false;
+            if let Some(reading) = Reading::of(&reply, cx.now.mono, uptime) {
                 broker.reading = reading.without_jitter(broker.reading);
                 broker.silent_rounds = 0;
                 self.has_changed = true;
@@ -121,6 +141,10 @@ impl PeerClocks {
     /// Times out requests, and begins the next round if it is due.
     pub fn on_wakeup(&mut self, cx: &mut Cx, follows_metadata: bool) {
         self.client.on_wakeup(cx);
+        if self.reread_timer().is_some_and(|at| at <= cx.now.mono) {
+            self.doubt = (self.doubt).map(|doubt| Doubt::new(doubt.since, cx.now.mono));
+            self.request_again(cx, |broker| !broker.is_pending);
+        }
         if self.round_timer().is_none_or(|at| cx.now.mono < at) {
             return;
         }
@@ -145,14 +169,32 @@ impl PeerClocks {
     }
 
     pub fn next_wakeup(&self) -> Option<(Instant, Wake)> {
-        let round = self.round_timer().map(|at| (at, Wake::Peers));
-        round.into_iter().chain(self.client.next_wakeup()).min()
+        let timers = self.round_timer().into_iter().chain(self.reread_timer());
+        let timers = timers.map(|at| (at, Wake::Peers));
+        timers.chain(self.client.next_wakeup()).min()
+    }
+
+    pub(super) fn set_doubt(&mut self, cx: &mut Cx, is_in_doubt: bool) {
+        let is_in_doubt = is_in_doubt && self.round_timer().is_some();
+        if is_in_doubt != self.doubt.is_some() {
+            self.doubt = is_in_doubt.then(|| Doubt::new(cx.now.mono, cx.now.mono));
+            cx.wake(Trigger::Clock);
+        }
+    }
+
+    /// The metadata log has a timestamp by this `clock`.
+    pub(super) fn note_recorded(&mut self, clock: Offset) {
+        if self.recorded.is_none_or(|it| clock.lead_ms(it).is_some()) {
+            self.recorded = Some(clock);
+            self.has_changed = true;
+        }
     }
 
     /// This node's clock has jumped forward. If the machine has slept, all readings lag by as much.
     /// That only delays expiry, but they must not set the timestamps back.
     pub(super) fn on_jump(&mut self, cx: &mut Cx) {
         self.jumped_at = cx.now.mono;
+        self.doubt = None;
         self.has_changed = true;
         self.begin_round(cx);
     }
@@ -162,7 +204,8 @@ impl PeerClocks {
         if !std::mem::take(&mut self.has_changed) {
             return None;
         }
-        let (mut walls, mut steady_clocks, mut is_awaited) = (Vec::new(), Vec::new(), false);
+        let (mut walls, mut lagging, mut steady_clocks) = (Vec::new(), Vec::new(), Vec::new());
+        let mut is_awaited = false;
         for (id, broker) in self.brokers.as_ref()? {
             match broker.reading {
                 Reading::Awaited => is_awaited = true,
@@ -172,7 +215,11 @@ impl PeerClocks {
                     wall,
                     steady,
                 } => {
-                    walls.extend((requested_at >= self.jumped_at).then_some((wall, *id)));
+                    if requested_at >= self.jumped_at {
+                        walls.push((wall, *id));
+                    } else {
+                        lagging.push(wall);
+                    }
                     steady_clocks.push(steady);
                 }
             }
@@ -181,13 +228,9 @@ impl PeerClocks {
         if is_awaited && steady_clocks.is_empty() {
             let mut brokers = self.brokers.iter().flat_map(BTreeMap::values);
             let is_overdue = brokers.any(|broker| broker.silent_rounds > 1);
-            return Some(if is_overdue {
-                Votes::OVERDUE
-            } else {
-                Votes::AWAITED
-            });
+            return Some(Votes::awaited(self.recorded, is_overdue));
         }
-        Some(Votes::count(walls, steady_clocks))
+        Some(Votes::count(walls, lagging, steady_clocks))
     }
 
     /// A node that is only a controller has no data that expires, and reads no clocks.
@@ -207,13 +250,21 @@ impl PeerClocks {
     }
 
     fn begin_round(&mut self, cx: &mut Cx) {
-        cx.wake(Trigger::Clock);
         self.next_round = cx.now.mono + INTERVAL;
+        self.request_again(cx, |_| true);
+    }
+
+    fn request_again(&mut self, cx: &mut Cx, is_due: impl Fn(&Broker) -> bool) {
+        cx.wake(Trigger::Clock);
         for broker in self.brokers.iter_mut().flat_map(BTreeMap::values_mut) {
-            if broker.reading != Reading::Unsupported {
+            if broker.reading != Reading::Unsupported && is_due(broker) {
                 broker.requested_epoch = None;
             }
         }
+    }
+
+    fn reread_timer(&self) -> Option<Instant> {
+        Some(self.doubt?.reread_at)
     }
 
     fn round_timer(&self) -> Option<Instant> {
@@ -222,9 +273,17 @@ impl PeerClocks {
     }
 }
 
+impl Doubt {
+    /// The wait grows with the doubt's age, so a clock that stays wrong costs few requests.
+    fn new(since: Instant, now: Instant) -> Doubt {
+        let reread_at = now + (now.since(since) / 4).max(REREAD_MIN);
+        Doubt { since, reread_at }
+    }
+}
+
 impl Reading {
     /// `None` if the request has failed.
-    fn of(reply: &Reply<Instant>, now: Instant) -> Option<Reading> {
+    fn of(reply: &Reply<Instant>, now: Instant, uptime: Instant) -> Option<Reading> {
         let response = reply.outcome.as_ref().ok()?;
         let response = response.read::<DescribeConfigsRequest>()?;
         let Some(report) = clock_report::read(&response) else {
@@ -236,8 +295,8 @@ impl Reading {
         // After a pause of this process, a response arrives before its timeout fires.
         (now.since(reply.waiter) <= TIMEOUT).then(|| Reading::Taken {
             requested_at: reply.waiter,
-            wall: Offset::of(report.wall, now),
-            steady: Offset::of(report.steady, now),
+            wall: Offset::of(report.wall, uptime),
+            steady: Offset::of(report.steady, uptime),
         })
     }
 

@@ -2,7 +2,7 @@
 //!
 //! The median of all clocks is the node's own, limited to the middle ones of the others. So only
 //! those are kept, and a step needs no sorting. With two clocks there is no majority: the earlier
-//! one decides about expiry, and each node keeps its own for timestamps.
+//! one decides about expiry, and the later one about timestamps.
 
 use trialog_wire::ids::NodeId;
 
@@ -11,6 +11,9 @@ use super::Offset;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Votes {
     expiry: ExpiryLimit,
+    /// It may be this late already: half of all clocks are at or after this one, even if this
+    /// node's is not.
+    plausible: Option<Offset>,
     /// A majority of all clocks is at or after this one, even if this node's is not.
     earliest: Option<Offset>,
     /// A majority of all clocks is at or before this one, even if this node's is not.
@@ -48,35 +51,68 @@ pub(super) enum Verdict {
 impl Votes {
     pub const AWAITED: Votes = Votes {
         expiry: ExpiryLimit::Awaited,
+        plausible: None,
         earliest: None,
         latest: None,
         middle: None,
     };
 
-    pub const OVERDUE: Votes = Votes {
-        expiry: ExpiryLimit::Overdue,
-        ..Votes::AWAITED
-    };
+    /// No other broker has reported yet. Until one does, the only other clock is that of the
+    /// `recorded` timestamps in the metadata log.
+    pub fn awaited(recorded: Option<Offset>, is_overdue: bool) -> Votes {
+        Votes {
+            expiry: if is_overdue {
+                ExpiryLimit::Overdue
+            } else {
+                ExpiryLimit::Awaited
+            },
+            plausible: recorded,
+            ..Votes::AWAITED
+        }
+    }
 
     /// Counts the other brokers' clocks: as they are, and without their recent jumps.
-    pub fn count(mut walls: Vec<(Offset, NodeId)>, mut steady: Vec<Offset>) -> Votes {
+    ///
+    /// The `lagging` ones were read before this node's clock jumped. If its machine has slept, they
+    /// are behind by as much, so they show only that it is at least that late.
+    pub fn count(
+        mut walls: Vec<(Offset, NodeId)>,
+        mut lagging: Vec<Offset>,
+        mut steady: Vec<Offset>,
+    ) -> Votes {
+        lagging.extend(walls.iter().map(|(wall, _)| *wall));
+        let mut all = lagging;
+        all.sort_unstable();
         walls.sort_unstable();
         steady.sort_unstable();
-        let wall = |index: usize| walls.get(index).map(|(wall, _)| *wall);
+        let nth = |count: usize| Some(all[count.checked_sub(1)?]);
         let majority = steady.get(steady.len() / 2).copied();
         Votes {
             expiry: majority.map_or(ExpiryLimit::Alone, ExpiryLimit::Majority),
-            earliest: (walls.len() / 2).checked_sub(1).and_then(wall),
-            latest: wall(walls.len().div_ceil(2)),
+            plausible: nth(all.len().div_ceil(2)),
+            earliest: nth(all.len() / 2),
+            latest: walls.get(walls.len().div_ceil(2)).map(|(wall, _)| *wall),
             middle: walls.get(walls.len() / 2).copied(),
         }
     }
 
+    pub fn is_awaited(&self) -> bool {
+        matches!(self.expiry, ExpiryLimit::Awaited | ExpiryLimit::Overdue)
+    }
+
     /// The clock for timestamps, given the machine's.
     pub fn wall(&self, local: Offset) -> Offset {
-        let earliest = self.earliest.filter(|it| it.lead_ms(local).is_some());
-        let latest = self.latest.filter(|it| local.lead_ms(*it).is_some());
-        earliest.or(latest).unwrap_or(local)
+        let later = self.plausible.filter(|it| it.lead_ms(local).is_some());
+        let earlier = self.latest.filter(|it| local.lead_ms(*it).is_some());
+        later.or(earlier).unwrap_or(local)
+    }
+
+    /// The votes without a later clock that has no majority.
+    pub fn majority_only(&self) -> Votes {
+        Votes {
+            plausible: self.earliest,
+            ..*self
+        }
     }
 
     /// The clock for expiry, given the machine's without its recent jumps. It is never ahead of
@@ -90,7 +126,7 @@ impl Votes {
     }
 
     pub fn verdict(&self, local: Offset, steady: Offset) -> Verdict {
-        let wall = self.wall(local);
+        let wall = self.majority_only().wall(local);
         if self.expiry == ExpiryLimit::Overdue {
             Verdict::Uncompared
         } else if let Some(ms) = local.lead_ms(wall) {
@@ -129,7 +165,7 @@ impl Verdict {
                 rounded(ms)
             ),
             Verdict::Disputed(ms, other) => format!(
-                "is {} ahead of that of node {other}, and no majority tells which is right. Data expires by the earlier one",
+                "is {} ahead of that of node {other}, and no majority tells which is right. Data expires by the earlier one, and gets its timestamps from the later one",
                 rounded(ms)
             ),
             Verdict::Uncompared => "has not been compared with another broker's. Nothing expires by age until one responds, or for trialog.clock.hold.ms. Retention by size and `trialog topic delete-records` still work".to_owned(),
@@ -164,7 +200,7 @@ mod tests {
     fn decide(local: i64, others: &[i64]) -> (i64, i64, Verdict) {
         let others = others.iter().map(|days| Offset(days * DAY));
         let walls = others.clone().zip((2..).map(NodeId));
-        let votes = Votes::count(walls.collect(), others.collect());
+        let votes = Votes::count(walls.collect(), Vec::new(), others.collect());
         let local = Offset(local * DAY);
         let expiry = votes.expiry(local).expect("counted");
         let verdict = votes.verdict(local, local);
@@ -185,10 +221,11 @@ mod tests {
     }
 
     #[test]
-    fn without_a_majority_the_earlier_clock_decides_about_expiry() {
+    fn without_a_majority_the_earlier_clock_expires_and_the_later_one_dates() {
         let disputed = Verdict::Disputed(8 * DAY, NodeId(2));
         assert_eq!(decide(8, &[0]), (8, 0, disputed));
-        assert_eq!(decide(0, &[8]), (0, 0, Verdict::Agrees));
+        assert_eq!(decide(0, &[8]), (8, 0, Verdict::Agrees));
+        assert_eq!(decide(-8, &[0]), (0, -8, Verdict::Agrees));
         assert_eq!(decide(8, &[0, 8, -1]), (8, 0, disputed));
     }
 
@@ -196,6 +233,15 @@ mod tests {
     fn only_a_node_that_awaits_no_other_trusts_its_own_clock() {
         assert_eq!(decide(8, &[]), (8, 8, Verdict::Agrees));
         assert_eq!(Votes::AWAITED.expiry(Offset(DAY)), None);
+    }
+
+    #[test]
+    fn an_outdated_clock_moves_timestamps_only_forward() {
+        let lagging = Votes::count(Vec::new(), vec![Offset(0); 2], vec![Offset(0); 2]);
+        for votes in [lagging, Votes::awaited(Some(Offset(0)), false)] {
+            assert_eq!(votes.wall(Offset(-DAY)), Offset(0));
+            assert_eq!(votes.wall(Offset(DAY)), Offset(DAY));
+        }
     }
 
     #[test]

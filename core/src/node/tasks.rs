@@ -254,7 +254,7 @@ pub(super) const TASKS: [Task; 33] = [
         triggers: &[Trigger::Clock, Quorum, Controller, Metadata, Phase],
         run: Run::Once(|node, cx| {
             if node.has_loaded_acls {
-                node.clock.peers.poll(cx, &node.image);
+                node.clock.poll(cx, &node.image);
             }
         }),
         timer: |node| node.clock.peers.next_wakeup(),

@@ -421,7 +421,7 @@ impl Transactions {
                     .transaction_abort_timed_out_transaction_cleanup_interval_ms(),
             ),
             _ => (
-                ctx.expiry.age_ms(current.update_ms),
+                ctx.expiry.written_age_ms(current.update_ms),
                 ctx.config.transactional_id_expiration_ms(),
                 ctx.config
                     .transaction_remove_expired_transaction_cleanup_interval_ms(),
@@ -456,6 +456,7 @@ impl Transactions {
                 let next = transitions::fence(current, version, ctx.now.wall.0, ctx.mutants);
                 self.put(ctx, id, next);
             }
+            Some(current) if !has_expired(ctx, current.update_ms) => self.schedule(ctx, id),
             Some(current) => {
                 decision!(
                     ctx.out,
@@ -471,6 +472,13 @@ impl Transactions {
             None => {}
         }
     }
+}
+
+/// Whether an idle id whose deadline has passed is really that old. The deadline proves it only if
+/// no clock has stepped during the whole wait.
+fn has_expired(ctx: &TxnContext, update_ms: i64) -> bool {
+    let age_ms = ctx.expiry.written_age_ms(update_ms);
+    age_ms.max(ctx.expiry.steady_ms()) >= ctx.config.transactional_id_expiration_ms()
 }
 
 impl Machine for Transactions {

@@ -16,6 +16,20 @@ bank! {
     /// A node only holds back jumps of its clock, so it trusts one that is days ahead from its start.
     IgnoreClocksOfPeers: on 3 [Lost, Tiered, Compaction, GroupModel],
 
+    /// A node takes a leap of its monotonic clock for time that has passed, on its own clock and on
+    /// those that it has read.
+    TrustMonotonicClock: on 3 [Lost, Tiered, Compaction, GroupModel],
+
+    /// A node whose clock is days behind writes its own time unless a majority contradicts it.
+    WriteOwnTimeWithoutMajority: on 3 [Lost, GroupModel],
+
+    /// A node whose clock is days behind corrects the time of a segment's file only when it closes
+    /// the segment, so after a crash its records look old.
+    DateFileOnlyAtSeal: on 3 [Lost],
+
+    /// A segment stays until the time of a marker or of `LogAppendTime` that a wrong clock has written.
+    AwaitFutureTimeOfBroker: on 3 [Retained] missed "such a time must be written before the other clocks are read; the scenario clock_ahead covers it",
+
     /// A tiered log keeps its local segments for only half of its local retention.
     HalveLocalRetention: on 1 [Tiered],
 

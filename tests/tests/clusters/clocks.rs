@@ -2,12 +2,15 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
+use trialog_core::wire::ErrorCode;
 use trialog_tests::broker::{Kind, Setup};
 use trialog_tests::cli::Cli;
+use trialog_tests::client::now_ms;
 use trialog_tests::cluster::Cluster;
-use trialog_tests::wait::until;
+use trialog_tests::transactional::Transactional;
+use trialog_tests::wait::{until, until_some};
 
 const FREQUENT_CHECKS: [(&str, &str); 4] = [
     ("log.initial.task.delay.ms", "0"),
@@ -32,17 +35,12 @@ fn one_wrong_clock_of_three_expires_nothing_and_status_names_it() {
     for partition in 0..3 {
         cli.pipe(&format!("produce kept -p {partition}"), "x\ny\n");
     }
-    for group in GROUPS {
-        cli.text(&format!("group reset {group} --to end --topic kept"));
-    }
+    commit_all(&cli);
     let assert_nothing_expired = || {
         await_warning(&cli, "the clock of node 1 is 8 days ahead of the other");
         await_retention(&cli, 3);
         assert_eq!(cli.text("consume kept -e").lines().count(), 6);
-        for group in GROUPS {
-            let described = cli.json(&format!("group describe {group}"));
-            assert_eq!(described["partitions"][0]["committed_offset"], 2);
-        }
+        assert_committed(&cli);
     };
 
     clock.set("+8d");
@@ -59,13 +57,179 @@ fn one_wrong_clock_of_three_expires_nothing_and_status_names_it() {
     clock.set("-8d");
     await_warning(&cli, "the clock of node 1 is 8 days behind the other");
     cli.text("topic create stamped -p 3 -r 1 -X message.timestamp.type=LogAppendTime");
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let now_ms = now.expect("after 1970").as_millis() as i64;
+    let now_ms = now_ms();
     for partition in 0..3 {
         cli.pipe(&format!("produce stamped -p {partition}"), "x\n");
         let record = cli.json(&format!("consume stamped -p {partition} -n 1"));
         let timestamp = record["timestamp"].as_i64().expect("a timestamp");
         assert!(timestamp > now_ms - 60_000, "{record}");
+    }
+}
+
+#[test]
+#[ignore = "needs faketime"]
+fn what_a_node_writes_with_a_late_clock_beside_an_absent_one_stays() {
+    let clock = FakeClock::new();
+    let mut cluster = Cluster::start(&with_offset_retention());
+    let cli = cluster.cli();
+    cli.text("topic create kept -p 1 -r 3");
+    cli.text("topic create brief -p 3 -r 1 -X retention.ms=1");
+    cli.text("topic create stamped -p 3 -r 1 -X message.timestamp.type=LogAppendTime");
+    cli.pipe("produce kept", "x\ny\n");
+    cli.text("group reset first --to end --topic kept");
+    cli.await_health();
+    let partition = led_by_first_node(&cluster, "stamped");
+
+    cluster.kill_all();
+    clock.set("-8d");
+    cluster.change(0, |setup| clock.attach(setup));
+    assert_eq!(cluster.try_start(&[0, 1]), []);
+    let written_ms = now_ms();
+    cli.pipe(&format!("produce stamped -p {partition}"), "x\n");
+    commit_all(&cli);
+
+    cluster.stop(0);
+    clock.set("+0");
+    assert_eq!(cluster.try_start(&[0, 2]), []);
+    cli.await_health();
+    await_retention(&cli, 3);
+    assert_committed(&cli);
+    let record = cli.json(&format!("consume stamped -p {partition} -e"));
+    let timestamp = record["timestamp"].as_i64().expect("a timestamp");
+    assert!(timestamp > written_ms - 120_000, "{record}");
+}
+
+/// The times of files are not faked. So here the true time is 8 days ahead of the machine's.
+#[test]
+#[ignore = "needs faketime"]
+fn a_backfill_on_a_node_with_a_late_clock_survives_a_kill() {
+    let (right, late) = (FakeClock::new(), FakeClock::new());
+    right.set("+8d");
+    let attach = |setup| {
+        right
+            .attach(setup)
+            .with("log.flush.offset.checkpoint.interval.ms", "100")
+    };
+    let mut cluster = Cluster::start_with(Kind::Trialog, &FREQUENT_CHECKS, attach);
+    cluster.stop(0);
+    cluster.change(0, |setup| late.attach(setup));
+    cluster.restart(0);
+    let cli = cluster.cli();
+    await_warning(&cli, "the clock of node 1 is 8 days behind the other");
+    cli.text("topic create backfill -p 3 -r 1");
+    cli.text("topic create brief -p 3 -r 1 -X retention.ms=1");
+    let partition = led_by_first_node(&cluster, "backfill");
+    cli.pipe(&format!("produce backfill -p {partition}"), "x\ny\n");
+    // A replay from the journal would date the records again.
+    let checkpoint = cluster.data(0).join("recovery-point-offset-checkpoint");
+    until("the segment is synced", || {
+        let points = fs::read_to_string(&checkpoint).unwrap_or_default();
+        points.contains(&format!("backfill {partition} 2"))
+    });
+
+    cluster.kill(0);
+    late.set("+8d");
+    cluster.restart(0);
+    cli.await_health();
+    await_retention(&cli, 3);
+    assert_eq!(cli.text("consume backfill -e"), "x\ny\n");
+}
+
+#[test]
+#[ignore = "needs faketime"]
+fn a_jump_of_both_clocks_expires_nothing() {
+    let clock = FakeClock::new();
+    let mut cluster = Cluster::start(&with_offset_retention());
+    cluster.stop(0);
+    cluster.change(0, |setup| {
+        let setup = clock.attach(setup);
+        setup.with_variable("FAKETIME_DONT_FAKE_MONOTONIC", "0")
+    });
+    cluster.restart(0);
+    let cli = cluster.cli();
+    cli.await_health();
+    cli.text("topic create kept -p 3 -r 1");
+    cli.text("topic create brief -p 3 -r 1 -X retention.ms=1");
+    for partition in 0..3 {
+        cli.pipe(&format!("produce kept -p {partition}"), "x\ny\n");
+    }
+    commit_all(&cli);
+
+    clock.set("+8d");
+    await_warning(&cli, "the clock of node 1 is 8 days ahead of the other");
+    await_retention(&cli, 3);
+    assert_eq!(cli.text("consume kept -e").lines().count(), 6);
+    assert_committed(&cli);
+}
+
+#[test]
+#[ignore = "needs faketime"]
+fn a_time_that_a_broker_has_written_a_year_ahead_does_not_stop_retention() {
+    let clock = FakeClock::new();
+    let setup = Setup::temporary(Kind::Trialog).with_all(&FREQUENT_CHECKS);
+    let setup = clock.attach(setup);
+    let bootstrap = setup.bootstrap();
+    let mut broker = setup.format_and_start();
+    let cli = broker.cli();
+    cli.text("topic create marked -p 1");
+    cli.text("topic create stamped -p 1 -X message.timestamp.type=LogAppendTime");
+    cli.text("topic create planned -p 1");
+    let mut producer = Transactional::connect(&bootstrap, "id", "marked");
+    assert_eq!(producer.init(4, false), ErrorCode::NONE);
+    assert_eq!(producer.add_partition(3, 0, false), ErrorCode::NONE);
+    assert_eq!(producer.produce(9, 0, 0, "x"), ErrorCode::NONE);
+
+    clock.set("+365d");
+    await_warning(&cli, "has jumped 365 days ahead");
+    assert_eq!(producer.end(3, true), ErrorCode::NONE);
+    until("the marker is written", || {
+        producer.describe().transaction_state == "CompleteCommit"
+    });
+    cli.pipe("produce stamped", "x\n");
+    let timestamp = now_ms() + 30 * 86_400_000;
+    let line = format!("{{\"value\":\"x\",\"timestamp\":{timestamp}}}\n");
+    cli.pipe("produce planned --from-json", line);
+    clock.set("+0");
+    broker.await_log("This node trusts its clock again.");
+
+    // After a restart, only its batches tell who has chosen a segment's timestamp.
+    cli.pipe("produce marked", "y\n");
+    broker.restart();
+    for topic in ["planned", "marked", "stamped"] {
+        cli.text(&format!("topic alter {topic} -X retention.ms=500"));
+    }
+    for topic in ["marked", "stamped"] {
+        until(&format!("the records of {topic} expire"), || {
+            cli.text(&format!("consume {topic} -e")).is_empty()
+        });
+    }
+    assert_eq!(cli.text("consume planned -e"), "x\n");
+}
+
+#[test]
+#[ignore = "needs faketime"]
+fn clocks_that_are_corrected_one_by_one_are_trusted_once_they_agree() {
+    let clocks = [(); 3].map(|()| FakeClock::new());
+    clocks.iter().for_each(|clock| clock.set("-2h"));
+    let next = std::cell::Cell::new(0);
+    let attach = |setup| clocks[next.replace(next.get() + 1)].attach(setup);
+    let mut cluster = Cluster::start_with(Kind::Trialog, &[], attach);
+    let cli = cluster.cli();
+    cli.text("topic create t -p 3 -r 1");
+
+    clocks[0].set("+0");
+    await_warning(&cli, "the clock of node 1 is 2 hours ahead of the other");
+    clocks[1].set("+0");
+    let outvoted = Instant::now();
+    await_warning(&cli, "the clock of node 1 has jumped 2 hours ahead");
+    // The regular readings are 30 s apart.
+    assert!(outvoted.elapsed() < Duration::from_secs(20));
+    clocks[2].set("+0");
+    for node in 1..3 {
+        cluster.running(node).await_log("has jumped 2 hours ahead");
+    }
+    for partition in 0..3 {
+        cli.pipe(&format!("produce t -p {partition}"), "x\n");
     }
 }
 
@@ -123,6 +287,36 @@ fn offsets_stay_with_their_topic_until_a_limit_needs_their_space() {
         is_evicted
     });
     assert!(has_group("paused"));
+}
+
+/// Frequent checks, with Kafka's rule for offsets.
+fn with_offset_retention() -> Vec<(&'static str, &'static str)> {
+    [
+        &FREQUENT_CHECKS[..],
+        &[("offsets.retention.minutes", "10080")],
+    ]
+    .concat()
+}
+
+fn commit_all(cli: &Cli) {
+    for group in GROUPS {
+        cli.text(&format!("group reset {group} --to end --topic kept"));
+    }
+}
+
+fn assert_committed(cli: &Cli) {
+    for group in GROUPS {
+        let described = cli.json(&format!("group describe {group}"));
+        assert_eq!(described["partitions"][0]["committed_offset"], 2);
+    }
+}
+
+/// The partition of `topic` that node 1 leads.
+fn led_by_first_node(cluster: &Cluster, topic: &str) -> usize {
+    until_some("node 1 leads a partition", || {
+        let topics = cluster.topics(0);
+        topics.get(topic)?.iter().position(|leader| *leader == 1)
+    })
 }
 
 fn await_warning(cli: &Cli, text: &str) {

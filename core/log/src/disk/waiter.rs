@@ -138,7 +138,7 @@ impl fmt::Display for Purpose {
                 "recovering a log"
             }
             Log(_, CorruptionRecorded) => "recording a corrupt batch",
-            Log(_, JournaledSaved) => "writing a segment",
+            Log(_, JournaledSaved | Dated) => "writing a segment",
             Log(_, MarkerCreated | MarkerRemoved) => "changing a journal marker",
             Directory(DirectoryPlan::FormatLocked) => "writing meta.properties",
             Log(_, SegmentRemoved | SegmentUnlinked) => "deleting a segment",
@@ -181,6 +181,8 @@ pub enum LogPlan {
     /// A rolled segment's indexes and producer snapshot are durable.
     Sealed(Offset),
     IndexRebuilt(Offset),
+    /// The files of some segments durably have a later time.
+    Dated,
     /// More entries of the active segment's indexes are durable in their files.
     IndexFlushed(Offset),
     /// A recovery snapshot is written.

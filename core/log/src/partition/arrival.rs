@@ -5,23 +5,31 @@
 //! from ordinary records. So the leader reports their [`Ages`] with each fetch response, and the
 //! follower backdates its segment. Without a report, records count as arriving with the copy.
 //!
+//! Each write gives the file the time of the machine's clock. If that is behind, the write counts as
+//! complete only once the file has the right time again. So the time is right for all synced
+//! batches, and after a crash the others count as arriving with the recovery.
+//!
 //! Batches arrive in the order of their offsets, so the last one of a segment dates all of it.
 
 use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes};
 use trialog_base::io::{Cx, DiskOp};
+use trialog_base::mutate;
 use trialog_base::time::{ExpiryTime, WallMs};
 use trialog_wire::TaggedFields;
 use trialog_wire::ids::Offset;
 
 use super::contents::Contents;
 use super::segment::Segment;
-use crate::disk::{Io, Stage, Step};
+use crate::disk::{Io, LogPlan, Stage, Step, files};
 use crate::format::names::LOG;
+use crate::instrumentation::Mutant;
 
 /// Times that differ by less need no report, and no change of a file.
 const PRECISION_MS: i64 = 1000;
+/// A recovery leaves a file its time if that is too early by no more than this.
+const OUTDATED_MS: i64 = 60_000;
 /// The tag of [`Ages`] in a partition of a Fetch response. Kafka counts its tags from 0, and
 /// only Trialog's followers get this one.
 const TAG: u32 = 0x7472;
@@ -45,7 +53,7 @@ impl Ages {
         let ends = segments[1..].iter().map(|next| next.base);
         let ages = (segments.iter().zip(ends.chain([data.offsets.end])))
             .take_while(|(segment, _)| segment.base < offsets.end)
-            .map(|(segment, end)| (end, time.age_ms(segment.modified.0)))
+            .map(|(segment, end)| (end, time.written_age_ms(segment.modified.0)))
             .take_while(|(_, age_ms)| *age_ms >= PRECISION_MS);
         Ages(ages.take(SEGMENTS_MAX).collect())
     }
@@ -89,7 +97,66 @@ pub fn date_active(cx: &Cx<'_>, data: &mut Contents, arrival: WallMs) {
     let needs_file_time = differs && data.config.retention_from_arrival;
     let segment = data.active();
     segment.modified = arrival;
+    segment.is_dated_since_start = true;
     segment.needs_file_time = needs_file_time;
+}
+
+/// The operation that must follow a change to the open file of `segment`, if the machine's clock
+/// has made that file look older than it is.
+pub fn correct_file(cx: &mut Cx<'_>, segment: &Segment) -> Option<DiskOp> {
+    let lag_ms = segment.modified.0.saturating_sub(cx.machine_wall.0);
+    mutate!(cx.mutants, Mutant::DateFileOnlyAtSeal if lag_ms > 86_400_000 => return None);
+    let (file, time) = (segment.file?, segment.modified);
+    (lag_ms >= PRECISION_MS).then_some(DiskOp::SetModified { file, time })
+}
+
+/// Dates the segments that a recovery has opened, and returns the stage that dates their files.
+/// The batches from `unsynced` on may have come from the journal, or have been written just before
+/// a crash, so the listed time of their file proves nothing.
+pub fn date_recovered(cx: &mut Cx<'_>, data: &mut Contents, unsynced: Offset) -> Stage {
+    let mut stage = Stage::new();
+    let mut end = data.offsets.end;
+    for segment in data.segments.iter_mut().rev() {
+        let (listed, has_unsynced) = (segment.modified, end > unsynced.max(segment.base));
+        end = segment.base;
+        let Some(file) = segment.file else { continue };
+        if has_unsynced {
+            let arrival = listed.max(cx.now.wall);
+            mutate!(cx.mutants, Mutant::KeepArrivalAtReplay => let arrival = listed);
+            segment.modified = arrival;
+            segment.is_dated_since_start = true;
+        }
+        let time = segment.modified;
+        let is_outdated = time.0.saturating_sub(listed.0) > OUTDATED_MS;
+        let op = is_outdated.then_some(DiskOp::SetModified { file, time });
+        stage.extend(op.or_else(|| correct_file(cx, segment)).map(Step::new));
+    }
+    stage
+}
+
+/// The node's time has been too early since its start, so what it has dated counts as arriving now.
+/// The files follow only if the log `is_idle`.
+pub fn date_again(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, is_idle: bool) {
+    let (folder, created) = (data.folder(), data.created_segments().len());
+    let (mut open, mut date, mut sync) = (Stage::new(), Stage::new(), Vec::new());
+    for (index, segment) in data.segments.iter_mut().enumerate() {
+        if !segment.is_dated_since_start {
+            continue;
+        }
+        let time = segment.modified.max(cx.now.wall);
+        segment.modified = time;
+        segment.needs_file_time = true;
+        if is_idle && index < created {
+            let (file, steps) = files::open(io, folder, segment.name(LOG));
+            open.push(steps);
+            date.push(Step::new(DiskOp::SetModified { file, time }));
+            sync.push(file);
+        }
+    }
+    if !sync.is_empty() {
+        let stages = [open, date, vec![folder.sync_files(sync)]];
+        data.run(cx, io, stages, LogPlan::Dated);
+    }
 }
 
 /// The stages that give the complete file of segment `base` its time, if it needs that.
@@ -105,13 +172,17 @@ pub fn date_file(io: &mut Io, data: &Contents, base: Offset) -> Vec<Stage> {
     ]
 }
 
-/// When the records of the first of `segments` have arrived.
+/// How long ago the records of the first of `segments` have arrived at least.
 ///
-/// A time after `now_ms` is from a wrong clock, and must not stop retention for good. The records
-/// have arrived before those of any later segment.
-pub fn of_first(segments: &[Segment], now_ms: i64) -> i64 {
-    let mut times = segments.iter().map(|segment| segment.modified.0);
-    times.find(|ms| *ms <= now_ms).unwrap_or(now_ms)
+/// They have arrived before those of any later segment. If a wrong clock has dated them, that
+/// bounds their age even across restarts.
+pub fn first_age_ms(segments: &[Segment], time: ExpiryTime) -> i64 {
+    let mut ages = segments.iter().map(|it| time.age_ms(it.modified.0));
+    let by_order = ages.find(|age_ms| *age_ms >= 0).unwrap_or(0);
+    let own = segments
+        .first()
+        .map(|it| time.written_age_ms(it.modified.0));
+    own.map_or(by_order, |own| own.max(by_order))
 }
 
 #[cfg(test)]
@@ -121,9 +192,10 @@ mod tests {
     #[test]
     fn a_later_segment_dates_one_that_a_wrong_clock_has_written() {
         let segments = [900, 800, 30, 40].map(|ms| Segment::new(Offset(0), WallMs(ms)));
-        assert_eq!(of_first(&segments, 1000), 900);
-        assert_eq!(of_first(&segments, 50), 30);
-        assert_eq!(of_first(&segments[..2], 50), 50);
+        let at = |ms| ExpiryTime::trusting(WallMs(ms));
+        assert_eq!(first_age_ms(&segments, at(1000)), 100);
+        assert_eq!(first_age_ms(&segments, at(50)), 20);
+        assert_eq!(first_age_ms(&segments[..2], at(50)), 0);
     }
 
     #[test]

@@ -6,6 +6,7 @@
 
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
+use trialog_base::time::ExpiryTime;
 use trialog_wire::ids::Offset;
 
 use super::arrival;
@@ -59,9 +60,9 @@ impl<'a> DurableLog<'a> {
         self.0.role
     }
 
-    /// When the records of the oldest segment have arrived.
-    pub fn oldest_arrival_ms(self, now_ms: i64) -> i64 {
-        arrival::of_first(&self.0.segments, now_ms)
+    /// How long ago the records of the oldest segment have arrived at least.
+    pub fn oldest_arrival_age_ms(self, time: ExpiryTime) -> i64 {
+        arrival::first_age_ms(&self.0.segments, time)
     }
 
     /// The same for the segment at `index`.

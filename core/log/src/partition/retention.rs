@@ -14,6 +14,7 @@ use trialog_base::invariant;
 use trialog_base::io::{Cx, Name};
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
+use trialog_base::time::ExpiryTime;
 use trialog_wire::ids::Offset;
 
 use super::contents::Contents;
@@ -55,7 +56,7 @@ pub struct Check {
 pub fn decide(
     log: DurableLog<'_>,
     check: Option<Check>,
-    now_ms: i64,
+    time: ExpiryTime,
     mutants: &mut Mutants,
 ) -> Decision {
     let oldest = log.sealed_segments().next();
@@ -96,7 +97,7 @@ pub fn decide(
             check,
             (limits, removal),
             expired,
-            now_ms,
+            time,
             mutants,
         )
     };
@@ -134,15 +135,15 @@ enum Removal {
 fn outlives_timestamps(
     log: DurableLog<'_>,
     removal: Removal,
-    now_ms: i64,
+    time: ExpiryTime,
     mutants: &mut Mutants,
 ) -> bool {
     if removal == Removal::Harmless {
         return false;
     }
     let config = log.config();
-    let is_recent = config.retention_from_arrival
-        && now_ms.saturating_sub(log.oldest_arrival_ms(now_ms)) <= config.retention_ms;
+    let is_recent =
+        config.retention_from_arrival && log.oldest_arrival_age_ms(time) <= config.retention_ms;
     mutate!(mutants, Mutant::ExpireBackfillByTimestamp => let is_recent = false);
     let is_follower = log.role() == Role::Follower;
     mutate!(mutants, Mutant::ExpireOnFollower if !is_recent => let is_follower = false);
@@ -156,7 +157,7 @@ fn expire(
     check: Check,
     ([(bytes_name, bytes_max), (ms_name, retention_ms)], removal): (Limits, Removal),
     expired: &dyn Fn(DeletionReason) -> Decision,
-    now_ms: i64,
+    time: ExpiryTime,
     mutants: &mut Mutants,
 ) -> Decision {
     let durable_size = log.size_bytes(check.size);
@@ -175,19 +176,19 @@ fn expire(
         None if is_excess(check.size.expected_bytes()) => Decision::Sync,
         Some(_) | None => Decision::Keep,
     };
-    if retention_ms < 0 || outlives_timestamps(log, removal, now_ms, mutants) {
+    if retention_ms < 0 || outlives_timestamps(log, removal, time, mutants) {
         return otherwise;
     }
-    let is_old = |ms: i64| now_ms.saturating_sub(ms) > retention_ms;
+    let is_old = |age_ms: i64| age_ms > retention_ms;
     // One flipped bit in a time index makes a segment look old. Unless its file is old too, the
     // batches are read first.
-    let is_suspect = oldest.max_is_from_index && !is_old(oldest.modified.0);
-    let newest = newest_ms(oldest, mutants);
-    mutate!(mutants, Mutant::TrustTimeIndex if newest.is_some_and(is_old)
+    let is_suspect = oldest.max_is_from_index && !is_old(time.age_ms(oldest.modified.0));
+    let age_ms = newest_age_ms(log, oldest, retention_ms, time, mutants);
+    mutate!(mutants, Mutant::TrustTimeIndex if age_ms.is_some_and(is_old)
         => let is_suspect = false);
-    match newest {
+    match age_ms {
         None => Decision::LoadTimestamp,
-        Some(newest) if !is_old(newest) => otherwise,
+        Some(age_ms) if !is_old(age_ms) => otherwise,
         Some(_) if is_suspect => Decision::LoadTimestamp,
         Some(_) => expired(DeletionReason::Retention(ms_name, retention_ms)),
     }
@@ -200,7 +201,7 @@ fn expire(
 pub fn decide_active(
     data: &Contents,
     check: Option<Check>,
-    now_ms: i64,
+    time: ExpiryTime,
     mutants: &mut Mutants,
 ) -> Decision {
     let (config, active, end) = (&data.config, &data.segments[0], data.offsets.end);
@@ -215,13 +216,16 @@ pub fn decide_active(
     } else {
         Removal::Final
     };
+    let log = DurableLog::of(data);
     match local_limits(config).map(|(_, value)| value) {
         [0, _] => Decision::Roll,
         [_, (..0)] => Decision::Keep,
-        _ if outlives_timestamps(DurableLog::of(data), removal, now_ms, mutants) => Decision::Keep,
-        [_, retention_ms] => match newest_ms(active, mutants) {
-            None => Decision::LoadTimestamp,
-            Some(newest) if now_ms.saturating_sub(newest) > retention_ms => Decision::Roll,
+        _ if outlives_timestamps(log, removal, time, mutants) => Decision::Keep,
+        [_, retention_ms] => match newest_age_ms(log, active, retention_ms, time, mutants) {
+            None if active.max.is_none() => Decision::LoadTimestamp,
+            // The batches are read only from a closed segment.
+            None => Decision::Roll,
+            Some(age_ms) if age_ms > retention_ms => Decision::Roll,
             Some(_) => Decision::Keep,
         },
     }
@@ -256,11 +260,30 @@ fn total_limits(config: &LogConfig) -> Limits {
     ]
 }
 
-fn newest_ms(segment: &Segment, mutants: &mut Mutants) -> Option<i64> {
+/// The minimum age of the oldest `segment` by its timestamps; `None` if they must be read first.
+///
+/// A producer's timestamp in the future keeps its segment, as in Kafka. That of a transaction marker
+/// or of `LogAppendTime` is from a broker's wrong clock, and the arrival takes its place.
+fn newest_age_ms(
+    log: DurableLog<'_>,
+    segment: &Segment,
+    retention_ms: i64,
+    time: ExpiryTime,
+    mutants: &mut Mutants,
+) -> Option<i64> {
     let largest = segment.largest_timestamp();
     mutate!(mutants, Mutant::ExpireByFirstTimestamp
         => let largest = largest.and(segment.first_timestamp).or(largest));
-    largest
+    let largest = largest?;
+    if !time.is_future(largest) {
+        return Some(time.age_ms(largest));
+    }
+    let arrival_age_ms = log.oldest_arrival_age_ms(time);
+    if arrival_age_ms <= retention_ms {
+        return Some(arrival_age_ms);
+    }
+    mutate!(mutants, Mutant::AwaitFutureTimeOfBroker => return Some(time.age_ms(largest)));
+    Some(time.age_ms(segment.producer_max?).min(arrival_age_ms))
 }
 
 /// Reports a decision about the oldest segment, with the inputs of all rules of retention.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use trialog_base::io::Name;
 use trialog_base::mutant::Mutants;
 use trialog_base::rng::{Purpose, Rng};
-use trialog_base::time::WallMs;
+use trialog_base::time::{ExpiryTime, WallMs};
 
 use trialog_wire::batch::{BatchHeader, NO_TIMESTAMP};
 use trialog_wire::ids::{FileId, LogId, Offset};
@@ -45,6 +45,9 @@ pub struct Segment {
     pub max: Option<MaxTimestamp>,
     /// `max` comes from the `.timeindex` file, which has no checksum.
     pub max_is_from_index: bool,
+    /// No timestamp that a producer has chosen is later. Known only if this process has seen all
+    /// the batches. The others are those of markers and of `LogAppendTime`.
+    pub producer_max: Option<i64>,
     /// The maximum timestamp of the batches that are no longer in memory.
     pub evicted_max: MaxTimestamp,
     /// Timestamp of its first batch; `None` without batches or before it is known.
@@ -58,6 +61,8 @@ pub struct Segment {
     /// When its last batch has [arrived](super::arrival). After a start, the modification time of
     /// its file.
     pub modified: WallMs,
+    /// `modified` is a time of this process, and not one that it has found in a file.
+    pub is_dated_since_start: bool,
     /// `modified` is not the time that the last write gave the file.
     pub needs_file_time: bool,
     /// Set while the scrubber has the segment to read.
@@ -90,12 +95,14 @@ impl Segment {
             has_no_records: false,
             max_is_from_index: false,
             max: Some(MaxTimestamp::default()),
+            producer_max: Some(NO_TIMESTAMP),
             evicted_max: MaxTimestamp::default(),
             first_timestamp: None,
             last_batch: None,
             snapshot_size: 0,
             created: now,
             modified: now,
+            is_dated_since_start: false,
             needs_file_time: false,
             scrub: None,
         }
@@ -132,7 +139,8 @@ impl Segment {
     /// Whether a batch of `size` bytes needs a new segment, by Kafka's rule.
     ///
     /// Old timestamps need not advance. If retention counts from their arrival, so does the roll:
-    /// otherwise each append would postpone the expiry of the whole segment.
+    /// otherwise each append would postpone the expiry of the whole segment. A time in the future
+    /// must not postpone the roll either.
     pub fn must_roll(
         &self,
         config: &LogConfig,
@@ -142,11 +150,18 @@ impl Segment {
         last: Offset,
         now: WallMs,
     ) -> bool {
-        let open_ms = now.0.saturating_sub(self.created.0);
+        let is_future = |ms: i64| ExpiryTime::trusting(now).is_future(ms);
+        let open_ms = if is_future(self.created.0) {
+            i64::MAX
+        } else {
+            now.0.saturating_sub(self.created.0)
+        };
         let is_late =
             config.retention_from_arrival && now.0.saturating_sub(max_timestamp) > age_max_ms;
         let waited = match self.first_timestamp {
-            Some(first @ 0..) if is_late => max_timestamp.saturating_sub(first).max(open_ms),
+            Some(first @ 0..) if is_late || is_future(first) => {
+                max_timestamp.saturating_sub(first).max(open_ms)
+            }
             Some(first @ 0..) => max_timestamp.saturating_sub(first),
             _ => open_ms,
         };
@@ -189,6 +204,9 @@ impl Segment {
         self.last_batch = Some(BatchIdentity::new(header, position));
         if position == 0 {
             self.first_timestamp = Some(header.max_timestamp);
+        }
+        if !header.is_control() && !header.is_log_append_time() {
+            self.producer_max = self.producer_max.map(|ms| ms.max(header.max_timestamp));
         }
         let max = self.max.get_or_insert_with(MaxTimestamp::default);
         if header.max_timestamp > max.timestamp {
@@ -255,6 +273,7 @@ impl Segment {
     /// Empties the indexes, so that a scan can rebuild them.
     pub fn reset_indexes(&mut self) {
         self.snapshot_size = 0;
+        self.producer_max = Some(NO_TIMESTAMP);
         self.index = Some(SegmentIndex::default());
         self.max = Some(MaxTimestamp::default());
     }

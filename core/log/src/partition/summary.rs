@@ -71,6 +71,12 @@ impl SegmentSummary {
         self.segment.max.unwrap_or_default().timestamp
     }
 
+    /// The greatest timestamp that a producer has chosen, or -1.
+    #[must_use]
+    pub fn producer_max_timestamp(&self) -> i64 {
+        self.segment.producer_max.unwrap_or(self.max_timestamp())
+    }
+
     /// The leader epochs of the batches.
     #[must_use]
     pub fn epochs(&self) -> &Epochs {

@@ -509,7 +509,7 @@ impl Writer {
         mutate!(cx.mutants, Mutant::KeepRolledBackSegment if !data.pending_rolls.is_empty() => {
             let name = file_name(data.pending_rolls[0].base, LOG);
             let leftover = data.folder().create(name, io.ops.new_file()).scoped();
-            let [truncate, sync] = stages;
+            let [truncate, _, sync] = stages;
             data.pending_rolls.clear();
             return data.run(cx, io, [truncate, sync, vec![leftover]], LogPlan::RolledBack);
         });
@@ -603,7 +603,7 @@ fn issue_write(
 
 /// Makes the last created segment active again, without its unwritten batches. Returns the stages
 /// that do the same on disk. The later segments have no files, so there is nothing to remove.
-fn roll_back_segments(cx: &mut Cx<'_>, data: &mut Contents) -> [Stage; 2] {
+fn roll_back_segments(cx: &mut Cx<'_>, data: &mut Contents) -> [Stage; 3] {
     let (folder, end) = (data.folder(), data.offsets.end);
     data.segments.truncate(data.created_segments().len());
     let cached = data
@@ -625,6 +625,7 @@ fn roll_back_segments(cx: &mut Cx<'_>, data: &mut Contents) -> [Stage; 2] {
             file,
             len: len.into(),
         })],
+        Vec::from_iter(arrival::correct_file(cx, active).map(Step::new)),
         vec![folder.sync_files(vec![file])],
     ]
 }

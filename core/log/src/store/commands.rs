@@ -62,6 +62,16 @@ impl LogStore {
         self.io.next_event()
     }
 
+    /// The node's time has been too early since its start. The records that it has dated meanwhile
+    /// count as arriving now.
+    pub fn date_arrivals_again(&mut self, cx: &mut Cx<'_>) {
+        for id in Vec::from_iter(self.logs.iter().map(|log| log.identity().id)) {
+            if let Some(log) = self.logs.get_mut(id) {
+                log.date_arrivals_again(cx, &mut self.io);
+            }
+        }
+    }
+
     /// Takes `producer.id.expiration.ms` and the limits on producer ids.
     pub fn configure_producer_expiry(&mut self, config: &trialog_base::config::Config) {
         self.io.config.producer_id_expiration_ms = config.producer_id_expiration_ms();

@@ -219,6 +219,7 @@ impl LogStore {
             | LogPlan::CleanedSynced
             | LogPlan::Swapped
             | LogPlan::SegmentUnlinked
+            | LogPlan::Dated
             | LogPlan::IndexRebuilt(_) => {}
         }
     }
@@ -278,7 +279,7 @@ impl LogStore {
             }
             (LogPlan::IndexFlushed(_), DiskError::Full) => log.on_index_flush_ended(cx, io, false),
             (LogPlan::Cleaned | LogPlan::Swapped, DiskError::Full) => {}
-            (LogPlan::CorruptionRecorded, DiskError::Full) => {}
+            (LogPlan::CorruptionRecorded | LogPlan::Dated, DiskError::Full) => {}
             (LogPlan::MarkerCreated | LogPlan::MarkerRemoved, DiskError::Full) => {}
             (LogPlan::GapsRecorded(_), DiskError::Full) => log.on_gaps_recorded(cx, io, None),
             (LogPlan::RolledBack, DiskError::Full) => log.close_uncleanly(),

@@ -382,6 +382,9 @@ impl LogStore {
             return;
         };
         let result = match result {
+            Ok(DiskDone::Written) if let Some(op) = log.correct_file_time(cx, last) => {
+                return io.ops.issue_for_log(cx, id, LogOp::Append(last), op);
+            }
             Ok(_) => Ok(()),
             Err(DiskError::Full) => {
                 let directory = &mut dirs[log.dir()];

@@ -10,7 +10,7 @@ use super::report;
 
 const KEY: &str = "trialog.clock.report";
 /// Over 100,000 years. No clock shows more, and sums of such times cannot overflow.
-const TIME_MS_MAX: u64 = 1 << 52;
+pub(crate) const TIME_MS_MAX: u64 = 1 << 52;
 
 /// The wall clock of one broker.
 #[derive(Clone, Debug, PartialEq, Eq)]

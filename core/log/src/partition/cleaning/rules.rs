@@ -185,6 +185,13 @@ impl Rules {
             Some(at_ms) if last < self.mapped.start => {
                 mutate!(cx.mutants, Mutant::RenewDeleteHorizon
                     => return Horizon::Set(now_ms.saturating_add(data.config.delete_retention_ms)));
+                // A horizon from a wrong clock would keep the batch until that clock's time. The
+                // wait rules out that this node's own clock has only just gone wrong.
+                let retention_ms = data.config.delete_retention_ms;
+                let set_ms = at_ms.saturating_sub(retention_ms);
+                if cx.expiry.is_future(set_ms) && cx.expiry.written_age_ms(set_ms) >= retention_ms {
+                    return Horizon::Set(now_ms.saturating_add(retention_ms));
+                }
                 let is_early = cx.expiry.age_ms(at_ms) < 0;
                 mutate!(cx.mutants, Mutant::IgnoreDeleteHorizon => let is_early = false);
                 let must_wait = is_early || last >= self.replicated;

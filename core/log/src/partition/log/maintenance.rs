@@ -4,7 +4,7 @@ use trialog_base::decision;
 use trialog_base::event::Level;
 use trialog_base::event::{DeletionEvent, DeletionReason};
 use trialog_base::invariant;
-use trialog_base::io::Cx;
+use trialog_base::io::{Cx, DiskOp};
 use trialog_base::mutate;
 use trialog_base::time::{ExpiryTime, WallMs};
 use trialog_wire::ids::Offset;
@@ -245,6 +245,24 @@ impl Log {
         arrival::date_active(cx, &mut self.data, time);
     }
 
+    /// What must complete before the write of the batch that ends with `last` counts as complete.
+    pub fn correct_file_time(&self, cx: &mut Cx<'_>, last: Offset) -> Option<DiskOp> {
+        let segment = &self.data.segments[self.data.segment_at(last)?];
+        let is_needed = self.data.config.retention_from_arrival;
+        is_needed.then(|| arrival::correct_file(cx, segment))?
+    }
+
+    pub fn date_arrivals_again(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        if self.data.identity.is_metadata() {
+            return;
+        }
+        let is_idle = self.is_serving()
+            && self.change.is_none()
+            && !io.stopping
+            && !io.has_failed(self.dir());
+        arrival::date_again(cx, io, &mut self.data, is_idle);
+    }
+
     /// The periodic check, which expires producers and segments. Returns false if it waits for a read from disk.
     pub fn check_retention(&mut self, cx: &mut Cx<'_>, io: &mut Io) -> bool {
         if !self.is_serving() {
@@ -288,10 +306,10 @@ impl Log {
         mutate!(cx.mutants, Mutant::ExpireAtEveryRoll
             if check.is_none() && self.data.segments.len() > 1
             => let check = Some(self.present_check()));
-        let (oldest, now_ms) = (self.data.oldest_base(), cx.expiry.ms());
+        let (oldest, time) = (self.data.oldest_base(), cx.expiry);
         let decision = match self.data.segments.len() {
-            1 => retention::decide_active(&self.data, check, now_ms, cx.mutants),
-            _ => retention::decide(DurableLog::of(&self.data), check, now_ms, cx.mutants),
+            1 => retention::decide_active(&self.data, check, time, cx.mutants),
+            _ => retention::decide(DurableLog::of(&self.data), check, time, cx.mutants),
         };
         match decision {
             Decision::Keep => {

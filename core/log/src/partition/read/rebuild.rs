@@ -110,6 +110,7 @@ impl Rebuild {
         if let Some(segment) = data.segment_mut(base) {
             differs = segment.max.map(|max| max.timestamp) != max.map(|max| max.timestamp);
             segment.max = max;
+            segment.producer_max = self.segment.producer_max;
             segment.max_is_from_index = false;
             segment.evicted_max = max.unwrap_or_default();
             segment.verified = true;

@@ -26,6 +26,7 @@ use crate::format::names::{PRODUCER_SNAPSHOT, file_name, name};
 use crate::format::truncation::Target;
 use crate::format::{compacted, frontier, recovery_snapshot};
 use crate::instrumentation::{Mark, Mutant};
+use crate::partition::arrival;
 use crate::partition::contents::Contents;
 use crate::partition::durable::DurableLog;
 use crate::partition::rolling;
@@ -91,6 +92,14 @@ impl Barrier {
             rolling::create_file(cx, io, data, base, preparation);
             return barrier;
         }
+        // A log that was online still knows when its batches have arrived.
+        let unsynced =
+            if evidence.is_clean() || evidence.truncation().is_some_and(|it| !it.is_recorded) {
+                end
+            } else {
+                evidence.replay_start()
+            };
+        let dates = arrival::date_recovered(cx, data, unsynced);
         barrier.is_shared =
             io.ops.unchanged.take(data.id()) && unlink.is_empty() && is_complete(data, evidence);
         if barrier.is_shared {
@@ -124,6 +133,7 @@ impl Barrier {
                 unlink.push(open);
                 sync.push(folder.sync_files(vec![file]));
             }
+            unlink.extend(dates);
             data.run(cx, io, [unlink, sync], LogPlan::DirectorySynced);
         }
         seal_rebuilt_segments(cx, io, data, found);

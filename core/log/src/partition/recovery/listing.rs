@@ -90,6 +90,7 @@ impl Listing {
                         has_aborted: len_of(TRANSACTION_INDEX).is_some(),
                         index: None,
                         max: None,
+                        producer_max: None,
                         modified: entry.modified.unwrap_or(now),
                         ..Segment::new(offset, now)
                     });

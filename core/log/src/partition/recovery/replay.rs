@@ -127,10 +127,6 @@ impl Replay {
         {
             cx.out.mark(Mark::JournalReplayed);
             segment.size = segment.size.max(first.position.saturating_add(len));
-            // The listed time of the file may be long before the arrival of these batches.
-            let arrival = segment.modified.max(cx.now.wall);
-            mutate!(cx.mutants, Mutant::KeepArrivalAtReplay => let arrival = segment.modified);
-            segment.modified = arrival;
             let file = io.ops.new_file();
             stages = vec![
                 vec![Step::new(data.folder().open(file_name(first.segment, LOG), file)).scoped()],
