@@ -1,6 +1,6 @@
 //! The clocks of one machine: how far its monotonic and wall time are from the time of the simulation.
 //!
-//! Owns skew, drift and jumps, but not the simulation's time. The monotonic clock restarts at each boot and never goes back. The wall clock may
+//! Owns skew, drift and jumps, but not the simulation's time. The monotonic clock restarts at each boot and never goes back, but it may leap forward. The wall clock may
 //! jump either way, as when an operator sets it.
 
 use trialog_core::time::{Instant, Now, WallMs};
@@ -16,7 +16,7 @@ pub struct Clock {
     drift_ppm: i64,
     /// Wall time at simulated time 0, in milliseconds since 1970, moved by jumps.
     wall_base_ms: i64,
-    /// It is days ahead, and must not make anything expire.
+    /// It is days off, and must not make anything expire.
     is_wrong: bool,
 }
 
@@ -30,6 +30,13 @@ pub const SKEW_MS_MAX: i64 = 600_000;
 
 /// Simulated time 0 on a wall clock without skew: 2026-01-01T00:00:00Z.
 pub const EPOCH_MS: i64 = 1_767_225_600_000;
+
+/// Whether a time that a broker has written is from a clock that was days ahead. `wall_ms` is any
+/// other clock.
+#[must_use]
+pub fn is_days_ahead(written_ms: i64, wall_ms: i64) -> bool {
+    written_ms.saturating_sub(wall_ms) > 86_400_000
+}
 
 impl Clock {
     /// A clock that is `skew_ms` off and drifts by `drift_ppm`.
@@ -53,7 +60,12 @@ impl Clock {
     /// rejects their records.
     pub fn set(&mut self, off_ms: i64) {
         self.wall_base_ms = EPOCH_MS + off_ms;
-        self.is_wrong = off_ms > SKEW_MS_MAX;
+        self.is_wrong = off_ms.abs() > SKEW_MS_MAX;
+    }
+
+    /// Moves the monotonic clock forward by `ms`, as a bad migration of a virtual machine does.
+    pub fn leap(&mut self, ms: u64) {
+        self.origin += ms * MILLISECOND;
     }
 
     /// The latest wall-clock time by which its node may expire data at simulated time `at`. For a

@@ -288,7 +288,7 @@ catalogue! {
     InterruptedOperation "interrupted-operation": Targeted, on Any, nodes 1, seeds 80 every 5, lasts 300 to 4000, involves [SlowDisk, SlowWork, ProcessCrash, PowerCut, CleanRestart, Isolation];
     /// All nodes, or all brokers, get SIGTERM together.
     CleanRestarts "clean-restarts": Process, on Any, nodes 2, seeds 10 every 25, involves [CleanRestart];
-    /// The wall clock of one node is days ahead, until it is set again.
+    /// The wall clock of one node is days ahead or behind, until it is set again.
     WrongClock "wrong-clock": Process, on Node, nodes 3, seeds 20 every 10;
     /// All nodes are killed within 600 ms of a preferred election, while producers change to the new leaders.
     CrashAfterElection "crash-after-election": Targeted, on Any, nodes 2, seeds 15 every 20, involves [CleanRestart, ProcessCrash];
@@ -300,6 +300,8 @@ catalogue! {
     CoordinatorReturns "coordinator-returns": Targeted, on Any, nodes 3, seeds 20 every 8, lasts 800 to 1800;
     /// In a tiered topic without clients, two replicas that roll at different offsets take turns to lead and upload.
     OverlappingUploads "overlapping-uploads": Targeted, on Any, nodes 3, seeds 90 every 20;
+    /// The wall clock and the monotonic clock of one node both jump days ahead.
+    ClockLeap "clock-leap": Process, on Node, nodes 3, seeds 10 every 15;
 }
 
 impl Fault {

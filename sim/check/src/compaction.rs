@@ -262,7 +262,11 @@ impl Compaction {
         let wrong = clean.into_iter().find(|batch| {
             let base = batch.header.base_offset.0;
             match batch.header.delete_horizon() {
-                Some(horizon) => *known.entry(base).or_insert(horizon) != horizon,
+                // A pass may replace a horizon that is over an hour too late. `removals/horizon`
+                // checks the new one.
+                Some(horizon) => known.insert(base, horizon).is_some_and(|previous| {
+                    previous != horizon && previous.saturating_sub(horizon) <= 3_600_000
+                }),
                 None => records_of(batch).any(|(offset, _)| tombstones.contains(&offset)),
             }
         });

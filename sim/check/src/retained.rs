@@ -12,6 +12,7 @@ use trialog_core::io::{DiskOp, Effect, Name};
 use trialog_core::metadata::Resource;
 use trialog_core::wire::batch::BatchHeader;
 use trialog_sim_base::Invariant;
+use trialog_sim_base::clock::is_days_ahead;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_model::ledger::{Backlog, Debtor, Obligation};
 use trialog_sim_model::observation::{Check, Checks, NodeAudit, Step};
@@ -253,7 +254,8 @@ impl Retention {
         // timestamps, a segment is as old as its file (Kafka's `LogSegment.largestTimestamp`).
         let is_corrupt = model.replicas().was_file_corrupted(machine, dir, &file);
         let needs_old_file = (is_last_copy && counts_from_arrival)
-            || newest(first).is_some_and(|newest| newest < 0)
+            || newest(first, checks.wall_ms).is_some_and(|newest| newest < 0)
+            || newest(first, checks.wall_ms) < newest(first, i64::MAX)
             || is_corrupt;
         // A fault may have overwritten the newest batch. Kafka's `LogSegment.largestTimestamp` still
         // has its time, from the last entry of the time index.
@@ -270,7 +272,7 @@ impl Retention {
             replica.is_some_and(|replica| replica.assignment().leader.0 == node.config().node_id())
         });
         let is_old = age.is_some_and(|age| {
-            let newest = newest(first).max(file_ms).max(indexed_ms);
+            let newest = newest(first, checks.wall_ms).max(file_ms).max(indexed_ms);
             age >= 0 && newest.is_some_and(|newest| checks.wall_ms - newest > age)
         }) && (is_leader || !is_last_copy);
         let replica = model.replicas().held_by(machine, node_view.log_named(dir)?);
@@ -301,10 +303,14 @@ fn last_timestamp(index: &[u8]) -> Option<i64> {
 }
 
 /// The greatest timestamp of a segment.
-pub fn newest(mut segment: &[u8]) -> Option<i64> {
+///
+/// A time that a broker's clock has written while it was days ahead of `wall_ms` is no timestamp.
+pub fn newest(mut segment: &[u8], wall_ms: i64) -> Option<i64> {
     let mut newest = None;
     while let Ok(header) = BatchHeader::decode(segment) {
-        newest = newest.max(Some(header.max_timestamp));
+        let is_of_broker = header.is_control() || header.is_log_append_time();
+        let is_wrong = is_of_broker && is_days_ahead(header.max_timestamp, wall_ms);
+        newest = newest.max(Some(if is_wrong { -1 } else { header.max_timestamp }));
         segment = segment.get(header.size()..)?;
     }
     newest

@@ -28,10 +28,14 @@ impl Plan {
         SKEW_MS_MAX.min(self.timestamp_limit_ms() / 2)
     }
 
-    /// Whether one clock may be days ahead. Its node checks timestamps against it until it has read
+    /// Whether one clock may be days off. Its node checks timestamps against it until it has read
     /// the other clocks, and trusts it if they stay silent for `trialog.clock.hold.ms`.
     pub(crate) fn tolerates_wrong_clock(&self) -> bool {
-        let limits = ["trialog.clock.hold.ms", "message.timestamp.before.max.ms"];
+        let limits = [
+            "trialog.clock.hold.ms",
+            "message.timestamp.before.max.ms",
+            "message.timestamp.after.max.ms",
+        ];
         let configs = self.topics.iter().flat_map(|topic| &topic.configs);
         let mut names = configs.chain(&self.properties).map(|(name, _)| name);
         !names.any(|name| limits.contains(&name.strip_prefix("log.").unwrap_or(name)))

@@ -106,6 +106,8 @@ enum Command {
     Pause(MachineId, u64),
     /// Sets a wall clock so many milliseconds off.
     Clock(MachineId, i64),
+    /// Moves both clocks so many milliseconds ahead.
+    Leap(MachineId, u32),
     Isolate(MachineId, Option<MachineId>),
     Reject(MachineId, Direction),
     Heal,
@@ -247,6 +249,7 @@ impl Statement {
                 output
             }
             Command::Pause(machine, ms) => runner.pause(machine, ms),
+            Command::Leap(machine, ms) => runner.leap_clocks(machine, ms),
             Command::Clock(machine, ms) => runner.set_clock(machine, ms),
             Command::Reject(machine, direction) => runner.reject(machine, direction),
             Command::Isolate(machine, from) => runner.isolate(machine, from),
@@ -307,6 +310,7 @@ impl Command {
             | Command::Election
             | Command::Pause(..)
             | Command::Clock(..)
+            | Command::Leap(..)
             | Command::Isolate(..)
             | Command::Reject(..)
             | Command::Heal
@@ -407,6 +411,10 @@ fn parse(words: &[&str], nodes: usize) -> Option<Command> {
         ["clock", node, days, "days"] => {
             let ms = i64::from(days.parse::<i16>().ok()?) * 86_400_000;
             Some(Command::Clock(machine(node, nodes)?, ms))
+        }
+        ["leap", node, days, "days"] => {
+            let ms = days.parse::<u32>().ok()?.checked_mul(86_400_000)?;
+            Some(Command::Leap(machine(node, nodes)?, ms))
         }
         ["sleep", length] => Some(Command::Sleep(span(length)?)),
         ["rot", tp, at, rest @ ..] if matches!(rest, [] | ["cached"]) => {

@@ -66,6 +66,7 @@ begin with # before a block are comments. Without `nodes`, it runs on one node.
   half close                          the second client closes its sending side, and can still read
   sleep 500ms|20s
   clock NODE N days                   set its wall clock that far ahead of the true time; behind if N is negative
+  leap NODE N days                    the same, and move its monotonic clock forward by as much
   crash | power cut [keeps all] | stop | start
   fail KIND [in DIR] | hold KIND [in DIR] | no room for FILE | disk full [to stay] | disk has room
   disk lacks fallocate                from now on it cannot allocate space without data, like NFS

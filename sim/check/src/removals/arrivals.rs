@@ -8,12 +8,15 @@ use trialog_core::ids::Offset;
 use trialog_core::node::Node;
 use trialog_core::wire::batch::BatchHeader;
 use trialog_sim_base::Invariant;
-use trialog_sim_base::clock::MILLISECOND;
+use trialog_sim_base::clock::{EPOCH_MS, MILLISECOND};
 use trialog_sim_base::machine::node_id;
 use trialog_sim_model::observation::Step;
 use trialog_sim_model::{Model, NodeView, medium};
 
 use super::Key;
+
+/// The steps of clocks that are minutes off add up to less. A clock that is days off excuses nothing.
+const STEPS_MS_MAX: i64 = 6 * 3_600_000;
 
 /// The first appends to each partition, by their end offsets.
 #[derive(Clone, Debug, Default)]
@@ -69,7 +72,11 @@ impl Arrivals {
         // Clocks drift by less than a thousandth, and each replica rounds its readings again.
         let error_ms =
             (model.now.saturating_sub(append.at) / MILLISECOND / 1000).cast_signed() + 20;
-        (append.first <= last && !has_stepped).then_some(append.wall_ms - error_ms)
+        let by_clocks = (!has_stepped).then_some(append.wall_ms - error_ms);
+        let true_ms = EPOCH_MS + (append.at / MILLISECOND).cast_signed();
+        by_clocks
+            .max(Some(true_ms - STEPS_MS_MAX))
+            .filter(|_| append.first <= last)
     }
 
     /// Checks the times of all closed segments. Few runs last until a new replica leads, and its

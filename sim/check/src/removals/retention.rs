@@ -102,7 +102,7 @@ impl Limits {
         for (base, segment) in segments.range(first..removed.end) {
             // A segment without timestamps is as old as its file, which the checker does not know.
             let arrival_ms = arrival_ms(segment).filter(|_| self.counts_from_arrival);
-            let age_ms = wall_ms - newest(segment).max(arrival_ms).unwrap_or(0).max(0);
+            let age_ms = wall_ms - newest(segment, wall_ms).max(arrival_ms).unwrap_or(0).max(0);
             if !(0..age_ms).contains(&self.ms) {
                 return Err(format!(
                     "segment {base} is {age_ms} ms old and {kept_bytes} synced bytes remain, with a retention of {} ms and {} bytes",

@@ -222,7 +222,7 @@ fn expired_end(machine: &Machine, view: &LogView<'_>, stable: i64, now: u64) -> 
     let closed = segments.values().zip(segments.keys().skip(1));
     let expired = closed.take_while(|(segment, end)| {
         later -= segment.len();
-        let newest = retained::newest(segment).filter(|newest| *newest >= 0);
+        let newest = retained::newest(segment, i64::MAX).filter(|newest| *newest >= 0);
         let age_ms = newest.map_or(0, |newest| wall_ms - newest);
         **end <= stable
             && ((0..later as i64).contains(&tiering.local_retention_bytes)

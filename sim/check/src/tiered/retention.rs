@@ -8,6 +8,7 @@ use trialog_core::log::LogView;
 use trialog_core::wire::batch::BatchHeader;
 use trialog_sim_base::Subject;
 use trialog_sim_base::clock::MILLISECOND;
+use trialog_sim_base::clock::{EPOCH_MS, is_days_ahead};
 use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_model::ledger::Debtor;
@@ -46,8 +47,15 @@ impl TieredModel {
             .filter(|_| config.retention_from_arrival && start < view.start);
         let is_young = |header: &&BatchHeader| {
             let arrival_ms = arrival_ms.filter(|_| header.next_offset() == start);
-            let since_ms = header.max_timestamp.max(arrival_ms.unwrap_or(i64::MIN));
-            !(0..model.clocks.wall_ms_max() - since_ms).contains(&config.retention_ms)
+            // A time that a broker's wrong clock has written says nothing about the age.
+            let wall_ms = model.clocks.wall_ms_max();
+            let is_right = |ms: &i64| !is_days_ahead(*ms, wall_ms);
+            let is_of_broker = header.is_control() || header.is_log_append_time();
+            let timestamp = Some(header.max_timestamp).filter(|ms| !is_of_broker || is_right(ms));
+            let since_ms = timestamp
+                .max(arrival_ms.filter(is_right))
+                .unwrap_or(EPOCH_MS);
+            !(0..wall_ms - since_ms).contains(&config.retention_ms)
         };
         if model.rollbacks.includes(tp) || !batches.contains_key(&start) {
             return Ok(());

@@ -258,6 +258,12 @@ impl Runner {
         "set".to_owned()
     }
 
+    /// Sets a wall clock `ms` ahead of the true time, and moves the monotonic clock by as much.
+    pub(crate) fn leap_clocks(&mut self, machine: MachineId, ms: u32) -> String {
+        self.env.machines[machine].clock.leap(ms.into());
+        self.set_clock(machine, ms.into())
+    }
+
     /// Waits until brokers and partitions have been unchanged for longer than it takes to detect a dead broker or a lagging follower.
     pub(crate) fn settle(&mut self) -> String {
         let timeout = [

@@ -27,6 +27,11 @@ impl Combination {
                 ]
             }
             Fault::PowerCut | Fault::ProcessCrash => self.crash(),
+            // The node, or the one that it would compare its clock with, restarts meanwhile.
+            Fault::WrongClock if self.draws.one_in(3) => {
+                let delay = self.draws.millis(0, 4000);
+                vec![self.main, self.after(Fault::ProcessCrash, delay)]
+            }
             Fault::DiskError => self.disk_error(),
             Fault::DiskFull => self.disk_full(),
             Fault::RemoveVoter if self.draws.one_in(3) => vec![PlannedFault {

@@ -172,7 +172,7 @@ impl Schedule<'_> {
     fn allows(&self, kind: Fault) -> bool {
         let fits = match kind {
             Fault::ClockJump => !producers_expire(&self.plan.properties),
-            Fault::WrongClock => self.plan.tolerates_wrong_clock(),
+            Fault::WrongClock | Fault::ClockLeap => self.plan.tolerates_wrong_clock(),
             // Without directory ids (KIP-858) a broker cannot report a full disk.
             Fault::LastingDiskFull | Fault::LastingReserveGone => {
                 self.plan.cluster.metadata_version != MetadataVersion::Kafka36

@@ -76,6 +76,7 @@ fn apply(env: &mut Env, fault: Active) {
         | ConnectionLimit | CrashLoop | CrashCascade | CleanRestarts => apply_basic,
         ClockJump => process::set_clock,
         WrongClock => process::set_wrong_clock,
+        ClockLeap => process::leap_clocks,
         MemberDies => process::kill_member,
         ClientVanishes => process::restart_client,
         ControllerLoss => process::lose_controller,

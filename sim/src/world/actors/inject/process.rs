@@ -12,12 +12,14 @@ use super::voters::is_blank;
 use crate::plan::Plan;
 use crate::world::host::{Env, Simulation, clients};
 
+const DAY_MS: i64 = 86_400_000;
+
 #[derive(Clone, Debug, Default)]
 pub struct ProcessFaults {
     lost_controller: Option<MachineId>,
     /// The largest error of a wall clock after a jump.
     skew_ms_max: i64,
-    /// The only machine of the run whose clock may be days ahead.
+    /// The only machine of the run whose clock may be days off.
     wrong_clock: Option<MachineId>,
 }
 
@@ -44,15 +46,29 @@ pub(super) fn set_clock(env: &mut Env, mut fault: Active) {
 
 /// The clock stays wrong across restarts, so later processes have it from their start.
 pub(super) fn set_wrong_clock(env: &mut Env, mut fault: Active) {
+    if let Some(machine) = wrong_clock(env, &fault) {
+        let days = fault.draws.pick(&[0, 2, 8, 8, 8, 4000, -8, -8, -8, -4000]);
+        jump(env, machine, days * DAY_MS);
+        env.count(fault.name());
+    }
+}
+
+pub(super) fn leap_clocks(env: &mut Env, fault: Active) {
+    if let Some(machine) = wrong_clock(env, &fault) {
+        let ms = 8 * DAY_MS;
+        env.machines[machine].clock.leap(ms.unsigned_abs());
+        jump(env, machine, ms);
+        env.count(fault.name());
+    }
+}
+
+/// The machine whose clock may be wrong.
+fn wrong_clock(env: &mut Env, fault: &Active) -> Option<MachineId> {
     // A broker that has no peers must trust the clock with which it starts.
     if newest(&env.machines).is_none_or(|image| image.brokers.len() < 3) {
-        return;
+        return None;
     }
-    let machine =
-        env.with(|faults: &mut ProcessFaults, _| *faults.wrong_clock.get_or_insert(fault.machine));
-    let days = fault.draws.pick(&[0, 2, 8, 8, 8, 8, 4000]);
-    jump(env, machine, days * 86_400_000);
-    env.count(fault.name());
+    Some(env.with(|faults: &mut ProcessFaults, _| *faults.wrong_clock.get_or_insert(fault.machine)))
 }
 
 fn jump(env: &mut Env, machine: MachineId, offset_ms: i64) {
