@@ -65,9 +65,9 @@ impl<'a> DurableLog<'a> {
         arrival::first_age_ms(&self.0.segments, time)
     }
 
-    /// The same for the segment at `index`.
-    pub fn arrival_ms(self, index: usize, now_ms: i64) -> i64 {
-        arrival::of_first(&self.0.segments[index..], now_ms)
+    /// A time by which the records of the segment at `index` had arrived.
+    pub fn arrival_ms(self, index: usize, time: ExpiryTime) -> i64 {
+        time.cutoff_ms(arrival::first_age_ms(&self.0.segments[index..], time))
     }
 
     pub fn tier(self) -> Option<Tier> {

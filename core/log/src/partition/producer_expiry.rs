@@ -11,6 +11,7 @@
 //! [budget](crate::producer_budget).
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use trialog_base::decision;
 use trialog_base::io::Cx;
@@ -45,15 +46,17 @@ pub fn expire(cx: &mut Cx<'_>, io: &Io, data: &mut Contents, broker: ProducerUsa
     );
     let has_space = broker.fits(budget.broker) && data.producers.usage().fits(budget.log);
     data.arrival_samples.truncate(data.offsets.end);
-    let old_end = if has_space {
-        old_arrivals_end(data, cx.expiry.cutoff_ms(expiration_ms))
+    // Only its arrival shows for how long this node has known a timestamp in the future.
+    let (old_end, time) = if has_space {
+        let is_old = |time: WallMs| cx.expiry.written_age_ms(time.0) >= expiration_ms;
+        (old_arrivals_end(data, is_old), cx.expiry)
     } else {
-        data.offsets.end
+        (data.offsets.end, cx.expiry.known_for(Duration::ZERO))
     };
     mutate!(cx.mutants, Mutant::ExpireProducerByTimestamp if data.producers.len() > 0
         => let old_end = data.offsets.end);
     let known = (cx.out.decisions.is_enabled()).then(|| data.producers.last_writes());
-    (data.producers).expire(cx.expiry, expiration_ms, old_end, cx.mutants);
+    (data.producers).expire(time, expiration_ms, old_end, cx.mutants);
     for (producer, written_ms) in known.into_iter().flatten() {
         if !data.producers.knows(producer) {
             decision!(
@@ -76,13 +79,13 @@ pub fn expire(cx: &mut Cx<'_>, io: &Io, data: &mut Contents, broker: ProducerUsa
     }
 }
 
-/// The end of the batches that had certainly arrived at `cutoff_ms`. The search runs backwards, so
+/// The end of the batches that have a time of arrival that `is_old`. The search runs backwards, so
 /// a time from a clock that was ahead delays nothing once a later batch has a right one.
-fn old_arrivals_end(data: &mut Contents, cutoff_ms: i64) -> Offset {
-    let segment = (data.segments.iter()).rfind(|segment| segment.modified.0 <= cutoff_ms);
+fn old_arrivals_end(data: &mut Contents, is_old: impl Fn(WallMs) -> bool) -> Offset {
+    let segment = (data.segments.iter()).rfind(|segment| is_old(segment.modified));
     let by_segment = segment.map_or(Offset(0), |segment| data.end_of(segment.base));
     let samples = &mut data.arrival_samples.0;
-    let Some(index) = samples.iter().rposition(|(_, time)| time.0 <= cutoff_ms) else {
+    let Some(index) = samples.iter().rposition(|(_, time)| is_old(*time)) else {
         return by_segment;
     };
     samples.drain(..index);

@@ -369,7 +369,7 @@ impl Producers {
         old_end: Offset,
         mutants: &mut Mutants,
     ) {
-        let is_recent = |time: i64| now.age_ms(time) < expiration_ms;
+        let is_recent = |time: i64| now.written_age_ms(time) < expiration_ms;
         let stays = |producer: &Producer| {
             // A marker is activity too: its coordinator epoch must stay known (KAFKA-9144).
             let is_active = is_recent(producer.last_timestamp) || producer.last_offset() >= old_end;

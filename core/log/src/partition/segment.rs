@@ -46,7 +46,7 @@ pub struct Segment {
     /// `max` comes from the `.timeindex` file, which has no checksum.
     pub max_is_from_index: bool,
     /// No timestamp that a producer has chosen is later. Known only if this process has seen all
-    /// the batches. The others are those of markers and of `LogAppendTime`.
+    /// the batches.
     pub producer_max: Option<i64>,
     /// The maximum timestamp of the batches that are no longer in memory.
     pub evicted_max: MaxTimestamp,
@@ -77,6 +77,11 @@ pub struct Scrub {
     pub next_offset: Offset,
     /// The size of the segment when it was selected. An active one may grow faster than it is read.
     pub size: u32,
+}
+
+/// Whether a broker has chosen the timestamp of a batch, and not its producer.
+pub fn is_stamped_by_broker(header: &BatchHeader) -> bool {
+    header.is_control() || header.is_log_append_time()
 }
 
 impl Segment {
@@ -205,7 +210,7 @@ impl Segment {
         if position == 0 {
             self.first_timestamp = Some(header.max_timestamp);
         }
-        if !header.is_control() && !header.is_log_append_time() {
+        if !is_stamped_by_broker(header) {
             self.producer_max = self.producer_max.map(|ms| ms.max(header.max_timestamp));
         }
         let max = self.max.get_or_insert_with(MaxTimestamp::default);

@@ -95,9 +95,7 @@ impl Model {
             return Some((Invariant::Lost, what));
         };
         let (rules, key) = (self.topics.rules(tp.topic), Key::of(id));
-        let age_ms = self
-            .timestamp(tp, id)
-            .map(|at| self.clocks.wall_ms_max() - at);
+        let age_ms = self.age_ms_max(tp, id);
         if let Some(age_ms) = age_ms.filter(|age| (*age).max(0) < rules.min_compaction_lag_ms) {
             let what = format!("although {id} is {age_ms} ms old, below min.compaction.lag.ms");
             return Some((Invariant::Compaction, what));

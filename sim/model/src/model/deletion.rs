@@ -1,6 +1,5 @@
 //! The records that DeleteRecords or retention may have deleted, and the producer state that is lost with them.
 
-use trialog_sim_base::clock::{EPOCH_MS, MILLISECOND, is_days_ahead};
 use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::records::RecordId;
 use trialog_sim_base::text::plain;
@@ -89,15 +88,7 @@ impl Model {
         let partition = self.partitions.get(&tp)?;
         let old = |id: RecordId| {
             rules.retention_ms.is_some_and(|kept| {
-                let wall_ms = self.clocks.wall_ms_max();
-                let age = self.timestamp(tp, id).and_then(|at| {
-                    if rules.log_append_time && is_days_ahead(at, wall_ms) {
-                        // A broker's wrong clock has written that time.
-                        let sent_at = self.producers.sent_at(id)?;
-                        return Some(wall_ms - EPOCH_MS - (sent_at / MILLISECOND).cast_signed());
-                    }
-                    Some(wall_ms - at)
-                });
+                let age = self.age_ms_max(tp, id);
                 age.is_none_or(|age| age > kept)
             })
         };

@@ -1,6 +1,7 @@
 //! The rules that relate the sends of producers to the offsets of partitions.
 
 use trialog_sim_base::Invariant;
+use trialog_sim_base::clock::{EPOCH_MS, MILLISECOND, is_days_ahead};
 use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::records::RecordId;
@@ -115,6 +116,17 @@ impl Model {
             }),
             false => Some(send.timestamp),
         }
+    }
+
+    /// The greatest age that a broker may give a record. If a broker's wrong clock has stamped it,
+    /// that counts from the true time at which it was sent.
+    pub(super) fn age_ms_max(&self, tp: TopicPartition, id: RecordId) -> Option<i64> {
+        let (stamped_ms, wall_ms) = (self.timestamp(tp, id)?, self.clocks.wall_ms_max());
+        if self.topics.rules(tp.topic).log_append_time && is_days_ahead(stamped_ms, wall_ms) {
+            let sent_at = self.producers.sent_at(id)?;
+            return Some(wall_ms - EPOCH_MS - (sent_at / MILLISECOND).cast_signed());
+        }
+        Some(wall_ms - stamped_ms)
     }
 
     /// The known partitions that must be readable at the end of the run.

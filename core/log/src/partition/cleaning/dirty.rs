@@ -40,8 +40,16 @@ pub fn dirty_section(
         }
         // After a restart the timestamps are not loaded. The estimate only delays the pass, which checks the batches themselves.
         let newest = segment.largest_timestamp().unwrap_or(segment.modified.0);
+        let newest = if now.is_future(newest) {
+            let arrival_ms = log.arrival_ms(index, now);
+            segment
+                .producer_max
+                .map_or(arrival_ms, |ms| ms.max(arrival_ms))
+        } else {
+            newest
+        };
         let arrival = (config.retention_from_arrival && config.min_compaction_lag_ms > 0)
-            .then(|| log.arrival_ms(index, now.ms()));
+            .then(|| log.arrival_ms(index, now));
         mutate!(mutants, Mutant::CompactBackfillByTimestamp => let arrival = None::<i64>);
         let newest = arrival.map_or(newest, |arrival| arrival.max(newest));
         // KAFKA-13194: an uncommitted record may be truncated after it has replaced a committed one.

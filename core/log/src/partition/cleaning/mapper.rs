@@ -10,6 +10,8 @@ use super::dirty::{DirtySection, is_too_young};
 use super::rules::{AbortedRanges, LastBatches};
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::contents::Contents;
+use crate::partition::durable::DurableLog;
+use crate::partition::segment::is_stamped_by_broker;
 use crate::partition::segment_reader::Block;
 
 #[derive(Clone, Debug)]
@@ -48,7 +50,8 @@ impl Mapper {
         block: Block,
     ) -> Option<MapKeys> {
         let aborted = AbortedRanges::of(data, &block);
-        let modified = data.segment(base).map_or(0, |segment| segment.modified.0);
+        let arrival_ms = (data.segment_at(base))
+            .map_or(0, |index| DurableLog::of(data).arrival_ms(index, cx.expiry));
         let mut batches = Vec::new();
         for batch in &block.batches {
             let header = &batch.header;
@@ -56,7 +59,8 @@ impl Mapper {
                 continue;
             }
             let timestamp = match header.max_timestamp {
-                NO_TIMESTAMP => modified,
+                NO_TIMESTAMP => arrival_ms,
+                ms if is_stamped_by_broker(header) && cx.expiry.is_future(ms) => arrival_ms,
                 timestamp => timestamp,
             };
             if is_too_young(&data.config, timestamp, cx.expiry, cx.mutants) {
