@@ -57,6 +57,7 @@ releases! {
     release_0_5 "0.5.0"
     release_0_6 "0.6.0"
     release_0_7 "0.7.0"
+    release_0_8 "0.8.0"
 }
 
 fn check_cluster(fixture: &str) {
