@@ -492,10 +492,11 @@ fn only_the_pods_reach_the_ports_between_nodes() {
         &objects["StatefulSet"]["spec"]["selector"],
     );
     assert_eq!(&policy["podSelector"], pods);
-    let sources = |port: u64| {
+    let sources = |port: u64, knows_ranges: bool| {
         let has_port = |range: &Value| {
             let first = range["port"].as_u64().unwrap();
-            (first..=range["endPort"].as_u64().unwrap_or(first)).contains(&port)
+            let last = range["endPort"].as_u64().filter(|_| knows_ranges);
+            (first..=last.unwrap_or(first)).contains(&port)
         };
         let rules = items(&policy["ingress"]).iter();
         Vec::from_iter(
@@ -504,11 +505,17 @@ fn only_the_pods_reach_the_ports_between_nodes() {
                 .map(|rule| rule["from"].clone()),
         )
     };
-    for port in [9093, 9094] {
-        assert_eq!(sources(port), [json!([{"podSelector": pods}])]);
-    }
-    for port in [9092, 9095, 9404] {
-        assert_eq!(sources(port), [Value::Null]);
+    // Cilium before 1.16 ignores `endPort`.
+    for knows_ranges in [true, false] {
+        for port in [9093, 9094] {
+            assert_eq!(
+                sources(port, knows_ranges),
+                [json!([{"podSelector": pods}])]
+            );
+        }
+        for port in [9092, 9095, 9404] {
+            assert_eq!(sources(port, knows_ranges), [Value::Null]);
+        }
     }
     assert!(!render("networkPolicy.enabled=false").contains_key("NetworkPolicy"));
 }

@@ -20,8 +20,11 @@ spec:
       ports:
         - {port: 9093}
         - {port: 9094}
-    # Every other port stays open.
+    # Every other port stays open. Some network plugins ignore endPort, so the pod's own ports are also listed one by one.
     - ports:
+        - {port: 9092}
+        - {port: 9095}
+        - {port: 9404}
         - {port: 1, endPort: 9092}
         - {port: 9095, endPort: 65535}
 {{- end }}
