@@ -9,8 +9,7 @@ use trialog_base::collect::set_of;
 use trialog_base::config::{Listener, broker_key};
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
-use trialog_metadata::features;
-use trialog_metadata::{Delta, Image, Partition, Resource};
+use trialog_metadata::{Delta, Image, Partition, Resource, features, founding};
 use trialog_wire::ids::{NodeId, Offset, Uuid};
 use trialog_wire::{
     AbortTransactionRecord, BeginTransactionRecord, BrokerRegistrationChangeRecord, ConfigRecord,
@@ -350,6 +349,7 @@ impl Controller {
             records.extend(self.initial_min_isr(mutants));
         }
         records.extend(self.initial_retention_rule());
+        records.extend(self.me.as_ref().map(|me| founding::record(me.incarnation)));
         if in_transaction {
             records.push(EndTransactionRecord::default().into());
         }

@@ -6,6 +6,7 @@
 mod changes;
 pub mod delta;
 pub mod features;
+pub mod founding;
 pub mod image;
 pub mod import;
 mod instrumentation;

@@ -16,8 +16,8 @@ use crate::api::cluster::{
     api_versions, describe_acls, describe_cluster, describe_topic_partitions,
 };
 use crate::api::configs::{
-    activity_report, alter, clock_report, describe_quotas, disk_report, hidden_report,
-    import_support, list_resources, memory_report, progress_report, replica_report,
+    activity_report, alter, clock_report, describe_quotas, disk_report, founding_report,
+    hidden_report, import_support, list_resources, memory_report, progress_report, replica_report,
     software_report, store_report, stray_report,
 };
 use crate::api::context::Incoming;
@@ -212,6 +212,7 @@ api_table! {
                 .or_else(|| hidden_report::handle(&request, &node.config, access!(node, ctx), &node.image, &node.store, &node.partitions))
                 .or_else(|| progress_report::handle(&request, cx.now.wall, access!(node, ctx), node.groups().machines().map(|(.., groups)| groups)))
                 .or_else(|| crate::api::unstarted_report::handle(&request, &node.image))
+                .or_else(|| founding_report::handle(&request, node.config.node_id(), &node.image))
                 .or_else(|| import_support::handle(&request, node.config.node_id()))
                 .or_else(|| software_report::handle(&request, node.config.node_id()))
             {

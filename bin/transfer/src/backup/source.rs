@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_client::offsets::{self, EARLIEST, LATEST};
 use trialog_client::{Client, TopicPartition, view};
+use trialog_core::api::founding_report;
 use trialog_core::ids::Uuid;
 use trialog_transfer_core::backup::{self, Access, Bound, Repairer};
 use trialog_transfer_core::groups::Groups;
@@ -127,6 +128,20 @@ impl backup::Source for Source {
                     error.message
                 ))
             })
+    }
+
+    fn founding_id(&mut self) -> Result<Option<String>> {
+        let brokers = self.client.retry(Client::brokers).map_err(core_error)?;
+        // All brokers have the same metadata, so the first response decides.
+        let mut result = Ok(None);
+        for (id, address) in brokers {
+            let response = self.client.call(&address, &founding_report::request(id));
+            result = response.map(|response| founding_report::parse(&response));
+            if result.is_ok() {
+                break;
+            }
+        }
+        result.map_err(core_error)
     }
 
     fn offsets(&mut self, partitions: &[TopicPartition], bound: Bound) -> Vec<Result<i64>> {

@@ -2,6 +2,7 @@
 
 use trialog_base::config::replication::{MIN_ISR_ORIGIN, is_state};
 use trialog_metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
+use trialog_metadata::founding;
 use trialog_metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use trialog_wire::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
@@ -167,7 +168,7 @@ impl Cluster {
     fn has_no_state(&self) -> bool {
         let state = self.world.committed.config(&Resource::all_brokers());
         let state = state.keys().filter(|name| is_state(name));
-        state.eq([MIN_ISR_ORIGIN])
+        state.eq([founding::PROPERTY, MIN_ISR_ORIGIN])
     }
 
     /// How many replicas a broker has, and how many of them are unstarted.

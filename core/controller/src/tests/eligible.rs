@@ -354,7 +354,7 @@ fn a_new_cluster_may_begin_with_eligible_leader_replicas() {
     let first = controller.startup(&me(1), &levels, Offset(0), true, &mut Mutants::default());
     let first = first.expect("fine").expect("records");
     let ids: Vec<i16> = first.iter().map(|(record, _)| record.id()).collect();
-    assert_eq!(ids, [23, 12, 12, 4, 4, 4, 24]);
+    assert_eq!(ids, [23, 12, 12, 4, 4, 4, 4, 24]);
     assert_eq!(
         controller.image.config(&Resource::all_brokers())[MINIMUM],
         "2"

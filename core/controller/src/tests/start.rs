@@ -10,13 +10,14 @@ fn a_start_writes_what_kafka_writes() {
             .map(|batch| batch.iter().map(MetadataRecord::id).collect())
             .collect()
     };
-    // Begin, level, the rule of retention, end; controller; broker; unfenced, nothing cordoned.
+    // Begin, level, the rule of retention, the founding id, end;
+    // controller; broker; unfenced, nothing cordoned.
     assert_eq!(
         names(&world.log),
-        [vec![23, 12, 4, 24], vec![27], vec![0], vec![17, 17]]
+        [vec![23, 12, 4, 4, 24], vec![27], vec![0], vec![17, 17]]
     );
     let broker = &world.committed.brokers[&1];
-    assert_eq!(broker.broker_epoch, 5, "the offset of the registration");
+    assert_eq!(broker.broker_epoch, 6, "the offset of the registration");
     assert!(!broker.fenced);
     world.check();
 
@@ -89,7 +90,7 @@ fn a_start_waits_for_the_logs_and_rejects_unsupported_levels() {
         latest
             .expect("the latest level")
             .map(|records| records.len()),
-        Some(6)
+        Some(7)
     );
 }
 

@@ -21,7 +21,8 @@ use trialog_wire::{ErrorCode, Str, alter_configs_response, incremental_alter_con
 use super::denied::Order;
 use super::{Cluster, Gate, Permission, Rule};
 use crate::api::configs::{
-    activity_report, clock_report, describe, hidden_report, progress_report, software_report,
+    activity_report, clock_report, describe, founding_report, hidden_report, progress_report,
+    software_report,
 };
 use crate::api::delegation_tokens;
 use crate::instrumentation::Mutant;
@@ -55,6 +56,7 @@ pub const DESCRIBE_CONFIGS: Rule<trialog_wire::DescribeConfigsRequest> = Rule(
         let node_id = gate.config.node_id();
         if software_report::handle(request, node_id).is_some()
             || clock_report::is_requested(request, node_id)
+            || founding_report::is_requested(request, node_id)
         {
             return Ok(());
         }

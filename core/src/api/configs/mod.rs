@@ -7,6 +7,7 @@ pub mod describe;
 pub mod describe_chunks;
 pub mod describe_quotas;
 pub mod disk_report;
+pub mod founding_report;
 pub mod hidden_report;
 pub mod import_support;
 pub mod list_resources;

@@ -31,6 +31,9 @@ pub struct Point {
     /// Random, and the same in all points of a backup.
     pub backup_id: String,
     pub cluster_id: String,
+    /// Tells the cluster from one that is formatted again with its id. `None` until it reports one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub founding_id: Option<String>,
     /// The point has no record from after this time.
     pub written_ms: i64,
     /// The newest point in which all topics have the same cut.

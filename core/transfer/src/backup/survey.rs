@@ -30,6 +30,10 @@ pub trait Source: Host {
     fn groups(&mut self, known: &BTreeSet<String>) -> Result<Groups>;
     /// The ACLs, quotas and users.
     fn access(&mut self) -> Result<Access>;
+    /// What tells the cluster from an earlier one with the same id. `None` if it does not report that.
+    fn founding_id(&mut self) -> Result<Option<String>> {
+        Ok(None)
+    }
     /// Makes one attempt to read an offset of each partition. The results are in the same order.
     fn offsets(&mut self, partitions: &[TopicPartition], bound: Bound) -> Vec<Result<i64>>;
 }
@@ -57,6 +61,7 @@ pub struct Survey {
     pub(super) number: u64,
     pub(super) time_ms: i64,
     pub(super) listing: Listing,
+    pub(super) founding_id: Option<String>,
     /// The offsets of each topic that has no problem.
     pub(super) marks: BTreeMap<String, Vec<Marks>>,
     pub(super) groups: Option<Result<Groups>>,
@@ -109,6 +114,7 @@ impl SurveyRequest {
             time_ms,
             marks: marks.collect(),
             listing,
+            founding_id: None,
             groups,
             access: None,
             hidden,
@@ -120,6 +126,8 @@ impl SurveyRequest {
         survey.read_pass(source, Bound::End, |marks, offset| marks.after = offset);
         survey.reject_changed(source.shapes()?);
         survey.access = survey.groups.is_some().then(|| source.access());
+        // It comes last, so that it reveals a cluster that was replaced during the survey.
+        survey.founding_id = source.founding_id()?;
         Ok(survey)
     }
 }

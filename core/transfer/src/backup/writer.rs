@@ -332,6 +332,15 @@ impl Writer {
                 point.cluster_id, listing.cluster_id
             )));
         }
+        if let Some(found) = &survey.founding_id
+            && point.founding_id.get_or_insert_with(|| found.clone()) != found
+        {
+            return Err(Error::fatal(format_args!(
+                "cluster {} has been formatted again, and this backup belongs to the earlier cluster with that id. \
+                 Restore from this location, and back the new cluster up to another",
+                point.cluster_id
+            )));
+        }
         if listing.topics.is_empty() && listing.problems.is_empty() {
             // After a typo or a wiped cluster, an empty point would let all records expire.
             return Err(Error::retriable(

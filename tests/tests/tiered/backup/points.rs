@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use serde_json::json;
-use trialog_tests::broker::{CLUSTER_ID, binary, run};
+use trialog_tests::broker::{Broker, CLUSTER_ID, binary, run};
 use trialog_tests::wait::{TIMEOUT, until};
 
 use super::harness::{Backup, Service, Topics, result, start_node};
@@ -97,22 +97,61 @@ fn another_cluster_can_restore_a_backup_but_not_continue_it() {
     backup.run_once(&node);
     let objects = backup.objects();
 
-    let data = node.data().to_owned();
-    let config = node.home().join("server.properties");
-    node.while_stopped(|| {
-        fs::remove_dir_all(data).expect("a log directory");
-        run(
-            Command::new(binary())
-                .args(["format", "-t", OTHER_ID, "-c"])
-                .arg(config),
-            TIMEOUT,
-        );
-    });
+    format_again(&mut node, OTHER_ID);
     let message = format!("belongs to cluster {CLUSTER_ID}, but the brokers belong to {OTHER_ID}");
     backup.spawn_once(&node).fails(1, &message);
     backup.restore(&node, "");
     node.assert_numbered("t", 0..2);
     assert_eq!(backup.objects(), objects);
+}
+
+#[test]
+fn a_cluster_that_is_formatted_again_with_its_id_stops_the_backup() {
+    let mut node = start_node();
+    let backup = Backup::temporary();
+    node.create_numbered("t", 2);
+    backup.run_once(&node);
+
+    // Neither of these makes it another cluster, even together.
+    let config = node.home().join("server.properties");
+    node.while_stopped(|| {
+        let mut recover = Command::new(binary());
+        run(
+            recover.args(["recover", "--yes", "-c"]).arg(config),
+            TIMEOUT,
+        );
+    });
+    node.cli().text("topic delete t");
+    node.create_numbered("t", 200);
+    backup.run_once(&node);
+
+    let run = format!("backup run --interval 200ms -b {}", node.bootstrap());
+    let mut service = backup.spawn(&run);
+    let count = || backup.json("backup list")["count"].as_u64();
+    until("the running backup has a point", || count() > Some(2));
+    format_again(&mut node, CLUSTER_ID);
+    node.create_numbered("t", 1);
+    service.fails(1, "has been formatted again");
+    backup
+        .spawn_once(&node)
+        .fails(1, "back the new cluster up to another");
+
+    node.cli().text("topic delete t");
+    backup.restore(&node, "");
+    node.assert_numbered("t", 0..200);
+}
+
+fn format_again(node: &mut Broker, cluster_id: &str) {
+    let data = node.data().to_owned();
+    let config = node.home().join("server.properties");
+    node.while_stopped(|| {
+        fs::remove_dir_all(data).expect("a log directory");
+        let mut format = Command::new(binary());
+        run(
+            format.args(["format", "-t", cluster_id, "-c"]).arg(config),
+            TIMEOUT,
+        );
+    });
 }
 
 #[test]
