@@ -1,4 +1,5 @@
-//! `trialog cluster check`: lists what keeps Trialog from replacing the nodes of a Kafka cluster, and how to clear it. Changes nothing.
+//! `trialog cluster check`: lists what keeps this release from replacing the nodes of a cluster, and
+//! how to clear it. They may run Kafka (a migration) or Trialog (an upgrade). Changes nothing.
 
 mod inventory;
 mod rules;
@@ -32,10 +33,20 @@ pub fn run(args: &Args, options: &Options) -> Result<(), Failure> {
 
 #[derive(Default, Serialize)]
 struct Report {
+    #[serde(skip)]
+    goal: Goal,
     /// In the order in which they should be cleared.
     blockers: Vec<Finding>,
     /// Changes that the migration brings, and checks that could not run.
     warnings: Vec<Finding>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Goal {
+    /// At least one broker runs Kafka.
+    #[default]
+    Migration,
+    Upgrade,
 }
 
 #[derive(Serialize)]
@@ -76,6 +87,9 @@ impl Finding {
 impl Report {
     fn text(&self) -> String {
         let mut text = match self.blockers.len() {
+            0 if self.goal == Goal::Upgrade => {
+                "Nothing blocks an upgrade to this release.".to_owned()
+            }
             0 => "Nothing blocks a migration to Trialog. No feature needs a downgrade.".to_owned(),
             count => format!("Found {}.", counted(count, "blocker")),
         };

@@ -73,7 +73,7 @@ enum Command {
     RebindStore(rebind_store::Args),
     /// Check that the object store of a broker has every remote segment. Trialog only.
     CheckStore(check_store::Args),
-    /// List what blocks the migration of an Apache Kafka cluster to Trialog, and the commands that clear it.
+    /// List what blocks a migration from Apache Kafka or an upgrade to this release, and the commands that clear it.
     Check(check::Args),
 }
 

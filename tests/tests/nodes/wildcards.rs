@@ -86,13 +86,35 @@ fn a_wildcard_works_where_ipv6_is_disabled() {
     });
 }
 
+#[test]
+#[ignore = "needs ip, namespaces"]
+fn bind_all_and_a_tiered_topic_block_no_upgrade() {
+    in_private_network(|| {
+        shell("echo 127.0.0.1 broker >>/etc/hosts");
+        let store = tempfile::tempdir().unwrap();
+        let properties = format!(
+            "listeners=PLAINTEXT://:9092,CONTROLLER://:9093 advertised.listeners=PLAINTEXT://broker:9092
+             controller.quorum.voters=1@broker:9093 remote.log.storage.system.enable=true
+             trialog.remote.url=file://{}/objects --bind-all",
+            store.path().display()
+        );
+        let _node = Node::start(1, "127.0.0.1:9404", &properties);
+        assert_eq!(advertised_host("127.0.0.1:9092"), "broker");
+        let cli = Cli("broker:9092".to_owned());
+        cli.text("topic create t -X remote.storage.enable=true");
+        let text = cli.text("cluster check --offline");
+        assert_eq!(text, "Nothing blocks an upgrade to this release.\n");
+        assert!(!cli.text("cluster check").contains("remote.storage"));
+    });
+}
+
 struct Node {
     process: Process,
     _home: tempfile::TempDir,
 }
 
 impl Node {
-    /// White space separates the `properties`.
+    /// White space separates the `properties`, among which may be flags.
     fn start(id: u32, metrics: &str, properties: &str) -> Node {
         let home = tempfile::tempdir().unwrap();
         let properties = format!(
@@ -101,7 +123,11 @@ impl Node {
         );
         let mut command = Command::new(binary());
         command.args(["start", "--metrics", metrics]);
-        command.args(properties.split_whitespace().flat_map(|line| ["-X", line]));
+        for word in properties.split_whitespace() {
+            command
+                .args((!word.starts_with("--")).then_some("-X"))
+                .arg(word);
+        }
         command.env("CLUSTER_ID", "dHJpYWxvZy10ZXN0cy0wMQ");
         Node {
             process: Process::spawn(command.current_dir(&home)),

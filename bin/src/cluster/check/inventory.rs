@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use trialog_client::view::{self, Scope};
-use trialog_client::{Client, Error, features, membership};
+use trialog_client::{Client, Error, Software, features, membership};
 use trialog_core::config::log::Source;
 use trialog_core::metadata::Resource;
 use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
@@ -33,6 +33,7 @@ pub struct Inventory {
 pub struct Broker {
     /// The host that it advertises to this client.
     pub host: String,
+    pub is_trialog: bool,
     /// The properties that are not at their defaults.
     pub properties: BTreeMap<String, Property>,
 }
@@ -64,10 +65,18 @@ impl Inventory {
             let address = trialog_client::address(&broker.host, broker.port);
             let properties =
                 client.retry(|client| broker_properties(client, broker.node_id, &address))?;
-            let host = broker.host.to_string();
-            inventory
-                .brokers
-                .insert(broker.node_id, Broker { host, properties });
+            let is_trialog = match client.retry(|client| client.software(&address))? {
+                Software::Trialog => true,
+                Software::Kafka => false,
+                // With KRaft's features, it is a release before 0.8.0.
+                Software::Unknown => !inventory.features.is_empty(),
+            };
+            let described = Broker {
+                host: broker.host.to_string(),
+                is_trialog,
+                properties,
+            };
+            inventory.brokers.insert(broker.node_id, described);
             inventory.bootstrap = address;
         }
         // A cluster with ZooKeeper has neither features nor a quorum.

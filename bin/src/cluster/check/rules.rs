@@ -1,11 +1,11 @@
-//! Decides which features, imports and partitions block a migration. Pure.
+//! Decides which features, imports and partitions block a migration or an upgrade. Pure.
 
 use std::collections::BTreeMap;
 
 use trialog_core::metadata::features::{self, METADATA_VERSION, METADATA_VERSION_MIN};
 
 use super::inventory::{Inventory, Topic};
-use super::{Finding, Kind, Report, settings};
+use super::{Finding, Goal, Kind, Report, settings};
 use crate::imports;
 use crate::output::{counted, quoted, some_of};
 
@@ -17,9 +17,14 @@ const VERIFICATION_FROM: i16 = 12;
 /// `is_rolling`: the nodes will be replaced one at a time, while the cluster serves.
 pub fn check(cluster: &Inventory, is_rolling: bool) -> Report {
     let mut report = Report::default();
-    check_features(cluster, &mut report);
-    check_imports(cluster, &mut report);
-    settings::check_topics(cluster, &mut report);
+    if cluster.brokers.values().all(|broker| broker.is_trialog) {
+        // Every release serves the features, topics and imports of the earlier ones.
+        report.goal = Goal::Upgrade;
+    } else {
+        check_features(cluster, &mut report);
+        check_imports(cluster, &mut report);
+        settings::check_topics(cluster, &mut report);
+    }
     settings::check_brokers(cluster, &mut report);
     if is_rolling {
         check_availability(cluster, &mut report);
@@ -109,13 +114,16 @@ fn check_availability(cluster: &Inventory, report: &mut Report) {
         }
         (!names.is_empty()).then(|| (counted(names.len(), "partition"), some_of(&names)))
     };
+    // Such a partition pauses during any restart, so an upgrade is no worse than the last one.
+    let without_spare = match report.goal {
+        Goal::Migration => &mut report.blockers,
+        Goal::Upgrade => &mut report.warnings,
+    };
     if let Some((count, names)) = partitions(|_, replicas, _| replicas == 1) {
         let what = format!(
             "Stopping a broker takes partitions with one replica offline ({count}): {names}."
         );
-        report
-            .blockers
-            .push(add_replicas(cluster, what, |_, replicas| replicas == 1));
+        without_spare.push(add_replicas(cluster, what, |_, replicas| replicas == 1));
     }
     if let Some((count, names)) =
         partitions(|topic, replicas, _| replicas > 1 && replicas <= topic.min_isr)
@@ -123,11 +131,9 @@ fn check_availability(cluster: &Inventory, report: &mut Report) {
         let what = format!(
             "Stopping a broker fails writes with acks=all where min.insync.replicas needs every replica ({count}): {names}."
         );
-        report
-            .blockers
-            .push(add_replicas(cluster, what, |topic, replicas| {
-                replicas > 1 && replicas <= topic.min_isr
-            }));
+        without_spare.push(add_replicas(cluster, what, |topic, replicas| {
+            replicas > 1 && replicas <= topic.min_isr
+        }));
     }
     if let Some((count, names)) = partitions(|_, replicas, in_sync| in_sync < replicas) {
         let what = format!("Replicas are out of sync ({count}): {names}.");

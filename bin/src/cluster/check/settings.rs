@@ -15,6 +15,7 @@ use crate::output::{quoted, some_of};
 
 type Properties = BTreeMap<String, String>;
 
+const AUTHORIZER: &str = "authorizer.class.name";
 const TIERED: &str = "remote.storage.enable";
 const REMOVE_FLUSH: &str = "Remove these properties from server.properties when you replace each broker, and dynamic ones after the migration.";
 
@@ -44,6 +45,12 @@ pub fn check_topics(cluster: &Inventory, report: &mut Report) {
                 continue;
             };
             let finding = match name.as_str() {
+                // The records may be in Trialog's store, which it would be wrong to give up.
+                TIERED if cluster.brokers.values().any(|broker| broker.is_trialog) => Finding::new(
+                    Kind::TopicConfig,
+                    format!("Topic {} uses tiered storage, which is untested in a cluster of both kinds of broker.", topic.name),
+                    "Give all brokers the software that has uploaded its segments.",
+                ),
                 TIERED => Finding::new(
                     Kind::TopicConfig,
                     format!("Topic {} uses tiered storage, which is untested in a cluster of both kinds of broker.", topic.name),
@@ -86,20 +93,27 @@ pub fn check_brokers(cluster: &Inventory, report: &mut Report) {
     let mut blockers: BTreeMap<(String, String), Vec<i32>> = BTreeMap::new();
     let mut warnings: BTreeMap<(String, &str), Vec<i32>> = BTreeMap::new();
     for (id, broker) in &cluster.brokers {
-        let (config, errors) = validate(broker);
-        let unreachable = config
-            .iter()
-            .flat_map(|config| unreachable_listeners(config, broker));
-        let leaks = config.iter().flat_map(|config| leaks(config, broker));
-        for error in errors.into_iter().chain(unreachable).chain(leaks) {
+        let (config, rejected) = validate(broker);
+        let mut errors = Vec::from_iter(config.iter().flat_map(|config| leaks(config, broker)));
+        errors.extend(omitted_authorizer(cluster, broker));
+        // A broker that runs Trialog has passed the rest at its start, with values and options that it does not show.
+        if !broker.is_trialog {
+            errors.extend(rejected);
+            errors.extend(
+                config
+                    .iter()
+                    .flat_map(|config| unreachable_listeners(config, broker)),
+            );
+            let changes = config.iter().flat_map(changes_in_behaviour);
+            for warning in changes.chain(dynamic_security(broker)) {
+                warnings.entry(warning).or_default().push(*id);
+            }
+        }
+        for error in errors {
             blockers
                 .entry((error.name, error.message))
                 .or_default()
                 .push(*id);
-        }
-        let changes = config.iter().flat_map(changes_in_behaviour);
-        for warning in changes.chain(dynamic_security(broker)) {
-            warnings.entry(warning).or_default().push(*id);
         }
     }
     let describe = |ids: &[i32], message: &str| {
@@ -117,7 +131,7 @@ pub fn check_brokers(cluster: &Inventory, report: &mut Report) {
         );
         commands.dedup();
         let to_do = match commands.is_empty() {
-            true => "Change server.properties, and restart Kafka with it.",
+            true => "Change server.properties, and restart the broker with it.",
             false => {
                 "Change server.properties if it has the property, and delete the dynamic value:"
             }
@@ -306,10 +320,28 @@ fn leaks(config: &Config, broker: &Broker) -> Vec<ConfigError> {
     });
     // Kafka and earlier releases hide the value of a property that they do not know.
     let consent = broker.properties.get("trialog.allow.open.controller");
-    let open = listeners::open_controller(config, true)
+    // Kafka binds a listener without a host to all interfaces. Trialog does with `--bind-all`, which remote clients need.
+    let binds_all = !broker.is_trialog || !listeners::is_loopback(&broker.host);
+    let open = listeners::open_controller(config, binds_all)
         .filter(|_| consent.is_none_or(|consent| consent.value.is_some()))
         .map(|why| error("listeners", why));
     untrusting.chain(open).collect()
+}
+
+/// A broker does not start without an authorizer while another one enforces ACLs.
+fn omitted_authorizer(cluster: &Inventory, broker: &Broker) -> Option<ConfigError> {
+    let enforces_acls = |other: &Broker| {
+        let value = other
+            .properties
+            .get(AUTHORIZER)
+            .and_then(|property| property.value.as_ref());
+        value.is_some_and(|value| !value.is_empty())
+    };
+    let is_omitted = !broker.properties.contains_key(AUTHORIZER);
+    (is_omitted && cluster.brokers.values().any(enforces_acls)).then(|| ConfigError {
+        name: AUTHORIZER.to_owned(),
+        message: format!("{AUTHORIZER} is not set, although other brokers enforce ACLs"),
+    })
 }
 
 /// Pairs of what changes and what to do.

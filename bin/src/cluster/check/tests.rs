@@ -34,6 +34,7 @@ fn cluster(properties: &[(&str, &str)]) -> Inventory {
             id,
             Broker {
                 host: "kafka".to_owned(),
+                is_trialog: false,
                 properties: properties.collect(),
             },
         )
@@ -306,4 +307,44 @@ fn a_dynamic_trust_store_is_a_warning() {
         broker.properties.get_mut(NAME).unwrap().source = Source::DynamicBroker;
     }
     assert!(is_reported(&cluster));
+}
+
+#[test]
+fn an_upgrade_is_blocked_only_by_what_stops_a_node_or_needs_a_running_one() {
+    let mut cluster = cluster(&[
+        ("listeners", "PLAINTEXT://:9092,CONTROLLER://:9093"),
+        ("remote.log.storage.system.enable", "true"),
+        ("trialog.remote.url", ""),
+        ("log.flush.interval.ms", "1000"),
+    ]);
+    cluster.topics[0].overrides = [("remote.storage.enable".to_owned(), "true".to_owned())].into();
+    cluster.imports.insert("t".to_owned(), None);
+    let upgrade = |cluster: &mut Inventory, id| {
+        cluster.brokers.get_mut(&id).expect("a broker").is_trialog = true;
+        rules::check(cluster, true).text()
+    };
+    for id in [1, 2] {
+        let text = upgrade(&mut cluster, id);
+        assert!(text.contains("Topic t uses tiered storage"), "{text}");
+        assert!(!text.contains("delete.on.disable"), "{text}");
+    }
+    assert_eq!(
+        upgrade(&mut cluster, 3),
+        "Nothing blocks an upgrade to this release."
+    );
+
+    cluster.topics = vec![topic("single", 1, 1, 1), topic("lagging", 3, 2, 2)];
+    let authorizer = Property {
+        value: Some("org.apache.kafka.metadata.authorizer.StandardAuthorizer".to_owned()),
+        source: Source::StaticBroker,
+    };
+    let properties = &mut cluster.brokers.get_mut(&1).expect("a broker").properties;
+    properties.insert("authorizer.class.name".to_owned(), authorizer);
+    assert_blockers(
+        &cluster,
+        &[
+            "Brokers 2, 3: authorizer.class.name is not set",
+            "): lagging-0.",
+        ],
+    );
 }
