@@ -92,7 +92,7 @@ fn producers_with_the_short_timeouts_leave_a_vanished_machine() {
 }
 
 /// Runs the current test again in new namespaces, and `test` there.
-pub(super) fn in_private_network(test: impl FnOnce()) {
+pub fn in_private_network(test: impl FnOnce()) {
     if std::env::var_os("TRIALOG_THREE_HOSTS").is_some() {
         return test();
     }

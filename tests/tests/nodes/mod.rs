@@ -15,7 +15,7 @@ mod initial_controllers;
 mod joining;
 mod kill;
 mod logs;
-mod lost_network;
+pub mod lost_network;
 mod lost_quorum_files;
 mod memory_plan;
 mod metrics;

@@ -11,6 +11,7 @@ use trialog_tests::cluster::Cluster;
 use trialog_tests::tls::fixture;
 use trialog_tests::wait::{TIMEOUT, until};
 
+use crate::nodes::lost_network::in_private_network;
 use mock::{Mock, Operation, Response};
 use node::{ONE_PUT, SECRET, TWO_PARTS, TieredTopic, setup, with_store};
 
@@ -327,8 +328,14 @@ fn a_bucket_with_object_lock_gets_checksums() {
     }
 }
 
+/// A mistake would request the fixed address of a container's credentials, so the network is private.
 #[test]
-fn an_empty_variable_selects_no_credentials() {
+#[ignore = "needs ip, namespaces"]
+fn empty_variables_select_the_credentials_of_the_instance_which_no_proxy_sees() {
+    in_private_network(use_the_credentials_of_the_instance);
+}
+
+fn use_the_credentials_of_the_instance() {
     const CREDENTIALS: &str = r#"{"AccessKeyId": "instance", "SecretAccessKey": "a", "Token": "b", "Expiration": "2999-01-01T00:00:00Z"}"#;
     let mock = Mock::http();
     mock.inject(|request| {
@@ -339,13 +346,10 @@ fn an_empty_variable_selects_no_credentials() {
         };
         (!request.path.contains("/bucket/")).then(|| Response::new(200, body))
     });
-    let mut setup = setup(&mock);
-    // As the proxy, the mock would also get a request for the fixed address of a container's credentials.
-    for name in [
-        "AWS_METADATA_ENDPOINT",
-        "AWS_ENDPOINT_URL_STS",
-        "AWS_PROXY_URL",
-    ] {
+    let proxy = Mock::http();
+    proxy.inject(|_| Some(Response::new(502, "")));
+    let mut setup = setup(&mock).with_variable("AWS_PROXY_URL", &proxy.endpoint());
+    for name in ["AWS_METADATA_ENDPOINT", "AWS_ENDPOINT_URL_STS"] {
         setup = setup.with_variable(name, &mock.endpoint());
     }
     for name in [

@@ -13,9 +13,10 @@ use rand::seq::SliceRandom;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::header::HeaderValue;
 use reqwest::redirect::Policy;
-use reqwest::{Certificate, ClientBuilder, NoProxy, Proxy};
+use reqwest::{Certificate, Client, ClientBuilder, NoProxy, Proxy};
 
 use super::responses::Inspector;
+use super::routing::Router;
 use super::{Service, root_cause};
 
 /// The `store` of an [`Error::Generic`] whose source is a message for the operator.
@@ -44,24 +45,38 @@ impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> Result<HttpClient> {
         let service = self.service;
         let options = Options { options, service };
+        let client = Router {
+            remote: self.client(&options, |builder| builder)?,
+            local: self.client(&options, ClientBuilder::no_proxy)?,
+        };
+        Ok(HttpClient::new(Inspector { client, service }))
+    }
+}
+
+impl Connector {
+    fn client(
+        &self,
+        options: &Options,
+        adapt: fn(ClientBuilder) -> ClientBuilder,
+    ) -> Result<Client> {
+        let builder = || options.builder().map(adapt);
         let roots = || self.roots.iter().cloned();
         let mut client = if options.is_on(Key::NoSystemCertificates)? {
-            options.builder()?.tls_certs_only(roots()).build()
+            builder()?.tls_certs_only(roots()).build()
         } else {
-            options.builder()?.tls_certs_merge(roots()).build()
+            builder()?.tls_certs_merge(roots()).build()
         };
         // The system may have no roots. If it has, a proxy or a source of credentials may need them.
         if client.is_err() && self.is_plaintext && options.is_on(Key::AllowHttp)? {
-            client = options.builder()?.tls_certs_only(roots()).build();
+            client = builder()?.tls_certs_only(roots()).build();
         }
-        let client = client.map_err(|cause| {
+        client.map_err(|cause| {
             error(format_args!(
                 "cannot set up TLS: {}. Install the system's CA certificates, or name valid ones in {}CA_BUNDLE",
                 root_cause(&cause),
-                service.variable_prefix()
+                self.service.variable_prefix()
             ))
-        })?;
-        Ok(HttpClient::new(Inspector { client, service }))
+        })
     }
 }
 

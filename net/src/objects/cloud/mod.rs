@@ -6,6 +6,7 @@ mod bucket_requests;
 mod connector;
 mod panics;
 mod responses;
+mod routing;
 mod s3;
 mod service;
 mod variables;

@@ -13,6 +13,7 @@ use object_store::client::{HttpError, HttpErrorKind, HttpRequest, HttpResponse, 
 use trialog_core::object::ObjectError;
 
 use super::Service;
+use super::routing::Router;
 use crate::objects::Creation;
 use crate::objects::failure::Failure;
 
@@ -49,7 +50,7 @@ pub async fn observe<T>(call: impl Future<Output = T>) -> (T, Option<Outcome>) {
 
 #[derive(Debug)]
 pub struct Inspector {
-    pub client: reqwest::Client,
+    pub client: Router,
     pub service: Service,
 }
 

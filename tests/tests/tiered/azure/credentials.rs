@@ -102,6 +102,25 @@ fn each_kind_of_credentials_is_used() {
 }
 
 #[test]
+fn a_proxy_sees_no_request_for_a_managed_identity() {
+    let (mock, proxy) = (start_azure(), Mock::http());
+    proxy.inject(|_| Some(Response::new(502, "")));
+    let url = proxy.endpoint();
+    let own = [
+        ("IDENTITY_HEADER", SECRET),
+        ("AZURE_PROXY_URL", ""),
+        ("AZURE_PROXY_EXCLUDES", ""),
+        ("HTTP_PROXY", &url),
+        ("NO_PROXY", ""),
+        ("no_proxy", ""),
+    ];
+    let error = list_points(&mock, &own, &[]);
+    assert!(error.contains("there is no backup"), "{error}");
+    let request = mock.requests(Operation::List).pop().expect("a listing");
+    assert_eq!(request.headers["authorization"], "Bearer identity");
+}
+
+#[test]
 fn a_failed_login_names_its_server_and_its_code() {
     let mock = Mock::http();
     let body = format!(r#"{{"error_description":"AADSTS7000215: {SECRET} is invalid"}}"#);

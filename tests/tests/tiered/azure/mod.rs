@@ -17,7 +17,7 @@ pub fn variables(endpoint: &str) -> Vec<(String, String)> {
         ("AZURE_AUTHORITY_HOST", &format!("{endpoint}/login/")),
         ("IDENTITY_ENDPOINT", &format!("{endpoint}/identity")),
         ("AZURE_ALLOW_HTTP", "true"),
-        // A request for any other host would go to `endpoint` too.
+        // A request for any remote host would go to `endpoint` too.
         ("AZURE_PROXY_URL", endpoint),
         ("AZURE_PROXY_EXCLUDES", "127.0.0.0/8"),
     ];
