@@ -35,6 +35,8 @@ const ONE_SETTING: &[&[&str]] = &[
     ],
 ];
 
+const JAAS: &str = "sasl.jaas.config";
+
 /// All names of the setting that `name` is for; none if it has no other.
 fn names_of_setting(name: &str) -> &'static [&'static str] {
     let mut settings = ONE_SETTING.iter();
@@ -61,7 +63,7 @@ pub struct Properties {
     /// The source of each property that the user set. The others are the command's defaults.
     sources: BTreeMap<String, Source>,
     file: Option<PathBuf>,
-    /// Names of log directories as Apache Kafka reads them in the file.
+    /// Log directories and logins as Apache Kafka reads them in the file.
     kafkas: BTreeMap<String, String>,
     /// Notes about the log directories, for the operator.
     notes: Vec<String>,
@@ -111,7 +113,8 @@ impl Properties {
             ))
         })?;
         let mut kafkas = properties::read(&text::as_java_reads(&bytes)).unwrap_or_default();
-        kafkas.retain(|name, _| directories::NAMES.contains(&name.as_str()));
+        kafkas
+            .retain(|name, _| directories::NAMES.contains(&name.as_str()) || name.ends_with(JAAS));
         let mut properties = Properties {
             file: Some(path.to_owned()),
             kafkas,
@@ -345,10 +348,25 @@ impl Properties {
                 };
                 warnings.push(self.at(name, &what));
             }
+            if self.is_login_that_java_misreads(name) {
+                let what = format!(
+                    "{name} has a character outside ASCII. Java reads a properties file as Latin-1, so a Java client with the same text in its own file sends another password. Write such characters as \\uXXXX escapes in both files"
+                );
+                warnings.push(self.at(name, &what));
+            }
             let flush = flush::warning(name, value).filter(|_| is_relaxed);
             warnings.extend(flush.map(|warning| self.at(name, &warning)));
         }
         warnings
+    }
+
+    fn is_login_that_java_misreads(&self, name: &str) -> bool {
+        let in_file = matches!(self.sources.get(name), Some(Source::Line(_)));
+        let kafkas = self
+            .kafkas
+            .get(name)
+            .filter(|_| in_file && name.ends_with(JAAS));
+        kafkas.is_some_and(|kafkas| !kafkas.is_ascii() && Some(kafkas.as_str()) != self.get(name))
     }
 
     fn is_explicit(&self, name: &str) -> bool {

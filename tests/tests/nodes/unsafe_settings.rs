@@ -78,6 +78,22 @@ fn a_pem_key_without_backslashes_stays_out_of_the_log() {
 }
 
 #[test]
+fn a_password_that_java_would_read_differently_is_warned_of() {
+    const NAME: &str = "listener.name.plaintext.plain.sasl.jaas.config";
+    for (password, is_warned) in [("sésame", true), (r"s\u00e9same", false)] {
+        let home = tempfile::tempdir().expect("a directory");
+        let module = "org.apache.kafka.common.security.plain.PlainLoginModule";
+        let lines = format!("log.dirs=data\n{NAME}={module} required user_a=\"{password}\";");
+        let node = start(home.path(), &lines);
+        await_listeners(&node);
+        let log = node.stderr();
+        let warning = format!("{NAME} has a character outside ASCII");
+        assert_eq!(log.contains(&warning), is_warned, "{log}");
+        assert!(log.is_ascii() && !log.contains("same\""), "{log}");
+    }
+}
+
+#[test]
 fn client_certificates_need_a_trust_store() {
     let home = tempfile::tempdir().expect("a directory");
     let lines = format!(
