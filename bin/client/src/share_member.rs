@@ -20,6 +20,7 @@ use super::topic_partition::{TopicPartition, by_topic};
 
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
+const RENEW: i8 = 4;
 /// The acquire mode in which `max_records` is strict.
 const RECORD_LIMIT: i8 = 1;
 /// The epoch that leaves the group.
@@ -90,6 +91,20 @@ impl ShareMember {
 
     /// Accepts the processed records, and releases the others. After an error they may be delivered again.
     pub fn acknowledge(&mut self, deliveries: &[Delivery]) -> Result<()> {
+        self.send_acknowledgements(deliveries, Delivery::acknowledgements)
+    }
+
+    /// Extends the locks of the records (KIP-1222), and keeps this member in the group.
+    pub fn renew(&mut self, deliveries: &[Delivery]) -> Result<()> {
+        let renewed = self.send_acknowledgements(deliveries, Delivery::renewals);
+        self.state.heartbeat(&mut self.client).and(renewed)
+    }
+
+    fn send_acknowledgements(
+        &mut self,
+        deliveries: &[Delivery],
+        batches_of: fn(&Delivery) -> Vec<AcknowledgementBatch>,
+    ) -> Result<()> {
         let State {
             group,
             id,
@@ -105,12 +120,14 @@ impl ShareMember {
                 .unwrap_or_default(),
             partitions: vec![AcknowledgePartition {
                 partition_index: delivery.partition.index,
-                acknowledgement_batches: delivery.acknowledgements(),
+                acknowledgement_batches: batches_of(delivery),
                 ..Default::default()
             }],
             ..Default::default()
         });
+        let mut batches = deliveries.iter().flat_map(batches_of);
         let request = ShareAcknowledgeRequest {
+            is_renew_ack: batches.any(|batch| batch.acknowledge_types == [RENEW]),
             group_id: Some(group.clone()),
             member_id: Some(id.clone()),
             share_session_epoch: epoch,
@@ -143,6 +160,16 @@ impl ShareMember {
 }
 
 impl Delivery {
+    fn renewals(&self) -> Vec<AcknowledgementBatch> {
+        let renewals = self.acquired.iter().map(|range| AcknowledgementBatch {
+            first_offset: range.first_offset,
+            last_offset: range.last_offset,
+            acknowledge_types: vec![RENEW],
+            ..Default::default()
+        });
+        renewals.collect()
+    }
+
     fn acknowledgements(&self) -> Vec<AcknowledgementBatch> {
         let halves = self.acquired.iter().flat_map(|range| {
             [

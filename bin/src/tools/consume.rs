@@ -2,6 +2,7 @@
 //!
 //! An offset is committed only after its record has been written to stdout, so delivery is at least once.
 
+mod committed;
 mod share;
 
 use std::io::{self, BufWriter, StdoutLock, Write};
@@ -20,7 +21,7 @@ use trialog_core::work::decoded::{Batch, Record};
 use super::options::{Options, name};
 use super::record_format::{self, Format};
 use crate::exit::{self, Failure};
-use crate::output::{joined, plain};
+use crate::output::{joined, plain, some_of};
 use crate::signals;
 
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
@@ -63,7 +64,7 @@ pub struct Args {
     group: Option<Str>,
     /// Join this share group: its members divide the records, even those of one partition. A new group starts at the end, unless
     /// `trialog group reset --share` or its properties say otherwise.
-    #[arg(long, value_name = "GROUP", value_parser = name, conflicts_with_all = ["group", "offset", "from_beginning", "until", "exit", "partition", "read_committed", "read_uncommitted"])]
+    #[arg(long, value_name = "GROUP", value_parser = name, conflicts_with_all = ["group", "offset", "from_beginning", "until", "exit", "partition"])]
     share: Option<Str>,
     /// How to print a record: %t topic, %p partition, %o offset, %k key, %v value, %h headers, %T epoch milliseconds, %d UTC time.
     #[arg(short, long, default_value = r"%v\n", conflicts_with = "json")]
@@ -134,6 +135,8 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         Isolation::ReadCommitted
     };
     let initial = client.partitions(&args.topics, &args.partition)?;
+    // These are read first, so that a later record cannot look like an open transaction.
+    let requested = limits(&mut client, args, &initial, Isolation::ReadUncommitted)?;
     let limits = limits(&mut client, args, &initial, isolation)?;
     let mut consumer = Consumer {
         args,
@@ -161,6 +164,9 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     }
     signals::on_stop(|| STOP.store(true, Ordering::Relaxed))?;
     let result = consumer.consume().and_then(|()| consumer.commit());
+    if result.is_ok() {
+        consumer.report_open_transactions(&requested.unwrap_or_default());
+    }
     if let Some(member) = consumer.member {
         member.leave();
     }
@@ -232,6 +238,24 @@ impl Consumer<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Names the partitions in which an open transaction has ended the output before `requested`.
+    fn report_open_transactions(&self, requested: &Offsets) {
+        let stopped = requested.iter().filter_map(|(partition, requested)| {
+            let position = *self.positions.get(partition)?;
+            let limit = self.limit(partition);
+            (limit..*requested)
+                .contains(&position)
+                .then(|| format!("{partition} at offset {limit}"))
+        });
+        let stopped = Vec::from_iter(stopped);
+        if !stopped.is_empty() {
+            exit::say(format_args!(
+                "stopped before the end, because a transaction is open in {}. --read-uncommitted also prints the later records.",
+                plain(&some_of(&stopped))
+            ));
+        }
     }
 
     /// Fails if a topic has been replaced. Using or committing the old positions would skip records of the new topic.

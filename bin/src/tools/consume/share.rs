@@ -2,18 +2,23 @@
 
 use std::io::{self, BufWriter, Write};
 use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
+use trialog_client::Client;
 use trialog_client::share_member::{Delivery, ShareMember};
 use trialog_core::wire::{Str, batch};
 
 use trialog_core::work::decoded::Batch;
 
-use super::{Args, STOP, check_stdout};
+use super::committed::Outcomes;
+use super::{Args, STOP, check_stdout, is_due};
 use crate::exit::{self, Failure};
 use crate::output::{joined, plain};
 use crate::signals;
 
 const RECORDS_PER_FETCH: u64 = 500;
+/// How often the locks are renewed during a wait for a transaction. The shortest lock lasts a second.
+const RENEWAL_INTERVAL: Duration = Duration::from_millis(400);
 
 /// Consumes until `--count` or a signal.
 pub fn run(args: &Args, group: &Str) -> Result<(), Failure> {
@@ -21,13 +26,13 @@ pub fn run(args: &Args, group: &Str) -> Result<(), Failure> {
     // A group would wait for a misspelled topic for ever.
     client.partitions(&args.topics, &[])?;
     signals::on_stop(|| STOP.store(true, Ordering::Relaxed))?;
-    let mut member = ShareMember::new(client, group, args.topics.clone());
-    let result = consume(args, &mut member);
+    let mut member = ShareMember::new(client.duplicate(), group, args.topics.clone());
+    let result = consume(args, &mut client, &mut member);
     member.leave();
     result
 }
 
-fn consume(args: &Args, member: &mut ShareMember) -> Result<(), Failure> {
+fn consume(args: &Args, client: &mut Client, member: &mut ShareMember) -> Result<(), Failure> {
     let mut out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
     let (mut remaining, mut assignment) = (args.count.unwrap_or(u64::MAX), Vec::new());
     while remaining > 0 && !STOP.load(Ordering::Relaxed) {
@@ -40,8 +45,15 @@ fn consume(args: &Args, member: &mut ShareMember) -> Result<(), Failure> {
                 plain(&joined(&assignment))
             ));
         }
-        for delivery in &mut deliveries {
-            delivery.processed_below = print(args, &mut out, delivery, &mut remaining)?;
+        let outcomes =
+            (!args.read_uncommitted).then(|| await_outcomes(client, member, &deliveries));
+        let outcomes = outcomes.transpose()?;
+        // After a signal, some can be unknown. All records are then released.
+        if outcomes.as_ref().and_then(Outcomes::awaited).is_none() {
+            for delivery in &mut deliveries {
+                delivery.processed_below =
+                    print(args, &mut out, delivery, outcomes.as_ref(), &mut remaining)?;
+            }
         }
         out.flush().map_err(|error| exit::unwritten(&error))?;
         if !deliveries.is_empty()
@@ -56,11 +68,38 @@ fn consume(args: &Args, member: &mut ShareMember) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Waits until the transactions of `deliveries` have ended, or until a signal. The member keeps its
+/// locks meanwhile, because each release would use up one of a record's delivery attempts.
+fn await_outcomes(
+    client: &mut Client,
+    member: &mut ShareMember,
+    deliveries: &[Delivery],
+) -> Result<Outcomes, Failure> {
+    let mut outcomes = Outcomes::of(deliveries);
+    let (mut renewed_at, mut is_reported) = (Instant::now(), false);
+    while let Some(partition) = outcomes.awaited().filter(|_| !STOP.load(Ordering::Relaxed)) {
+        if is_due(&mut renewed_at, RENEWAL_INTERVAL) {
+            if !std::mem::replace(&mut is_reported, true) {
+                exit::say(plain(&format!(
+                    "waiting for an open transaction in {partition}."
+                )));
+            }
+            // If the locks are lost, the acknowledgement fails too, and that is reported.
+            let _ = member.renew(deliveries);
+        }
+        check_stdout()?;
+        outcomes.poll(client)?;
+    }
+    Ok(outcomes)
+}
+
 /// Prints up to `remaining` acquired records, and returns the first offset that it has not reached.
+/// With `outcomes`, it skips those of aborted transactions.
 fn print(
     args: &Args,
     out: &mut impl Write,
     delivery: &Delivery,
+    outcomes: Option<&Outcomes>,
     remaining: &mut u64,
 ) -> Result<i64, Failure> {
     let corrupt = |cause: String| {
@@ -71,10 +110,13 @@ fn print(
     };
     for view in batch::batches(&delivery.batches) {
         let view = view.map_err(|error| corrupt(format!("{error:?}")))?;
+        let is_visible = outcomes.map_or(!view.header.is_control(), |outcomes| {
+            outcomes.is_visible(&delivery.partition, &view)
+        });
         for record in Batch::open(&view)
             .map_err(corrupt)?
             .records()
-            .filter(|_| !view.header.is_control())
+            .take_while(|_| is_visible)
         {
             let record = record.map_err(corrupt)?;
             if *remaining == 0 {
