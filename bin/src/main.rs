@@ -15,6 +15,7 @@ mod format;
 mod health;
 mod imports;
 mod lag;
+mod layout;
 mod listeners;
 mod logging;
 mod output;

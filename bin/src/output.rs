@@ -1,7 +1,10 @@
 //! Text for the terminal: tables, counts, and escaping of text that brokers and other clients chose.
 
-use comfy_table::{Table, presets};
+use comfy_table::{Row, Table, presets};
 use trialog_core::escape;
+use unicode_width::UnicodeWidthStr;
+
+use crate::layout;
 
 /// Escapes control and invisible characters, so that the text cannot drive the terminal.
 pub fn plain(text: &str) -> String {
@@ -48,5 +51,30 @@ pub fn table<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [Stri
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_header(header);
     table.add_rows(rows.map(|row| row.map(|cell| plain(&cell))));
-    table.trim_fmt()
+    rendered(table)
+}
+
+/// The text of a table for stdout. In a narrow terminal, the columns move closer together. If that
+/// is not enough, each row becomes a paragraph whose cells have their headings.
+pub fn rendered(mut table: Table) -> String {
+    let Some(columns) = layout::terminal_columns() else {
+        return table.trim_fmt();
+    };
+    for padding in [(1, 1), (0, 1)] {
+        for column in table.column_iter_mut() {
+            column.set_padding(padding);
+        }
+        let text = table.trim_fmt();
+        if text.lines().all(|line| line.width() <= columns) {
+            return text;
+        }
+    }
+    let paragraphs = table.row_iter().flat_map(|row| {
+        let headings = table.header().into_iter().flat_map(Row::cell_iter);
+        let cells = headings.zip(row.cell_iter());
+        let cells =
+            cells.map(|(heading, cell)| format!("{}: {} ", heading.content(), cell.content()));
+        layout::fill(cells, columns, "", "  ")
+    });
+    Vec::from_iter(paragraphs.map(|line| line.trim_end().to_owned())).join("\n")
 }

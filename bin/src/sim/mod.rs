@@ -198,22 +198,6 @@ pub fn nodes(text: &str) -> Result<usize, String> {
     nodes.ok_or_else(|| format!("a simulation has 1 to {NODES_MAX} nodes"))
 }
 
-/// Breaks `text` into lines of at most `columns`, unless a word is longer.
-fn wrap(text: &str, columns: usize, first_indent: &str, later_indent: &str) -> Vec<String> {
-    let mut lines: Vec<String> = Vec::new();
-    for word in text.split_whitespace() {
-        match lines.last_mut() {
-            Some(line) if line.chars().count() + word.chars().count() < columns => {
-                line.push(' ');
-                line.push_str(word);
-            }
-            Some(_) => lines.push(format!("{later_indent}{word}")),
-            None => lines.push(format!("{first_indent}{word}")),
-        }
-    }
-    lines
-}
-
 fn again(replay: &str) -> String {
     printable(format!("  replay with: {replay}"))
 }

@@ -15,8 +15,9 @@ use trialog_sim::committer::Kind;
 use trialog_sim::plan::{Incident, Load};
 
 use super::source::{Planner, Source};
-use super::{Seeds, pool, print, summary, wrap};
+use super::{Seeds, pool, print, summary};
 use crate::exit::{self, Failure};
+use crate::layout::wrap;
 use crate::tools::options::Options;
 use commits::Commits;
 use outcome::{Outcome, Status};

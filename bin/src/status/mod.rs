@@ -108,7 +108,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     view::check(&mut cluster, &responses, &probes, view_failure.as_ref());
     match args.json {
         true => exit::print(show::json(&cluster)?)?,
-        false => exit::print(show::text(&cluster))?,
+        false => exit::print(crate::layout::fitted(show::text(&cluster)))?,
     }
     match cluster.problems.is_empty() {
         true => Ok(()),

@@ -5,7 +5,7 @@ use comfy_table::{CellAlignment, Table, presets};
 use super::cluster::{Cluster, Node, Problem, State, Topic};
 use super::transactions::Blocking;
 use crate::exit::Failure;
-use crate::output::{counted, plain};
+use crate::output::{counted, plain, rendered};
 
 /// One object on one line.
 pub fn json(cluster: &Cluster) -> Result<String, Failure> {
@@ -48,7 +48,7 @@ pub fn text(cluster: &Cluster) -> String {
     let mut text = format!(
         "Cluster id: {}\nStatus: {how}\n\n{}\n\n{}, {}: {} offline, {} under min ISR, {} under-replicated.",
         plain(&cluster.cluster_id),
-        table.trim_fmt(),
+        rendered(table),
         topics,
         counted(
             sum(|topic| topic.partitions) + hidden.partitions,

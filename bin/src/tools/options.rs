@@ -14,6 +14,7 @@ use trialog_core::wire::reader::STRING_BYTES_MAX;
 use self::properties::ClientProperties;
 use crate::dev;
 use crate::exit::{self, Failure};
+use crate::layout;
 use crate::output::{plain, quoted};
 
 /// Which cluster to connect to, and how.
@@ -144,7 +145,7 @@ impl Options {
     ) -> Result<(), Failure> {
         match self.json {
             true => exit::print(serde_json::to_string(result).map_err(Failure::failed)?),
-            false => exit::print(text(result)),
+            false => exit::print(layout::fitted(text(result))),
         }
     }
 

@@ -62,16 +62,9 @@ pub fn lines(frame: &Frame, size: Size, rows_max: usize) -> Vec<String> {
 
 /// `text`, escaped and broken between its words.
 pub fn wrapped(text: &str, columns: usize) -> Vec<String> {
-    let mut lines: Vec<String> = Vec::new();
-    for word in plain(text).split(' ') {
-        match lines.last_mut() {
-            Some(line) if line.width() + 1 + word.width() <= columns => {
-                *line += &format!(" {word}")
-            }
-            _ => lines.push(shortened(word, columns)),
-        }
-    }
-    lines
+    let text = plain(text);
+    let words = text.split(' ').map(|word| shortened(word, columns));
+    crate::layout::fill(words, columns, "", "")
 }
 
 fn summary(frame: &Frame, columns: usize) -> String {

@@ -64,5 +64,5 @@ fn invariants(mutant: Mutant) -> Vec<&'static str> {
 }
 
 fn wrap(text: &str) -> Vec<String> {
-    crate::sim::wrap(text, COLUMNS, INDENT, INDENT)
+    crate::layout::wrap(text, COLUMNS, INDENT, INDENT)
 }

@@ -7,9 +7,9 @@ use super::classes::Simulation;
 use super::impact::{Effect, Impact, Quorum, Target};
 use super::inventory::{Inventory, Software};
 use super::remedy::{self, Remedy};
+use crate::layout::{self, wrap};
 use crate::output::{counted, plain, some_of, table};
 use crate::sim::risk::outcome::Status;
-use crate::sim::wrap;
 
 const COLUMNS: usize = 80;
 /// The most topics in a command, or commands of one remedy.
@@ -249,27 +249,6 @@ fn paragraph(text: &str, indent: usize) -> String {
     wrap(&plain(text), COLUMNS, &first, &later).join("\n")
 }
 
-/// Continues a long command on further lines, so that it can still be pasted. A line begins with a
-/// flag, and never within quotes.
 fn command(text: &str, indent: usize) -> String {
-    let mut parts: Vec<String> = Vec::new();
-    for word in text.split(' ') {
-        match parts.last_mut() {
-            Some(part) if !word.starts_with('-') || shlex::split(part).is_none() => {
-                *part += &format!(" {word}");
-            }
-            _ => parts.push(word.to_owned()),
-        }
-    }
-    let mut lines: Vec<String> = Vec::new();
-    for part in parts {
-        match lines.last_mut() {
-            Some(line) if line.len() + part.len() + " \\".len() < COLUMNS => {
-                *line += &format!(" {part}");
-            }
-            Some(_) => lines.push(" ".repeat(indent + 2) + &part),
-            None => lines.push(" ".repeat(indent) + &part),
-        }
-    }
-    lines.join(" \\\n")
+    layout::command(text, COLUMNS, &" ".repeat(indent))
 }
