@@ -89,7 +89,7 @@ install_nextest() {
 
 # The release that the upgrade and rollback tests use, built from the git history without
 # optimization. That commit never changes, so all clones of a user share the binary.
-previous_commit=92a66aa3
+previous_commit=f3efcd4d
 previous_binary=${XDG_CACHE_HOME:-${HOME:-$PWD}/.cache}/trialog/trialog-$previous_commit
 has_previous_release() { [ -n "${TRIALOG_PREVIOUS_BINARY:-}" ] || [ -x "$previous_binary" ]; }
 

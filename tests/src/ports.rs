@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 /// The kernel gives clients the ports from 32768 on. The first gap is for the clusters of the manual,
-/// whose ports differ only in their first digit. The metadata of the clusters in `tests/golden` names
+/// whose ports differ only in their last digit. The metadata of the clusters in `tests/golden` names
 /// ports in the second, to which their nodes may connect until all have registered again.
 const RANGES: [Range<u16>; 3] = [20_000..22_000, 23_000..25_300, 25_320..32_000];
 

@@ -192,12 +192,11 @@ fn the_commands_of_the_operators_pages_work() {
     );
 
     let mut all = Vec::new();
-    for page in ["upgrading", "production", "troubleshooting"] {
+    for page in ["upgrading", "changelog", "production", "troubleshooting"] {
         all.extend(commands(&format!("docs/{page}.md")));
     }
     // The text also mentions these by name only.
     all.retain(|command| command != "trialog dump" && !command.starts_with("trialog recover"));
-    all.retain(|command| command != "trialog cluster check");
     all.retain(|command| !command.starts_with("trialog sim"));
     all.extend(blocks("docs/log-directories.md"));
     all.extend(blocks("docs/compaction.md"));
@@ -205,7 +204,7 @@ fn the_commands_of_the_operators_pages_work() {
         .iter()
         .partition(|command| command.starts_with("trialog dump"));
     for command in online {
-        run_against_node(command);
+        run_against_node(&command.replace("127.0.0.1:9092", &address));
     }
     let group = run_against_node("trialog group describe billing");
     assert!(group.contains("Lag: 8\n"), "one record is skipped: {group}");
@@ -258,31 +257,37 @@ fn the_production_properties_survive_a_lost_disk_and_kafkas_defaults_do_not() {
     );
 }
 
-/// Four digits that make free ports behind a 1, a 2 and a 3, and those after them do, too.
-fn free_suffix() -> u16 {
+/// Four digits that make free ports before a 1, a 2 and a 3, and the next four do, too.
+fn free_prefix() -> u16 {
     // Even, so that two tests never share a port; and below the ports from 32768 on, which the system gives to clients.
-    let first = free_port() % 380;
-    let mut suffixes = (0..380).map(|nth| 2002 + 2 * ((first + nth) % 380));
-    let all_free = |suffix: &u16| {
-        let ports = (1..=3).flat_map(|n| [n * 10_000 + suffix, n * 10_000 + suffix + 1]);
+    let first = free_port() % 50;
+    let mut prefixes = (0..50).map(|nth| 2200 + 2 * ((first + nth) % 50));
+    let all_free = |prefix: &u16| {
+        let ports = (1..=3).flat_map(|n| [prefix * 10 + n, (prefix + 1) * 10 + n]);
         ports.into_iter().all(reserve_port)
     };
-    suffixes.find(all_free).expect("free ports")
+    prefixes.find(all_free).expect("free ports")
+}
+
+/// Moves the brokers' ports 1909N and the controllers' ports 1919N.
+fn with_ports(text: &str, prefix: u16) -> String {
+    let text = text
+        .replace(":1909", ":BROKER")
+        .replace(":1919", &format!(":{}", prefix + 1));
+    text.replace(":BROKER", &format!(":{prefix}"))
 }
 
 #[test]
 fn three_nodes_are_one_cluster() {
     let home = installed();
-    let suffix = free_suffix();
+    let prefix = free_prefix();
     let text = block(DEPLOYMENT, "cluster_id=");
-    let text = text
-        .replace("9092", &format!("{suffix:04}"))
-        .replace("9093", &format!("{:04}", suffix + 1));
+    let text = with_ports(&text, prefix);
     let mut command = shell(home.path(), &format!("{text}wait"));
     command.stdout(Stdio::null()).stderr(Stdio::null());
     let mut nodes = command.process_group(0).spawn().expect("it starts");
     let brokers = |n: u16| {
-        let address = format!("127.0.0.1:{}", n * 10_000 + suffix);
+        let address = format!("127.0.0.1:{}", prefix * 10 + n);
         let metadata = Client::connect(&address).and_then(|mut client| client.metadata());
         metadata.map_or(0, |metadata| metadata.brokers.len())
     };
@@ -297,16 +302,13 @@ fn three_nodes_are_one_cluster() {
 
 #[test]
 fn a_disk_is_replaced() {
-    let (home, suffix) = (installed(), free_suffix());
+    let (home, prefix) = (installed(), free_prefix());
     let steps = [
         block(DEPLOYMENT, "cluster_id="),
         block("docs/operations.md", "start()"),
         block("docs/operations.md", "stop 3"),
     ];
-    let text = steps
-        .concat()
-        .replace("9092", &format!("{suffix:04}"))
-        .replace("9093", &format!("{:04}", suffix + 1));
+    let text = with_ports(&steps.concat(), prefix);
     let script = format!("trap 'kill -KILL 0' EXIT\n{text}stop 3\ntrialog dump node3/orders-0");
     let (_, printed, errors) = finish(shell(home.path(), &script).process_group(0), TIMEOUT);
     let records = printed.matches("record offset=").count();
@@ -316,13 +318,10 @@ fn a_disk_is_replaced() {
 #[test]
 #[ignore = "needs openssl"]
 fn the_secured_cluster_of_the_manual_works() {
-    let (home, suffix) = (installed(), free_suffix());
+    let (home, prefix) = (installed(), free_prefix());
     let text = blocks("docs/security.md").concat();
     let lines = text.lines().map(str::trim_start).collect::<Vec<_>>();
-    let text = lines
-        .join("\n")
-        .replace("9092", &format!("{suffix:04}"))
-        .replace("9093", &format!("{:04}", suffix + 1));
+    let text = with_ports(&lines.join("\n"), prefix);
     // The shell leads a process group, and ends the nodes with itself.
     let script = format!("trap 'kill -KILL 0' EXIT\n{text}");
     let (_, printed, errors) = finish(shell(home.path(), &script).process_group(0), TIMEOUT);

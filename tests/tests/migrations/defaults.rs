@@ -17,6 +17,7 @@ fn an_upgrade_keeps_stored_settings_and_the_replicas_of_existing_topics() {
     };
     let mut cluster = Cluster::start_with(Kind::Trialog, &[], previous);
     let cli = cluster.cli();
+    cli.text("topic create old -r 1");
     cli.pipe("produce old", "a\n");
     let stored = cli.json("cluster config");
 

@@ -111,6 +111,8 @@ fn the_previous_release_is_upgraded_restored_killed_and_upgraded_again() {
     );
     site.load("progress");
     site.await_uploads();
+    // A tiered topic is no obstacle to an upgrade.
+    site::until_it_succeeds(&site.line("upgrading.md", "trialog cluster check"));
     for id in NODES {
         site.replace(id, Kind::Trialog);
     }
