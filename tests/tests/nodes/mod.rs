@@ -17,6 +17,7 @@ mod kill;
 mod logs;
 pub mod lost_network;
 mod lost_quorum_files;
+mod lz4;
 mod memory_plan;
 mod metrics;
 mod moving_data;

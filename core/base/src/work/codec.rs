@@ -30,10 +30,7 @@ pub fn decoder(compression: Compression, data: &Bytes) -> io::Result<Box<dyn Rea
         Compression::None => Box::new(input),
         Compression::Gzip => Box::new(MultiGzDecoder::new(input)),
         Compression::Snappy => Box::new(SnappyReader::new(data.clone())),
-        Compression::Lz4 => {
-            require_independent_blocks(data)?;
-            Box::new(lz4_flex::frame::FrameDecoder::new(input))
-        }
+        Compression::Lz4 => Box::new(super::lz4::decoder(data)?),
         Compression::Zstd => {
             let mut decoder = zstd::stream::read::Decoder::with_buffer(input)?;
             decoder.window_log_max(ZSTD_WINDOW_LOG_MAX)?;
@@ -86,15 +83,6 @@ impl Read for Limited {
             .checked_sub(n as u64)
             .ok_or_else(|| invalid("the batch is too large when decompressed"))?;
         Ok(n)
-    }
-}
-
-/// Kafka's Java client cannot read linked blocks, so such a batch would block its consumers.
-fn require_independent_blocks(data: &[u8]) -> io::Result<()> {
-    match data.get(4) {
-        Some(flags) if flags & 0x20 != 0 => Ok(()),
-        Some(_) => Err(invalid("lz4 frames with linked blocks are not supported")),
-        None => Err(invalid("the lz4 frame is truncated")),
     }
 }
 

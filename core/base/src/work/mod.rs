@@ -7,6 +7,7 @@ pub mod codec;
 pub mod dead_letters;
 pub mod decoded;
 mod find;
+mod lz4;
 mod messages;
 pub mod placement;
 mod prepare;
