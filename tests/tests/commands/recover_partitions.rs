@@ -705,3 +705,28 @@ fn a_compacted_stray_keeps_the_records_that_the_last_replica_has_lost() {
     });
     assert_eq!(fs::read(stray.join(&second)).unwrap(), lost);
 }
+
+#[test]
+fn a_consumer_that_stays_before_the_lost_end_of_a_log_does_not_spin() {
+    let files = Files::new();
+    let mut broker = files.create(1, &[]);
+    write(&mut broker.client(), 0, 0..3);
+    broker.stop_cleanly();
+    flip(&files.log(0).join(FIRST_SEGMENT), 2, 80);
+    files.accept_losses("");
+    let broker = files.setup.start();
+    assert_eq!(read(&broker)[&0], [0, 1]);
+
+    // Like KafkaJS, it takes its next offset from the last record. The first fetch may read the disk.
+    let mut client = broker.client();
+    let started = std::time::Instant::now();
+    for _ in 0..4 {
+        let records = client.fetch("t", 0, 2).unwrap().records.unwrap();
+        let headers = batches(&records).map(|batch| batch.unwrap().header);
+        let found = Vec::from_iter(headers.map(|header| (header.next_offset().0, header.count)));
+        assert_eq!(found, [(3, 0)]);
+    }
+    assert!(started.elapsed().as_millis() >= 1400);
+    write(&mut client, 0, 3..4);
+    assert_eq!(read(&broker)[&0], [0, 1, 3]);
+}

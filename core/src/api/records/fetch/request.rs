@@ -1,5 +1,7 @@
 //! The state of one Fetch request.
 
+use std::time::Duration;
+
 use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::io::Cx;
@@ -21,6 +23,9 @@ use crate::api::connection::Connections;
 use crate::api::context::RequestContext;
 use crate::api::delayed::millis;
 use crate::instrumentation::Mutant;
+
+/// The default `fetch.max.wait.ms` of Kafka's consumer.
+const EMPTY_BATCH_PAUSE: Duration = Duration::from_millis(500);
 
 /// The first version that names topics by id. KIP-516.
 const TOPIC_IDS_SINCE: i16 = 13;
@@ -161,6 +166,24 @@ impl PendingFetch {
             && self.slots.iter().any(|slot| slot.awaits_remote(logs))
         {
             self.extend_for_download(now, logs);
+        }
+    }
+
+    /// Makes a client wait a little if it would get nothing but the empty batches that end its logs,
+    /// which an import and `trialog recover` leave.
+    ///
+    /// KafkaJS takes its next offset from the records, so it fetches such a batch again at once, until
+    /// the next write. Other consumers need the batch to reach the end, so it is only delayed. A new
+    /// record ends the wait as usual.
+    pub(super) fn pause_at_empty_batches(&mut self, now: Instant) {
+        let is_idle = |slot: &Slot| slot.readable == 0 || slot.has_only_final_empty_batch();
+        let readable: u64 = self.slots.iter().map(|slot| slot.readable).sum();
+        if self.reader.is_client()
+            && readable >= self.min_bytes.max(1)
+            && self.slots.iter().all(is_idle)
+        {
+            self.slots.iter_mut().for_each(|slot| slot.readable = 0);
+            self.poll_deadline = self.poll_deadline.min(now + EMPTY_BATCH_PAUSE);
         }
     }
 

@@ -109,6 +109,11 @@ impl Slot {
         self.buffer = None;
     }
 
+    /// Whether it has read one batch without records, and nothing follows that.
+    pub fn has_only_final_empty_batch(&self) -> bool {
+        self.result.records.len() == HEADER_LEN && !self.result.more
+    }
+
     /// The memory that its records keep alive.
     pub fn memory_bytes(&self) -> u64 {
         let shared = self.buffer.map_or(0, |buffer| buffer.bytes);
