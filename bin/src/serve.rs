@@ -13,11 +13,12 @@ use tokio::sync::{mpsc, oneshot};
 use trialog_core::api::connection_quotas::ListenerRole;
 use trialog_core::config::Config;
 use trialog_core::ids::DirId;
-use trialog_core::io::{Boot, Halt, JournalDirBoot, ListenerBoot};
+use trialog_core::io::{Boot, Halt, JournalDirBoot, ListenerBoot, LogDirBoot};
 use trialog_core::node::Node;
 use trialog_net::admission::ConnectionLimits;
 use trialog_net::allocator::ThreadCache;
 use trialog_net::disk::files::FileDisk;
+use trialog_net::disk::fingerprint;
 use trialog_net::driver::{self, Ended, Hooks, Stop, Witness, World};
 use trialog_net::frame_memory::FrameLimits;
 use trialog_net::listen;
@@ -194,10 +195,7 @@ async fn node(serve: Serve) -> Result<(), Failure> {
         tuning.disk,
     )
     .map_err(Failure::failed)?;
-    permissions::restrict_directories(&config);
-    for (_, root) in &roots {
-        format::directory_id::add_if_missing(root, config.node_id());
-    }
+    let log_dirs = prepare_log_dirs(&config, &disk, &roots, journal_root.as_ref());
     let listens = listeners::to_bind(&config, serve.bind_all);
     let (listeners, bound) = listen::bind(&listens).await.map_err(Failure::failed)?;
     listeners::warn_if_unreachable(&config, &bound);
@@ -207,12 +205,7 @@ async fn node(serve: Serve) -> Result<(), Failure> {
     }
     let boot = Boot {
         boot_id: machine::boot_id(),
-        log_dirs: roots
-            .iter()
-            .map(|(dir, path)| {
-                trialog_net::disk::fingerprint::describe(*dir, &absolute(path), journal_dir)
-            })
-            .collect(),
+        log_dirs,
         listeners: published,
         journal_dir: journal_root.map(|(dir, path)| JournalDirBoot {
             dir,
@@ -280,6 +273,28 @@ async fn node(serve: Serve) -> Result<(), Failure> {
             "a second signal interrupted the controlled shutdown. The node will recover its logs at the next start.",
         )),
     }
+}
+
+/// Prepares the directories that `disk` has opened, and describes all log directories to the node.
+fn prepare_log_dirs(
+    config: &Config,
+    disk: &FileDisk,
+    roots: &[(DirId, PathBuf)],
+    journal_root: Option<&(DirId, PathBuf)>,
+) -> Vec<LogDirBoot> {
+    let journal_root = journal_root.filter(|(dir, _)| disk.has_opened(*dir));
+    let journal_dir = journal_root.map(|(_, path)| path.as_path());
+    if let Some(path) = journal_dir {
+        permissions::restrict_directory(path);
+    }
+    Vec::from_iter(roots.iter().map(|(dir, path)| {
+        if !disk.has_opened(*dir) {
+            return fingerprint::describe_unopened(*dir, &absolute(path));
+        }
+        permissions::restrict_directory(path);
+        format::directory_id::add_if_missing(path, config.node_id());
+        fingerprint::describe(*dir, &absolute(path), journal_dir)
+    }))
 }
 
 /// Replaces this process with one that fetches the metadata log again. That happens only once, so a

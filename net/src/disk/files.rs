@@ -147,6 +147,13 @@ impl FileDisk {
         })
     }
 
+    /// Whether the directory with this root could be opened. Leave any other alone: its device may
+    /// hang, and on XFS even a listing then blocks.
+    #[must_use]
+    pub fn has_opened(&self, root: DirId) -> bool {
+        self.dir(root).is_some()
+    }
+
     fn dir(&self, id: DirId) -> Option<Arc<Handle>> {
         self.dirs.get(&id).cloned()
     }

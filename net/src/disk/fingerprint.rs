@@ -30,6 +30,18 @@ pub fn describe(dir: DirId, path: &Path, journal_dir: Option<&Path>) -> LogDirBo
     }
 }
 
+/// Describes a log directory that could not be opened, without any access to it.
+#[must_use]
+pub fn describe_unopened(dir: DirId, path: &Path) -> LogDirBoot {
+    LogDirBoot {
+        dir,
+        path: path.display().to_string(),
+        fingerprint: 0,
+        created_ns: 0,
+        copied: false,
+    }
+}
+
 /// Leaves out the device number and the change time: a reboot can change the first, and `chown` changes the second.
 fn fingerprint(file: &Metadata) -> u64 {
     let created = file.created().unwrap_or(UNIX_EPOCH);

@@ -30,12 +30,15 @@ impl Directory {
     /// would hide the objects written meanwhile.
     pub fn open(root: &str, log_dirs: &[String]) -> Result<Directory, String> {
         let mut entries = log_dirs.iter().flat_map(fs::read_dir).flatten().flatten();
-        if !entries.any(|entry| {
-            entry
-                .file_name()
-                .to_string_lossy()
-                .starts_with(METADATA_TOPIC)
-        }) {
+        // A log directory may hang, so they are listed only if that decides anything.
+        if !Path::new(root).is_dir()
+            && !entries.any(|entry| {
+                entry
+                    .file_name()
+                    .to_string_lossy()
+                    .starts_with(METADATA_TOPIC)
+            })
+        {
             fs::create_dir_all(root).map_err(|error| error.to_string())?;
         }
         let root = fs::canonicalize(root).unwrap_or_else(|error| {

@@ -16,4 +16,5 @@ mod power;
 mod power_loop;
 mod stalled_directory;
 mod stalled_disk;
+mod stalled_start;
 mod status_disks;
