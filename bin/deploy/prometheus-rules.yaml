@@ -2,7 +2,7 @@
 groups:
   - name: trialog
     rules:
-      # A coordinator exports the lag only of partitions that it replicates. This adds the others from their leaders' offsets.
+      # A coordinator omits the lag of a partition whose leader does not respond to it. This adds it from the leader's own scrape.
       # The offset -1 means that the group has no commit there, so its lag counts from the log start.
       - record: kafka_consumergroup_lag
         expr: |

@@ -44,6 +44,7 @@ macro_rules! one {
             | Component::Remote
             | Component::Monitor
             | Component::Clock
+            | Component::LeaderOffsets
             | Component::Controller
             | Component::Broker
             | Component::Forward

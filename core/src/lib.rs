@@ -15,6 +15,7 @@ mod controller_client;
 mod coordinators;
 pub mod format;
 mod instrumentation;
+mod leader_offsets;
 pub mod node;
 
 pub use catalog::{mark, mutant};

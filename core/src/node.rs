@@ -122,6 +122,7 @@ use crate::broker_monitor::BrokerMonitor;
 use crate::clock::{Clock, PastTimes};
 use crate::controller_client::{ControllerClient, StandbyRegistration};
 use crate::coordinators::Coordinators;
+use crate::leader_offsets::LeaderOffsets;
 
 pub use crate::api::response_memory::MemoryUse;
 pub use lost_wakeups::Comparison;
@@ -169,6 +170,7 @@ pub struct Node {
     remote: Option<Box<RemoteStorage>>,
     followers: Followers,
     coordinators: Coordinators,
+    leader_offsets: LeaderOffsets,
     outbound: transactions::Outbound,
     producer: InternalProducer,
 
@@ -220,6 +222,7 @@ impl Clone for Node {
             remote: self.remote.clone(),
             followers: self.followers.clone(),
             coordinators: self.coordinators.clone(),
+            leader_offsets: self.leader_offsets.clone(),
             outbound: self.outbound.clone(),
             producer: self.producer.clone(),
             conns: self.conns.clone(),
@@ -279,6 +282,7 @@ impl Node {
             image: Image::default(),
             partitions: Partitions::default(),
             coordinators: Coordinators::new(),
+            leader_offsets: LeaderOffsets::new(&config),
             outbound: transactions::Outbound::new(&config),
             producer: InternalProducer::new(&config),
             outage: Outage::default(),
@@ -420,6 +424,7 @@ impl Node {
                 | Component::Remote
                 | Component::Monitor
                 | Component::Clock
+                | Component::LeaderOffsets
                 | Component::Controller
                 | Component::Api
                 | Component::Group
@@ -451,6 +456,9 @@ impl Node {
                 }
                 Component::Group | Component::Transaction | Component::ShareState => {
                     self.coordinators.on_worked(cx, token, result)
+                }
+                Component::LeaderOffsets => {
+                    (self.leader_offsets.searches()).on_worked(cx, token, result)
                 }
                 Component::Producer => self.producer.on_worked(cx, &mut logs!(self), token, result),
                 // The logs accept no more appends. The replica fetches these records again after its restart.
@@ -484,6 +492,7 @@ impl Node {
                 self.review_healing_targets(cx);
             }
             Input::DriverMemory { budgets } => self.driver_memory = budgets,
+            Input::OffsetQueries { queries } => self.leader_offsets.on_scrape(cx, queries),
             Input::Wakeup => {
                 self.store.on_wakeup(cx);
                 self.review_loans(cx);
@@ -517,6 +526,8 @@ impl Node {
             Some(Component::Monitor)
         } else if self.clock.peers.client.has(conn) {
             Some(Component::Clock)
+        } else if self.leader_offsets.peers.has(conn) {
+            Some(Component::LeaderOffsets)
         } else {
             self.forwarding
                 .peers
@@ -535,6 +546,7 @@ impl Node {
             Component::Broker => self.broker.on_peer_input(cx, &self.config, input),
             Component::Monitor => self.monitor.on_input(cx, &mut self.controller, &input),
             Component::Clock => self.clock.peers.client.on_input(cx, input),
+            Component::LeaderOffsets => self.leader_offsets.peers.on_input(cx, input),
             Component::Forward => self.forwarding.peers.on_input(cx, input),
             Component::Transaction => self.outbound.channels.peers.on_input(cx, input),
             Component::Producer => self.producer.peers.on_input(cx, input),

@@ -48,6 +48,7 @@
 //! **Shutdown.** [`Input::Shutdown`] requests a graceful stop. The core ends with [`Effect::Halt`] and accepts no step after it.
 
 mod disk;
+mod offset_query;
 
 use std::time::Duration;
 
@@ -70,6 +71,7 @@ use crate::work::{Job, JobResult, PreparedProduce, Received};
 
 pub use crate::event::CloseWhy;
 pub use disk::{DIRECT_ALIGNMENT, DiskDone, DiskError, DiskOp, DiskPriority, Entry, Name};
+pub use offset_query::{OffsetQuery, OffsetTarget};
 pub use trialog_wire::Parts;
 
 /// The frame limit of a connection that has not authenticated: 64 KiB.
@@ -108,6 +110,8 @@ pub enum Component {
     Controller,
     /// A broker's requests for the clocks of the others.
     Clock,
+    /// The group coordinator's requests for the offsets of partition leaders.
+    LeaderOffsets,
 }
 
 impl Component {
@@ -120,6 +124,7 @@ impl Component {
             | Component::Producer
             | Component::Share
             | Component::Clock
+            | Component::LeaderOffsets
             | Component::Remote => Channel::InterBroker,
             Component::Quorum | Component::Broker | Component::Forward => Channel::Controller,
             Component::Monitor => unreachable!("a probe has no security settings"),
@@ -142,6 +147,7 @@ impl Component {
             Component::Controller => Trigger::Controller,
             Component::Monitor => Trigger::Monitor,
             Component::Clock => Trigger::Clock,
+            Component::LeaderOffsets => Trigger::LeaderOffsets,
             Component::Quorum => Trigger::Quorum,
             Component::Api => Trigger::Requests,
             Component::Group => Trigger::Group,
@@ -334,6 +340,12 @@ pub enum Input {
     DriverMemory {
         /// Replaces the previous list. Where the core has a part of the same budget, both add up.
         budgets: Vec<BudgetUsage>,
+    },
+    /// A metrics scrape needs offsets that only the partitions' leaders have. The node requests
+    /// them, and keeps the results until the next such input. A driver may never send it.
+    OffsetQueries {
+        /// Replaces the previous queries. Each leader gets its own in this order.
+        queries: Vec<OffsetQuery>,
     },
     /// The following inputs are ready together. It has no effects.
     BeginBatch,

@@ -46,6 +46,8 @@ pub enum Trigger {
     Monitor,
     /// The requests for the clocks of other brokers.
     Clock,
+    /// The queries for the offsets of partition leaders.
+    LeaderOffsets,
 }
 
 /// A set of triggers.

@@ -17,6 +17,7 @@ mod invariants;
 mod leadership;
 mod ledger;
 mod load;
+mod log_starts;
 mod oversized;
 mod rejections;
 mod reserve;
@@ -37,7 +38,7 @@ use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_log::ReadId;
 use trialog_partition::{LocalLogs, Partition};
-use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex};
+use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, Uuid};
 use trialog_wire::{ErrorCode, Str};
 
 use committed::Committed;
@@ -53,8 +54,8 @@ pub use instrumentation::{Mark, Mutant};
 pub use rejections::{Blame, LimitReport, Rejections};
 pub use trace::{Cause, Trace, TraceEvent};
 pub use trialog_machine::{
-    ContextOf, CoordinatorContext, Footprint, Growth, GrowthKind, IdMap, LimitDecision, Machine,
-    Record, ReserveAccess, Timers, Usage, Waiter,
+    ContextOf, CoordinatorContext, Footprint, Growth, GrowthKind, IdMap, LimitDecision, LogStart,
+    LogStarts, Machine, Record, ReserveAccess, Timers, Usage, Waiter,
 };
 
 /// The most timers that a machine handles in one step.
@@ -88,6 +89,10 @@ pub struct Coordinator<M: Machine> {
     sibling_bytes: usize,
     /// Actions whose records are committed, with the partition and leader epoch of their machine.
     actions: VecDeque<((PartitionIndex, LeaderEpoch), M::Action)>,
+    /// At most one entry for each partition of the cluster.
+    log_starts: LogStarts,
+    /// The partitions whose log start a machine has requested, until the node takes them.
+    requested_log_starts: BTreeSet<(Uuid, i32)>,
     /// `None` while the state is below its limit.
     full: Option<Full>,
     /// Those at that limit.
@@ -167,6 +172,8 @@ impl<M: Machine> Coordinator<M> {
             ready_bytes: 0,
             sibling_bytes: 0,
             actions: VecDeque::new(),
+            log_starts: LogStarts::new(),
+            requested_log_starts: BTreeSet::new(),
             full: None,
             rejections: Rejections::default(),
             ids_generated: 0,
@@ -376,8 +383,11 @@ impl<M: Machine> Coordinator<M> {
         );
         ctx.chunks = cx.chunks;
         ctx.expiry = cx.expiry.known_for(cx.now.mono.since(shard.loaded_at));
+        ctx.log_starts = &self.log_starts;
         shard.machine.on_position(shard.end);
         act(&mut shard.machine, &mut ctx);
+        let requests_log_starts = !ctx.requested_log_starts.is_empty();
+        (self.requested_log_starts).extend(ctx.requested_log_starts.drain(..));
         for (id, bytes) in &ctx.unstored_bytes {
             shard.ledger.charge_unstored(id, *bytes);
         }
@@ -385,6 +395,9 @@ impl<M: Machine> Coordinator<M> {
             .push_decision(index, cause, &shard.machine, &mut ctx);
         let (write, replies) = ((ctx.records, ctx.producer), ctx.replies);
         let after_commit = (ctx.actions, ctx.audit);
+        if requests_log_starts {
+            cx.wake(Trigger::LeaderOffsets);
+        }
         match shard.next_timer() {
             Some(due) => self.timers.set(index, due),
             None => {
@@ -402,6 +415,9 @@ impl<M: Machine> Coordinator<M> {
         changed: &[Str],
         removed: &[Str],
     ) {
+        if !removed.is_empty() {
+            self.forget_deleted_log_starts(world.image);
+        }
         let all: Vec<PartitionIndex> = self.partitions().collect();
         if !all.is_empty() && !removed.is_empty() {
             self.trace

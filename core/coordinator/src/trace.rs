@@ -5,9 +5,9 @@
 
 use trialog_metadata::Image;
 use trialog_wire::Str;
-use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, ProducerId};
+use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, ProducerId, Uuid};
 
-use super::{Machine, Record, Waiter};
+use super::{LogStart, Machine, Record, Waiter};
 
 /// One event of a coordinator.
 #[derive(Clone, Debug)]
@@ -17,6 +17,8 @@ pub enum TraceEvent<M: Machine> {
     Metadata(Box<Image>),
     /// These topics were deleted.
     TopicsDeleted(Vec<Str>),
+    /// The leader of the partition with this topic id and index has reported its log start.
+    LogStart((Uuid, i32), LogStart),
     /// This node became the leader of a partition, and starts to load it.
     Elected {
         partition: PartitionIndex,

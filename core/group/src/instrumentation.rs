@@ -56,6 +56,9 @@ trialog_base::mutants! {
     ExpireOffsetsBeforeRecords,
     EvictRecentOffsets,
     ForgetEvictableAtLoad,
+    ExpireOffsetsByAgeAlone,
+    ExpireOffsetAtLogStart,
+    TrustLogStartOfFormerLeader,
 }
 
 trialog_base::marks! {

@@ -10,9 +10,9 @@ use trialog_base::io::Effects;
 use trialog_base::mutant::Mutants;
 use trialog_base::rng::Rng;
 use trialog_base::time::{Now, WallMs};
-use trialog_machine::{Record, Waiter};
+use trialog_machine::{LogStart, LogStarts, Record, Waiter};
 use trialog_metadata::{Delta, Image};
-use trialog_wire::ids::{LeaderEpoch, NodeId, ProducerId, RequestId, Uuid};
+use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, ProducerId, RequestId, Uuid};
 use trialog_wire::{PartitionRecord, RemoveTopicRecord, Str, TopicRecord};
 
 use super::{CoordinatorContext, Groups, Request, RequestContext, Response, Timer};
@@ -48,6 +48,9 @@ pub(super) struct Bench {
     pub(super) notes: Vec<String>,
     /// The calls to share coordinators.
     pub(super) calls: Vec<crate::share::StateCall>,
+    log_starts: LogStarts,
+    /// The requests for log starts that have no response yet.
+    pub(super) requested_log_starts: Vec<(Uuid, i32)>,
     /// The transactional records and markers, each with the length of `log` when it was written.
     transactional: Vec<(usize, Transactional)>,
     rng: Rng,
@@ -71,6 +74,8 @@ impl Bench {
             log: Vec::new(),
             notes: Vec::new(),
             calls: Vec::new(),
+            log_starts: LogStarts::new(),
+            requested_log_starts: Vec::new(),
             transactional: Vec::new(),
             rng: Rng::new([1; 32]),
             drawn: 0,
@@ -204,7 +209,9 @@ impl Bench {
             &self.rng,
             &mut self.drawn,
         );
+        ctx.log_starts = &self.log_starts;
         act(&mut self.groups, &mut ctx);
+        (self.requested_log_starts).append(&mut ctx.requested_log_starts);
         self.calls.append(&mut ctx.actions);
         let (records, replies) = (ctx.records, ctx.replies);
         self.log.extend(records);
@@ -217,6 +224,16 @@ impl Bench {
             assert_eq!(listed(&self.groups), listed(&self.replayed()), "replay");
         }
         replies
+    }
+
+    /// The leaders report that the requested logs start at `offset`.
+    pub(super) fn report_log_starts(&mut self, leader_epoch: i32, offset: i64) {
+        let start = LogStart {
+            leader_epoch: LeaderEpoch(leader_epoch),
+            offset: Offset(offset),
+        };
+        let requested = self.requested_log_starts.drain(..);
+        (self.log_starts).extend(requested.map(|partition| (partition, start)));
     }
 
     /// Applies a transactional record or marker.

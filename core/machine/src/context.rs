@@ -1,5 +1,6 @@
 //! The context of one call of a coordinator's state machine: its inputs, and the records, responses and actions that it produces.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 
 use bytes::Bytes;
@@ -13,7 +14,7 @@ use trialog_base::rng::{Purpose, Rng};
 use trialog_base::time::{ExpiryTime, Now};
 use trialog_metadata::Image;
 use trialog_wire::Str;
-use trialog_wire::ids::{ProducerId, RequestId, Uuid};
+use trialog_wire::ids::{LeaderEpoch, Offset, ProducerId, RequestId, Uuid};
 
 use super::{LimitDecision, ReserveAccess};
 
@@ -52,6 +53,18 @@ impl Record {
     }
 }
 
+/// A log start offset that a partition's leader has reported.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogStart {
+    /// The epoch of that leader.
+    pub leader_epoch: LeaderEpoch,
+    /// The first offset of its log.
+    pub offset: Offset,
+}
+
+/// The last reported log start of each partition, by topic id and index.
+pub type LogStarts = BTreeMap<(Uuid, i32), LogStart>;
+
 /// Borrowed for one call of a state machine. `R` is the machine's response type, and `A` its action type.
 ///
 /// The machine changes its state at once. The runtime appends `records` as one batch, and releases a response when everything appended before
@@ -70,6 +83,10 @@ pub struct CoordinatorContext<'a, R, A = Infallible> {
     pub mutants: &'a mut Mutants,
     /// Lowers the sizes of chunks; only the simulator sets any.
     pub chunks: ChunkLimits,
+    /// The log starts that earlier calls have requested.
+    pub log_starts: &'a LogStarts,
+    /// The partitions whose leaders the node must request a log start from, for a later call.
+    pub requested_log_starts: Vec<(Uuid, i32)>,
     /// For marks and notes only.
     pub out: &'a mut Effects,
     /// The records to append, in order.
@@ -112,6 +129,8 @@ impl<'a, R, A> CoordinatorContext<'a, R, A> {
             config,
             mutants,
             chunks: ChunkLimits::NONE,
+            log_starts: const { &LogStarts::new() },
+            requested_log_starts: Vec::new(),
             out,
             records: Vec::new(),
             replies: Vec::new(),

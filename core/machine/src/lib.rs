@@ -18,7 +18,7 @@ use trialog_metadata::Image;
 use trialog_wire::ids::{Offset, ProducerId};
 use trialog_wire::{ErrorCode, Str};
 
-pub use context::{CoordinatorContext, Record, Waiter};
+pub use context::{CoordinatorContext, LogStart, LogStarts, Record, Waiter};
 pub use growth::{Footprint, Growth, GrowthKind};
 pub use id_limits::{LimitDecision, ReserveAccess};
 pub use id_map::IdMap;

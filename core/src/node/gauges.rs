@@ -3,6 +3,7 @@
 //! The node keeps running between chunks, so a scan is not an atomic snapshot. Cursors are keys, so nothing is counted twice.
 
 mod budgets;
+mod lag;
 mod share;
 
 use std::collections::BTreeSet;
@@ -20,6 +21,7 @@ use trialog_wire::ids::{NodeId, Offset, PartitionIndex};
 
 use super::Node;
 use crate::api::memory_report::BudgetReport;
+pub use lag::OffsetGauges;
 pub use share::ShareGauges;
 
 /// Partitions, groups or offsets read by one call of [`Scan::advance`].
@@ -166,18 +168,6 @@ pub struct LeaderGauges {
     pub is_preferred: bool,
 }
 
-/// A committed offset.
-#[derive(Debug)]
-pub struct OffsetGauges {
-    /// The group, topic and partition.
-    pub key: OffsetKey,
-    /// The offset; -1 without a commit.
-    pub offset: i64,
-    /// The distance to the high watermark, without a commit from the log start. Known only if this
-    /// node has an in-sync replica of the partition.
-    pub lag: Option<i64>,
-}
-
 /// A scan in progress.
 #[derive(Debug)]
 pub struct Scan {
@@ -193,6 +183,8 @@ enum Cursor {
     Groups(PartitionIndex, Option<Str>),
     Offsets(PartitionIndex, OffsetKey),
     Share(share::Cursor),
+    /// After the leaders have responded: the next row of [`Gauges::offsets`] to complete.
+    Lags(usize),
     Done,
 }
 
@@ -275,6 +267,11 @@ impl Scan {
         matches!(self.cursor, Cursor::Done)
     }
 
+    /// Continues a scan that is done, with the results of [`Gauges::lag_queries`].
+    pub fn resume_with_lags(&mut self) {
+        self.cursor = Cursor::Lags(0);
+    }
+
     /// Reads the next chunk.
     pub fn advance(&mut self, node: &Node) {
         let mut budget = CHUNK;
@@ -323,6 +320,13 @@ impl Gauges {
                 .share
                 .read_next(node, &mut self.totals, cursor)
                 .map_or(Cursor::Done, Cursor::Share),
+            Cursor::Lags(index) => match self.offsets.get_mut(*index) {
+                Some(row) => {
+                    row.complete(node);
+                    Cursor::Lags(index + 1)
+                }
+                None => Cursor::Done,
+            },
             Cursor::Done => Cursor::Done,
         }
     }
@@ -347,15 +351,7 @@ impl Gauges {
     }
 
     fn add_offset(&mut self, node: &Node, key: &OffsetKey, offset: i64) {
-        let lag = local_offsets(node, &key.1, key.2).map(|(start, end)| {
-            let position = if offset < 0 { start.0 } else { offset };
-            (end.0 - position).max(0)
-        });
-        let row = OffsetGauges {
-            key: key.clone(),
-            offset,
-            lag,
-        };
+        let row = OffsetGauges::new(node, key.clone(), offset);
         self.totals.add_row(&mut self.offsets, &key.0, row);
     }
 
@@ -494,17 +490,4 @@ fn shard_after(node: &Node, last: PartitionIndex) -> Cursor {
     next.map_or(Cursor::Share(share::Cursor::START), |(index, ..)| {
         Cursor::Groups(index, None)
     })
-}
-
-/// The log start offset and the high watermark, if this node has an in-sync replica.
-fn local_offsets(node: &Node, topic: &str, index: i32) -> Option<(Offset, Offset)> {
-    let local = node
-        .partitions()
-        .find(node.image().topics.id(topic)?, PartitionIndex(index))?;
-    let is_in_sync = local
-        .assignment()
-        .isr
-        .contains(&NodeId(node.config().node_id()));
-    let start = node.store().log_start(local.log)?;
-    (local.is_open() && is_in_sync).then(|| (start, local.high_watermark()))
 }

@@ -100,6 +100,9 @@ impl Node {
                     self.coordinators.on_read(cx, read, outcome)
                 }
                 Component::Api => self.on_read(cx, read, Progress::Read(read, outcome)),
+                Component::LeaderOffsets => {
+                    (self.leader_offsets.searches()).on_read(cx, &logs!(self), outcome)
+                }
                 // The quorum, tiered storage and the followers have taken their reads above, and the log completes its own without an event.
                 Component::Quorum
                 | Component::Remote

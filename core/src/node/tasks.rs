@@ -76,7 +76,7 @@ const FINAL: Task = Task {
     ..SHORT
 };
 
-pub(super) const TASKS: [Task; 33] = [
+pub(super) const TASKS: [Task; 34] = [
     Task {
         name: "full and stalled disks",
         triggers: &[Storage, Quorum, Metadata],
@@ -282,6 +282,17 @@ pub(super) const TASKS: [Task; 33] = [
         timer: |node| node.coordinators.groups.next_wakeup(),
         on_timer: |node, cx| node.coordinators.groups.on_wakeup(cx, &mut logs!(node)),
         ..SHORT
+    },
+    Task {
+        name: "offsets of partition leaders",
+        triggers: &[Trigger::LeaderOffsets, Metadata, Phase],
+        run: Run::Repeat(|node, cx| {
+            node.is_ready()
+                && (node.leader_offsets).poll(cx, &mut logs!(node), &mut node.coordinators.groups)
+        }),
+        timer: |node| node.leader_offsets.peers.next_wakeup(),
+        on_timer: |node, cx| node.leader_offsets.peers.on_wakeup(cx),
+        ..CHUNKED
     },
     Task {
         name: "share partitions and the share coordinator",

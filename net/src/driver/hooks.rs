@@ -57,8 +57,9 @@ pub trait Observer: Send {
     fn synced(&mut self, elapsed: Duration);
 }
 
-/// Reads the machine between two steps. It delays every request, so it must be short.
-pub type Inspection<M> = Box<dyn FnOnce(&M) + Send>;
+/// Reads the machine between two steps. It delays every request, so it must be short. The
+/// machine gets the returned input, if any, before the next inspection.
+pub type Inspection<M> = Box<dyn FnOnce(&M) -> Option<Input> + Send>;
 
 /// The optional watchers of a machine.
 pub struct Hooks<M> {

@@ -279,8 +279,8 @@ impl<M: Machine> Driver<M> {
             if let Some(report) = self.memory.report(yielded, &self.clock) {
                 self.step(report);
             }
-            if let Some(inspect) = inspection {
-                inspect(&self.machine);
+            if let Some(input) = inspection.and_then(|inspect| inspect(&self.machine)) {
+                self.step(input);
             }
             if let Some(usage) = usage {
                 self.step(usage);

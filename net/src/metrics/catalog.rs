@@ -754,7 +754,7 @@ impl Snapshot {
         )?;
         out.gauges(
             "kafka_consumergroup_lag",
-            "High watermark minus committed offset, or minus the log start without a commit. Complete only with the recording rule.",
+            "High watermark minus committed offset, or minus the log start without a commit.",
             offsets
                 .iter()
                 .filter_map(|row| Some((offset_labels(row), row.lag?))),

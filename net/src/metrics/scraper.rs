@@ -1,4 +1,5 @@
 //! Runs one scrape: copies the counters, reads the node's gauges chunk by chunk, and encodes both.
+//! In between, it waits briefly for the offsets that only other brokers have.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,7 +7,9 @@ use std::time::Duration;
 use prometheus_client::encoding::text;
 use prometheus_client::registry::Registry;
 use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::time::{Instant, sleep};
 use trialog_core::config::Config;
+use trialog_core::io::{Input, OffsetQuery};
 use trialog_core::node::Node;
 use trialog_core::node::gauges::Scan;
 
@@ -18,6 +21,11 @@ use crate::platform;
 
 /// An event loop that runs no inspection for this long counts as hung.
 const INSPECTION_TIMEOUT: Duration = Duration::from_secs(10);
+/// A scrape waits this long for the leaders of partitions, and then does without their offsets.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The first pause between two checks for their responses. Each further one is twice as long.
+const LEADER_POLL_MIN: Duration = Duration::from_millis(1);
+const LEADER_POLL_MAX: Duration = Duration::from_millis(50);
 
 /// The metrics thread's access to the node.
 pub struct Scraper {
@@ -48,7 +56,10 @@ impl Scraper {
         read: impl FnOnce(&Node) -> T + Send + 'static,
     ) -> Option<T> {
         let (sender, result) = oneshot::channel();
-        let inspection: Inspection<Node> = Box::new(move |node| drop(sender.send(read(node))));
+        let inspection: Inspection<Node> = Box::new(move |node| {
+            drop(sender.send(read(node)));
+            None
+        });
         let round_trip = async {
             self.inspections.send(inspection).await.ok()?;
             result.await.ok()
@@ -62,16 +73,16 @@ impl Scraper {
     pub async fn scrape(&self) -> Option<String> {
         let mut load = Arc::clone(&self.load).lock_owned().await;
         let counters = self.counters.copy();
-        let (mut scan, thread) = self
+        let (scan, thread) = self
             .inspect(|node| (Scan::start(node), platform::current().thread_id()))
             .await?;
-        while !scan.is_done() {
-            scan = self
-                .inspect(|node| {
-                    scan.advance(node);
-                    scan
-                })
-                .await?;
+        let mut scan = self.finish(scan).await?;
+        let deadline = Instant::now() + LEADER_TIMEOUT;
+        let queries = scan.gauges.lag_queries();
+        if !queries.is_empty() {
+            self.query_leaders(queries, deadline).await?;
+            scan.resume_with_lags();
+            scan = self.finish(scan).await?;
         }
         let gauges = scan.gauges;
         // The copy is older than the scan, so a topic that only the copy has was deleted or moved away.
@@ -97,5 +108,31 @@ impl Scraper {
             text::encode(&mut body, &registry).ok().map(|()| body)
         };
         tokio::task::spawn_blocking(encode).await.ok()?
+    }
+
+    /// Advances `scan` until it is done.
+    async fn finish(&self, mut scan: Scan) -> Option<Scan> {
+        while !scan.is_done() {
+            scan = self
+                .inspect(|node| {
+                    scan.advance(node);
+                    scan
+                })
+                .await?;
+        }
+        Some(scan)
+    }
+
+    /// Passes `queries` to the node, and waits until it has their results or until `deadline`.
+    async fn query_leaders(&self, queries: Vec<OffsetQuery>, deadline: Instant) -> Option<()> {
+        let submit: Inspection<Node> = Box::new(|_| Some(Input::OffsetQueries { queries }));
+        let sent = tokio::time::timeout(INSPECTION_TIMEOUT, self.inspections.send(submit));
+        sent.await.ok()?.ok()?;
+        let mut pause = LEADER_POLL_MIN;
+        while self.inspect(Node::has_open_offset_queries).await? && Instant::now() < deadline {
+            sleep(pause).await;
+            pause = (pause * 2).min(LEADER_POLL_MAX);
+        }
+        Some(())
     }
 }

@@ -11,7 +11,7 @@ use trialog_core::config::memory::{Budget, BudgetUsage};
 use trialog_core::ids::{ConnId, DirId, LeaderEpoch, ListenerId, Offset, ProducerId, Uuid};
 use trialog_core::io::{
     Boot, CloseReason, Component, ConnectError, DiskDone, DiskError, Entry, Input, JournalDirBoot,
-    ListenerBoot, LogDirBoot, Name, Token,
+    ListenerBoot, LogDirBoot, Name, OffsetQuery, OffsetTarget, Token,
 };
 use trialog_core::object::{ObjectDone, ObjectError};
 use trialog_core::sasl::{Outcome, Secret};
@@ -512,6 +512,7 @@ structures! {
     LogDirBoot { dir, path, fingerprint, created_ns, copied }
     ListenerBoot { name, host, port }
     BudgetUsage { budget, limit_bytes, used_bytes, waiting, waiting_since }
+    OffsetQuery { target, topic, partition }
     Token { component, slot, generation }
     ValidBatch { header, body, log_append_time, marker }
     RecordsSummary { min_timestamp, has_keys }
@@ -552,6 +553,12 @@ enums! {
         13 => Monitor {}
         14 => Controller {}
         15 => Clock {}
+        16 => LeaderOffsets {}
+    }
+    OffsetTarget {
+        0 => LogStart {}
+        1 => HighWatermark {}
+        2 => NextRecord { 0: from }
     }
     Reason {
         0 => DeadBroker {}
@@ -590,6 +597,7 @@ enums! {
         17 => Object { token: token, result: result }
         18 => DriverMemory { budgets: budgets }
         19 => HalfClosed { conn: conn }
+        20 => OffsetQueries { queries: queries }
     }
     ObjectDone {
         0 => Done {}

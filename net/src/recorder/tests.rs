@@ -175,6 +175,7 @@ impl Machine for Store {
             Input::Disk { .. }
             | Input::DiskUsage { .. }
             | Input::DriverMemory { .. }
+            | Input::OffsetQueries { .. }
             | Input::Object { .. }
             | Input::Produce { .. }
             | Input::BeginBatch

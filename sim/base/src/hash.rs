@@ -165,6 +165,7 @@ impl RollingHash {
             }
             Input::DiskUsage { .. }
             | Input::DriverMemory { .. }
+            | Input::OffsetQueries { .. }
             | Input::Produce { .. }
             | Input::HalfClosed { .. }
             | Input::BeginBatch

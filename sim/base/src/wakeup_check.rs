@@ -40,6 +40,7 @@ impl InputKind {
             | Input::Shutdown
             | Input::DiskUsage { .. }
             | Input::DriverMemory { .. }
+            | Input::OffsetQueries { .. }
             | Input::Object { .. } => 9,
             Input::BeginBatch | Input::EndBatch => 10,
         })

@@ -1,7 +1,8 @@
 //! The properties that a seed draws, and the actions of members, admins and faults.
 
+use trialog_core::coordinator::LogStart;
 use trialog_core::group::{Groups, Request, RequestContext};
-use trialog_core::ids::{ProducerId, Uuid};
+use trialog_core::ids::{Offset, ProducerId, Uuid};
 use trialog_core::metadata::Resource;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::message;
@@ -168,12 +169,64 @@ impl World {
 
     fn sleep(&mut self, _: usize) -> Checked {
         if self.has_long_pauses && self.draws().one_in(3) {
-            return self.coordinator.pass_time(16 * DAY_MS);
+            self.coordinator.pass_time(16 * DAY_MS)?;
+            self.report_log_starts()?;
+            return self.coordinator.pass_time(3 * DAY_MS);
         }
         let max_ms = self
             .draws()
             .pick(&[2_000, 2_000, 5_000, 5_000, 15_000, 100_000]);
         self.coordinator.pass_time(max_ms)
+    }
+
+    /// Most leaders report the requested log starts, often at or just above a committed offset.
+    /// Some are replaced right afterwards.
+    fn report_log_starts(&mut self) -> Checked {
+        for (topic_id, partition_id) in self.coordinator.take_requested_log_starts() {
+            let topics = &self.coordinator.image().topics;
+            let partition = topics.partition(topic_id, partition_id);
+            let Some((topic, partition)) = topics.by_id(topic_id).zip(partition) else {
+                continue;
+            };
+            let (name, leader_epoch) = (topic.name.clone(), partition.leader_epoch);
+            if self.draws().one_in(5) {
+                continue;
+            }
+            let committed = self.last_commit(&name, partition_id).unwrap_or(0);
+            let offset = Offset(self.draws().pick(&[0, committed, committed + 1, 1_000]));
+            (self.coordinator.runtime)
+                .note(format_args!("{name}-{partition_id} starts at {offset}"));
+            let start = LogStart {
+                leader_epoch,
+                offset,
+            };
+            (self.coordinator).report_log_start((topic_id, partition_id), start);
+            if self.draws().one_in(4) {
+                (self.coordinator.runtime)
+                    .note(format_args!("{name}-{partition_id} has a new leader epoch"));
+                let record = message!(PartitionChangeRecord {
+                    topic_id,
+                    partition_id,
+                    leader: 1
+                });
+                (self.coordinator).change_metadata(None, vec![record.into()])?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The last offset that a client has tried to commit in a partition.
+    fn last_commit(&self, name: &str, index: i32) -> Option<i64> {
+        self.sent.iter().rev().find_map(|(.., request)| {
+            let (Request::OffsetCommit(commit) | Request::TxnOffsetCommit { commit, .. }) = request
+            else {
+                return None;
+            };
+            let topic = commit.topics.iter().find(|topic| *topic.name == *name)?;
+            let mut partitions = topic.partitions.iter();
+            let partition = partitions.find(|partition| partition.partition_index == index)?;
+            Some(partition.committed_offset)
+        })
     }
 
     fn restart(&mut self, client: usize) -> Checked {

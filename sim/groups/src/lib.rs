@@ -9,6 +9,7 @@
 //! name the wrong protocol.
 //!
 //! In a quarter of the seeds, `offsets.retention.minutes` is unset and all members pause for days.
+//! The leaders of their partitions then report log starts around the committed offsets, or fail to.
 //!
 //! In half of the seeds, the log begins with a group whose generation or epoch is large. The log may
 //! be compacted in the middle of a load.

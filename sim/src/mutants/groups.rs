@@ -126,4 +126,13 @@ bank! {
 
     /// After a failover, a coordinator at its limit rejects a new group instead of evicting one that Kafka would have expired.
     ForgetEvictableAtLoad: on groups [GroupModel],
+
+    /// An offset expires with the retention of its topic although newer records follow it, so a job that runs late skips them.
+    ExpireOffsetsByAgeAlone: on groups [GroupModel],
+
+    /// An offset that equals the log start expires, so its group skips the records that arrive in an emptied partition.
+    ExpireOffsetAtLogStart: on groups [GroupModel],
+
+    /// An offset expires by the log start of a former leader, although the log may start earlier now.
+    TrustLogStartOfFormerLeader: on groups [GroupModel],
 }

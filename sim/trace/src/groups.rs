@@ -66,6 +66,7 @@ impl Groups {
             }
             TraceEvent::Metadata(_)
             | TraceEvent::TopicsDeleted(_)
+            | TraceEvent::LogStart(..)
             | TraceEvent::StateFull(_)
             | TraceEvent::Appended { .. }
             | TraceEvent::Marker { .. }

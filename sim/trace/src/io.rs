@@ -34,6 +34,7 @@ pub fn input(input: &Input) -> String {
         | Input::Closed { .. }
         | Input::DiskUsage { .. }
         | Input::DriverMemory { .. }
+        | Input::OffsetQueries { .. }
         | Input::Object { .. }
         | Input::BeginBatch
         | Input::EndBatch

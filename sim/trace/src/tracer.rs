@@ -196,6 +196,7 @@ impl Tracer {
             | Input::Worked { .. }
             | Input::DiskUsage { .. }
             | Input::DriverMemory { .. }
+            | Input::OffsetQueries { .. }
             | Input::Object { .. }
             | Input::BeginBatch
             | Input::EndBatch

@@ -274,6 +274,7 @@ impl Machine for Script {
             Input::Wakeup
             | Input::DiskUsage { .. }
             | Input::DriverMemory { .. }
+            | Input::OffsetQueries { .. }
             | Input::Object { .. }
             | Input::BeginBatch
             | Input::EndBatch => {}

@@ -255,6 +255,38 @@ fn a_lone_node_holds_back_a_jump_until_it_restarts() {
 
 #[test]
 #[ignore = "needs faketime"]
+fn a_weekly_job_that_runs_late_resumes_at_its_offsets() {
+    let clock = FakeClock::new();
+    let mut cluster =
+        Cluster::start_with(Kind::Trialog, &FREQUENT_CHECKS, |setup| clock.attach(setup));
+    let cli = cluster.cli();
+    // Each coordinator must request two of the log starts from other brokers.
+    cli.text("topic create jobs -p 3 -r 1");
+    for partition in 0..3 {
+        cli.pipe(&format!("produce jobs -p {partition}"), "read\n");
+    }
+    // Both are in one partition of the offsets topic, so each check covers both.
+    cli.text("group reset a --to end --topic jobs");
+    cli.text("group reset d --to start --topic jobs");
+
+    cluster.kill_all();
+    clock.set("+8d");
+    cluster.start_all();
+    cli.await_health();
+    until("the offsets below the log starts expire", || {
+        let groups = cli.json("group list");
+        groups.as_array().is_some_and(|groups| groups.len() < 2)
+    });
+    let partitions = cli.json("group describe a")["partitions"].clone();
+    for partition in 0..3 {
+        assert_eq!(partitions[partition]["committed_offset"], 1, "{partitions}");
+        cli.pipe(&format!("produce jobs -p {partition}"), "unread\n");
+    }
+    assert_eq!(cli.text("consume jobs --group a -e"), "unread\n".repeat(3));
+}
+
+#[test]
+#[ignore = "needs faketime"]
 fn offsets_stay_with_their_topic_until_a_limit_needs_their_space() {
     let clock = FakeClock::new();
     let setup = Setup::temporary(Kind::Trialog)
@@ -263,9 +295,10 @@ fn offsets_stay_with_their_topic_until_a_limit_needs_their_space() {
     let mut broker = clock.attach(setup).format_and_start();
     let cli = broker.cli();
     cli.text("topic create week -p 1");
+    cli.pipe("produce week", "expires\n");
     cli.text("topic create month -p 1 -X retention.ms=2592000000");
     cli.pipe("produce month", "read\nbacklog\n");
-    cli.text("group reset weekly --to end --topic week");
+    cli.text("group reset weekly --to start --topic week");
     for group in ["paused", "abandoned"] {
         cli.text(&format!("group reset {group} --to 1 --topic month"));
     }
@@ -273,7 +306,7 @@ fn offsets_stay_with_their_topic_until_a_limit_needs_their_space() {
 
     clock.set("+8d");
     broker.restart();
-    until("Kafka's rule applies", || {
+    until("the offset below the log start expires", || {
         has_group("paused") && !has_group("weekly")
     });
     assert_eq!(cli.text("consume month --group paused -n 1"), "backlog\n");

@@ -10,6 +10,7 @@ mod defaults;
 mod groups;
 mod groups_faults;
 mod healing;
+mod lag;
 mod rebalance;
 mod record_ages;
 mod replication;

@@ -154,7 +154,7 @@ fn every_query_returns_data_and_a_killed_node_fires_alerts() {
         cli.pipe(&format!("produce single -p {partition}"), "a\nb\n");
     }
     cli.text("consume single -n 1 -g \"\\\n\x1b");
-    // The coordinator replicates one of the three partitions. The recording rule adds the other two.
+    // The coordinator replicates one of the three partitions. The recording rule duplicates none.
     prometheus.expect(r#"sum(kafka_consumergroup_lag{consumergroup="\"\\\n\\u{1b}"}) == 5 and count(kafka_consumergroup_lag) == 3"#);
     // The same holds for partitions without a commit.
     cli.text("topic alter single --partitions 6");

@@ -3,7 +3,8 @@
 //! One scan does all of this. It runs in chunks, so that each step is short however many offsets there are.
 //!
 //! Unless `offsets.retention.minutes` is set, an offset stays for at least the retention of its
-//! topic. Otherwise a group that pauses would skip records that still exist.
+//! topic, and then until it is below the log start. Otherwise a group that pauses would skip
+//! records that still exist.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -20,7 +21,7 @@ use trialog_wire::Str;
 
 use super::super::{CoordinatorContext, Group, Groups, Timer};
 use super::eviction::Evictable;
-use super::{Committed, NO_EXPIRY, Offsets, key};
+use super::{Committed, NO_EXPIRY, Offsets, key, log_start};
 use crate::instrumentation::{Mark, Mutant};
 
 /// How many offsets, topics and groups one step examines.
@@ -71,7 +72,7 @@ struct Scan {
     /// the same name, and are kept.
     deleted: BTreeMap<Str, u64>,
     cursor: Cursor,
-    /// The groups so far with offsets that only the retention of their topic keeps.
+    /// The groups so far with offsets that Kafka would have expired.
     evictable: Evictable,
 }
 
@@ -95,9 +96,11 @@ impl Default for Cursor {
 struct Found {
     /// The topics and partitions whose offsets must be deleted.
     to_delete: Vec<(Str, i32)>,
+    /// Those whose time is up, each with the start of its retention. The log start decides.
+    outlived: Vec<(Str, i32, i64)>,
     /// The last topic and partition that were scanned, if there may be more.
     resume_after: Option<(Str, i32)>,
-    /// The latest start of retention among the offsets that only their topic's retention keeps.
+    /// The latest start of retention among the kept offsets that Kafka would have expired.
     evictable_since_ms: Option<i64>,
 }
 
@@ -265,9 +268,10 @@ impl Groups {
                     => let is_read = false);
                 (!is_read).then(|| (start, topic_retention_ms(ctx.config, ctx.image, topic)))
             };
-            let found =
+            let mut found =
                 self.offsets
                     .scan_group((retention, start), scan, &name, after, &mut budget);
+            self.offsets.compare_with_log_starts(ctx, &name, &mut found);
             mutate!(ctx.mutants, Mutant::ExpireOffsetsBeforeRecords
                 if found.evictable_since_ms.is_some()
                 => self.evict(ctx, &name));
@@ -383,11 +387,15 @@ impl Offsets {
             let is_open = || self.has_open_transaction(name, topic, index);
             let is_due = rule.has_expired(committed, retention) && !is_open();
             let extended = retention.at_least(rule.topic_retention_ms);
-            if rule.is_deleted(committed) || is_due && rule.has_expired(committed, extended) {
+            if rule.is_deleted(committed) {
                 found.to_delete.push((topic.clone(), index));
-            } else if is_due {
-                let since_ms = rule.start.map(|start| start.time_ms(committed));
-                found.evictable_since_ms = found.evictable_since_ms.max(since_ms);
+            } else if is_due && let Some(start) = rule.start {
+                let since_ms = start.time_ms(committed);
+                if rule.has_expired(committed, extended) {
+                    found.outlived.push((topic.clone(), index, since_ms));
+                } else {
+                    found.evictable_since_ms = found.evictable_since_ms.max(Some(since_ms));
+                }
             }
             seen += 1;
             if seen == *budget {
@@ -397,6 +405,18 @@ impl Offsets {
         // The group itself costs one unit.
         *budget = budget.saturating_sub(seen + 1);
         found
+    }
+
+    /// Decides for each of the outlived offsets of the group `name` whether it is deleted.
+    fn compare_with_log_starts(&self, ctx: &mut CoordinatorContext, name: &Str, found: &mut Found) {
+        for (topic, index, since_ms) in mem::take(&mut found.outlived) {
+            let committed = self.committed.get(name, &topic, index);
+            if committed.is_some_and(|committed| log_start::keeps(ctx, &topic, index, committed)) {
+                found.evictable_since_ms = found.evictable_since_ms.max(Some(since_ms));
+            } else {
+                found.to_delete.push((topic, index));
+            }
+        }
     }
 
     /// A group's offsets after `after`, each with the rule for its topic. A topic whose offsets are all kept yields only one.

@@ -7,6 +7,7 @@ mod eviction;
 mod expiry;
 mod fetch;
 mod footprint;
+mod log_start;
 mod resets;
 #[cfg(test)]
 pub(super) mod tests;

@@ -83,6 +83,7 @@ impl ShareGauges {
                         key: (key.group.clone(), topic.name.clone(), key.partition),
                         offset,
                         lag: None,
+                        topic_id: Some(topic.id),
                     };
                     totals.add_row(&mut self.offsets, &key.group, row);
                 }

@@ -155,6 +155,7 @@ impl Redactor {
             | Input::HalfClosed { .. }
             | Input::DiskUsage { .. }
             | Input::DriverMemory { .. }
+            | Input::OffsetQueries { .. }
             | Input::BeginBatch
             | Input::EndBatch
             | Input::Wakeup

@@ -4,14 +4,14 @@
 mod brief;
 mod log;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use trialog_core::config::Config;
 use trialog_core::coordinator::{
-    Cause, ContextOf, CoordinatorContext, Machine, Record, TraceEvent, Waiter,
+    Cause, ContextOf, CoordinatorContext, LogStart, LogStarts, Machine, Record, TraceEvent, Waiter,
 };
-use trialog_core::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, ProducerId, RequestId};
+use trialog_core::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, ProducerId, RequestId, Uuid};
 use trialog_core::metadata::{Delta, Image};
 use trialog_core::time::{Instant, Now};
 use trialog_core::wire::{MetadataRecord, Str};
@@ -62,6 +62,8 @@ pub struct Coordinator<M: Machine, C> {
     responses: Vec<(Waiter, M::Response)>,
     /// The actions of the current coordinator that have not ended.
     actions: Vec<M::Action>,
+    log_starts: LogStarts,
+    requested_log_starts: BTreeSet<(Uuid, i32)>,
     ids_generated: u64,
     requests: u64,
     /// Under a trace, the index of each request's note, by the request's number.
@@ -91,6 +93,8 @@ impl<M: Machine, C: Checker<M>> Coordinator<M, C> {
             events: Vec::new(),
             responses: Vec::new(),
             actions: Vec::new(),
+            log_starts: LogStarts::new(),
+            requested_log_starts: BTreeSet::new(),
             ids_generated: 0,
             requests: 0,
             request_notes: BTreeMap::new(),
@@ -227,6 +231,18 @@ impl<M: Machine, C: Checker<M>> Coordinator<M, C> {
         }
     }
 
+    /// The topic id and index of each partition whose log start the machine has requested since
+    /// the last call.
+    pub fn take_requested_log_starts(&mut self) -> BTreeSet<(Uuid, i32)> {
+        std::mem::take(&mut self.requested_log_starts)
+    }
+
+    /// The leader of `partition` reports its log start.
+    pub fn report_log_start(&mut self, partition: (Uuid, i32), start: LogStart) {
+        self.log_starts.insert(partition, start);
+        self.events.push(TraceEvent::LogStart(partition, start));
+    }
+
     /// Sets the level of a feature.
     pub fn set_feature(&mut self, name: &'static str, feature_level: i16) -> Checked {
         self.runtime.note(format_args!("{name} is {feature_level}"));
@@ -356,7 +372,9 @@ impl<M: Machine, C: Checker<M>> Coordinator<M, C> {
                 &mut self.ids_generated,
             );
             ctx.chunks = cx.chunks;
+            ctx.log_starts = &self.log_starts;
             call(&mut self.machine, &self.committed, &mut ctx);
+            (self.requested_log_starts).extend(ctx.requested_log_starts.drain(..));
             if !ctx.mutants.is_any_enabled() {
                 self.machine.check();
             }

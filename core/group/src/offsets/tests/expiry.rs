@@ -124,7 +124,7 @@ fn daily(properties: &[(&str, &str)]) -> Bench {
 }
 
 #[test]
-fn offsets_stay_for_seven_days_or_the_retention_of_their_topic() {
+fn offsets_below_the_log_start_stay_for_seven_days_or_the_retention_of_their_topic() {
     for (property, days) in [
         (("log.retention.hours", "24"), Some(7)),
         (("log.retention.hours", "720"), Some(30)),
@@ -136,10 +136,38 @@ fn offsets_stay_for_seven_days_or_the_retention_of_their_topic() {
         commit(&mut bench, "readers", &[("orders", 0, 5)]);
         let expiry = (1..=40).find(|_| {
             bench.pass(DAY);
+            bench.report_log_starts(0, 6);
             all(&mut bench, "readers").is_empty()
         });
-        assert_eq!(expiry, days, "{property:?}");
+        // One check requests the log start, and the next one decides.
+        assert_eq!(expiry, days.map(|days| days + 1), "{property:?}");
     }
+}
+
+#[test]
+fn an_offset_stays_until_the_current_leader_reports_a_log_start_above_it() {
+    let mut bench = daily(&[]);
+    commit(&mut bench, "readers", &[("orders", 0, 5)]);
+    bench.pass(6 * DAY);
+    assert_eq!(bench.requested_log_starts, []);
+    bench.pass(30 * DAY);
+    for (leader_epoch, start, offsets) in [(0, 0, 1), (0, 5, 1), (-1, 6, 1), (0, 6, 0)] {
+        bench.report_log_starts(leader_epoch, start);
+        bench.pass(DAY);
+        let left = all(&mut bench, "readers");
+        assert_eq!(left.len(), offsets, "{start} in epoch {leader_epoch}");
+    }
+    assert_eq!(bench.requested_log_starts, []);
+}
+
+#[test]
+fn an_offset_that_only_the_log_start_keeps_can_be_evicted() {
+    let mut bench = daily(&[]);
+    commit(&mut bench, "readers", &[("orders", 0, 5)]);
+    bench.pass(8 * DAY);
+    assert_eq!(all(&mut bench, "readers"), ["orders-0 at 5"]);
+    bench.step(|groups, ctx| groups.evict_oldest_group(ctx));
+    assert!(all(&mut bench, "readers").is_empty());
 }
 
 #[test]

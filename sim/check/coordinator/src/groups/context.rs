@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use trialog_core::config::{BrokerKey, Config};
-use trialog_core::coordinator::{Record, Waiter};
+use trialog_core::coordinator::{LogStarts, Record, Waiter};
 use trialog_core::group::Response;
 use trialog_core::metadata::{Image, Resource};
 use trialog_core::time::{ExpiryTime, Instant, Now};
@@ -31,6 +31,8 @@ pub(super) struct Context<'a> {
     pub expiry: ExpiryTime,
     pub image: &'a Image,
     pub config: &'a Config,
+    /// What the leaders of partitions have reported to this node.
+    pub log_starts: &'a LogStarts,
     pub decision: Decision<'a>,
     /// The group that the model is working on.
     pub group: Str,
@@ -60,6 +62,7 @@ impl<'a> Context<'a> {
             expiry,
             image,
             config,
+            log_starts: const { &LogStarts::new() },
             decision: Decision::default(),
             group: Str::EMPTY,
             is_at_limit: false,

@@ -28,7 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::config::Config;
 use trialog_core::config::limits::Limit;
-use trialog_core::coordinator::{Cause, TraceEvent, Waiter};
+use trialog_core::coordinator::{Cause, LogStarts, TraceEvent, Waiter};
 use trialog_core::group::{Groups, Request, RequestContext, Response};
 use trialog_core::ids::{LeaderEpoch, LogId, Offset, PartitionIndex};
 use trialog_core::io::{Effect, Input};
@@ -83,6 +83,7 @@ type Histories = BTreeMap<PartitionIndex, History>;
 struct NodeModel {
     incarnation: u64,
     image: Image,
+    log_starts: LogStarts,
     shards: BTreeMap<PartitionIndex, Shard>,
     open: BTreeMap<Waiter, OpenRequest>,
     translations: Translations,
@@ -282,6 +283,7 @@ impl NodeModel {
                 self.image = *image;
             }
             TraceEvent::TopicsDeleted(names) => self.topics_deleted(&names),
+            TraceEvent::LogStart(partition, start) => _ = self.log_starts.insert(partition, start),
             TraceEvent::Elected {
                 partition,
                 log,
@@ -539,6 +541,7 @@ impl NodeModel {
         let mut cx = Context {
             decision,
             has_reserve: self.has_reserve,
+            log_starts: &self.log_starts,
             ..Context::new(step.now, step.expiry, &self.image, step.config())
         };
         let arrived = self.arrived.take().filter(|_| cause == Cause::Request);

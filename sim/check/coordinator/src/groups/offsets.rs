@@ -258,6 +258,7 @@ impl Group {
             let since_ms = empty_since_ms.unwrap_or(offset.committed_at_ms);
             let default_ms = since_ms.saturating_add(rule.retention_ms(cx, topic));
             cx.expiry.ms() >= offset.expires_at_ms.unwrap_or(default_ms)
+                && !rule.is_resumable(cx, key, offset)
                 && !is_subscribed(&self.kind, topic)
                 && !self.pending.iter().any(|pending| pending.key == **key)
         });
@@ -270,13 +271,31 @@ impl Group {
 pub(super) enum Expiry {
     /// After `offsets.retention.minutes`. It applies at a limit.
     Kafka,
-    /// Unless that is set, also not before the records of their topic.
+    /// Unless that is set, also not before their topic's retention, and only below the log start.
     WithTopic,
 }
 
 impl Expiry {
     pub(super) fn is_extended(cx: &Context) -> bool {
         !cx.config.set().contains_key("offsets.retention.minutes")
+    }
+
+    /// Whether the offset must stay because its group may still get records from there. Only the
+    /// report of the partition's current leader shows that it cannot.
+    fn is_resumable(self, cx: &Context, (name, index): &(Str, i32), offset: &StoredOffset) -> bool {
+        let is_default =
+            self == Expiry::WithTopic && Expiry::is_extended(cx) && offset.expires_at_ms.is_none();
+        let topic = cx.image.topics.by_name(name);
+        let topic = topic.filter(|topic| is_default && topic.id == offset.topic_id);
+        let Some(partition) = topic.and_then(|topic| topic.partitions.get(index)) else {
+            return false;
+        };
+        match cx.log_starts.get(&(offset.topic_id, *index)) {
+            Some(start) if start.leader_epoch == partition.leader_epoch => {
+                start.offset.0 <= offset.value.0
+            }
+            Some(_) | None => true,
+        }
     }
 
     fn retention_ms(self, cx: &Context, topic: &Str) -> i64 {
