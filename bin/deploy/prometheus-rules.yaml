@@ -244,6 +244,15 @@ groups:
           summary: "Group {{ $labels.consumergroup }} is {{ $value }} records behind in {{ $labels.topic }}."
           description: "`trialog group describe` shows its members and partitions."
 
+      # Keep the threshold above the commit interval of your consumers.
+      - alert: TrialogConsumerStuck
+        expr: trialog_group_stuck_seconds > 300
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.consumergroup }} has been stuck at a record for {{ $value | humanizeDuration }}."
+          description: "`trialog group describe` names the partition and its member. Check that consumer's log."
+
       - alert: TrialogMetricsOmitted
         expr: trialog_metrics_omitted > 0
         for: 15m

@@ -30,8 +30,11 @@ pub struct Args {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// List the groups, with their total lag.
-    List,
+    /// List the groups, with their total lag and whether they are stuck.
+    List {
+        #[command(flatten)]
+        stuck_after: StuckAfter,
+    },
     /// Show the members of groups, their lag in each partition, and whether they are stuck.
     Describe {
         #[arg(required = true, value_name = "GROUP", value_parser = name)]
@@ -56,6 +59,8 @@ struct Summary {
     r#type: String,
     state: String,
     lag: Option<i64>,
+    #[serde(flatten)]
+    stuck: stuck::Verdict,
 }
 
 #[derive(Serialize)]
@@ -65,8 +70,6 @@ struct Description {
     assignor: String,
     members: Vec<Member>,
     partitions: Vec<Partition>,
-    #[serde(flatten)]
-    stuck: stuck::Verdict,
 }
 
 #[derive(Serialize)]
@@ -93,17 +96,20 @@ struct Partition {
 pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
     let client = &mut options.connect()?;
     match command {
-        Command::List => options.print(&list(client)?, |groups| {
-            let rows = groups.iter().map(|row| {
-                [
-                    row.group.clone(),
-                    row.r#type.clone(),
-                    row.state.clone(),
-                    or_dash(row.lag),
-                ]
-            });
-            table(["group", "type", "state", "lag"], rows)
-        }),
+        Command::List { stuck_after } => {
+            options.print(&list(client, stuck_after.time)?, |groups| {
+                let rows = groups.iter().map(|row| {
+                    [
+                        row.group.clone(),
+                        row.r#type.clone(),
+                        row.state.clone(),
+                        or_dash(row.lag),
+                        row.stuck.word().to_owned(),
+                    ]
+                });
+                table(["group", "type", "state", "lag", "stuck"], rows)
+            })
+        }
         Command::Describe {
             groups: ids,
             stuck_after,
@@ -150,7 +156,7 @@ fn existing(client: &mut Client, group: &Str) -> Result<groups::Description, Fai
     })
 }
 
-fn list(client: &mut Client) -> Result<Vec<Summary>, Failure> {
+fn list(client: &mut Client, stuck_after: Duration) -> Result<Vec<Summary>, Failure> {
     let listed = groups::list(client)?;
     let mut all = Vec::new();
     for group in &listed {
@@ -173,6 +179,7 @@ fn list(client: &mut Client) -> Result<Vec<Summary>, Failure> {
         r#type: groups::type_of(group),
         state: group.group_state.to_string(),
         lag: progress.total(|key| progress.lag(key, &starts, &ends)),
+        stuck: stuck::find(client, &group.group_id, progress, &ends, stuck_after),
     });
     Ok(summaries.collect())
 }
@@ -216,11 +223,11 @@ fn describe(client: &mut Client, id: &Str, stuck_after: Duration) -> Result<Desc
             r#type: group.group_type.to_owned(),
             state: group.state.to_string(),
             lag: progress.total(|key| progress.lag(key, &starts, &ends)),
+            stuck: stuck::find(client, id, &progress, &ends, stuck_after),
         },
         assignor: group.assignor.to_string(),
         members: members.collect(),
         partitions: partitions.collect(),
-        stuck: stuck::find(client, id, &progress, &ends, stuck_after),
     })
 }
 
@@ -246,6 +253,7 @@ impl Description {
             r#type,
             state,
             lag,
+            stuck,
         } = &self.summary;
         let mut sections = vec![format!(
             "Group: {}\nType: {}\nState: {}\nLag: {}",
@@ -254,7 +262,7 @@ impl Description {
             plain(state),
             or_dash(*lag)
         )];
-        if let Some(verdict) = self.stuck.text() {
+        if let Some(verdict) = stuck.text() {
             sections[0] += &format!("\nStuck: {verdict}");
         }
         if !self.partitions.is_empty() {

@@ -39,6 +39,13 @@ impl Groups {
         self.offsets.has_committed(group, topic, partition)
     }
 
+    /// Whether `group` has a member that is subscribed to `topic`.
+    #[must_use]
+    pub fn is_consuming(&self, group: &str, topic: &str) -> bool {
+        let group = self.groups.get(group);
+        group.is_some_and(|group| !group.is_empty() && group.is_subscribed_to(topic))
+    }
+
     /// When `group` last rebalanced, if that is known.
     #[must_use]
     pub fn assigned_at(&self, group: &str) -> Option<WallMs> {

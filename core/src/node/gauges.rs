@@ -5,6 +5,7 @@
 mod budgets;
 mod lag;
 mod share;
+mod stuck;
 
 use std::collections::BTreeSet;
 
@@ -23,6 +24,7 @@ use super::Node;
 use crate::api::memory_report::BudgetReport;
 pub use lag::OffsetGauges;
 pub use share::ShareGauges;
+pub use stuck::StuckGroups;
 
 /// Partitions, groups or offsets read by one call of [`Scan::advance`].
 const CHUNK: usize = 256;
@@ -306,10 +308,11 @@ impl Gauges {
                 None => Cursor::Offsets(*index, (Str::EMPTY, Str::EMPTY, -1)),
             },
             Cursor::Offsets(index, last) => {
-                match shard(node, *index).and_then(|groups| groups.offsets_after(last).next()) {
-                    Some((key, offset)) => {
+                let groups = shard(node, *index);
+                match groups.and_then(|groups| Some((groups, groups.offsets_after(last).next()?))) {
+                    Some((groups, (key, offset))) => {
                         if !self.uncommitted.contains(&key) {
-                            self.add_offset(node, &key, offset);
+                            self.add_offset(node, groups, &key, offset);
                         }
                         Cursor::Offsets(*index, key)
                     }
@@ -340,7 +343,7 @@ impl Gauges {
             for index in topic.partitions.keys() {
                 if !groups.has_offset(id, &topic.name, *index) {
                     let key = (id.clone(), topic.name.clone(), *index);
-                    self.add_offset(node, &key, -1);
+                    self.add_offset(node, groups, &key, -1);
                     if self.offsets.last().is_some_and(|row| row.key == key) {
                         self.uncommitted.insert(key);
                     }
@@ -350,8 +353,8 @@ impl Gauges {
         examined
     }
 
-    fn add_offset(&mut self, node: &Node, key: &OffsetKey, offset: i64) {
-        let row = OffsetGauges::new(node, key.clone(), offset);
+    fn add_offset(&mut self, node: &Node, groups: &Groups, key: &OffsetKey, offset: i64) {
+        let row = OffsetGauges::new(node, groups, key.clone(), offset);
         self.totals.add_row(&mut self.offsets, &key.0, row);
     }
 

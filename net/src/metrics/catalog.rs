@@ -6,8 +6,10 @@ mod balance;
 mod memory;
 mod share;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
@@ -18,6 +20,7 @@ use trialog_core::event::{EvictionReason, FailoverReason, FailoverRole};
 use trialog_core::node::gauges::{
     DirectoryGauges, Gauges, LeaderGauges, OffsetGauges, ReplicaGauges,
 };
+use trialog_core::wire::Str;
 
 use super::counters::{Counters, RequestCounters, TopicCounters};
 use super::encoder::Label::{Number, Text};
@@ -31,6 +34,8 @@ pub struct Snapshot {
     pub config: Arc<Config>,
     pub counters: Counters,
     pub gauges: Gauges,
+    /// The longest wait of each group in which a record waits.
+    pub stuck_for: BTreeMap<Str, Duration>,
     /// Of the node's thread.
     pub idle_ratio: Option<f64>,
 }
@@ -758,6 +763,14 @@ impl Snapshot {
             offsets
                 .iter()
                 .filter_map(|row| Some((offset_labels(row), row.lag?))),
+        )?;
+        out.gauges(
+            "trialog_group_stuck_seconds",
+            "The longest time for which a record has waited in a partition without a new commit of the group's members.",
+            groups.iter().map(|(id, _)| {
+                let wait = self.stuck_for.get(id).copied().unwrap_or_default();
+                ([("consumergroup", Text(id))], wait.as_secs_f64())
+            }),
         )?;
         out.counters(
             "trialog_group_rebalances_total",

@@ -1,6 +1,7 @@
 //! Runs one scrape: copies the counters, reads the node's gauges chunk by chunk, and encodes both.
 //! In between, it waits briefly for the offsets that only other brokers have.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use tokio::time::{Instant, sleep};
 use trialog_core::config::Config;
 use trialog_core::io::{Input, OffsetQuery};
 use trialog_core::node::Node;
-use trialog_core::node::gauges::Scan;
+use trialog_core::node::gauges::{Gauges, Scan, StuckGroups};
+use trialog_core::wire::Str;
 
 use super::catalog::Snapshot;
 use super::counters::SharedCounters;
@@ -34,6 +36,8 @@ pub struct Scraper {
     inspections: mpsc::Sender<Inspection<Node>>,
     /// Locked for the duration of a scrape, so that only one runs at a time.
     load: Arc<Mutex<LoadMeter>>,
+    stuck_groups: Arc<Mutex<StuckGroups>>,
+    started_at: Instant,
 }
 
 impl Scraper {
@@ -47,6 +51,8 @@ impl Scraper {
             counters,
             inspections,
             load: Arc::new(Mutex::new(LoadMeter::start())),
+            stuck_groups: Arc::default(),
+            started_at: Instant::now(),
         }
     }
 
@@ -85,6 +91,7 @@ impl Scraper {
             scan = self.finish(scan).await?;
         }
         let gauges = scan.gauges;
+        let stuck_for = self.find_stuck_groups(&gauges, deadline).await?;
         // The copy is older than the scan, so a topic that only the copy has was deleted or moved away.
         let removed = counters
             .topics
@@ -102,6 +109,7 @@ impl Scraper {
                 config,
                 counters,
                 gauges,
+                stuck_for,
                 idle_ratio,
             }));
             let mut body = String::new();
@@ -121,6 +129,29 @@ impl Scraper {
                 .await?;
         }
         Some(scan)
+    }
+
+    /// For how long a record has waited in each group that has one waiting.
+    async fn find_stuck_groups(
+        &self,
+        gauges: &Gauges,
+        deadline: Instant,
+    ) -> Option<BTreeMap<Str, Duration>> {
+        let mut stuck = Arc::clone(&self.stuck_groups).lock_owned().await;
+        let queries = stuck.observe(self.started_at.elapsed(), gauges);
+        if !queries.is_empty() {
+            // A leader that has used up the time must not keep the others from being searched.
+            let deadline = deadline.max(Instant::now() + LEADER_TIMEOUT / 4);
+            self.query_leaders(queries, deadline).await?;
+            let now = self.started_at.elapsed();
+            stuck = self
+                .inspect(move |node| {
+                    stuck.on_results(now, node);
+                    stuck
+                })
+                .await?;
+        }
+        Some(stuck.waits(self.started_at.elapsed()))
     }
 
     /// Passes `queries` to the node, and waits until it has their results or until `deadline`.

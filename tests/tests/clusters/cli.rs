@@ -127,7 +127,7 @@ fn group_offsets(cli: &Cli) {
     assert_eq!(cli.text("consume t -g g -n 1"), "c\n");
     assert_eq!(
         cli.json("group list"),
-        json!([{"group": "g", "type": "classic", "state": "Empty", "lag": 2}])
+        json!([{"group": "g", "type": "classic", "state": "Empty", "lag": 2, "stuck": false, "stuck_partitions": [], "stuck_without_commit": false}])
     );
     assert_eq!(
         cli.json("group reset g --to start --dry-run"),

@@ -130,6 +130,7 @@ fn a_member_that_is_stuck_before_its_first_commit_has_lag() {
         json!(["t-0"])
     );
     assert!(cli.text(TOP).contains("STUCK? 1/2"));
+    assert!(cli.text("group list --stuck-after 1s").contains("maybe"));
 
     // To repeat an offset is no progress.
     commit(&member, "t", 0, 10);

@@ -1,4 +1,4 @@
-//! The verdict of `group describe` on whether a group is stuck, from a single look at it.
+//! The verdict of `group list` and `group describe` on whether a group is stuck, from a single look at it.
 
 use std::time::Duration;
 
@@ -52,6 +52,9 @@ pub fn find(
         return verdict;
     };
     suspects.retain(|key| stalled[key] >= stuck_after);
+    if suspects.is_empty() {
+        return verdict;
+    }
     let readable = Readable::read(client, &suspects);
     let unread = suspects
         .iter()
@@ -87,6 +90,16 @@ pub fn find(
 }
 
 impl Verdict {
+    /// For the column of a table.
+    pub fn word(&self) -> &'static str {
+        match self.stuck {
+            Some(true) if self.stuck_without_commit => "maybe",
+            Some(true) => "yes",
+            Some(false) => "no",
+            None => "unknown",
+        }
+    }
+
     /// `None` unless the group is stuck, or commits nothing and may be.
     pub fn text(&self) -> Option<String> {
         if self.stuck == Some(true) {

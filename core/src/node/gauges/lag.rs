@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use trialog_base::io::{OffsetQuery, OffsetTarget};
+use trialog_group::Groups;
 use trialog_group::offsets::OffsetKey;
 use trialog_wire::ids::{NodeId, Offset, PartitionIndex, Uuid};
 
@@ -24,6 +25,8 @@ pub struct OffsetGauges {
     pub lag: Option<i64>,
     /// `None` if the topic does not exist.
     pub(super) topic_id: Option<Uuid>,
+    /// A member of this consumer or streams group is subscribed to the topic.
+    pub(super) is_consumed: bool,
 }
 
 impl Node {
@@ -50,9 +53,10 @@ impl Gauges {
 }
 
 impl OffsetGauges {
-    pub(super) fn new(node: &Node, key: OffsetKey, offset: i64) -> OffsetGauges {
+    pub(super) fn new(node: &Node, groups: &Groups, key: OffsetKey, offset: i64) -> OffsetGauges {
         let mut row = OffsetGauges {
             topic_id: node.image().topics.id(&key.1),
+            is_consumed: groups.is_consuming(&key.0, &key.1),
             key,
             offset,
             lag: None,

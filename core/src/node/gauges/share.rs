@@ -84,6 +84,7 @@ impl ShareGauges {
                         offset,
                         lag: None,
                         topic_id: Some(topic.id),
+                        is_consumed: false,
                     };
                     totals.add_row(&mut self.offsets, &key.group, row);
                 }
