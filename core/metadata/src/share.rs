@@ -32,6 +32,8 @@ pub struct ShareSettings {
     pub offset_reset: OffsetReset,
     /// `errors.deadletterqueue.topic.name`, if it is set and `share.version` is at least 2.
     pub dead_letter_topic: Option<Str>,
+    /// Whether that property is absent, rather than empty, and `share.version` is at least 2.
+    pub uses_default_dead_letter_topic: bool,
     /// `errors.deadletterqueue.copy.record.enable`.
     pub copies_dead_letters: bool,
 }
@@ -105,6 +107,10 @@ impl ShareSettings {
                 .unwrap_or(OffsetReset::Latest),
             dead_letter_topic: (!topic.is_empty() && image.share_version() >= 2)
                 .then(|| topic.to_owned().into()),
+            uses_default_dead_letter_topic: image.share_version() >= 2
+                && overrides
+                    .get(group_key::ERRORS_DEADLETTERQUEUE_TOPIC_NAME.name)
+                    .is_none(),
             copies_dead_letters: text(group_key::ERRORS_DEADLETTERQUEUE_COPY_RECORD_ENABLE.name)
                 .eq_ignore_ascii_case("true"),
         }

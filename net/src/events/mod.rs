@@ -370,6 +370,16 @@ impl EventLog {
                 log!(self.limiter, Quota { per_subject: 3, total: 15 }, group; Level::Warn, "dead_letters_blocked", group = shorten(group), log,
                     "Cannot write dead letters, so their records are kept and hold the group back: {}", one_line(reason));
             }
+            ShareEvent::DeadLettersSkipped {
+                group,
+                log,
+                first,
+                count,
+                reason,
+            } => {
+                log!(self.limiter, Quota { per_subject: 3, total: 15 }, group; Level::Warn, "dead_letters_skipped", group = shorten(group), log, first, count,
+                    "Records have used up their delivery attempts, and are skipped without dead letters: {}", one_line(reason));
+            }
         }
     }
 

@@ -258,6 +258,51 @@ fn late_and_oversized_dead_letters_neither_block_nor_skip_records() {
     assert_eq!(cli.text("consume jobs --share g --count 1"), "0\n");
 }
 
+/// Starts `group` at the offset 0 of `jobs`, and releases that record until it has used up its two
+/// attempts. Then the group rejects the next one.
+fn exhaust_and_reject(broker: &trialog_tests::broker::Broker, group: &str) {
+    let topic = start_at(&mut broker.client(), group, "jobs", 0);
+    let mut session = Session::new(broker.client(), group, 0, topic);
+    for (offset, kind) in [(0, RELEASE), (0, RELEASE), (1, REJECT)] {
+        let acquired = until_some("a record is acquired", || {
+            let (_, records) = session.fetch(1, true).unwrap();
+            records.first().map(|(offset, _)| *offset)
+        });
+        assert_eq!(acquired, offset);
+        let error = session.acknowledge(&[(offset, kind)]).unwrap();
+        assert_eq!(error, ErrorCode::NONE);
+    }
+}
+
+#[test]
+fn an_exhausted_record_is_listed_in_the_default_topic_which_never_blocks() {
+    let broker = Setup::temporary(Kind::Trialog)
+        .with_all(&[ONE_PARTITION, ("group.share.delivery.count.limit", "2")])
+        .with("share.coordinator.state.topic.num.partitions", "1")
+        .with_metrics()
+        .format_and_start();
+    let cli = broker.cli();
+    let await_count = |step: &str| {
+        let series = format!("trialog_share_records_total{{step=\"{step}\"}}");
+        trialog_tests::metrics::await_value(broker.setup().metrics(), &series, 1.0);
+    };
+    cli.pipe("produce jobs", "secret\nrejected\nlast\n");
+    cli.text("group config off -X errors.deadletterqueue.topic.name=");
+    exhaust_and_reject(&broker, "off");
+    exhaust_and_reject(&broker, "workers");
+    await_count("dead_lettered");
+    let letters = cli.text("consume dlq.default --offset start -e --json");
+    assert_eq!(letters.lines().count(), 1, "{letters}");
+    assert!(letters.contains("workers") && letters.contains("__dlq.errors.offset"));
+    assert!(!letters.contains("secret"), "{letters}");
+
+    cli.text("topic alter dlq.default -X errors.deadletterqueue.group.enable=false");
+    exhaust_and_reject(&broker, "late");
+    await_count("dead_letter_skipped");
+    broker.await_log_line(&["dead_letters_skipped", "late", "jobs-0"]);
+    assert_eq!(cli.text("consume jobs --share late --count 1"), "last\n");
+}
+
 #[test]
 fn a_restarted_leader_writes_pending_dead_letters_without_a_fetch() {
     let home = tempfile::tempdir().unwrap();

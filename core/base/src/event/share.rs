@@ -34,6 +34,19 @@ pub enum ShareEvent {
         /// The text for the operator.
         reason: String,
     },
+    /// Records have used up their attempts, and get no letters in the default dead-letter topic.
+    DeadLettersSkipped {
+        /// The group id.
+        group: Str,
+        /// `topic-partition` of the records.
+        log: String,
+        /// The offset of the first record.
+        first: i64,
+        /// The number of records.
+        count: u64,
+        /// The text for the operator.
+        reason: String,
+    },
 }
 
 /// A step in the delivery of a record.
@@ -55,11 +68,13 @@ pub enum Delivery {
     Exhausted,
     /// Its dead letter is committed.
     DeadLettered,
+    /// Its letter for the default dead-letter topic could not be written.
+    DeadLetterSkipped,
 }
 
 impl Delivery {
     /// The values for metric labels, in the order of the discriminants.
-    pub const NAMES: [&str; 8] = [
+    pub const NAMES: [&str; 9] = [
         "acquired",
         "accepted",
         "released",
@@ -68,5 +83,6 @@ impl Delivery {
         "expired",
         "exhausted",
         "dead_lettered",
+        "dead_letter_skipped",
     ];
 }

@@ -1,4 +1,4 @@
-//! Writes the dead letters of a share partition, one batch at a time. KIP-1191.
+//! Writes the dead letters of a share partition whose group names a topic, one batch at a time. KIP-1191.
 //!
 //! A record is stored as archiving before its letter is produced, and as archived afterwards. So each gets at least one letter, and may get
 //! another after a failure. If the letter cannot be written, the record is kept and the reason reported; Kafka drops it.
@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use trialog_base::config::{broker_key, topic_key};
 use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::event::{Delivery, Event, Level, ShareEvent};
@@ -16,31 +15,24 @@ use trialog_base::time::Instant;
 use trialog_base::work::dead_letters::{DeadLetters, Letter};
 use trialog_base::work::{Job, RecordsFault};
 use trialog_log::Records;
-use trialog_metadata::Resource;
 use trialog_partition::LocalLogs;
 use trialog_producer::{InternalProducer, Outcome};
-use trialog_wire::ids::{Offset, PartitionIndex, Uuid};
-use trialog_wire::{ErrorCode, Parts, Str};
+use trialog_wire::ids::Offset;
+use trialog_wire::{ErrorCode, Parts};
 
+use super::destination::Destination;
 use super::{Purpose, Resources, SharePartition};
 use crate::Mutant;
 use crate::window::report;
 
-const LETTERS_PER_BATCH: usize = 500;
+pub(super) const LETTERS_PER_BATCH: usize = 500;
 /// The size of a read of the originals, and the most for a batch of several letters.
-const BATCH_BYTES: usize = 1 << 20;
+pub(super) const BATCH_BYTES: usize = 1 << 20;
 /// No further batch is started while a broker has this many in flight.
 const SENDS_MAX: usize = 64;
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// The pause while the broker is busy with other batches, or a new leader learns its high watermark.
 const BUSY_BACKOFF: Duration = Duration::from_millis(100);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Destination {
-    partition: (Uuid, PartitionIndex),
-    /// The topic's `max.message.bytes`.
-    max_bytes: usize,
-}
 
 /// What a batch holds. A record that cannot be copied moves it one step down, so that it does not block the partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,16 +104,17 @@ impl SharePartition {
         let Some(first) = letters.first().map(|letter| letter.offset) else {
             return;
         };
-        let destination = self
-            .settings
-            .dead_letter_topic
-            .as_ref()
-            .map(|topic| self.destination(logs, resources, topic));
+        let destination = self.settings.dead_letter_topic.as_ref().map(|topic| {
+            let may_create = logs
+                .config
+                .errors_deadletterqueue_auto_create_topics_enable();
+            Destination::find(logs, resources, topic, self.key.partition, may_create)
+        });
         mutate!(cx.mutants, Mutant::ArchiveWithoutDeadLetter if matches!(destination, Some(Err(_)))
             => let destination = None);
         let destination = match destination {
             Some(Ok(destination)) => destination,
-            Some(Err(reason)) => return self.on_blocked(cx, reason),
+            Some(Err(obstacle)) => return self.on_blocked(cx, obstacle.reason),
             // The operator has turned the dead-letter queue off.
             None => {
                 self.warn(cx, &format!("skips {} pending dead letters from offset {first}: its dead-letter topic is unset, or share.version is below 2", letters.len()));
@@ -180,50 +173,6 @@ impl SharePartition {
         job.letters
             .retain(|letter| first >= log.start || letter.offset < log.start);
         self.build(cx, resources, destination, job);
-    }
-
-    /// The partition for this share partition's letters and its size limit, or why there is none.
-    fn destination(
-        &self,
-        logs: &LocalLogs,
-        resources: &mut Resources,
-        name: &Str,
-    ) -> Result<Destination, String> {
-        let prefix = logs.config.errors_deadletterqueue_topic_name_prefix();
-        if name.starts_with("__") {
-            return Err(format!("the name {name} is reserved for internal topics"));
-        }
-        if !name.starts_with(prefix) {
-            return Err(format!(
-                "the name {name} must begin with {prefix} ({})",
-                broker_key::ERRORS_DEADLETTERQUEUE_TOPIC_NAME_PREFIX
-            ));
-        }
-        let enable = topic_key::ERRORS_DEADLETTERQUEUE_GROUP_ENABLE;
-        let Some(topic) = logs.image.topics.by_name(name) else {
-            if logs
-                .config
-                .errors_deadletterqueue_auto_create_topics_enable()
-            {
-                resources.missing_topics.insert(name.clone());
-                return Err(format!("the topic {name} is not created yet"));
-            }
-            return Err(format!(
-                "the topic {name} does not exist; create it with {enable}=true"
-            ));
-        };
-        let overrides = logs.image.config(&Resource::topic(name.clone()));
-        if !logs.config.topic_value(enable, overrides) {
-            return Err(format!("the topic {name} needs {enable}=true"));
-        }
-        let index = PartitionIndex(self.key.partition % topic.partitions.len().max(1) as i32);
-        let max_bytes = logs
-            .config
-            .topic_value(topic_key::MAX_MESSAGE_BYTES, overrides);
-        Ok(Destination {
-            partition: (topic.id, index),
-            max_bytes: max_bytes as usize,
-        })
     }
 
     /// The originals are on their way from the object store.

@@ -6,6 +6,8 @@
 
 mod buffer;
 mod dead_letters;
+mod default_letters;
+mod destination;
 mod fetching;
 mod reading;
 mod recovery;
@@ -31,6 +33,7 @@ use crate::ShareKey;
 use crate::client::StateClient;
 use crate::state::Outcome;
 use crate::window::Window;
+use default_letters::{DefaultLetters, Source};
 pub use fetching::{Availability, Fetch, Receipt};
 
 /// The most share partitions in memory.
@@ -95,6 +98,7 @@ pub struct Leaders {
     last_id: LoadId,
     resources: Resources,
     recovery: recovery::Recovery,
+    default_letters: DefaultLetters,
     timers: Timers<LoadId>,
     woken: BTreeSet<RequestId>,
 }
@@ -116,6 +120,7 @@ impl Default for Leaders {
                 missing_topics: BTreeSet::new(),
             },
             recovery: recovery::Recovery::default(),
+            default_letters: DefaultLetters::default(),
             timers: Timers::default(),
             woken: BTreeSet::new(),
         }
@@ -145,10 +150,25 @@ impl Leaders {
     ) {
         while let Some((send, outcome)) = producer.next_outcome(Component::Share) {
             let id = self.resources.sends.remove(&send);
+            if id == Some(DefaultLetters::ID) {
+                self.default_letters.on_sent(cx, outcome);
+                continue;
+            }
             self.update(cx, id, |partition, cx, _| {
                 partition.on_dead_letters_sent(cx, outcome)
             });
         }
+        self.advance_partitions(cx, logs, client, producer);
+        (self.default_letters).advance(cx, logs, &mut self.resources, producer);
+    }
+
+    fn advance_partitions(
+        &mut self,
+        cx: &mut Cx,
+        logs: &mut LocalLogs,
+        client: &mut StateClient,
+        producer: &mut InternalProducer,
+    ) {
         let loaded = self.partitions.len();
         for _ in 0..cx.chunks.items(PARTITIONS_AT_ONCE) {
             let Some(id) = self.resources.next_to_advance() else {
@@ -161,6 +181,7 @@ impl Leaders {
                 self.remove(cx, id);
                 continue;
             }
+            partition.queue_default_letters(cx, &mut self.default_letters);
             if partition.storing.is_active() {
                 partition.start_read(cx, logs, &mut self.resources, loaded);
                 partition.advance_dead_letters(cx, logs, &mut self.resources, producer);
@@ -234,6 +255,12 @@ impl Leaders {
     /// Takes the result of a job.
     pub fn on_worked(&mut self, cx: &mut Cx, logs: &LocalLogs, token: Token, result: JobResult) {
         let id = self.resources.jobs.complete(token, cx.mutants);
+        if id == Some(DefaultLetters::ID)
+            && let JobResult::DeadLetters(built) = result
+        {
+            cx.wake(Trigger::Share);
+            return self.default_letters.on_built(cx, built);
+        }
         self.update(cx, id, |partition, cx, resources| match result {
             JobResult::Listed(spans) => partition.on_listed(cx, logs, resources, &spans),
             JobResult::DeadLetters(built) => partition.on_dead_letters_built(cx, built),
@@ -243,6 +270,7 @@ impl Leaders {
 
     /// Expires locks, ends backoffs, and drops idle share partitions.
     pub fn on_wakeup(&mut self, cx: &mut Cx) {
+        self.default_letters.on_wakeup(cx.now.mono);
         for _ in 0..cx.chunks.items(PARTITIONS_AT_ONCE) {
             let Some(id) = self.timers.take_due(cx.now.mono) else {
                 return;
@@ -264,6 +292,7 @@ impl Leaders {
             .next()
             .into_iter()
             .chain(self.recovery.due)
+            .chain(self.default_letters.retry_at())
             .min()
     }
 
@@ -338,7 +367,8 @@ impl Leaders {
     }
 
     fn remove(&mut self, cx: &mut Cx, id: LoadId) {
-        if let Some(partition) = self.partitions.remove(&id) {
+        if let Some(mut partition) = self.partitions.remove(&id) {
+            partition.queue_default_letters(cx, &mut self.default_letters);
             if partition.may_have_dead_letters() {
                 self.recovery.check_again(cx, &partition.key);
             }
@@ -413,6 +443,17 @@ impl SharePartition {
             self.storing.verify(now);
         }
         self.waiters.is_empty() && !(self.storing.is_active() && has_work)
+    }
+
+    fn queue_default_letters(&mut self, cx: &mut Cx, queue: &mut DefaultLetters) {
+        for records in self.window.take_exhausted() {
+            let source = Source {
+                group: self.key.group.clone(),
+                topic: self.topic.clone(),
+                partition: self.key.partition,
+            };
+            queue.add(cx, source, records);
+        }
     }
 
     /// Whether the stored state may have a record that waits for its dead letter.

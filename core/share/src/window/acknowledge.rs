@@ -8,7 +8,7 @@ use trialog_base::mutate;
 use trialog_metadata::ShareSettings;
 use trialog_wire::{ErrorCode, Str};
 
-use super::{Run, Status, Window, report};
+use super::{Exhausted, Run, Status, Window, report};
 use crate::Mutant;
 
 /// The offset has no record.
@@ -187,6 +187,12 @@ impl Window {
             self.change(index, Status::Available);
         } else {
             report(cx, Delivery::Exhausted, run.len());
+            if settings.uses_default_dead_letter_topic {
+                self.exhausted.push(Exhausted {
+                    offsets: run.first..run.end,
+                    delivery_count: run.count,
+                });
+            }
             self.change(index, unprocessable(settings, false));
         }
     }

@@ -112,6 +112,13 @@ impl Run {
     }
 }
 
+/// Consecutive records that have used up their attempts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Exhausted {
+    pub offsets: Range<i64>,
+    pub delivery_count: i16,
+}
+
 /// The offsets from the start offset to the last one that was delivered.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Window {
@@ -122,6 +129,8 @@ pub(crate) struct Window {
     needed: WriteNumber,
     started: WriteNumber,
     committed: WriteNumber,
+    /// The archived records that [`Window::take_exhausted`] has not returned yet.
+    exhausted: Vec<Exhausted>,
 }
 
 impl Window {
@@ -247,6 +256,11 @@ impl Window {
                 is_rejected,
             })
         })
+    }
+
+    /// The records for the default dead-letter topic since the last call. They are complete.
+    pub fn take_exhausted(&mut self) -> Vec<Exhausted> {
+        std::mem::take(&mut self.exhausted)
     }
 
     /// Completes records that [`Window::dead_letters`] has returned.

@@ -41,6 +41,7 @@ fn with_bench(test: impl FnOnce(&mut Bench)) {
             is_read_committed: false,
             offset_reset: OffsetReset::Earliest,
             dead_letter_topic: Some("dlq.g".into()),
+            uses_default_dead_letter_topic: false,
             copies_dead_letters: false,
         },
         window: Window::default(),

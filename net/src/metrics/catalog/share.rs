@@ -34,7 +34,7 @@ impl Snapshot {
         )?;
         out.counters(
             "trialog_share_records_total",
-            "Records of share groups that were acquired, accepted, released, rejected, renewed, expired, exhausted or dead_lettered.",
+            "Records of share groups that were acquired, accepted, released, rejected, renewed, expired, exhausted or dead_lettered. dead_letter_skipped counts those whose letter for the default topic could not be written.",
             Delivery::NAMES.into_iter().zip(counters.share_records).map(|(step, count)| ([("step", Text(step))], count)),
         )?;
         out.counter(
