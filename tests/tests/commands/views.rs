@@ -130,7 +130,7 @@ fn a_hidden_group_fails_a_single_backup_and_a_promotion_unless_it_is_not_selecte
     user.expect(&format!("mirror status -b {to}"), 0, &[gap]);
     drop(mirror);
     admin.pipe("produce orders", "later\n");
-    let promote = format!("mirror promote orders -b {to} --quiet-for 1ms");
+    let promote = format!("mirror promote orders -b {to} --quiet-for 10ms");
     user.expect(&promote, 1, &["nothing was promoted", gap]);
     // With Describe on the cluster, the gap is known exactly.
     admin.text("acl add --principal u0 --cluster --operation describe");

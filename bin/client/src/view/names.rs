@@ -10,7 +10,7 @@ use trialog_core::acl::{ANY, LITERAL, PREFIXED, ResourceType};
 use trialog_core::config::tiering;
 use trialog_core::metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use trialog_core::wire::{
-    ApiKey, DescribeGroupsRequest, DescribeTransactionsRequest, ErrorCode, Str,
+    ApiKey, DescribeGroupsRequest, DescribeTransactionsRequest, ErrorCode, OffsetFetchRequest, Str,
 };
 use trialog_transfer_core::{Names, Selection};
 
@@ -28,15 +28,6 @@ pub const INTERNAL_TOPICS: [&str; 4] = [
     tiering::METADATA_TOPIC,
 ];
 
-/// What a cluster shows of its ACLs for one type of resource.
-enum Acls {
-    /// The names that they mention. The user has Describe on the cluster.
-    Listed(Vec<Names>),
-    Denied,
-    /// It has no authorizer, or one whose rules are not ACLs.
-    Absent,
-}
-
 /// The first patterns of selected topics that the user may not describe, apart from the internal
 /// topics and those that the caller knows.
 pub fn hidden_topics(
@@ -44,7 +35,8 @@ pub fn hidden_topics(
     selection: &Selection,
     is_known: &dyn Fn(&str) -> bool,
 ) -> Result<Vec<String>> {
-    let mut candidates = Acls::read(client, ResourceType::Topic)?.candidates(selection);
+    let acls = names_of_acls(client, ResourceType::Topic)?;
+    let mut candidates = selection.candidates(acls.unwrap_or_default());
     candidates.retain(|names| match names {
         Names::Exactly(name) => !is_known(name) && !INTERNAL_TOPICS.contains(&name.as_str()),
         Names::Prefixed(_) => true,
@@ -56,28 +48,24 @@ pub fn hidden_topics(
 /// The first patterns of selected groups that the user may not describe. With Describe on the
 /// cluster, brokers list all groups, so these are then the ids of groups that exist.
 pub fn hidden_groups(client: &mut Client, selection: &Selection) -> Result<Vec<String>> {
-    let acls = Acls::read(client, ResourceType::Group)?;
-    let denied_among = |client: &mut Client, candidates: &BTreeSet<Names>| {
-        let ids = examples(candidates);
-        acls.denied(client, ApiKey::DescribeGroups, &ids, denied_groups)
-    };
-    let mut candidates = acls.candidates(selection);
-    let mut denied = denied_among(client, &candidates)?;
-    if matches!(acls, Acls::Listed(_)) && !denied.is_empty() {
+    let acls = names_of_acls(client, ResourceType::Group)?;
+    let may_describe_cluster = acls.is_some();
+    let mut candidates = selection.candidates(acls.unwrap_or_default());
+    let mut denied = in_chunks(client, &examples(&candidates), denied_groups)?;
+    if may_describe_cluster && !denied.is_empty() {
         let listed = groups::list(client)?.into_iter();
         let ids = listed.map(|group| group.group_id.to_string());
         candidates = (ids.filter(|id| selection.has(id)).map(Names::Exactly)).collect();
-        denied = denied_among(client, &candidates)?;
+        denied = in_chunks(client, &examples(&candidates), denied_groups)?;
     }
     Ok(widest(candidates, &denied))
 }
 
 /// The first patterns of transactional ids that the user may not describe.
 pub fn hidden_transactional_ids(client: &mut Client) -> Result<Vec<String>> {
-    let acls = Acls::read(client, ResourceType::TransactionalId)?;
-    let candidates = acls.candidates(&Selection::default());
-    let (api, ids) = (ApiKey::DescribeTransactions, examples(&candidates));
-    let denied = acls.denied(client, api, &ids, denied_transactional_ids)?;
+    let acls = names_of_acls(client, ResourceType::TransactionalId)?;
+    let candidates = Selection::default().candidates(acls.unwrap_or_default());
+    let denied = in_chunks(client, &examples(&candidates), denied_transactional_ids)?;
     Ok(widest(candidates, &denied))
 }
 
@@ -93,69 +81,44 @@ pub fn denied_topics(client: &mut Client, names: &[Str]) -> Result<BTreeSet<Stri
 /// Sends one request, and returns the names that it was denied.
 type Probe = fn(&mut Client, &[Str]) -> Result<Vec<Str>>;
 
-impl Acls {
-    fn read(client: &mut Client, resource_type: ResourceType) -> Result<Acls> {
-        if !client.serves(ApiKey::DescribeAcls)? {
-            return Ok(Acls::Absent);
+/// The names in the ACLs for one type of resource. `None` if the cluster has no ACLs, or does not
+/// show them to this user.
+fn names_of_acls(client: &mut Client, resource_type: ResourceType) -> Result<Option<Vec<Names>>> {
+    if !client.serves(ApiKey::DescribeAcls)? {
+        return Ok(None);
+    }
+    let filter = acls::Acl {
+        principal: None,
+        resource_type: resource_type as i8,
+        name: None,
+        pattern: ANY,
+        permission: ANY,
+        operation: ANY,
+        host: None,
+    };
+    let acls = match acls::list(client, &[filter]) {
+        Err(error) if error.code != ErrorCode::NONE && !error.code.is_retriable() => {
+            return Ok(None);
         }
-        let filter = acls::Acl {
-            principal: None,
-            resource_type: resource_type as i8,
-            name: None,
-            pattern: ANY,
-            permission: ANY,
-            operation: ANY,
-            host: None,
-        };
-        let acls = match acls::list(client, &[filter]) {
-            Ok(acls) => acls,
-            Err(error) if error.code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
-                return Ok(Acls::Denied);
-            }
-            Err(error) if error.code != ErrorCode::NONE && !error.code.is_retriable() => {
-                return Ok(Acls::Absent);
-            }
-            Err(error) => return Err(error),
-        };
-        let names = acls.into_iter().filter_map(|acl| {
-            let name = acl.name?.to_string();
-            match acl.pattern {
-                LITERAL if name != "*" => Some(Names::Exactly(name)),
-                PREFIXED => Some(Names::Prefixed(name)),
-                _ => None,
-            }
-        });
-        Ok(Acls::Listed(names.collect()))
-    }
-
-    fn candidates(&self, selection: &Selection) -> BTreeSet<Names> {
-        selection.candidates(match self {
-            Acls::Listed(names) => names.clone(),
-            Acls::Denied | Acls::Absent => Vec::new(),
-        })
-    }
-
-    /// If the cluster has ACLs, but does not serve the `api` of `probe`, any name may be denied.
-    fn denied(
-        &self,
-        client: &mut Client,
-        api: ApiKey,
-        names: &[Str],
-        probe: Probe,
-    ) -> Result<BTreeSet<String>> {
-        if client.serves(api)? {
-            return in_chunks(client, names, probe);
+        result => result?,
+    };
+    let names = acls.into_iter().filter_map(|acl| {
+        let name = acl.name?.to_string();
+        match acl.pattern {
+            LITERAL if name != "*" => Some(Names::Exactly(name)),
+            PREFIXED => Some(Names::Prefixed(name)),
+            _ => None,
         }
-        Ok(match self {
-            Acls::Listed(_) | Acls::Denied => names.iter().map(Str::to_string).collect(),
-            Acls::Absent => BTreeSet::new(),
-        })
-    }
+    });
+    Ok(Some(names.collect()))
 }
 
 /// A broker checks the ACLs before it finds that it is not the coordinator, so any will do.
 /// FindCoordinator would create a missing state topic.
 fn denied_groups(client: &mut Client, ids: &[Str]) -> Result<Vec<Str>> {
+    if !client.serves(ApiKey::DescribeGroups)? {
+        return denied_offsets(client, ids);
+    }
     let request = DescribeGroupsRequest {
         groups: ids.to_vec(),
         ..Default::default()
@@ -163,6 +126,22 @@ fn denied_groups(client: &mut Client, ids: &[Str]) -> Result<Vec<Str>> {
     let groups = client.call_any(&request)?.groups.into_iter();
     let denied = groups.filter(|it| it.error_code == ErrorCode::GROUP_AUTHORIZATION_FAILED);
     Ok(denied.map(|group| group.group_id).collect())
+}
+
+/// The same with a request for each group.
+fn denied_offsets(client: &mut Client, ids: &[Str]) -> Result<Vec<Str>> {
+    let mut denied = Vec::new();
+    for id in ids {
+        let request = OffsetFetchRequest {
+            group_id: id.clone(),
+            topics: Some(Vec::new()),
+            ..Default::default()
+        };
+        if client.call_any(&request)?.error_code == ErrorCode::GROUP_AUTHORIZATION_FAILED {
+            denied.push(id.clone());
+        }
+    }
+    Ok(denied)
 }
 
 fn denied_transactional_ids(client: &mut Client, ids: &[Str]) -> Result<Vec<Str>> {

@@ -89,7 +89,12 @@ pub fn status(source: Result<Client>, mut target: Client, selection: &Selection)
     // The source is read later, so its ends cannot be lower unless it was truncated.
     let ends = topics::available(&mut target, &existing.partitions(), LATEST);
     let mut source = source.and_then(|mut client| {
-        let listing = topics::read_each(&mut client, &is_mirrored)?;
+        let mut listing = topics::read_each(&mut client, &is_mirrored)?;
+        let missing = imports.keys().filter(|name| {
+            !listing.topics.contains_key(*name) && !listing.problems.contains_key(*name)
+        });
+        let missing = Vec::from_iter(missing.map(|name| name.clone().into()));
+        topics::add_hidden(&mut client, &missing, &mut listing)?;
         require_distinct(&listing, &existing)?;
         let starts = topics::available(&mut client, &listing.partitions(), EARLIEST);
         let ends = topics::available(&mut client, &listing.partitions(), LATEST);

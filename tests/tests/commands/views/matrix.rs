@@ -38,7 +38,7 @@ const VERDICTS: [(&str, i32, &str); 13] = [
     ("mirror status -b TARGET", 0, "secret-small caught up"),
     ("mirror verify -b TARGET", 0, "3 partitions"),
     (
-        "mirror promote busy --quiet-for 1ms -b TARGET",
+        "mirror promote busy --quiet-for 10ms -b TARGET",
         1,
         "has an open transaction",
     ),

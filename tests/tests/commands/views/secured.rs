@@ -4,9 +4,9 @@ use std::cell::RefCell;
 use std::process::Command;
 
 use tempfile::NamedTempFile;
-use trialog_tests::broker::{Setup, binary, free_address};
+use trialog_tests::broker::{Kind, Setup, binary, free_address};
 use trialog_tests::cli::{Cli, Outcome, Process};
-use trialog_tests::cluster::{Cluster, NODES};
+use trialog_tests::cluster::Cluster;
 use trialog_tests::wait::{Wait, until};
 
 /// The users who can log in. They have no rights at first.
@@ -36,17 +36,15 @@ pub fn secure(setup: Setup, address: &str) -> Setup {
         ])
 }
 
-/// Three brokers and a controller, and the addresses at which [`USERS`] reach the brokers.
+/// Three nodes, and the addresses at which [`USERS`] reach them.
 pub fn start_cluster() -> (Cluster, Vec<String>) {
     let addresses = RefCell::new(Vec::new());
-    let cluster = Cluster::start_separate_with(1, |setup| {
+    let cluster = Cluster::start_with(Kind::Trialog, &[], |setup| {
         let address = free_address();
         addresses.borrow_mut().push(address.clone());
         secure(setup, &address)
     });
-    let mut addresses = addresses.into_inner();
-    addresses.truncate(NODES);
-    (cluster, addresses)
+    (cluster, addresses.into_inner())
 }
 
 /// Creates a topic whose only replica is on `broker`.

@@ -301,10 +301,16 @@ fn find_hidden_transactions(client: &mut Client, inventory: &mut Inventory) -> R
     if !inventory.topics.contains_key(TRANSACTIONS_TOPIC) {
         return Ok(());
     }
-    if !client.serves(ApiKey::ListTransactions)? {
-        let gap = "The transactional ids are unknown, because the cluster does not serve ListTransactions requests.";
-        inventory.gaps.push(gap.to_owned());
-    } else if !view::hidden_transactional_ids(client)?.is_empty() {
+    for api in [ApiKey::ListTransactions, ApiKey::DescribeTransactions] {
+        if !client.serves(api)? {
+            inventory.gaps.push(format!(
+                "Transactional ids may be missing, because the cluster does not serve {} requests.",
+                api.name()
+            ));
+            return Ok(());
+        }
+    }
+    if !view::hidden_transactional_ids(client)?.is_empty() {
         let gap = "ACLs may hide transactional ids. Allow Describe on them.";
         inventory.gaps.push(gap.to_owned());
     }
