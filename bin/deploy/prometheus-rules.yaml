@@ -182,7 +182,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of {{ $labels.property }}."
-          description: "Find the client that keeps creating producers, transactional ids or groups, or raise the property."
+          description: "Find the client that keeps creating producers, transactional ids, groups or topics, or raise the property."
 
       - alert: TrialogLimitReached
         expr: increase(trialog_limit_rejections_total[5m]) > 0

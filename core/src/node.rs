@@ -80,6 +80,7 @@ mod memory;
 mod metadata;
 mod pipeline;
 mod quotas;
+mod replica_limit;
 mod replication;
 mod scheduler;
 mod share;
@@ -161,6 +162,8 @@ pub struct Node {
     acl_cache: AclCache,
     replay: metadata::Replay,
     changes: ChangeReporter,
+    /// The log has said that the node is near `trialog.max.replicas`.
+    has_warned_of_replicas: bool,
 
     broker: Broker,
     store: LogStore,
@@ -215,6 +218,7 @@ impl Clone for Node {
             acl_cache: self.acl_cache.clone(),
             replay: self.replay.clone(),
             changes: self.changes.clone(),
+            has_warned_of_replicas: self.has_warned_of_replicas,
             broker: self.broker.clone(),
             store: self.store.clone(),
             partitions: self.partitions.clone(),
@@ -290,6 +294,7 @@ impl Node {
             acl_cache: AclCache::default(),
             replay: metadata::Replay::default(),
             changes: ChangeReporter::default(),
+            has_warned_of_replicas: false,
             broker: Broker::new(&config, boot),
             replicas: Replicas::new(id),
             remote: RemoteStorage::new(&config),

@@ -2,7 +2,9 @@
 
 use serde::Serialize;
 use trialog_core::api::memory_report::{BudgetReport, LimitReport};
+use trialog_core::config::limits::Limit;
 use trialog_core::config::memory::Budget;
+use trialog_core::config::replica_limit;
 
 use super::Probes;
 use super::cluster::{Cluster, Problem};
@@ -60,6 +62,8 @@ pub fn check(cluster: &mut Cluster, probes: &Probes) {
         };
         let rejections = probe.limits.iter();
         (cluster.problems).extend(rejections.map(|report| rejection(node.id, report)));
+        let usage = probe.replica_usage;
+        (cluster.notes).extend(usage.and_then(|usage| many_replicas(node.id, usage)));
         for report in &probe.budgets {
             if report.wait_ms >= WAIT_MS_MIN {
                 cluster.problems.push(problem(node.id, report));
@@ -73,6 +77,19 @@ pub fn check(cluster: &mut Cluster, probes: &Probes) {
             });
         }
     }
+}
+
+/// Only a note: existing topics work beyond the limit, and a rolling restart must not wait for them.
+fn many_replicas(broker: i32, (used, capacity): (usize, usize)) -> Option<Problem> {
+    let property = Limit::Replicas.property();
+    replica_limit::is_near(used, capacity).then(|| Problem {
+        what: format!(
+            "Warning: the replicas of broker {broker} and the cluster's topics count {used} towards {property}, which is {capacity}. At that limit, new topics and partitions are rejected."
+        ),
+        to_do: format!(
+            "Stop any client that keeps creating topics, and delete those. If they are needed, give the broker more memory, or raise {property}."
+        ),
+    })
 }
 
 /// Names only what the broker knows about the client that has filled the limit.

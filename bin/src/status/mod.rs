@@ -139,6 +139,8 @@ pub struct Probe {
     /// Empty if the broker does not report them.
     budgets: Vec<BudgetReport>,
     limits: Vec<LimitReport>,
+    /// What counts towards `trialog.max.replicas`, and its value.
+    replica_usage: Option<(usize, usize)>,
     disks: Vec<DiskReport>,
     clock: Option<ClockReport>,
     concerns: Vec<ConcernReport>,
@@ -280,6 +282,7 @@ fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<P
         is_denied_reports,
         budgets,
         limits: memory.iter().flat_map(memory_report::read_limits).collect(),
+        replica_usage: memory.as_ref().and_then(memory_report::read_replicas),
         disks: disks.iter().flat_map(disk_report::read).collect(),
         clock: clock.as_ref().and_then(clock_report::read),
         concerns: replicas.iter().flat_map(replica_report::read).collect(),

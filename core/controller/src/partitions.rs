@@ -45,6 +45,7 @@ impl Controller {
             .collect();
         let mut added: Vec<NewPartitions> = Vec::new();
         let mut extra = BTreeMap::new();
+        let mut headroom = self.headroom();
         for topic in request
             .topics
             .iter()
@@ -55,6 +56,7 @@ impl Controller {
             let outcome = self.added_partitions(topic, records_left, rng, &mut extra);
             let outcome = outcome.and_then(|addition| {
                 self.protect_remote_metadata(&topic.name)?;
+                headroom.take(&topic.name, &addition)?;
                 quotas::spend(budget, addition.placed.len()).map(|()| added.push(addition))
             });
             results.push(result(&topic.name, outcome));

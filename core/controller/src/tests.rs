@@ -5,6 +5,7 @@ mod defaults;
 mod elections;
 mod eligible;
 mod features;
+mod headroom;
 mod healing;
 mod reassignments;
 mod replicas;

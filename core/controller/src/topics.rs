@@ -74,6 +74,7 @@ impl Controller {
         let mut created: Vec<NewPartitions> = Vec::new();
         let mut placed = BTreeMap::new();
         let mut plain = None;
+        let mut headroom = self.headroom();
         // Kafka would not write the records about replication, so they do not count.
         let mut requested_records = 0;
         // Two new names of one request do not collide with each other, as with Kafka: all are checked before one is created.
@@ -83,6 +84,7 @@ impl Controller {
             .collect();
         for (topic, name) in checked {
             let new = name.and_then(|()| self.new_topic(topic, rng, &mut placed));
+            let new = new.and_then(|new| headroom.take(&topic.name, &new.partitions).map(|()| new));
             match new
                 .and_then(|new| quotas::spend(budget, new.partitions.placed.len()).map(|()| new))
             {

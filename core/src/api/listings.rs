@@ -59,7 +59,8 @@ impl Listings {
         mutate!(cx.mutants, Mutant::RevealMissingTopic
             if may_describe_missing_topic(view, &request) == Some(false)
             => view.access = Access::UNRESTRICTED);
-        let (response, missing) = metadata::handle(&request, ctx.version, view);
+        let (mut response, missing) = metadata::handle(&request, ctx.version, view);
+        (creation.rejection).predict(cx.now.mono, &missing, &mut response.topics);
         mutate!(cx.mutants, Mutant::ListNoBroker if response.controller_id < 0
             => let response = MetadataResponse { brokers: Vec::new(), ..response.clone() });
         metadata::report_denial(cx, ctx, view, &response.topics);

@@ -1,6 +1,6 @@
 //! The identity under which this process registers, and the evidence that it has the data of the previous one.
 
-use trialog_base::config::{Config, Listener};
+use trialog_base::config::{Config, Listener, replica_limit};
 use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::event::{Event, Level};
@@ -12,6 +12,7 @@ use trialog_log::{LogStore, Missing};
 use trialog_metadata::{Image, Partition};
 use trialog_partition::LocalLogs;
 use trialog_quorum::Quorum;
+use trialog_wire::Str;
 use trialog_wire::ids::{NodeId, PartitionIndex, Uuid};
 
 use super::conflict::Conflict;
@@ -24,6 +25,8 @@ pub struct Incarnation {
     /// The store has opened every log on disk.
     pub logs_recovered: bool,
     boot: Boot,
+    /// The features to register with.
+    features: Vec<(Str, i16, i16)>,
     /// Fixed at its first use, when the log directories are known.
     identity: Option<Registration>,
     /// The log directories have been checked for lost data, and the result is being written to them.
@@ -33,10 +36,13 @@ pub struct Incarnation {
 }
 
 impl Incarnation {
-    pub(super) fn new(boot: Boot) -> Incarnation {
+    pub(super) fn new(file: &Config, boot: Boot) -> Incarnation {
+        let mut features = Registration::supported();
+        features.extend(replica_limit::feature(file));
         Incarnation {
             logs_recovered: false,
             boot,
+            features,
             identity: None,
             is_verified: false,
             conflict: Conflict::default(),
@@ -82,7 +88,7 @@ impl Incarnation {
             controller_listeners: quorum.advertised_listeners(),
             rack: config.rack().map(str::to_owned),
             log_dirs: self.online_directories(store),
-            features: Registration::supported(),
+            features: self.features.clone(),
         }
     }
 

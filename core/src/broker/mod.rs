@@ -89,7 +89,7 @@ impl Broker {
             lifecycle,
             isr_changes: IsrChanges::default(),
             directories: DirectoryReports::new(boot.log_dirs.len()),
-            incarnation: Incarnation::new(boot),
+            incarnation: Incarnation::new(config, boot),
         }
     }
 

@@ -204,7 +204,7 @@ api_table! {
             if let Some(report) = clock_report::handle(&request, node.config.node_id(), || node.clock.report(cx.now.mono)) {
                 node.conns.respond_at_once(cx, &ctx, &report);
             } else if let Some(report) = store_report::handle(&request, node.config.node_id(), node.remote.as_deref())
-                .or_else(|| memory_report::handle(&request, node.config.node_id(), || (node.budget_reports(), node.limit_reports(cx.now.mono))))
+                .or_else(|| memory_report::handle(&request, node.config.node_id(), || (node.budget_reports(), node.limit_reports(cx.now.mono), node.replica_usage())))
                 .or_else(|| disk_report::handle(&request, node.config.node_id(), &node.store, cx.now.mono))
                 .or_else(|| replica_report::handle(&request, node.config.node_id(), &node.store, &node.partitions))
                 .or_else(|| stray_report::handle(&request, (&node.config, node.image.broker_epoch(node.id)), &node.store, &node.followers, &node.partitions.repairs))

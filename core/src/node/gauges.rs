@@ -243,7 +243,7 @@ impl Scan {
                 .as_ref()
                 .map(|remote| remote.gauges())
                 .unwrap_or_default(),
-            limits: coordinator_limits(node),
+            limits: limit_usages(node),
             totals: Totals {
                 topics: node.image().topics.len(),
                 moving_replicas: node.store().move_count(),
@@ -446,8 +446,8 @@ impl Totals {
     }
 }
 
-/// The usage of the coordinators' limits. The scan of the partitions adds that of the producer ids.
-fn coordinator_limits(node: &Node) -> [Usage; Limit::ALL.len()] {
+/// The usage of the limits. The scan of the partitions adds that of the producer ids.
+fn limit_usages(node: &Node) -> [Usage; Limit::ALL.len()] {
     let (config, image) = (node.config(), node.image());
     let mut limits = Limit::ALL.map(|limit| Usage {
         used: 0,
@@ -463,6 +463,7 @@ fn coordinator_limits(node: &Node) -> [Usage; Limit::ALL.len()] {
         }
     }
     limits[Limit::CoordinatorBytes as usize] = node.coordinators.fullest_state(config);
+    limits[Limit::Replicas as usize].used = node.replica_usage().0;
     limits
 }
 

@@ -237,6 +237,9 @@ impl Node {
         if let Err(message) = self.broker.incarnation.check_not_replaced(cx, &self.image) {
             self.halt(cx, Halt::Fatal(message));
         }
+        if delta.configures_brokers() || !delta.topics_removed.is_empty() {
+            self.api.auto_creation.rejection.clear();
+        }
         if delta.acls {
             self.api.fetch.on_acls_changed();
         }

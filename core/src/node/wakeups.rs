@@ -227,6 +227,7 @@ impl Node {
     pub(super) fn fire_metadata_keys(&mut self, cx: &mut Cx) {
         writer!(self).follow_voter_change(cx);
         self.api.auto_creation.voters = self.quorum.voters().ids();
+        self.warn_of_replica_limit(cx);
         let committed = Key::Metadata(Offset(i64::MIN))..=Key::Metadata(self.image.offset);
         let (delayed, env) = (&mut self.delayed, &mut handler_env!(self));
         delayed.notify_all(cx, env, committed, Progress::Reached);

@@ -322,7 +322,7 @@ impl EventLog {
                 log!(self.limiter, Quota { per_subject: 3, total: 15 }, property; Level::Warn, "limit_reached", property, resource = shorten(resource),
                     user = client.map(|client| shorten(&client.user)), address = client.map(|client| client.address.as_str()),
                     client_id = client.map(|client| shorten(&client.client_id)),
-                    "Rejected a new producer id, transactional id, group, member or offset. Stop the client that keeps creating them, or raise the property or the memory.");
+                    "Rejected a new producer id, transactional id, group, member, offset, topic or partition. Stop the client that keeps creating them, or raise the property or the memory.");
             }
             Event::DirectoryStalled {
                 path,

@@ -164,7 +164,7 @@ impl Snapshot {
         let usage = |limit: Limit| self.gauges.limits[limit as usize];
         out.gauges(
             "trialog_limit_used",
-            "Producer ids, transactional ids, groups, offsets or bytes that count towards a limit. For a limit on each partition, those of the fullest one.",
+            "Producer ids, transactional ids, groups, offsets, bytes, or replicas and topics that count towards a limit. For a limit on each partition, those of the fullest one.",
             Limit::ALL.map(|limit| (labels(limit), usage(limit).used)),
         )?;
         out.gauges(
@@ -175,7 +175,7 @@ impl Snapshot {
         let rejections = &self.counters.limit_rejections;
         out.counters(
             "trialog_limit_rejections_total",
-            "New producer ids, transactional ids and groups that a limit rejected.",
+            "New producer ids, transactional ids, groups and topics that a limit rejected.",
             Limit::ALL.map(|limit| {
                 (
                     labels(limit),

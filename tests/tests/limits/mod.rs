@@ -6,6 +6,7 @@ mod crowd;
 mod extremes;
 mod hostile;
 mod many_partitions;
+mod many_topics;
 mod production_day;
 mod request_limits;
 mod senders;

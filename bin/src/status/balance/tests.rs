@@ -44,6 +44,7 @@ fn report(settings: Settings, fenced: Option<i32>, replicas: &[&[i32]]) -> Balan
         is_denied_reports: false,
         budgets: Vec::new(),
         limits: Vec::new(),
+        replica_usage: None,
         disks: Vec::new(),
         concerns: Vec::new(),
         balance: Some(settings),

@@ -1,4 +1,4 @@
-//! The limits on state that any client can create: producer ids, transactional ids and groups. Kafka has none.
+//! The limits on state that any client can create: producer ids, transactional ids, groups and topics. Kafka has none.
 //!
 //! A limit only rejects a request that would add state. Replication, recovery and coordinator loads ignore it. Only
 //! offsets that Kafka would have expired are evicted.
@@ -14,6 +14,8 @@ const PRODUCER_ID_BYTES: usize = 40;
 pub const TRANSACTIONAL_ID_BYTES: usize = 1_000;
 /// The memory of a group with a few offsets of one topic.
 pub const GROUP_BYTES: usize = 6_000;
+/// The memory of an idle replica, with its metadata.
+const REPLICA_BYTES: u64 = 8 << 10;
 
 /// One limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,17 +32,20 @@ pub enum Limit {
     CommittedOffsets,
     /// The estimated memory of one coordinator of a broker, beyond what the other limits count.
     CoordinatorBytes,
+    /// The replicas of a node and the topics of the cluster; see [`replica_limit`](super::replica_limit).
+    Replicas,
 }
 
 impl Limit {
     /// Every limit, in the order of the discriminants.
-    pub const ALL: [Limit; 6] = [
+    pub const ALL: [Limit; 7] = [
         Limit::ProducerIds,
         Limit::PartitionProducerIds,
         Limit::TransactionalIds,
         Limit::Groups,
         Limit::CommittedOffsets,
         Limit::CoordinatorBytes,
+        Limit::Replicas,
     ];
 
     /// The broker property that sets the limit.
@@ -57,6 +62,7 @@ impl Limit {
             Limit::Groups => broker_key::TRIALOG_MAX_GROUPS,
             Limit::CommittedOffsets => broker_key::TRIALOG_MAX_COMMITTED_OFFSETS,
             Limit::CoordinatorBytes => broker_key::TRIALOG_MAX_COORDINATOR_BYTES,
+            Limit::Replicas => broker_key::TRIALOG_MAX_REPLICAS,
         }
     }
 }
@@ -85,6 +91,9 @@ impl Config {
             // limits the bytes of all its offsets instead.
             Limit::CommittedOffsets => value,
             Limit::CoordinatorBytes => self.budget(Budget::GroupState) as usize,
+            // Half of the memory is more than the budgets leave, but they are rarely all full. An
+            // eighth would reject clusters of mostly idle partitions that run well.
+            Limit::Replicas => (self.memory_bytes() / 2 / REPLICA_BYTES) as usize,
         })
     }
 
@@ -122,7 +131,7 @@ impl Config {
 mod tests {
     use super::*;
 
-    fn limits(properties: &[(&str, &str)]) -> [usize; 6] {
+    fn limits(properties: &[(&str, &str)]) -> [usize; 7] {
         let config = Config::single(1, &["/data"], properties).unwrap();
         Limit::ALL.map(|limit| config.limit(limit))
     }
@@ -131,7 +140,15 @@ mod tests {
     fn the_defaults_follow_the_memory_up_to_those_of_the_table() {
         assert_eq!(
             limits(&[("trialog.memory.bytes", "1073741824")]),
-            [2_516_582, 1_000_000, 100_663, 16_777, 20_000_000, 96 << 20]
+            [
+                2_516_582,
+                1_000_000,
+                100_663,
+                16_777,
+                20_000_000,
+                96 << 20,
+                65_536
+            ]
         );
         assert_eq!(
             limits(&[("trialog.memory.bytes", "1000000000000")]),
@@ -141,7 +158,8 @@ mod tests {
                 5_000_000,
                 500_000,
                 20_000_000,
-                1 << 30
+                1 << 30,
+                1_000_000
             ]
         );
     }

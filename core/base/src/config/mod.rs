@@ -22,6 +22,7 @@ pub mod offset_reset;
 mod placement;
 pub mod properties;
 pub mod quotas;
+pub mod replica_limit;
 pub mod replication;
 mod roles;
 mod security;

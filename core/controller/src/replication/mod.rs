@@ -53,6 +53,10 @@ enum Sweep {
 }
 
 impl Reviews {
+    pub(crate) fn voters(&self) -> &[NodeId] {
+        &self.voters
+    }
+
     /// Queues what `record` may concern. `image` does not have it yet.
     pub(crate) fn observe(&mut self, image: &Image, record: &MetadataRecord) {
         match record {

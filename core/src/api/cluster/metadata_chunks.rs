@@ -132,7 +132,8 @@ impl Topics {
                     topics: Some(next_named(left, view)),
                     ..self.request.clone()
                 };
-                let (chunk, missing) = metadata::handle(&request, version, view);
+                let (mut chunk, missing) = metadata::handle(&request, version, view);
+                (creation.rejection).predict(cx.now.mono, &missing, &mut chunk.topics);
                 if self.missing.len() <= CREATED_MAX {
                     self.missing.extend(missing);
                 }

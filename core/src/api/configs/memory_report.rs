@@ -2,7 +2,7 @@
 //!
 //! The value has one line for each budget: its name, and then the numbers of [`BudgetReport`],
 //! separated by spaces. A later release may add budgets and numbers. Each [`LimitReport`] adds a
-//! line that begins with `limit`.
+//! line that begins with `limit`. The line `replicas USED CAPACITY` is about `trialog.max.replicas`.
 
 use trialog_base::config::memory::BudgetUsage;
 use trialog_base::time::Instant;
@@ -84,16 +84,27 @@ pub fn read_limits(response: &DescribeConfigsResponse) -> Vec<LimitReport> {
     report::lines(response).filter_map(decode_limit).collect()
 }
 
+/// What counts towards `trialog.max.replicas`, and its value. `None` from releases up to 0.8.0.
+#[must_use]
+pub fn read_replicas(response: &DescribeConfigsResponse) -> Option<(usize, usize)> {
+    let line = report::lines(response).find_map(|line| line.strip_prefix("replicas "))?;
+    let mut numbers = line.split(' ').map(str::parse);
+    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+}
+
 /// `None` for any other request.
 pub(crate) fn handle(
     request: &DescribeConfigsRequest,
     node_id: i32,
-    reports: impl FnOnce() -> (Vec<BudgetReport>, Vec<LimitReport>),
+    reports: impl FnOnce() -> (Vec<BudgetReport>, Vec<LimitReport>, (usize, usize)),
 ) -> Option<DescribeConfigsResponse> {
     report::handle(request, node_id, KEY, || {
-        let (budgets, limits) = reports();
+        let (budgets, limits, (used, capacity)) = reports();
         let budgets = budgets.iter().map(BudgetReport::encode);
-        budgets.chain(limits.iter().map(encode_limit)).collect()
+        let lines = budgets.chain(limits.iter().map(encode_limit));
+        lines
+            .chain([format!("replicas {used} {capacity}\n")])
+            .collect()
     })
 }
 

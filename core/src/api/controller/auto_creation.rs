@@ -18,6 +18,7 @@ use trialog_wire::{
     CreateTopicsRequest, EnvelopeRequest, ErrorCode, Str, decode_response, request_frame,
 };
 
+use super::replica_limit::{LatestRejection, report_limit};
 use super::{CreationRoute, Purpose, envelope};
 use crate::api::audit;
 use crate::api::connection::Connections;
@@ -36,6 +37,7 @@ const FAILURES_MAX: usize = 1000;
 pub struct AutoCreation {
     /// The quorum's voters.
     pub voters: Vec<NodeId>,
+    pub rejection: LatestRejection,
     /// Each with the client whose rights and quota apply, if any.
     unsent: Vec<(CreateTopicsRequest, Option<Client>)>,
     /// The topics that are unsent or wait for the controller's response.
@@ -186,6 +188,10 @@ impl AutoCreation {
         };
         if let CreationRoute::Local(by) = route {
             let results = response.iter().flat_map(|response| &response.topics);
+            for topic in results.clone() {
+                let error = (topic.error_code, topic.error_message.as_deref());
+                report_limit(cx, &topic.name, error, || by.clone());
+            }
             let created = results.filter(|result| result.error_code == ErrorCode::NONE);
             let created = created.filter_map(|result| image.topics.by_id(result.topic_id));
             let changes = created.map(|topic| audit::topic_created(image, topic));
@@ -202,6 +208,7 @@ impl AutoCreation {
     }
 
     fn note_result(&mut self, cx: &mut Cx, topic: &Str, error: ErrorCode, message: Option<&str>) {
+        self.rejection.note(cx.now.mono, topic, error, message);
         let previous = self.failures.remove(topic);
         if error == ErrorCode::NONE || error == ErrorCode::TOPIC_ALREADY_EXISTS {
             return;

@@ -9,6 +9,7 @@ pub mod heartbeat;
 mod new_logs;
 pub mod read_only_election;
 mod rejection;
+pub mod replica_limit;
 
 use trialog_base::event::Requester;
 use trialog_wire::Str;
