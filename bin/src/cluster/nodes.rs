@@ -71,7 +71,7 @@ pub fn unregister(&Node { id }: &Node, options: &Options) -> Result<(), Failure>
     let replicas = replicas_on(client, id)?;
     if !replicas.is_empty() && !has_only_unstarted(client, id, replicas.len()) {
         return Err(Failure::failed(format_args!(
-            "broker {id} still has {}: {}. Run `trialog cluster drain {id}` first, and name any other broker that is gone for good in that command too.",
+            "broker {id} still has {}: {}. Run `trialog cluster drain {id}` first. Name all brokers that are gone for good there, and add --lower-replication-factor if too few remain.",
             counted(replicas.len(), "replica"),
             plain(&named(&replicas))
         )));

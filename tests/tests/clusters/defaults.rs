@@ -7,6 +7,7 @@ use trialog_tests::broker::{self, Kind, Setup};
 use trialog_tests::cli::Cli;
 use trialog_tests::client::{PLAIN, batch};
 use trialog_tests::cluster::{Cluster, until};
+use trialog_tests::transactional::Transactional;
 
 /// Nodes of a dynamic quorum whose only voter is the first.
 fn setups(home: &std::path::Path) -> [Setup; 3] {
@@ -16,6 +17,7 @@ fn setups(home: &std::path::Path) -> [Setup; 3] {
             .with_default_replication()
             .with("node.id", &id.to_string())
             .with("offsets.topic.num.partitions", "12")
+            .with("transaction.state.log.num.partitions", "2")
     });
     let controllers = setups[0].controllers();
     let mut flags = std::iter::once("--standalone");
@@ -163,15 +165,23 @@ fn the_offsets_and_new_topics_of_a_single_node_get_three_replicas_when_it_grows(
 }
 
 #[test]
-fn two_brokers_of_which_one_votes_serve_a_group() {
+fn two_brokers_of_which_one_votes_serve_groups_and_transactions() {
     let home = tempfile::tempdir().expect("a home");
     let [first, second, _] = setups(home.path());
-    let _first = first.format_and_start();
-    let second = second.only_broker().format_and_start();
+    let first = first.format_and_start();
+    let mut second = second.only_broker().format_and_start();
     let cli = second.cli();
     cli.pipe("produce t", "a\n");
     assert_eq!(cli.text("consume t --group g --from-beginning -n 1"), "a\n");
     assert_eq!(sizes(&cli, "__consumer_offsets", "replicas"), [2; 12]);
+
+    let begin = |id| Transactional::connect(&first.bootstrap(), id, "t").init(5, false);
+    assert_eq!(begin("both"), ErrorCode::NONE);
+    let cli = first.cli();
+    assert_eq!(sizes(&cli, "__transaction_state", "replicas"), [2; 2]);
+    second.stop();
+    await_in_sync(&cli, "__transaction_state", 1);
+    assert_eq!(begin("alone"), ErrorCode::NONE);
 }
 
 #[test]

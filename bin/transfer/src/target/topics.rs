@@ -145,9 +145,12 @@ fn default_factor(client: &mut Client, name: &str) -> Result<i16> {
     };
     let result = client.call_controller(&request)?.topics.pop();
     let result = result.ok_or_else(|| Error::omitted(name))?;
+    let message = result.error_message.as_deref().unwrap_or_default();
     match result.error_code {
-        // It exceeds the brokers.
-        ErrorCode::INVALID_REPLICATION_FACTOR => Ok(i16::MAX),
+        // The default exceeds the brokers. The code alone may also mean that all are fenced.
+        ErrorCode::INVALID_REPLICATION_FACTOR if message.contains("cannot be reached") => {
+            Ok(i16::MAX)
+        }
         // The creation reports that.
         ErrorCode::TOPIC_ALREADY_EXISTS => Ok(0),
         code => {

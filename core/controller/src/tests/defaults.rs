@@ -329,7 +329,10 @@ fn a_mere_controller_grows_internal_topics_only_if_some_voter_is_a_broker() {
         ("process.roles", "controller"),
         ("listeners", "CONTROLLER://:9093"),
     ];
-    cluster.world.controller.file = Config::single(9, &["/a"], &file).expect("valid");
+    let file = Config::single(9, &["/a"], &file).expect("valid");
+    let controller = &mut cluster.world.controller;
+    controller.config = file.overlaid(controller.image.dynamic(9));
+    controller.file = file;
     cluster.voters = vec![NodeId(9)];
     cluster.add_brokers(&[2, 3]);
     assert_eq!(cluster.replicas(OFFSETS_TOPIC), [1]);

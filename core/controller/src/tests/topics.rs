@@ -214,7 +214,11 @@ fn a_topic_gets_its_defaults_its_properties_and_both_directories() {
         .iter()
         .map(|(record, _)| record.id())
         .collect();
-    assert_eq!(kinds, [2, 4, 3, 3, 3], "topic, properties, partitions");
+    assert_eq!(
+        kinds,
+        [2, 4, 4, 3, 3, 3],
+        "topic, property, growth, partitions"
+    );
     world.append(outcome.records);
     let result = &outcome.response.topics[0];
     assert_eq!((result.num_partitions, result.replication_factor), (3, 1));
@@ -476,7 +480,7 @@ fn partitions_are_added_and_never_taken() {
 
 #[test]
 fn a_large_creation_is_written_in_chunks_of_one_transaction() {
-    let mut world = World::started(&[]);
+    let mut world = World::started(&[("default.replication.factor", "1")]);
     world.batches_of(4);
     let few = world.create(vec![topic("few", 3)]);
     assert_eq!(few[0].1, ErrorCode::NONE);
@@ -530,7 +534,7 @@ fn directories_of_later_topics_of_a_request_know_of_the_earlier_ones() {
 
 #[test]
 fn long_properties_count_as_many_records() {
-    let mut world = World::started(&[]);
+    let mut world = World::started(&[("default.replication.factor", "1")]);
     world.batches_of(10);
     let long = CreatableTopicConfig {
         name: "leader.replication.throttled.replicas".into(),

@@ -350,8 +350,14 @@ fn internal(
     fixed: &[(&'static str, &'static str)],
 ) -> CreatableTopic {
     // The request never leaves it open, for which Kafka's controller would choose one replica.
-    let factor = config.explicit(keys.replication_factor);
-    let factor = factor.unwrap_or(unset_factor as i64);
+    let explicit_factor = config.explicit(keys.replication_factor);
+    let factor = explicit_factor.unwrap_or(unset_factor as i64);
+    // With the default minimum of 2, either of two brokers would stop the topic. The cluster's
+    // minimum adapts until the topic has grown.
+    let is_derived_pair = explicit_factor.is_none() && factor == 2;
+    let min_isr = keys
+        .min_isr
+        .filter(|key| !is_derived_pair || config.explicit(*key).is_some());
     let property = |name: &'static str, value: String| CreatableTopicConfig {
         name: name.into(),
         value: Some(Str::from(value)),
@@ -365,7 +371,7 @@ fn internal(
         "segment.bytes",
         config.get(keys.segment_bytes).to_string(),
     ));
-    if let Some(min_isr) = keys.min_isr {
+    if let Some(min_isr) = min_isr {
         configs.push(property(
             "min.insync.replicas",
             config.get(min_isr).to_string(),
@@ -414,6 +420,20 @@ mod tests {
         assert_eq!(shapes, [(7, 1, 3), (50, 3, 5), (50, 1, 5), (-1, -1, 0)]);
         let request = create_request(&config, &["__consumer_offsets".into()], 3);
         assert_eq!(request.topics[0].replication_factor, 3);
+    }
+
+    #[test]
+    fn two_derived_replicas_get_only_a_minimum_isr_that_is_set() {
+        for (set, has_min_isr) in [
+            (&[][..], false),
+            (&[("transaction.state.log.min.isr", "2")], true),
+            (&[("transaction.state.log.replication.factor", "2")], true),
+        ] {
+            let config = Config::single(1, &["/a"], set).expect("valid");
+            let request = create_request(&config, &["__transaction_state".into()], 2);
+            let mut names = request.topics[0].configs.iter().map(|each| &each.name);
+            assert_eq!(names.any(|name| name == "min.insync.replicas"), has_min_isr);
+        }
     }
 
     #[test]
