@@ -15,6 +15,7 @@ use trialog_wire::{Str, VoteRequest, VoteResponse, vote_request};
 
 use super::epochs::next_epoch;
 use super::follower::RETRY_BACKOFF;
+use super::log_end::SyncedLogEnd;
 use super::membership::address_in;
 use super::{MetadataLog, Quorum, Role, SentRequest, TOPIC};
 use crate::instrumentation::{Mark, Mutant};
@@ -131,6 +132,18 @@ impl Quorum {
             }
             return;
         };
+        self.send_vote_requests(cx, store, end, pre, is_recipient);
+    }
+
+    /// Sends Vote requests that report `end`.
+    pub(super) fn send_vote_requests<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &L,
+        end: SyncedLogEnd,
+        pre: bool,
+        is_recipient: impl Fn(NodeId) -> bool,
+    ) {
         let epoch = self.state.epoch();
         let partition = vote_request::PartitionData {
             replica_epoch: epoch.0,

@@ -26,7 +26,7 @@ pub struct LogEnd {
 pub(super) struct SyncedLogEnd(LogEnd);
 
 impl SyncedLogEnd {
-    /// The end in a Vote request, which its sender has taken from [`Quorum::reportable_log_end`].
+    /// The end in a Vote request, which its sender has taken from this module.
     pub fn of_candidate(request: &vote_request::PartitionData) -> SyncedLogEnd {
         SyncedLogEnd(LogEnd {
             epoch: LeaderEpoch(request.last_offset_epoch),
@@ -65,6 +65,23 @@ impl Quorum {
         mutate!(cx.mutants, Mutant::ReportUnsyncedLogEnd
             => let end = Some(SyncedLogEnd(self.log_end(store))));
         end
+    }
+
+    /// The end of the records that this node knows to be committed; `None` until all are synced.
+    pub(super) fn committed_log_end<L: MetadataLog>(&self, store: &L) -> Option<SyncedLogEnd> {
+        let (log, offset) = (self.log.id()?, self.log.high_watermark());
+        let mut epoch = self.synced_log_end(store)?.get().epoch;
+        if offset <= store.bounds(log).0 {
+            let epoch = self.snapshots.epoch_before(offset);
+            return Some(SyncedLogEnd(LogEnd { epoch, offset }));
+        }
+        loop {
+            let earlier = store.epoch_end(log, LeaderEpoch(epoch.0.saturating_sub(1)));
+            if earlier.offset < offset || earlier.epoch >= epoch {
+                return Some(SyncedLogEnd(LogEnd { epoch, offset }));
+            }
+            epoch = earlier.epoch;
+        }
     }
 
     /// The epoch of the last record. It comes from a snapshot if the log is empty, for example after a truncation to its start.

@@ -80,6 +80,9 @@ impl Quorum {
 
     /// A removed voter starts no election, but the survey of a voter that has missed the removal
     /// waits for its log end. So it sends a pre-vote to that one voter, and ignores the response.
+    ///
+    /// It reports only its committed records, which include its removal. It has fetched the later
+    /// ones as an observer, so no voter may have them, and the survey would then reject every log.
     pub(super) fn report_longer_log<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
@@ -89,9 +92,10 @@ impl Quorum {
     ) {
         if voter_end < self.log_end(store)
             && !self.membership.may_campaign(self.log.high_watermark())
+            && let Some(end) = self.committed_log_end(store)
         {
             mutate!(cx.mutants, Mutant::HideLogOfRemovedVoter => return);
-            self.request_votes(cx, store, true, |other| other == voter);
+            self.send_vote_requests(cx, store, end, true, |other| other == voter);
         }
     }
 

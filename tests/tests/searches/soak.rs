@@ -128,6 +128,15 @@ fn a_new_voter_completes_its_survey() {
     assert_eq!(Home::new().json(0, "quorum --seed 7700002").len(), 1);
 }
 
+/// In these seeds a removed voter has uncommitted records that no voter has.
+#[test]
+fn a_removed_voter_does_not_block_a_survey() {
+    for seed in [1020, 1180] {
+        let reports = Home::new().json(0, &format!("quorum --seed {seed}"));
+        assert_eq!(reports.len(), 1);
+    }
+}
+
 #[test]
 fn the_scheduler_world_passes_and_finds_a_starvation_and_its_other_mutants() {
     let home = Home::new();
