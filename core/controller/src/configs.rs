@@ -79,7 +79,7 @@ pub struct Alteration {
     pub resource: Resource,
     /// If a property appears more than once, its last change counts.
     pub changes: Vec<Change>,
-    /// Whether properties that are not listed return to their defaults (AlterConfigs).
+    /// Whether Kafka's properties that are not listed return to their defaults (AlterConfigs).
     pub replaces: bool,
 }
 
@@ -120,7 +120,8 @@ impl Alteration {
             changed.insert(name.to_string(), value);
         }
         if self.replaces {
-            for name in before.keys() {
+            // A client that was written for Kafka replaces the properties that it knows.
+            for name in before.keys().filter(|name| !name.starts_with("trialog.")) {
                 changed.entry(name.clone()).or_insert(None);
             }
         }
@@ -226,7 +227,7 @@ impl Controller {
             }
         } else if *resource == Resource::all_brokers() {
             keep_controller_state(alteration, before, &mut changed)?;
-            // A client of AlterConfigs would end the imports that it does not list.
+            // A client of AlterConfigs may send back an import that has ended since.
             changed.retain(|name, _| !alteration.replaces || import::topic_of(name).is_none());
         }
         let mut after = before.clone();
@@ -329,8 +330,8 @@ impl Controller {
 }
 
 /// Protects the properties that hold the controller's state. Without its own, self-healing would
-/// leave its throttles behind. AlterConfigs replaces all properties, so its clients omit the state
-/// or send back an older value. It keeps its value then.
+/// leave its throttles behind. AlterConfigs replaces all properties, so its clients may send back
+/// an older value of the state. It keeps its value then.
 fn keep_controller_state(
     alteration: &Alteration,
     before: &BTreeMap<String, String>,

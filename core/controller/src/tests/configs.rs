@@ -104,6 +104,22 @@ fn alter_configs_resets_the_unlisted_properties() {
     assert_eq!(world.set_of(Resource::TOPIC, "t"), []);
 }
 
+#[test]
+fn alter_configs_keeps_the_unlisted_properties_of_trialog() {
+    let mut world = World::started(&[]);
+    let stored = [
+        ("log.retention.ms", Operation::Set, "5"),
+        ("trialog.stray.retention.ms", Operation::Set, "6"),
+    ];
+    let mut request = alteration(Resource::BROKER, "1", &stored);
+    assert_eq!(world.alter(&request), Ok(2));
+    request.changes.clear();
+    request.replaces = true;
+    assert_eq!(world.alter(&request), Ok(1));
+    let kept = world.set_of(Resource::BROKER, "1");
+    assert_eq!(kept, [("trialog.stray.retention.ms", "6")]);
+}
+
 /// KAFKA-14136: a broker reloads its key stores when their properties are set again, even to the same values.
 #[test]
 fn an_unchanged_broker_property_is_written_again() {

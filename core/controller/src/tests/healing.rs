@@ -254,7 +254,11 @@ fn no_request_changes_the_state() {
     }
     let reset = Alteration {
         replaces: true,
-        ..alteration(Resource::BROKER, "", &[])
+        ..alteration(
+            Resource::BROKER,
+            "",
+            &[("trialog.balance", Operation::Set, "")],
+        )
     };
     cluster.world.alter(&reset).expect("a valid request");
     assert_eq!(cluster.world.committed.balance_state(), before);
