@@ -269,6 +269,7 @@ async fn node(serve: Serve) -> Result<(), Failure> {
             }
             Err(Failure::failed(message))
         }
+        Ended::Halted(Halt::Misconfigured(message)) => Err(Failure::config(message)),
         Ended::Forced => Err(Failure::failed(
             "a second signal interrupted the controlled shutdown. The node will recover its logs at the next start.",
         )),

@@ -84,6 +84,7 @@ trialog_base::mutants! {
     IgnoreClientRack,
     DelayFollowerHighWatermark,
     HideCordons,
+    IgnoreFilesOfPeers,
     RepairLastCopy,
     ReportRepairEarly,
     NeverRepair,

@@ -78,6 +78,7 @@ mod log_events;
 mod lost_wakeups;
 mod memory;
 mod metadata;
+mod peer_files;
 mod pipeline;
 mod quotas;
 mod replica_limit;
@@ -135,7 +136,7 @@ pub struct Node {
     rng: Rng,
     mutants: Mutants,
     chunks: ChunkLimits,
-    /// `server.properties`.
+    /// `server.properties`, with the defaults that it has adopted from other brokers.
     file: Config,
     /// `file` with the dynamic properties of the committed metadata applied.
     config: Config,

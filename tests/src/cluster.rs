@@ -103,6 +103,12 @@ impl Cluster {
     /// Formats and starts a broker with the next id. It inherits no properties. [`Cluster::restart`]
     /// and [`Cluster::start_all`] expect three brokers, so use [`Cluster::start_node`] from now on.
     pub fn add_broker(&mut self, properties: &[(&str, &str)]) {
+        let at = self.format_broker(properties);
+        self.start_node(at);
+    }
+
+    /// The same without starting it. Returns its index.
+    pub fn format_broker(&mut self, properties: &[(&str, &str)]) -> usize {
         let at = self.setups.len();
         let home = self.home.path();
         let added = setup(
@@ -118,7 +124,7 @@ impl Cluster {
         added.format();
         self.setups.push(added);
         self.brokers.push(None);
-        self.start_node(at);
+        at
     }
 
     /// Kills a node, and restarts it with an empty log directory.

@@ -10,6 +10,7 @@ mod disks;
 mod importing;
 mod memory;
 mod mixed;
+mod omissions;
 mod outages;
 mod quorum;
 mod replicas;
@@ -33,6 +34,7 @@ use trialog_core::api::clock_report::{self, ClockReport};
 use trialog_core::api::disk_report::{self, DiskReport};
 use trialog_core::api::hidden_report::HiddenReport;
 use trialog_core::api::memory_report::{self, BudgetReport, LimitReport};
+use trialog_core::api::omission_report;
 use trialog_core::api::replica_report::{self, ConcernReport};
 use trialog_core::api::stray_report::{self, StrayReport};
 use trialog_core::balance::State;
@@ -101,6 +103,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     replication::check(&mut cluster, &responses, &probes);
     coordinators::check(&mut cluster, &responses, &probes);
     strays::check(&mut cluster, &probes);
+    omissions::check(&mut cluster, &probes);
     importing::check(&mut cluster, &responses, &probes);
     cluster.balance =
         Balance::of(&responses, &probes, epoch_ms(SystemTime::now())).unwrap_or_default();
@@ -145,6 +148,7 @@ pub struct Probe {
     clock: Option<ClockReport>,
     concerns: Vec<ConcernReport>,
     strays: StrayReport,
+    omissions: Vec<String>,
     min_isr: Option<OverriddenMinIsr>,
     state_topics: state_topics::Settings,
     balance: Option<Settings>,
@@ -253,6 +257,7 @@ fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<P
     ]
     .map(|request| broker.call(&request(id?)).ok());
     let strays = id.and_then(|id| broker.call(&stray_report::request(id)).ok());
+    let omissions = id.and_then(|id| broker.call(&omission_report::request(id)).ok());
     let min_isr = id.and_then(|id| broker.call(&OverriddenMinIsr::request(id)).ok());
     let budgets = Vec::from_iter(memory.iter().flat_map(memory_report::read));
     let is_denied_reports = (memory.iter().flat_map(|response| &response.results))
@@ -290,6 +295,7 @@ fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<P
             .as_ref()
             .and_then(stray_report::read)
             .unwrap_or_default(),
+        omissions: omissions.iter().flat_map(omission_report::read).collect(),
         min_isr: min_isr.as_ref().and_then(OverriddenMinIsr::read),
         state_topics: state_topics.unwrap_or_default(),
         balance,

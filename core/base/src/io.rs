@@ -495,6 +495,8 @@ pub enum Halt {
     Clean,
     /// The node cannot continue. The message gives the problem, its cause and the remedy. Exit code 1.
     Fatal(String),
+    /// The node's configuration does not fit its cluster, so a restart cannot help. Exit code 78.
+    Misconfigured(String),
 }
 
 /// The output of one step. A driver reuses one value and drains it after each step.

@@ -131,7 +131,7 @@ impl Controller {
         version: i16,
         budget: &mut MutationBudget,
     ) -> Outcome<DeleteTopicsResponse> {
-        if !self.config.delete_topic_enable() {
+        if !self.may_delete_topics() {
             // Clients before version 3 do not know TOPIC_DELETION_DISABLED.
             let code = if version < 3 {
                 ErrorCode::INVALID_REQUEST

@@ -3,6 +3,7 @@
 //! A controller response matters only if it is an error or permits a shutdown. The committed metadata says whether the broker is
 //! registered and may lead.
 
+mod access_check;
 mod availability;
 mod conflict;
 mod cordons;
@@ -11,6 +12,7 @@ mod disk_space;
 mod healing_targets;
 mod incarnation;
 mod lifecycle;
+mod peer_files;
 mod previous_epoch;
 mod readiness;
 mod relaxed_replicas;
@@ -36,16 +38,19 @@ use trialog_quorum::Quorum;
 use trialog_wire::ids::LogId;
 use trialog_wire::{
     AlterPartitionRequest, AssignReplicasToDirsRequest, BrokerHeartbeatRequest,
-    BrokerRegistrationRequest, ErrorCode,
+    BrokerRegistrationRequest, ErrorCode, Str,
 };
 
 use directories::DirectoryReports;
 use incarnation::Incarnation;
 use lifecycle::{Lifecycle, LifecycleRequest, Status};
+use peer_files::PeerFiles;
+use previous_epoch::PreviousEpoch;
 
 use crate::controller_client::ControllerClient;
 use crate::instrumentation::Mutant;
 
+pub use access_check::{AccessCheck, suspicion};
 pub use readiness::{
     can_serve, check_stored_security, warn_of_overridden_settings, warn_of_stored_security,
 };
@@ -73,6 +78,10 @@ pub struct Broker {
     pub lifecycle: Lifecycle,
     pub isr_changes: IsrChanges,
     pub directories: DirectoryReports,
+    pub peer_files: PeerFiles,
+    pub access_check: AccessCheck,
+    /// The features that report the settings of `server.properties`.
+    reported_settings: Vec<(Str, i16, i16)>,
     request_timeout: Duration,
     timeouts: timeouts::Timeouts,
     is_withdrawn: bool,
@@ -83,6 +92,9 @@ impl Broker {
         let lifecycle = Lifecycle::new(config);
         Broker {
             client: ControllerClient::new(config, Component::Broker),
+            peer_files: PeerFiles::default(),
+            access_check: AccessCheck::default(),
+            reported_settings: peer_files::reported_settings(config),
             request_timeout: lifecycle.interval * 2,
             timeouts: timeouts::Timeouts::new(config),
             is_withdrawn: false,
@@ -123,16 +135,24 @@ impl Broker {
         let (now, image) = (cx.now.mono, logs.image);
         self.lifecycle.follow(now, controller);
         if !self.lifecycle.has_begun() {
-            let identity = self
+            let mut identity = self
                 .incarnation
-                .identity(cx, logs.config, logs.store, quorum);
+                .identity(cx, logs.config, logs.store, quorum)
+                .clone();
+            identity.features.extend_from_slice(&self.reported_settings);
             self.lifecycle
                 .begin(identity.request(logs.store.cluster_id().unwrap_or_default()));
         }
         if self.lifecycle.is_idle(now, image, alone) {
             return Ok(());
         }
-        let previous = self.incarnation.previous_epoch(cx, logs, quorum)?;
+        // A new broker that exits must leave no registration, which would get replicas.
+        let is_waiting = self.access_check.is_waiting();
+        let previous = if is_waiting && !image.brokers.contains_key(&logs.config.node_id()) {
+            PreviousEpoch::Unknown
+        } else {
+            self.incarnation.previous_epoch(cx, logs, quorum)?
+        };
         let cordoned = cordons::cordoned_directories(logs);
         mutate!(cx.mutants, Mutant::HideCordons
             => let cordoned = cordoned.clone().filter(Vec::is_empty));
@@ -143,7 +163,7 @@ impl Broker {
             offline: &self.incarnation.offline_directories(logs.store),
             cordoned: &cordoned,
             image,
-            settled,
+            settled: settled && !is_waiting,
         };
         let timeout = self.request_timeout;
         if let Some(request) = self.incarnation.relaxed_replicas.take_request() {

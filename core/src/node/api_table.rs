@@ -17,8 +17,8 @@ use crate::api::cluster::{
 };
 use crate::api::configs::{
     activity_report, alter, clock_report, describe_quotas, disk_report, founding_report,
-    hidden_report, import_support, list_resources, memory_report, progress_report, replica_report,
-    software_report, store_report, stray_report,
+    hidden_report, import_support, list_resources, memory_report, omission_report, progress_report,
+    replica_report, software_report, store_report, stray_report,
 };
 use crate::api::context::Incoming;
 use crate::api::controller::commits::Decision;
@@ -213,6 +213,7 @@ api_table! {
                 .or_else(|| progress_report::handle(&request, cx.now.wall, access!(node, ctx), node.groups().machines().map(|(.., groups)| groups)))
                 .or_else(|| crate::api::unstarted_report::handle(&request, &node.image))
                 .or_else(|| founding_report::handle(&request, node.config.node_id(), &node.image))
+                .or_else(|| omission_report::handle(&request, node.config.node_id(), || node.broker.peer_files.warnings(&node.config)))
                 .or_else(|| import_support::handle(&request, node.config.node_id()))
                 .or_else(|| software_report::handle(&request, node.config.node_id()))
             {

@@ -42,6 +42,7 @@ impl Node {
             }
         }
         let becomes_ready = self.phase == Phase::Starting
+            && !self.broker.access_check.is_waiting()
             && match self.is_broker() {
                 true => broker::can_serve(
                     &self.broker.lifecycle,
@@ -60,6 +61,7 @@ impl Node {
             cx.out.event(Event::Ready { partitions });
             self.changes = ChangeReporter::start(cx, &self.image);
             broker::warn_of_stored_security(cx, &self.file, &self.image);
+            self.warn_of_omissions(cx, &[]);
             if self.is_broker() {
                 broker::warn_of_overridden_settings(cx, &self.file, &self.config, &self.image);
                 broker::report_unsupported(cx, &self.config, &self.image);

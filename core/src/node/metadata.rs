@@ -195,10 +195,12 @@ impl Node {
         }
     }
 
-    fn on_changed(&mut self, cx: &mut Cx, delta: Delta) {
+    pub(super) fn on_changed(&mut self, cx: &mut Cx, mut delta: Delta) {
         cx.wake(Trigger::Metadata);
         self.monitor.failovers.on_committed(cx, &self.image);
         self.healer.on_committed(cx.now.mono, &self.image, &delta);
+        let warnings = self.broker.peer_files.warnings(&self.config);
+        self.review_peer_files(cx, &mut delta);
         if delta.configures_brokers() {
             let config = self.file.overlaid(self.image.dynamic(self.file.node_id()));
             let previous = std::mem::replace(&mut self.config, config);
@@ -217,6 +219,7 @@ impl Node {
         }
         if self.phase == Phase::Ready {
             self.changes.report(cx, &self.image, &delta);
+            self.warn_of_omissions(cx, &warnings);
             if delta.features
                 && let Err(message) = crate::broker::check_features(&self.image)
             {

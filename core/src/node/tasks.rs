@@ -76,7 +76,7 @@ const FINAL: Task = Task {
     ..SHORT
 };
 
-pub(super) const TASKS: [Task; 34] = [
+pub(super) const TASKS: [Task; 35] = [
     Task {
         name: "full and stalled disks",
         triggers: &[Storage, Quorum, Metadata],
@@ -125,6 +125,15 @@ pub(super) const TASKS: [Task; 34] = [
         timer: |node| Some((node.controller.next_expiry()?, Wake::Broker)),
         on_timer: Node::expire_broker_sessions,
         ..CHUNKED
+    },
+    // It precedes the next task, which must not make a node ready that has to wait.
+    Task {
+        name: "files of other brokers",
+        triggers: &[Quorum, Controller, Metadata, Phase],
+        run: Run::Once(Node::check_access_controls),
+        timer: Node::peer_files_timer,
+        on_timer: Node::count_absences,
+        ..SHORT
     },
     // It does no long work, but waits with the chunks above: the broker reports its state only when its partitions reflect the metadata.
     Task {

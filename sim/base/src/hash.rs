@@ -349,7 +349,7 @@ impl RollingHash {
             }
             Effect::Halt { halt } => match halt {
                 Halt::Clean => self.word(41),
-                Halt::Fatal(why) => {
+                Halt::Fatal(why) | Halt::Misconfigured(why) => {
                     self.word(42);
                     self.text(why);
                 }

@@ -535,6 +535,11 @@ impl Machine {
         });
     }
 
+    /// From the next start on, its file lacks this property.
+    pub fn omit(&mut self, name: &str) {
+        self.reconfigure(|properties| drop(properties.remove(name)));
+    }
+
     fn reconfigure(&mut self, edit: impl FnOnce(&mut BTreeMap<String, String>)) {
         let mut properties = self.config.set().clone();
         edit(&mut properties);

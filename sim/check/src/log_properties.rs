@@ -1,10 +1,12 @@
 //! Checks that each open log has the properties that its node's metadata gives it: those of its
-//! topic, then the dynamic ones of its broker and of the cluster, then `server.properties`.
+//! topic, then the dynamic ones of its broker and of the cluster, then `server.properties`. What that
+//! file omits, the operator has still requested in the files of the other registered brokers.
 //!
 //! Many properties have no effect that a short run would show, and `removals` trusts them all. So
 //! the checker compares them whenever a node has applied records or a snapshot, or opened a log, and
 //! in each audit. It resolves a topic's properties again only if their sources have changed.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use trialog_core::config::table::{self, Value};
@@ -15,7 +17,7 @@ use trialog_core::group::Groups;
 use trialog_core::ids::{LogId, Offset, Uuid};
 use trialog_core::io::Effect;
 use trialog_core::log::LogConfig;
-use trialog_core::metadata::Resource;
+use trialog_core::metadata::{Image, Resource};
 use trialog_core::node::Node;
 use trialog_core::work::TimestampType;
 use trialog_sim_base::Invariant;
@@ -38,7 +40,9 @@ struct Process {
     compared: Option<(Offset, LogId, usize)>,
     /// The dynamic properties of the cluster and of the broker at that time.
     dynamic: [Properties; 2],
-    /// For each topic: its own properties, and those of a log that has matched them and `dynamic`.
+    /// The lines that its file has lacked at that time.
+    omitted: Properties,
+    /// For each topic: its own properties, and those of a log that has matched all of these.
     verified: BTreeMap<Uuid, (Properties, LogConfig)>,
 }
 
@@ -63,7 +67,7 @@ impl Check for LogProperties {
                 .any(|effect| matches!(effect, Effect::Halt { .. }))
         };
         if process.compared.replace(state) != Some(state) && !halts() {
-            process.compare(machine, node, model);
+            process.compare(machine, step.machines, node, model);
         }
     }
 
@@ -75,17 +79,19 @@ impl Check for LogProperties {
         let view = audit.view;
         if let Some(node) = view.node().filter(|node| !node.is_applying_metadata()) {
             let process = self.processes.entry(view.machine).or_default();
-            process.compare(&view.machines[view.machine], node, model);
+            process.compare(&view.machines[view.machine], view.machines, node, model);
         }
     }
 }
 
 impl Process {
-    fn compare(&mut self, machine: &Machine, node: &Node, model: &mut Model) {
+    fn compare(&mut self, machine: &Machine, machines: &[Machine], node: &Node, model: &mut Model) {
         let (file, image) = (machine.config(), node.image());
         let id = file.node_id();
         let dynamic = [Resource::all_brokers(), Resource::broker(id)].map(|of| image.config(&of));
-        if self.dynamic.each_ref() != dynamic {
+        let omitted = omitted_lines(file, machines, image);
+        if self.dynamic.each_ref() != dynamic || self.omitted != omitted {
+            self.omitted = omitted;
             self.dynamic = dynamic.map(Properties::clone);
             self.verified.clear();
         }
@@ -99,7 +105,8 @@ impl Process {
             if verified.is_some_and(|(known, log)| known == overrides && log == view.config) {
                 continue;
             }
-            let broker = broker.get_or_insert_with(|| file.overlaid(image.dynamic(id)));
+            let broker = broker
+                .get_or_insert_with(|| completed(file, &self.omitted).overlaid(image.dynamic(id)));
             if let Some(difference) = wrong_number(view.config, broker, overrides)
                 .or_else(|| wrong_field(view.config, broker, &replica.topic, overrides))
             {
@@ -117,6 +124,28 @@ impl Process {
             self.verified.insert(replica.topic_id, verified);
         }
     }
+}
+
+/// The properties of logs that `file` lacks, and that a broker in `image` has. The files of a
+/// simulated cluster differ in no other way.
+fn omitted_lines(file: &Config, machines: &[Machine], image: &Image) -> Properties {
+    let others = machines.iter().map(Machine::config);
+    let others = others.filter(|other| image.brokers.contains_key(&other.node_id()));
+    others
+        .flat_map(Config::set)
+        .filter(|(name, _)| name.starts_with("log.") || name.starts_with("trialog.retention."))
+        .filter(|(name, _)| !file.set().contains_key(*name))
+        .map(|(name, value)| (name.clone(), value.clone()))
+        .collect()
+}
+
+fn completed<'a>(file: &'a Config, omitted: &Properties) -> Cow<'a, Config> {
+    if omitted.is_empty() {
+        return Cow::Borrowed(file);
+    }
+    let mut lines = file.set().clone();
+    lines.extend(omitted.clone());
+    Cow::Owned(Config::parse(&lines).expect("another node has these lines"))
 }
 
 /// Compares the numbers that a log takes unchanged, without the node's conversions.

@@ -247,7 +247,7 @@ impl<H: Host> Env<H> {
                 Invariant::Boundary,
                 "the node stopped without a shutdown request".to_owned(),
             ),
-            Halt::Fatal(why) => self.exited(machine, &why),
+            Halt::Fatal(why) | Halt::Misconfigured(why) => self.exited(machine, &why),
         }
     }
 

@@ -58,6 +58,7 @@ impl Layout {
             metadata_version: MetadataVersion::Latest,
             sasl: None,
             acls: None,
+            incomplete_file: None,
             machines: machines
                 .iter()
                 .map(|machine| machine.over(HARDWARE, &[]))

@@ -87,6 +87,7 @@ impl Setup {
             },
             sasl: None,
             acls: None,
+            incomplete_file: None,
             sizes: Sizes {
                 journal_file_bytes: 16 << 10,
                 journal_bypass_bytes: draws.pick(&[0, 1 << 18, 1 << 18]),

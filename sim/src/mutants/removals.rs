@@ -63,6 +63,9 @@ bank! {
     /// `retention.ms` instead of its topic's until the election.
     ConfigureRetentionAtNextChange: on 1 [Configured],
 
+    /// A broker whose file omits a retention uses the default, although the other files have a longer one.
+    IgnoreFilesOfPeers: on 3 [Configured],
+
     /// A diverged follower also truncates the uncommitted records that it shares with its leader.
     TruncateSharedRecords: on 3 [LeaderEpoch, Lost],
 

@@ -36,6 +36,9 @@
 //! Some seeds have **old logs**, which cross offset 2^31, 2^32 or 2^33 in the run: the metadata log
 //! of a static quorum, or the topics. See `draw/old_logs.rs`.
 //!
+//! In one cluster seed of eight, the operator has set a retention above the default, and one broker
+//! has an **incomplete file** without it.
+//!
 //! A **compacted topic** has few keys, tombstones and a small key map. Cleaning passes run early and
 //! often.
 //!

@@ -122,6 +122,8 @@ enum Command {
     FormatStandalone(MachineId),
     Reformat(MachineId),
     RenumberInodes(MachineId),
+    /// Removes a property from the file of a machine.
+    Omit(MachineId, String),
     Replicas(String, i32),
     Sessions((String, i32)),
     Lead((String, i32), i32),
@@ -262,6 +264,7 @@ impl Statement {
             Command::FormatStandalone(machine) => runner.format_standalone(machine),
             Command::Reformat(machine) => runner.reformat(machine),
             Command::RenumberInodes(machine) => runner.renumber_inodes(machine),
+            Command::Omit(machine, name) => runner.omit(machine, &name),
             Command::Heal => runner.heal(),
             Command::Settle => runner.settle(),
             Command::Sessions((topic, index)) => runner.sessions(&topic, index),
@@ -325,6 +328,7 @@ impl Command {
             | Command::FormatStandalone(_)
             | Command::Reformat(_)
             | Command::RenumberInodes(_)
+            | Command::Omit(..)
             | Command::Replicas(..)
             | Command::Sessions(_)
             | Command::Lead(..) => false,
@@ -677,6 +681,7 @@ fn cluster_command(words: &[&str], nodes: usize) -> Option<Command> {
         ["format", node, "standalone"] => Some(Command::FormatStandalone(machine(node, nodes)?)),
         ["format", node, "again"] => Some(Command::Reformat(machine(node, nodes)?)),
         ["renumber", "inodes", node] => Some(Command::RenumberInodes(machine(node, nodes)?)),
+        ["omit", node, name] => Some(Command::Omit(machine(node, nodes)?, (*name).to_owned())),
         ["wipe", node] => destroy(node, Fault::DisksWiped),
         [verb @ ("add" | "remove"), "voter", node] => Some(Command::ChangeVoter {
             voter: machine(node, nodes)?,

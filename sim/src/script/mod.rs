@@ -95,6 +95,7 @@ In a cluster only:
   restore NODE | roll back NODE       on a node that is down, bring the backup back as a file copy; as a block-level
                                       snapshot
   wipe NODE                           replace its disk with a freshly formatted one
+  omit NODE PROPERTY                  remove a retention from the file of a stopped node
   format NODE standalone              in a dynamic quorum, format it as if it were the first node
   format NODE again                   empty its disk, and format it with its directory id and the initial voters
   renumber inodes NODE                its files keep their content and times, as at a mount without stable inodes

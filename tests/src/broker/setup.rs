@@ -142,6 +142,12 @@ impl Setup {
         self
     }
 
+    /// Leaves a property unset.
+    pub fn without(mut self, name: &str) -> Setup {
+        self.properties.remove(name);
+        self
+    }
+
     /// Leaves all replication factors and minimum ISRs unset.
     pub fn with_default_replication(mut self) -> Setup {
         self.properties

@@ -11,6 +11,7 @@ mod groups;
 mod groups_faults;
 mod healing;
 mod lag;
+mod omissions;
 mod rebalance;
 mod record_ages;
 mod replication;

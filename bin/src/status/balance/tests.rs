@@ -51,6 +51,7 @@ fn report(settings: Settings, fenced: Option<i32>, replicas: &[&[i32]]) -> Balan
         imports: None,
         suspensions: Vec::new(),
         strays: Default::default(),
+        omissions: Vec::new(),
     };
     let probes = Probes::from([(4, Ok(probe))]);
     let observed = Observed {

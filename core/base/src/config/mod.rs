@@ -11,6 +11,7 @@ mod directories;
 mod double;
 pub mod dynamic;
 pub mod effective;
+pub mod file_features;
 pub mod flush;
 mod keys;
 pub mod limits;
@@ -19,6 +20,7 @@ pub mod loans;
 pub mod log;
 pub mod memory;
 pub mod offset_reset;
+pub mod omissions;
 mod placement;
 pub mod properties;
 pub mod quotas;
@@ -54,6 +56,8 @@ pub struct Config {
     values: Vec<Value>,
     /// The properties as they were written, including unknown ones.
     set: BTreeMap<String, String>,
+    /// The defaults in `values` that come from the files of other brokers.
+    adopted: BTreeMap<String, String>,
     /// Warnings for the operator: unknown properties, and combinations that Kafka warns about.
     notes: Vec<String>,
     cache_bytes: Option<u64>,
@@ -130,6 +134,7 @@ impl Config {
             values,
             notes: without_effect(&set),
             set,
+            adopted: BTreeMap::new(),
             cache_bytes: None,
             node_id: -1,
             roles: Roles::default(),

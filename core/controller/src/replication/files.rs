@@ -1,24 +1,21 @@
-//! The replication settings in the files of all voters.
-//!
-//! A controller lists each one that its file has among the features of its registration (KIP-919),
-//! with the range from 0 to the value. Kafka stores any name there, and nothing finalizes these.
+//! The settings in the files of all voters, which each [reports](file_features) in its registration.
 
-use trialog_base::config::{BrokerKey, Config, broker_key};
+use trialog_base::config::omissions::{Files, Remedy};
+use trialog_base::config::{BrokerKey, Config, broker_key, file_features};
 use trialog_wire::Str;
 
 use super::growth::INTERNAL_TOPICS;
 use crate::Controller;
 
-const PREFIX: &str = "trialog.file.";
-
 /// The features that report the settings of `file`.
 pub(crate) fn reported_settings(file: &Config) -> impl Iterator<Item = (Str, i16, i16)> {
     let keys = INTERNAL_TOPICS.into_iter().map(|(_, factor)| factor);
-    keys.chain([broker_key::MIN_INSYNC_REPLICAS])
-        .filter_map(|key| {
-            let value = i16::try_from(file.explicit(key)?).unwrap_or(i16::MAX);
-            Some((Str::from(format!("{PREFIX}{key}")), 0, value))
-        })
+    let replication = keys
+        .chain([broker_key::MIN_INSYNC_REPLICAS])
+        .filter_map(|key| Some((key.name.to_owned(), file.explicit(key)?.to_string())));
+    replication
+        .chain(file.protective_settings(&[Remedy::KeepTopics]))
+        .map(|(name, value)| file_features::encode(&name, &value))
 }
 
 impl Controller {
@@ -28,13 +25,26 @@ impl Controller {
         &self,
         key: BrokerKey<i64>,
     ) -> impl Iterator<Item = Option<i64>> {
-        let voters = self.reviews.voters.iter();
-        let others = voters.filter(|id| id.0 != self.file.node_id());
-        let reported = others.map(move |id| {
-            let mut features = self.image.controllers.get(&id.0)?.features.iter();
-            let feature = features.find(|each| each.name.strip_prefix(PREFIX) == Some(key.name))?;
-            Some(i64::from(feature.max_supported_version))
-        });
+        let others = self.files_of_other_voters().into_values();
+        let reported = others.map(move |file| file.get(key.name)?.parse().ok());
         reported.chain([self.file.explicit(key)])
+    }
+
+    /// `delete.topic.enable` of this controller's file or, if that omits it, of all voters.
+    pub(crate) fn may_delete_topics(&self) -> bool {
+        let omissions = self.file.omissions(&self.files_of_other_voters());
+        let is_disabled_elsewhere = omissions.iter().any(|it| it.remedy == Remedy::KeepTopics);
+        self.config.delete_topic_enable() && !is_disabled_elsewhere
+    }
+
+    fn files_of_other_voters(&self) -> Files {
+        let voters = self.reviews.voters.iter().map(|id| id.0);
+        let files = voters.filter(|id| *id != self.file.node_id()).map(|id| {
+            let registration = self.image.controllers.get(&id);
+            let features = registration.into_iter().flat_map(|it| &it.features);
+            let features = features.map(|it| (it.name.as_str(), it.max_supported_version));
+            (id, file_features::decode(features))
+        });
+        files.collect()
     }
 }

@@ -368,6 +368,9 @@ impl<'a> Describe<'a> {
 
     /// The default of a broker property, if it depends on the cluster.
     fn derived_default(&self, name: &str) -> Option<String> {
+        if let Some(adopted) = self.file.adopted(name) {
+            return Some(adopted.to_owned());
+        }
         (name == broker_key::DEFAULT_REPLICATION_FACTOR.name)
             .then(|| derived_factor(self.image.brokers.len()).to_string())
     }

@@ -12,6 +12,7 @@ pub mod hidden_report;
 pub mod import_support;
 pub mod list_resources;
 pub mod memory_report;
+pub mod omission_report;
 pub mod progress_report;
 pub mod replica_report;
 mod report;

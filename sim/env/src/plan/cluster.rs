@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use trialog_core::config::Config;
+use trialog_core::config::omissions::Remedy;
 use trialog_core::log::Sizes;
 use trialog_core::mutant::Mutant;
 use trialog_sim_base::choice::Choices;
@@ -37,6 +38,9 @@ pub struct Cluster {
     /// An authorizer, with guests whose ACLs keep changing.
     #[serde(default)]
     pub acls: Option<Acls>,
+    /// The id of a broker whose file omits the properties that keep data for longer than their defaults.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub incomplete_file: Option<usize>,
     /// One entry for each node.
     pub machines: Vec<Hardware>,
     /// Cache and batch sizes that no property sets.
@@ -167,6 +171,15 @@ impl Cluster {
                 mutant,
                 choices,
             );
+            if self.incomplete_file == Some(index + 1) {
+                for name in machine
+                    .config()
+                    .protective_settings(&[Remedy::Adopt])
+                    .keys()
+                {
+                    machine.omit(name);
+                }
+            }
             machine.format(features);
             machine
         });

@@ -54,6 +54,10 @@ pub fn cluster(cluster: &Cluster, nodes: usize) -> Result<(), PlanError> {
             2
         },
     )?;
+    // The checkers take the operator's settings from the first broker.
+    if let Some(node) = cluster.incomplete_file {
+        field.within("incomplete_file", node, 2..=cluster.brokers)?;
+    }
     if let Some(quorum) = cluster.dynamic_quorum {
         field
             .get("dynamic_quorum")

@@ -250,6 +250,7 @@ pub(super) fn cluster(cx: &Context<'_>) -> Result<Cluster, PlanError> {
         sasl: cx
             .has_variation("has sasl", cx.by_emphasis(&[Theme::Security], 2, 20, 6))
             .then(|| Sasl::draw(cx.draws("sasl", 0))),
+        incomplete_file: None,
         machines: machines.collect::<Result<_, _>>()?,
         sizes: if cx.has_config {
             Sizes::default()
@@ -257,7 +258,14 @@ pub(super) fn cluster(cx: &Context<'_>) -> Result<Cluster, PlanError> {
             sizes(cx)
         },
     };
-    field.over(drawn, &["machines"])
+    let mut cluster = field.over(drawn, &["machines"])?;
+    if cluster.brokers > 1 && !cx.is_custom() && cx.has_variation("incomplete file", 8) {
+        let index = cx
+            .draws("incomplete file", 1)
+            .below(cluster.brokers as u64 - 1);
+        cluster.incomplete_file = Some(index as usize + 2);
+    }
+    Ok(cluster)
 }
 
 /// Half of the seeds that repair or replace replicas have well-filled disks. Nothing limits a move

@@ -66,6 +66,9 @@ pub(in crate::plan) fn properties(cx: &Context<'_>, cluster: &Cluster) -> Proper
         }
         drawn.limits(cluster);
         drawn.coordinator();
+        if cluster.incomplete_file.is_some() {
+            drawn.long_retention();
+        }
         drawn.cleaner();
         // As in an upgraded cluster.
         if drawn.one_in(3, "retention by timestamps") {
@@ -280,6 +283,20 @@ impl Drawn<'_> {
         };
         let (often, rarely) = (self.one_in(2, name), self.one_in(4, name));
         self.cx.by_emphasis(themes, often, false, rarely)
+    }
+
+    /// The lines that an incomplete file lacks.
+    fn long_retention(&mut self) {
+        let retentions = [
+            ("log.retention.hours", -1),
+            ("log.retention.minutes", 30 * 24 * 60),
+            ("log.retention.ms", 8 * 86_400_000_i64),
+        ];
+        let (name, value) = self.cx.draws("long retention", 0).pick(&retentions);
+        self.set(name, &[value]);
+        if self.one_in(2, "long tombstones") {
+            self.set("log.cleaner.delete.retention.ms", &[2 * 86_400_000]);
+        }
     }
 
     /// A dead broker is replaced within its absence.

@@ -182,6 +182,16 @@ impl Runner {
         "done".to_owned()
     }
 
+    pub(crate) fn omit(&mut self, machine: MachineId, name: &str) -> String {
+        let machine = &mut self.env.machines[machine];
+        let is_optional = name.starts_with("log.retention.") || name.starts_with("log.cleaner.");
+        if machine.runs() || !is_optional {
+            return "the node is running, or the property is not about retention".to_owned();
+        }
+        machine.omit(name);
+        "done".to_owned()
+    }
+
     pub(crate) fn survivors(&mut self) -> String {
         self.env
             .with(|lost: &mut LostMetadata, env| lost.describe_survivors(env))
