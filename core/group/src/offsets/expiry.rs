@@ -15,7 +15,7 @@ use trialog_base::config::{Config, broker_key, topic_key};
 use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::mutate;
-use trialog_base::time::Instant;
+use trialog_base::time::{ExpiryTime, Instant};
 use trialog_metadata::{Image, Resource};
 use trialog_wire::Str;
 
@@ -141,17 +141,16 @@ impl RetentionStart {
 
     pub(super) fn has_expired(self, committed: &Committed, retention: Retention) -> bool {
         if committed.expire_timestamp != NO_EXPIRY {
-            return retention.now >= committed.expire_timestamp;
+            return retention.now.ms() >= committed.expire_timestamp;
         }
-        retention.now.saturating_sub(self.time_ms(committed)) >= retention.retention_ms
+        retention.now.written_age_ms(self.time_ms(committed)) >= retention.retention_ms
     }
 }
 
 /// The current time and the retention period.
 #[derive(Clone, Copy)]
 pub(super) struct Retention {
-    /// In milliseconds since 1970.
-    now: i64,
+    now: ExpiryTime,
     retention_ms: i64,
 }
 
@@ -159,7 +158,7 @@ impl Retention {
     /// Kafka's, which is the same for all topics.
     pub(super) fn of(ctx: &CoordinatorContext) -> Retention {
         Retention {
-            now: ctx.expiry.ms(),
+            now: ctx.expiry,
             retention_ms: ctx.config.offsets_retention_minutes() * 60_000,
         }
     }
@@ -297,9 +296,9 @@ impl Groups {
                         .offsets
                         .committed
                         .get(&name, &topic, partition)
-                        .map(|offset| retention.now.saturating_sub(offset.commit_timestamp)),
+                        .map(|offset| retention.now.written_age_ms(offset.commit_timestamp)),
                     empty_for_ms = match RetentionStart::of(group) {
-                        Some(RetentionStart::Empty(ms)) => Some(retention.now.saturating_sub(ms)),
+                        Some(RetentionStart::Empty(ms)) => Some(retention.now.written_age_ms(ms)),
                         Some(RetentionStart::Commit) | None => None,
                     },
                     retention_ms = retention.retention_ms,

@@ -545,6 +545,10 @@ impl NodeModel {
             ..Context::new(step.now, step.expiry, &self.image, step.config())
         };
         let arrived = self.arrived.take().filter(|_| cause == Cause::Request);
+        if cause == Cause::Loaded {
+            shard.loaded_at = step.now.mono;
+        }
+        cx.expiry = cx.expiry.known_for(step.now.mono.since(shard.loaded_at));
         match &arrived {
             Some((from, request)) => {
                 cx.group = request.group_id().cloned().unwrap_or_default();

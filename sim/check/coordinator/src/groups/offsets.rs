@@ -256,7 +256,11 @@ impl Group {
         };
         let expired = self.offsets.iter().filter(|(key @ (topic, _), offset)| {
             let since_ms = empty_since_ms.unwrap_or(offset.committed_at_ms);
-            let default_ms = since_ms.saturating_add(rule.retention_ms(cx, topic));
+            let age_ms = cx.expiry.written_age_ms(since_ms);
+            let default_ms = cx
+                .expiry
+                .cutoff_ms(age_ms)
+                .saturating_add(rule.retention_ms(cx, topic));
             cx.expiry.ms() >= offset.expires_at_ms.unwrap_or(default_ms)
                 && !rule.is_resumable(cx, key, offset)
                 && !is_subscribed(&self.kind, topic)

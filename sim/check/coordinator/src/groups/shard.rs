@@ -47,6 +47,8 @@ pub(super) struct Shard {
     /// Groups that the last operation may have changed.
     touched: Vec<Str>,
     next_expiry: Instant,
+    /// A time in the future counts from no earlier than this.
+    pub loaded_at: Instant,
     /// The groups with offsets that Kafka would have expired at the last check or load.
     evictable: BTreeSet<Str>,
 }
@@ -65,6 +67,7 @@ impl Shard {
             version: None,
             touched: Vec::new(),
             next_expiry: Instant(0),
+            loaded_at: Instant(0),
             evictable: BTreeSet::new(),
         }
     }
