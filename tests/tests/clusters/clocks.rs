@@ -12,13 +12,14 @@ use trialog_tests::cluster::Cluster;
 use trialog_tests::transactional::Transactional;
 use trialog_tests::wait::{until, until_some};
 
-const FREQUENT_CHECKS: [(&str, &str); 4] = [
+const FREQUENT_CHECKS: [(&str, &str); 5] = [
     ("log.initial.task.delay.ms", "0"),
     ("log.retention.check.interval.ms", "100"),
     ("offsets.retention.check.interval.ms", "100"),
     ("offsets.topic.num.partitions", "3"),
+    ("transaction.state.log.num.partitions", "3"),
 ];
-/// Together they use all three partitions of the offsets topic.
+/// Together they use all three partitions of an internal topic.
 const GROUPS: [&str; 3] = ["a", "b", "c"];
 
 #[test]
@@ -154,12 +155,20 @@ fn a_jump_of_both_clocks_expires_nothing() {
         cli.pipe(&format!("produce kept -p {partition}"), "x\ny\n");
     }
     commit_all(&cli);
+    let bootstrap = cluster.bootstraps().remove(1);
+    let producer = |id| Transactional::connect(&bootstrap, id, "kept");
+    for id in GROUPS {
+        assert_eq!(producer(id).init(4, false), ErrorCode::NONE);
+    }
 
     clock.set("+8d");
     await_warning(&cli, "the clock of node 1 is 8 days ahead of the other");
     await_retention(&cli, 3);
     assert_eq!(cli.text("consume kept -e").lines().count(), 6);
     assert_committed(&cli);
+    for id in GROUPS {
+        assert_eq!(producer(id).describe().transaction_state, "Empty");
+    }
 }
 
 #[test]
