@@ -37,8 +37,10 @@ pub(super) struct Snapshots {
     taken_at: Option<Instant>,
     /// The timestamp of the last committed record, in ms.
     last_timestamp: i64,
-    /// The greatest timestamp of the committed records that this incarnation has seen, in ms.
-    pub max_timestamp: i64,
+    /// The epoch of the last committed record, and its timestamp in ms.
+    last_leader: (LeaderEpoch, i64),
+    /// The last timestamp of the epoch before that.
+    previous_leader_ms: i64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,11 +101,18 @@ impl Snapshots {
 
     pub fn on_applied(&mut self, batch: &Batch) {
         self.last_timestamp = batch.timestamp;
-        self.note_timestamp(batch.timestamp);
+        self.note_timestamp(batch.epoch, batch.timestamp);
     }
 
-    pub fn note_timestamp(&mut self, ms: i64) {
-        self.max_timestamp = self.max_timestamp.max(ms);
+    pub fn note_timestamp(&mut self, epoch: LeaderEpoch, ms: i64) {
+        let (previous_epoch, previous_ms) = std::mem::replace(&mut self.last_leader, (epoch, ms));
+        if previous_epoch != epoch {
+            self.previous_leader_ms = previous_ms;
+        }
+    }
+
+    pub fn latest_timestamp_ms(&self) -> i64 {
+        self.last_leader.1.max(self.previous_leader_ms)
     }
 
     fn due_at(&self, config: &QuorumConfig) -> Option<Instant> {
@@ -302,7 +311,7 @@ impl Snapshots {
         let head = std::mem::take(&mut reader.head);
         self.reading = None;
         self.last_timestamp = head.last_timestamp;
-        self.note_timestamp(head.last_timestamp);
+        self.note_timestamp(id.epoch, head.last_timestamp);
         // The older snapshots are not read, but none has a later timestamp.
         for taken in &mut self.taken {
             taken.last_timestamp = head.last_timestamp;

@@ -257,7 +257,7 @@ impl Quorum {
             Err(message) => return self.fail(message),
             Ok(batches) => {
                 for batch in batches {
-                    self.snapshots.note_timestamp(batch.timestamp);
+                    self.snapshots.note_timestamp(batch.epoch, batch.timestamp);
                     self.applier.replay(batch);
                 }
             }

@@ -25,10 +25,12 @@ pub struct QuorumStatus {
 }
 
 impl Quorum {
-    /// The greatest timestamp of the committed metadata that this incarnation has seen.
+    /// The last time that the current or the previous leader has committed, whichever is later. The
+    /// current one may have booted with a clock that is behind. Older times do not count, so that
+    /// one from a clock that was ahead is soon forgotten.
     #[must_use]
     pub fn latest_timestamp(&self) -> WallMs {
-        WallMs(self.snapshots.max_timestamp)
+        WallMs(self.snapshots.latest_timestamp_ms())
     }
 
     /// Whether this node leads, or has applied everything that its leader reported as committed within the last second.

@@ -162,8 +162,8 @@ impl PeerClocks {
             if silence > self.hold && may_lapse {
                 broker.reading = Reading::Lapsed;
             }
-            // Also the length of a wait for the first reading counts.
-            self.has_changed |= may_lapse;
+            // Also the length of a silence counts.
+            self.has_changed |= may_lapse || broker.silent_rounds > 0;
             broker.silent_rounds = broker.silent_rounds.saturating_add(1);
         }
     }
@@ -182,9 +182,9 @@ impl PeerClocks {
         }
     }
 
-    /// The metadata log has a timestamp by this `clock`.
+    /// The metadata log has a timestamp by this `clock`. It counts once the log has been replayed.
     pub(super) fn note_recorded(&mut self, clock: Offset) {
-        if self.recorded.is_none_or(|it| clock.lead_ms(it).is_some()) {
+        if self.brokers.is_some() && self.recorded.is_none_or(|it| clock.lead_ms(it).is_some()) {
             self.recorded = Some(clock);
             self.has_changed = true;
         }
@@ -230,7 +230,19 @@ impl PeerClocks {
             let is_overdue = brokers.any(|broker| broker.silent_rounds > 1);
             return Some(Votes::awaited(self.recorded, is_overdue));
         }
-        Some(Votes::count(walls, lagging, steady_clocks))
+        // A broker may have been stopped because its clock was ahead. Without a majority, that
+        // clock must not date this node's data for good.
+        let votes = Votes::count(walls, lagging, steady_clocks);
+        let mut brokers = self.brokers.iter().flat_map(BTreeMap::values);
+        let has_outdated = brokers.any(|broker| {
+            matches!(broker.reading, Reading::Taken { .. })
+                && INTERVAL * broker.silent_rounds.saturating_sub(1) > self.hold
+        });
+        Some(if has_outdated {
+            votes.majority_only()
+        } else {
+            votes
+        })
     }
 
     /// A node that is only a controller has no data that expires, and reads no clocks.

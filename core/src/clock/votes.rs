@@ -42,6 +42,8 @@ pub(super) enum Verdict {
     Behind(i64),
     /// It is ahead of this broker's, and neither has a majority.
     Disputed(i64, NodeId),
+    /// It is behind that of another broker, and neither has a majority.
+    Overtaken(i64),
     /// It has jumped forward, and no other clock contradicts it.
     Jumped(i64),
     /// No other broker has responded since the start.
@@ -137,6 +139,10 @@ impl Votes {
             && let Some(ms) = local.lead_ms(middle)
         {
             Verdict::Disputed(ms, broker)
+        } else if !self.is_awaited()
+            && let Some(ms) = self.wall(local).lead_ms(local)
+        {
+            Verdict::Overtaken(ms)
         } else {
             let jump_ms = local.lead_ms(steady);
             jump_ms.map_or(Verdict::Agrees, Verdict::Jumped)
@@ -149,7 +155,7 @@ impl Verdict {
         match self {
             Verdict::Agrees | Verdict::Uncompared => 0,
             Verdict::Ahead(ms) | Verdict::Disputed(ms, _) | Verdict::Jumped(ms) => ms,
-            Verdict::Behind(ms) => -ms,
+            Verdict::Behind(ms) | Verdict::Overtaken(ms) => -ms,
         }
     }
 
@@ -166,6 +172,10 @@ impl Verdict {
             ),
             Verdict::Disputed(ms, other) => format!(
                 "is {} ahead of that of node {other}, and no majority tells which is right. Data expires by the earlier one, and gets its timestamps from the later one",
+                rounded(ms)
+            ),
+            Verdict::Overtaken(ms) => format!(
+                "is {} behind that of another broker, and no majority tells which is right. The node uses the later one for timestamps",
                 rounded(ms)
             ),
             Verdict::Uncompared => "has not been compared with another broker's. Nothing expires by age until one responds, or for trialog.clock.hold.ms. Retention by size and `trialog topic delete-records` still work".to_owned(),
@@ -224,8 +234,8 @@ mod tests {
     fn without_a_majority_the_earlier_clock_expires_and_the_later_one_dates() {
         let disputed = Verdict::Disputed(8 * DAY, NodeId(2));
         assert_eq!(decide(8, &[0]), (8, 0, disputed));
-        assert_eq!(decide(0, &[8]), (8, 0, Verdict::Agrees));
-        assert_eq!(decide(-8, &[0]), (0, -8, Verdict::Agrees));
+        assert_eq!(decide(0, &[8]), (8, 0, Verdict::Overtaken(8 * DAY)));
+        assert_eq!(decide(-8, &[0]), (0, -8, Verdict::Overtaken(8 * DAY)));
         assert_eq!(decide(8, &[0, 8, -1]), (8, 0, disputed));
     }
 

@@ -222,7 +222,7 @@ impl SharePartition {
             OffsetReset::Earliest => self.start_at(cx, logs.view(self.log)?.log_start),
             OffsetReset::Latest => self.start_at(cx, latest?),
             OffsetReset::ByDuration(age_ms) => {
-                let target = TimestampTarget::AtLeast(cx.expiry.cutoff_ms(age_ms).max(0));
+                let target = TimestampTarget::AtLeast(cx.now.wall.0.saturating_sub(age_ms).max(0));
                 let below = latest?;
                 self.storing.stage = Stage::LookingUp(below);
                 match logs.store.lookup_in_both_tiers(
