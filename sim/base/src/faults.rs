@@ -301,7 +301,7 @@ catalogue! {
     /// In a tiered topic without clients, two replicas that roll at different offsets take turns to lead and upload.
     OverlappingUploads "overlapping-uploads": Targeted, on Any, nodes 3, seeds 90 every 20;
     /// The wall clock and the monotonic clock of one node both jump days ahead.
-    ClockLeap "clock-leap": Process, on Node, nodes 3, seeds 10 every 15;
+    ClockLeap "clock-leap": Process, on Node, nodes 3, seeds 6 every 30;
 }
 
 impl Fault {

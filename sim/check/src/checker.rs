@@ -226,6 +226,11 @@ impl Checker {
         notify!(self.on_power_loss(machine, machines, &mut self.model));
     }
 
+    /// A broker's monotonic clock leaps.
+    pub fn clock_leaps(&mut self) {
+        self.model.clocks.note_leap();
+    }
+
     /// A broker's wall clock jumps.
     pub fn clock_is_set(&mut self) {
         self.model.clocks.note_jump(self.model.now);

@@ -71,7 +71,12 @@ fn one_wrong_clock_of_three_expires_nothing_and_status_names_it() {
 #[ignore = "needs faketime"]
 fn what_a_node_writes_with_a_late_clock_beside_an_absent_one_stays() {
     let clock = FakeClock::new();
-    let mut cluster = Cluster::start(&with_offset_retention());
+    let mut properties = with_offset_retention();
+    properties.extend([
+        ("offsets.topic.replication.factor", "3"),
+        ("trialog.leader.verification.timeout.ms", "1000"),
+    ]);
+    let mut cluster = Cluster::start(&properties);
     let cli = cluster.cli();
     cli.text("topic create kept -p 1 -r 3");
     cli.text("topic create brief -p 3 -r 1 -X retention.ms=1");

@@ -8,6 +8,7 @@ use trialog_sim_base::net::MachineId;
 #[derive(Clone, Debug, Default)]
 pub struct Clocks {
     jumps: Vec<u64>,
+    has_leapt: bool,
     wall_ms_max: i64,
     /// How far each node's timestamps are from its machine's clock.
     corrections_ms: BTreeMap<MachineId, i64>,
@@ -31,6 +32,16 @@ impl Clocks {
     /// A broker's wall clock jumps.
     pub fn note_jump(&mut self, now: u64) {
         self.jumps.push(now);
+    }
+
+    /// A broker's monotonic clock leaps, which fires all its timers.
+    pub fn note_leap(&mut self) {
+        self.has_leapt = true;
+        self.first_retention_check = 0;
+    }
+
+    pub(super) fn has_leapt(&self) -> bool {
+        self.has_leapt
     }
 
     /// Records how far a node's timestamps are from its machine's clock.

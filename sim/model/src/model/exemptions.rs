@@ -44,6 +44,8 @@ exemptions! {
     UnreadableBatches = "unreadable-batches",
     /// A fault has destroyed records or metadata on purpose.
     DestroyedDisks = "destroyed-disks",
+    /// A node's monotonic clock has leapt, so its timeouts are early by the true time.
+    EarlyTimeouts = "early-timeouts",
     /// The configuration permits the loss of committed offsets.
     Rollback = "rollback",
     /// An acknowledgement precedes the commit or the sync of its records.

@@ -5,6 +5,34 @@ use trialog_sim_base::{Invariant, Subject, Violation};
 use super::exemptions::Exemption;
 use crate::Model;
 
+/// The invariants that hold however early a node's timeouts fire.
+const UNTIMED: [Invariant; 21] = {
+    use Invariant::*;
+    [
+        Lost,
+        Undeleted,
+        InconsistentOffset,
+        Duplicate,
+        Order,
+        PollSkip,
+        AboveHighWatermark,
+        HighWatermarkRegressed,
+        Altered,
+        Damaged,
+        Unsynced,
+        Derived,
+        Tiered,
+        Compaction,
+        CommittedOffset,
+        GroupModel,
+        Atomicity,
+        ExactlyOnce,
+        Replay,
+        NodeInvariant,
+        Boundary,
+    ]
+};
+
 impl Model {
     /// The first violation of the run.
     #[must_use]
@@ -27,6 +55,8 @@ impl Model {
         let subject = subject.into();
         if self.is_explained_by_rollback(subject, invariant) {
             self.exempt(Exemption::Rollback);
+        } else if self.clocks.has_leapt() && !UNTIMED.contains(&invariant) {
+            self.exempt(Exemption::EarlyTimeouts);
         } else if self.violation.is_none() {
             self.violation = Some(Violation {
                 invariant,

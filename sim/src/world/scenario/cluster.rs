@@ -261,6 +261,7 @@ impl Runner {
     /// Sets a wall clock `ms` ahead of the true time, and moves the monotonic clock by as much.
     pub(crate) fn leap_clocks(&mut self, machine: MachineId, ms: u32) -> String {
         self.env.machines[machine].clock.leap(ms.into());
+        self.env.host.checker.clock_leaps();
         self.set_clock(machine, ms.into())
     }
 

@@ -57,6 +57,7 @@ pub(super) fn leap_clocks(env: &mut Env, fault: Active) {
     if let Some(machine) = wrong_clock(env, &fault) {
         let ms = 8 * DAY_MS;
         env.machines[machine].clock.leap(ms.unsigned_abs());
+        env.host.checker.clock_leaps();
         jump(env, machine, ms);
         env.count(fault.name());
     }
