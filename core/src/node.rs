@@ -121,7 +121,7 @@ use crate::api::delayed::DelayedOperations;
 use crate::api::sasl::Credentials;
 use crate::broker::{Broker, Shutdown};
 use crate::broker_monitor::BrokerMonitor;
-use crate::clock::{Clock, PastTimes};
+use crate::clock::Clock;
 use crate::controller_client::{ControllerClient, StandbyRegistration};
 use crate::coordinators::Coordinators;
 use crate::leader_offsets::LeaderOffsets;
@@ -337,8 +337,9 @@ impl Node {
         let mut mutants = self.mutants;
         let mut cx = Cx::new(now, out, &rng, &mut mutants);
         cx.chunks = self.chunks;
-        let recorded = self.quorum.latest_timestamp();
-        if self.clock.advance(&mut cx, recorded) == PastTimes::WereTooEarly {
+        self.clock.advance(&mut cx, self.quorum.latest_timestamp());
+        // The start of a batch has no effects.
+        if !matches!(input, Input::BeginBatch) && self.clock.take_late_start() {
             self.store.date_arrivals_again(&mut cx);
         }
         // An input within a batch may run no tasks.

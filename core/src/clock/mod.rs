@@ -53,14 +53,8 @@ pub struct Clock {
     verdict: Verdict,
     /// `None` before the first step.
     run: Option<Run>,
-}
-
-/// What the start of a step has revealed about the times that the node has written so far.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PastTimes {
-    Stand,
-    /// The node had only its own clock since its start, and that was behind.
-    WereTooEarly,
+    /// See [`Clock::take_late_start`].
+    has_started_late: bool,
 }
 
 /// The machine's own clocks, as of the last step.
@@ -98,12 +92,13 @@ impl Clock {
             votes: Votes::AWAITED,
             verdict: Verdict::Agrees,
             run: None,
+            has_started_late: false,
         }
     }
 
     /// Begins a step: replaces the driver's wall clock in `cx` with the node's times. `recorded` is
     /// the latest timestamp that the node has seen in the metadata log.
-    pub fn advance(&mut self, cx: &mut Cx, recorded: WallMs) -> PastTimes {
+    pub fn advance(&mut self, cx: &mut Cx, recorded: WallMs) {
         let now = cx.now;
         mutate!(cx.mutants, Mutant::TrustMonotonicClock if self.machine.uptime.leap(now.mono).is_some()
             => self.machine.uptime.trust(now.mono));
@@ -145,11 +140,12 @@ impl Clock {
         }
         let is_in_doubt = self.votes.is_awaited() || wall != local || verdict != Verdict::Agrees;
         self.peers.set_doubt(cx, is_in_doubt);
-        if was_uncompared && was_behind {
-            PastTimes::WereTooEarly
-        } else {
-            PastTimes::Stand
-        }
+        self.has_started_late |= was_uncompared && was_behind;
+    }
+
+    /// Whether the node has just learned that its time has been too early since its start.
+    pub fn take_late_start(&mut self) -> bool {
+        std::mem::take(&mut self.has_started_late)
     }
 
     /// Follows the brokers of `image`, which has been current, and reads their clocks.
