@@ -1,6 +1,6 @@
 //! What a running mirror follows.
 
-use serde_json::json;
+use serde_json::{Value, json};
 use trialog_core::sasl::Mechanism;
 use trialog_core::sasl::scram::Hash;
 use trialog_tests::broker::{free_address, full_or_smoke};
@@ -210,7 +210,13 @@ fn the_time_left_for_a_backfill_counts_from_its_arrival() {
     let (source, _target, pair) = Pair::start();
     source.cli().text("topic create t -p 1");
     produce(&source.cli(), "t", "a");
-    pair.json("run --topics t --once");
+    let mut mirror = pair.run("--topics t --json");
+    until("the first copy is complete", || {
+        let output = mirror.stdout();
+        let mut events = output.lines().flat_map(serde_json::from_str::<Value>);
+        events.any(|event| event["covers_ms"].is_number())
+    });
+    mirror.stop();
     let backfill = batch_at(now_ms() - 8 * DAY_MS, &[b"b".to_vec()], PLAIN);
     let produced = source.client().produce("t", 0, -1, backfill);
     assert_eq!(produced.expect("a response"), (0, 1));
