@@ -16,7 +16,7 @@ use std::time::Duration;
 use trialog_base::decision;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
-use trialog_base::time::WallMs;
+use trialog_base::time::{ExpiryTime, WallMs};
 use trialog_wire::ids::Offset;
 
 use super::contents::Contents;
@@ -48,8 +48,7 @@ pub fn expire(cx: &mut Cx<'_>, io: &Io, data: &mut Contents, broker: ProducerUsa
     data.arrival_samples.truncate(data.offsets.end);
     // Only its arrival shows for how long this node has known a timestamp in the future.
     let (old_end, time) = if has_space {
-        let is_old = |time: WallMs| cx.expiry.written_age_ms(time.0) >= expiration_ms;
-        (old_arrivals_end(data, is_old), cx.expiry)
+        (old_arrivals_end(data, cx.expiry, expiration_ms), cx.expiry)
     } else {
         (data.offsets.end, cx.expiry.known_for(Duration::ZERO))
     };
@@ -79,13 +78,16 @@ pub fn expire(cx: &mut Cx<'_>, io: &Io, data: &mut Contents, broker: ProducerUsa
     }
 }
 
-/// The end of the batches that have a time of arrival that `is_old`. The search runs backwards, so
+/// The end of the batches that have certainly arrived `age_ms` ago. The search runs backwards, so
 /// a time from a clock that was ahead delays nothing once a later batch has a right one.
-fn old_arrivals_end(data: &mut Contents, is_old: impl Fn(WallMs) -> bool) -> Offset {
-    let segment = (data.segments.iter()).rfind(|segment| is_old(segment.modified));
+fn old_arrivals_end(data: &mut Contents, time: ExpiryTime, age_ms: i64) -> Offset {
+    let mut segments = data.segments.iter();
+    let segment = segments.rfind(|segment| time.written_age_ms(segment.modified.0) >= age_ms);
     let by_segment = segment.map_or(Offset(0), |segment| data.end_of(segment.base));
+    // A sample from before a step of the clock may have any time.
+    let is_old = |at: WallMs| time.written_age_ms(at.0).min(time.steady_ms()) >= age_ms;
     let samples = &mut data.arrival_samples.0;
-    let Some(index) = samples.iter().rposition(|(_, time)| is_old(*time)) else {
+    let Some(index) = samples.iter().rposition(|(_, at)| is_old(*at)) else {
         return by_segment;
     };
     samples.drain(..index);

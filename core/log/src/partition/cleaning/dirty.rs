@@ -79,12 +79,13 @@ pub fn dirty_section(
 /// than the last write to its segment, whatever its timestamp says.
 pub fn exceeds_max_lag(config: &LogConfig, segment: &Segment, now: ExpiryTime) -> bool {
     let first_ms = match segment.first_timestamp {
-        Some(first @ 1..) => first.min(segment.modified.0),
-        Some(_) => segment.created.min(segment.modified).0,
+        Some(first @ 1..) => first,
+        Some(_) => segment.created.0,
         // A restart does not load it for a rolled segment.
         None => return config.max_compaction_lag_ms < i64::MAX,
     };
-    now.age_ms(first_ms) > config.max_compaction_lag_ms
+    let idle_ms = now.written_age_ms(segment.modified.0);
+    now.age_ms(first_ms).max(idle_ms) > config.max_compaction_lag_ms
 }
 
 /// Whether `min.compaction.lag.ms` protects a record with this timestamp.
