@@ -10,6 +10,9 @@ use crate::target::notes;
 use crate::{arrival, fetch, now_ms};
 
 const PREFIX: &str = "trialog.suspended.";
+/// Applications need time to return after a restore. A retention that counts from the arrival stays
+/// in force only if it leaves them this much.
+const TIME_LEFT_MIN_MS: i64 = 24 * 3_600_000;
 
 /// A limit that a restore has lifted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,8 +65,9 @@ pub fn suspend(
         let planned = &plan.topics[name];
         let topic = &planned.blueprint.topic;
         // No record has arrived before the restore began.
-        let time = (topic.limit("retention.ms"))
-            .filter(|ms| !counts_from_arrival || now_ms() - import.started_ms >= *ms);
+        let time = (topic.limit("retention.ms")).filter(|ms| {
+            !counts_from_arrival || now_ms() - import.started_ms > ms - TIME_LEFT_MIN_MS
+        });
         // The oldest record has expired, or cannot be examined.
         let time = time.filter(|retention_ms| {
             topic

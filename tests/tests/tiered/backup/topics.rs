@@ -88,6 +88,23 @@ fn a_restore_never_overwrites_a_topic() {
 }
 
 #[test]
+fn retention_from_the_arrival_stays_if_it_leaves_a_day() {
+    const DAY_MS: i64 = 86_400_000;
+    let (node, backup) = (start_node_with(&[]), Backup::temporary());
+    for (topic, retention_ms) in [("hour", 3_600_000), ("week", 7 * DAY_MS)] {
+        node.create_topic(topic, 1, &[("retention.ms", &retention_ms.to_string())]);
+        node.append_as(PLAIN, now_ms() - 8 * DAY_MS, topic, 0..2);
+    }
+    backup.run_once(&node);
+    let target = start_node_with(&[]);
+    assert_eq!(
+        backup.restore(&target, "")["suspended_retention"],
+        json!({"hour": 3_600_000})
+    );
+    assert_eq!(target.properties("week")["retention.ms"], "604800000");
+}
+
+#[test]
 fn retention_that_would_delete_restored_records_is_suspended() {
     const CHECK_INTERVAL: &str = "log.retention.check.interval.ms";
     // The topics inherit their retention, which the target's default must not replace.
@@ -100,13 +117,6 @@ fn retention_that_would_delete_restored_records_is_suspended() {
     source.create_topic("old", 1, &[]);
     source.append_as(PLAIN, now_ms() - 7_200_000, "old", 0..2);
     backup.run_once(&source);
-
-    // Retention counts from the arrival here, so it deletes nothing at once.
-    assert_eq!(
-        backup.restore(&source, "--topic old --as arrived")["suspended_retention"],
-        json!({})
-    );
-    assert_eq!(source.properties("arrived")["retention.ms"], "3600000");
 
     let target = start_node_with(&[
         ("log.retention.ms", "1"),
