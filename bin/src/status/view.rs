@@ -130,6 +130,11 @@ pub fn check(
         let why = format!("The cluster does not serve {} requests.", api.name());
         cluster.unchecked.push(unchecked(subject, why));
     }
+    if failure.is_none() {
+        cluster
+            .unchecked
+            .extend(unlisted_brokers(responses, probes));
+    }
     cluster.unchecked.extend(unknown_min_isr(responses));
     check_reports(cluster, responses, probes);
 }
@@ -140,6 +145,26 @@ pub fn unchecked(subject: &str, to_do: impl Into<String>) -> Problem {
         what: format!("Not checked: {subject}."),
         to_do: to_do.into(),
     }
+}
+
+/// Not a problem, because nothing shows that such a broker or such a topic exists.
+fn unlisted_brokers(responses: &Responses, probes: &Probes) -> Option<Problem> {
+    if probes
+        .values()
+        .flatten()
+        .any(|probe| probe.hidden.is_some())
+    {
+        return None;
+    }
+    let result = responses.with_client(probes, view::rule_out_on_unlisted_brokers);
+    let error = result.err()?;
+    (error.code == ErrorCode::TOPIC_AUTHORIZATION_FAILED).then(|| {
+        let user = responses.connector.user();
+        unchecked(
+            "hidden topics on stopped brokers, which this cluster does not list",
+            format!("That needs Describe on all topics for {user}."),
+        )
+    })
 }
 
 fn unknown_min_isr(responses: &Responses) -> Option<Problem> {

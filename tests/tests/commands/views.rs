@@ -6,6 +6,7 @@ mod proxy;
 mod secured;
 
 use serde_json::json;
+use trialog_core::wire::ApiKey;
 use trialog_tests::broker::{Kind, Setup, free_address};
 use trialog_tests::cli::{Cli, trialog};
 use trialog_tests::wait::until;
@@ -81,6 +82,15 @@ fn hidden_replicas_count_for_status_and_wait_and_block_a_removal() {
         &["hide 1 of the replicas of broker 3"],
     );
     old_operator.expect("cluster unregister 3", 1, &["describe on all topics"]);
+    // Kafka before 4.0 does not even list the stopped broker.
+    let only_live_brokers = Imitation {
+        unserved: vec![ApiKey::DescribeCluster],
+        ..Imitation::release_0_8()
+    };
+    let proxy = Proxy::start(&brokers, only_live_brokers);
+    let blind = User::new("u1", &proxy.addresses[..2]);
+    blind.expect("status", 1, &["hidden topics on stopped brokers"]);
+    blind.expect("cluster elect", 1, &["describe on all topics"]);
     admin.text("topic delete secret");
     operator.expect("cluster unregister 3", 0, &["Unregistered node 3"]);
 }

@@ -16,7 +16,7 @@ mod names;
 use std::collections::BTreeSet;
 
 use trialog_core::api::hidden_report::{self, HiddenReport};
-use trialog_core::wire::{ErrorCode, Str};
+use trialog_core::wire::{ApiKey, ErrorCode, Str};
 use trialog_transfer_core::Selection;
 
 use super::cluster::Client;
@@ -42,7 +42,12 @@ pub enum Scope {
 
 /// Fails, and names the missing right, unless the user can see every replica in `scope`. Retries.
 pub fn require_complete(client: &mut Client, scope: Scope) -> Result<()> {
-    let hidden = count_hidden(client, scope)?;
+    let Some(hidden) = count_or_rule_out(client, scope)? else {
+        return match scope {
+            Scope::Cluster => rule_out_on_unlisted_brokers(client),
+            Scope::Broker(_) => Ok(()),
+        };
+    };
     let (subject, count) = match scope {
         Scope::Cluster => ("the cluster's topics".to_owned(), hidden.topics),
         Scope::Broker(id) => (
@@ -59,6 +64,21 @@ pub fn require_complete(client: &mut Client, scope: Scope) -> Result<()> {
 /// The totals of the hidden topics. If no broker counts them, it fails unless it can rule out that
 /// any has a replica in `scope`. Retries.
 pub fn count_hidden(client: &mut Client, scope: Scope) -> Result<HiddenReport> {
+    count_or_rule_out(client, scope).map(Option::unwrap_or_default)
+}
+
+/// Kafka before 4.0 does not list a stopped broker, which may have all replicas of a hidden topic.
+/// Fails if the cluster is of that kind, and the ACLs could hide a topic. Retries.
+pub fn rule_out_on_unlisted_brokers(client: &mut Client) -> Result<()> {
+    let (_, version) = client.retry(|client| client.any_broker_version(ApiKey::DescribeCluster))?;
+    if version >= Some(2) {
+        return Ok(());
+    }
+    rule_out_by_name(client)
+}
+
+/// `None` if no broker counts the hidden topics, and no listed broker in `scope` has one.
+fn count_or_rule_out(client: &mut Client, scope: Scope) -> Result<Option<HiddenReport>> {
     let metadata = client.retry(|client| client.metadata(Some(&[]), false))?;
     let mut brokers = Vec::from_iter(client.retry(Client::brokers)?);
     // A Trialog broker names itself as the controller, so this one has just responded.
@@ -66,7 +86,7 @@ pub fn count_hidden(client: &mut Client, scope: Scope) -> Result<HiddenReport> {
     let mut reachable = Vec::new();
     for (id, address) in brokers {
         match client.with_connection(&address, |broker| totals(broker, id)) {
-            Ok(Some(report)) => return Ok(report),
+            Ok(Some(report)) => return Ok(Some(report)),
             Ok(None) => reachable.push((id, address)),
             Err(_) => {}
         }
@@ -82,7 +102,7 @@ pub fn count_hidden(client: &mut Client, scope: Scope) -> Result<HiddenReport> {
     if !is_covered {
         rule_out_by_name(client)?;
     }
-    Ok(HiddenReport::default())
+    Ok(None)
 }
 
 /// The totals according to the broker `id`, if it counts them for this user.
