@@ -12,11 +12,12 @@ use trialog_client::share_member::Delivery;
 use trialog_client::{Client, Offsets, Result, TopicPartition};
 use trialog_core::wire::batch::{self, BatchView};
 
-/// Batches are named by their base offsets.
 pub struct Outcomes {
     fetcher: Fetcher,
-    /// The batches whose transactions may still be open. No set is empty.
+    /// The last acquired offset of each batch whose transaction may still be open. Its base offset
+    /// could be below the log start. No set is empty.
     unknown: BTreeMap<TopicPartition, BTreeSet<i64>>,
+    /// The base offsets of the committed batches.
     committed: BTreeSet<(TopicPartition, i64)>,
 }
 
@@ -28,14 +29,17 @@ impl Outcomes {
                 batch::batches(&delivery.batches).map_while(|view| view.ok())
             {
                 let (first, last) = (header.base_offset.0, header.last_offset().0);
-                let mut acquired = delivery.acquired.iter();
-                if header.is_transactional()
+                let ranges = delivery.acquired.iter();
+                let last_acquired = ranges
+                    .filter(|range| range.first_offset <= last && first <= range.last_offset)
+                    .map(|range| range.last_offset.min(last))
+                    .max();
+                if let Some(offset) = last_acquired
+                    && header.is_transactional()
                     && !header.is_control()
-                    && acquired
-                        .any(|range| range.first_offset <= last && first <= range.last_offset)
                 {
                     let offsets = unknown.entry(delivery.partition.clone()).or_default();
-                    offsets.insert(first);
+                    offsets.insert(offset);
                 }
             }
         }
