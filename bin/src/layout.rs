@@ -101,8 +101,19 @@ fn unbreakable_parts(text: &str, width: usize) -> Vec<String> {
     for word in text.split_whitespace() {
         match parts.last_mut() {
             Some(open) if open.matches('`').count() % 2 == 1 => *open += &format!(" {word}"),
-            _ if word.width() > width => parts.extend(word.split_inclusive(',').map(str::to_owned)),
-            _ => parts.push(word.to_owned()),
+            _ => parts.extend(broken_list(word, width)),
+        }
+    }
+    parts
+}
+
+/// `word` in as few parts as `width` allows. No two of them fit on a line, so no space gets between them.
+fn broken_list(word: &str, width: usize) -> Vec<String> {
+    let mut parts: Vec<String> = Vec::new();
+    for item in word.split_inclusive(',') {
+        match parts.last_mut() {
+            Some(part) if part.width() + item.width() <= width => *part += item,
+            _ => parts.push(item.to_owned()),
         }
     }
     parts
@@ -122,6 +133,11 @@ mod tests {
             "  wait.",
         ];
         assert_eq!(fit(text, 32), lines.join("\n"));
+    }
+
+    #[test]
+    fn a_long_list_breaks_after_a_comma_and_gains_no_space() {
+        assert_eq!(fit("list 0:1,0:2,0:3,0:4", 12), "list\n0:1,0:2,0:3,\n0:4");
     }
 
     #[test]
