@@ -16,11 +16,12 @@ pub fn request(broker: i32) -> DescribeConfigsRequest {
     report::request(broker, KEY)
 }
 
-/// A text that stays the same for as long as the cluster keeps its metadata. `None` from Apache
-/// Kafka and from releases before 0.9.0.
+/// The founding id, which is empty if the cluster has none. `None` from Apache Kafka and from
+/// releases before 0.9.0.
 #[must_use]
 pub fn parse(response: &DescribeConfigsResponse) -> Option<String> {
-    report::lines(response).next().map(str::to_owned)
+    let line = report::lines(response).next()?;
+    Some(if line == NONE { "" } else { line }.to_owned())
 }
 
 pub(crate) fn is_requested(request: &DescribeConfigsRequest, node_id: i32) -> bool {

@@ -17,7 +17,7 @@ use super::transactions::Ledger;
 use crate::Cursor;
 use crate::groups::Groups;
 use crate::io::{Found, TopicPartition, Unusable};
-use crate::topic::Topic;
+use crate::topic::{Listing, Topic};
 
 /// For each history, the offsets that must stay readable.
 pub type Needs = BTreeMap<HistoryId, Range<i64>>;
@@ -247,6 +247,25 @@ impl Document for Point {
 }
 
 impl Point {
+    /// Whether a cluster with this founding id and these topics is the backup's. If so, it keeps
+    /// the id.
+    ///
+    /// A backup that began before its cluster reported an id has only its topics to go by. It takes
+    /// a cluster that has an id, but none of these topics, for a new one.
+    pub(super) fn accept_founding_id(&mut self, found: &str, listing: &Listing) -> bool {
+        if let Some(known) = &self.founding_id {
+            return known == found;
+        }
+        let remains = |(name, saved): (&String, &SavedTopic)| {
+            let listed = listing.topics.get(name);
+            listed.is_some_and(|topic| topic.id == saved.topic.id)
+                || listing.problems.contains_key(name)
+        };
+        let is_same = found.is_empty() || self.topics.is_empty() || self.topics.iter().any(remains);
+        self.founding_id = is_same.then(|| found.to_owned());
+        is_same
+    }
+
     pub fn is_complete(&self) -> bool {
         self.last_complete == Some(self.number)
     }

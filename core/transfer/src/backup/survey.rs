@@ -30,7 +30,8 @@ pub trait Source: Host {
     fn groups(&mut self, known: &BTreeSet<String>) -> Result<Groups>;
     /// The ACLs, quotas and users.
     fn access(&mut self) -> Result<Access>;
-    /// What tells the cluster from an earlier one with the same id. `None` if it does not report that.
+    /// What tells the cluster from an earlier one with the same id. Empty if it has no founding id, and `None`
+    /// if it does not report that.
     fn founding_id(&mut self) -> Result<Option<String>> {
         Ok(None)
     }

@@ -333,7 +333,7 @@ impl Writer {
             )));
         }
         if let Some(found) = &survey.founding_id
-            && point.founding_id.get_or_insert_with(|| found.clone()) != found
+            && !point.accept_founding_id(found, listing)
         {
             return Err(Error::fatal(format_args!(
                 "cluster {} has been formatted again, and this backup belongs to the earlier cluster with that id. \

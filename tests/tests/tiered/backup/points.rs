@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use serde_json::json;
-use trialog_tests::broker::{Broker, CLUSTER_ID, binary, run};
+use trialog_tests::broker::{Broker, CLUSTER_ID, binary, previous_release, run};
 use trialog_tests::wait::{TIMEOUT, until};
 
 use super::harness::{Backup, Service, Topics, result, start_node};
@@ -139,6 +139,23 @@ fn a_cluster_that_is_formatted_again_with_its_id_stops_the_backup() {
     node.cli().text("topic delete t");
     backup.restore(&node, "");
     node.assert_numbered("t", 0..200);
+}
+
+#[test]
+#[ignore = "needs previous"]
+fn a_backup_of_the_previous_release_notices_a_new_format_too() {
+    let mut node = start_node();
+    let backup = Backup::temporary();
+    node.create_numbered("t", 2);
+    let mut previous = Command::new(previous_release());
+    previous.args(["backup", "run", "--once", "-b", &node.bootstrap()]);
+    run(previous.arg(backup.path("")), TIMEOUT);
+
+    format_again(&mut node, CLUSTER_ID);
+    node.create_numbered("t", 1);
+    backup
+        .spawn_once(&node)
+        .fails(1, "has been formatted again");
 }
 
 fn format_again(node: &mut Broker, cluster_id: &str) {
