@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use trialog_core::config::log::{Source, check_topic};
+use trialog_core::config::omissions::{Files, Omission, Remedy};
 use trialog_core::config::table::{self, Kind as ValueKind};
 use trialog_core::config::{Config, ConfigError, LogConfig};
 use trialog_core::group::{consumer, streams};
@@ -15,7 +16,6 @@ use crate::output::{quoted, some_of};
 
 type Properties = BTreeMap<String, String>;
 
-const AUTHORIZER: &str = "authorizer.class.name";
 const TIERED: &str = "remote.storage.enable";
 const REMOVE_FLUSH: &str = "Remove these properties from server.properties when you replace each broker, and dynamic ones after the migration.";
 
@@ -92,10 +92,16 @@ pub fn check_topics(cluster: &Inventory, report: &mut Report) {
 pub fn check_brokers(cluster: &Inventory, report: &mut Report) {
     let mut blockers: BTreeMap<(String, String), Vec<i32>> = BTreeMap::new();
     let mut warnings: BTreeMap<(String, &str), Vec<i32>> = BTreeMap::new();
+    let files = Files::from_iter(cluster.brokers.iter().filter_map(|(id, broker)| {
+        Some((
+            *id,
+            validate(broker).0?.protective_settings(&[Remedy::Exit]),
+        ))
+    }));
     for (id, broker) in &cluster.brokers {
         let (config, rejected) = validate(broker);
         let mut errors = Vec::from_iter(config.iter().flat_map(|config| leaks(config, broker)));
-        errors.extend(omitted_authorizer(cluster, broker));
+        errors.extend(config.iter().flat_map(|config| omissions(config, &files)));
         // A broker that runs Trialog has passed the rest at its start, with values and options that it does not show.
         if !broker.is_trialog {
             errors.extend(rejected);
@@ -328,20 +334,19 @@ fn leaks(config: &Config, broker: &Broker) -> Vec<ConfigError> {
     untrusting.chain(open).collect()
 }
 
-/// A broker does not start without an authorizer while another one enforces ACLs.
-fn omitted_authorizer(cluster: &Inventory, broker: &Broker) -> Option<ConfigError> {
-    let enforces_acls = |other: &Broker| {
-        let value = other
-            .properties
-            .get(AUTHORIZER)
-            .and_then(|property| property.value.as_ref());
-        value.is_some_and(|value| !value.is_empty())
-    };
-    let is_omitted = !broker.properties.contains_key(AUTHORIZER);
-    (is_omitted && cluster.brokers.values().any(enforces_acls)).then(|| ConfigError {
-        name: AUTHORIZER.to_owned(),
-        message: format!("{AUTHORIZER} is not set, although other brokers enforce ACLs"),
-    })
+/// The properties without which a broker does not start, because one of the `files` has them.
+fn omissions(config: &Config, files: &Files) -> Vec<ConfigError> {
+    let omissions = config.omissions(files).into_iter();
+    let fatal = omissions.filter(|omission| omission.remedy == Remedy::Exit);
+    let errors = fatal.map(
+        |Omission {
+             name, value, node, ..
+         }| ConfigError {
+            message: format!("{name} is not set, although broker {node} has {value}"),
+            name,
+        },
+    );
+    errors.collect()
 }
 
 /// Pairs of what changes and what to do.
