@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use trialog_tests::broker::{Kind, Setup, binary};
-use trialog_tests::cli::Process;
+use trialog_tests::cli::{Process, trialog};
 use trialog_tests::wait::until;
 
 const TOPIC: &str = "payments.settlements.authorized.version-2";
@@ -33,7 +33,7 @@ fn no_line_is_too_long_and_no_word_is_broken() {
         ("acl list", "User:settlement-service"),
         ("group describe billing", &format!("{TOPIC}-3")),
     ] {
-        let piped = cli.text(command);
+        let piped = trialog(&Vec::from_iter(command.split(' ').chain(["-b", &cli.0]))).stdout;
         assert!(piped.lines().any(|line| line.len() > 80), "{piped}");
         let line = format!(
             "stty cols 80 rows 24; {} {command} -b {}",
