@@ -5,15 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use trialog_core::config::{BrokerKey, broker_key};
 use trialog_core::ids::{ConnId, NodeId, Offset, Uuid};
 use trialog_core::io::{Component, ConnectError, Effect, Input, Token};
+use trialog_core::quorum::state_file;
 use trialog_core::wire::fetch_request::FetchPartition;
 use trialog_core::wire::fetch_response::PartitionData;
 use trialog_core::wire::{
     ApiKey, BeginQuorumEpochRequest, ErrorCode, FetchRequest, FetchSnapshotRequest, VoteRequest,
     vote_request,
 };
+use trialog_sim_base::disk::Disk;
 use trialog_sim_base::machine::machine_of;
 use trialog_sim_base::voter_set::{Replica, VoterSet};
 use trialog_sim_model::coverage::error_codes;
+use trialog_sim_model::image::METADATA_LOG;
 use trialog_sim_model::traffic::{Call, Reply};
 use trialog_sim_model::voters::{State, VoterHistory};
 
@@ -198,7 +201,7 @@ impl VoterModel {
             };
             // A skip follows a won pre-vote too: this node's, or that of a candidate.
             let is_skip = cx.machine.has_dynamic_quorum()
-                && cx.machine.disk.was_faulty()
+                && may_have_forgotten(&cx.machine.disk)
                 && (1..=*highest_epoch + 1).contains(&(epoch - SKIPPED_EPOCHS))
                 && epoch > self.role.epoch + 1
                 && (has_won(self.role.epoch, true)
@@ -444,4 +447,15 @@ fn granted_vote(cx: Context<'_>, reply: &Reply) -> Option<(Replica, vote_request
         voter.directory = vote.voter_directory_id;
     }
     Some((voter, vote))
+}
+
+/// Whether a voter cannot rule out that it has forgotten a vote. One that has missed the first
+/// election has the same disk as one that was formatted again: no `quorum-state`, and after its
+/// survey a minimum log end.
+fn may_have_forgotten(disk: &Disk) -> bool {
+    let file = |name| disk.content(0, &[METADATA_LOG], name);
+    let has_minimum = |copy| !String::from_utf8_lossy(copy).contains("\"minLogEnd\":-1");
+    disk.was_faulty()
+        || file(state_file::FILE_NAME).is_none()
+        || file(state_file::COPY_NAME).is_some_and(has_minimum)
 }

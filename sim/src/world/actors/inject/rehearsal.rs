@@ -31,7 +31,10 @@ pub(super) fn rehearse_restore(env: &mut Env) -> Option<()> {
         "all nodes continue on file copies of their disks".to_owned()
     });
     env.restarts = false;
-    restart_all(env, Machine::renew_files);
+    restart_all(env, |machine| {
+        machine.renew_files();
+        machine.disk.note_fault();
+    });
     if draws.one_in(2) {
         // The log directories no longer look like copies.
         restart_all(env, |_| {});
