@@ -29,10 +29,14 @@ fn the_healthy_directory_serves_after_a_kill_during_a_commit_to_a_hung_xfs() {
     }
     let served = i32::from(healthy.join("t-1").exists());
     assert!(hung.join(format!("t-{}", 1 - served)).exists());
-    // The start waits a minute for the commit. Without a lock file, it gives up at once.
+    // The start waits a minute for the commit, and only by then does XFS block a listing. The short
+    // run imitates both: the start gives up at once without a lock file, and a FIFO blocks a reader.
     if full_or_smoke(false, true) {
         fs::remove_file(hung.join(".lock")).unwrap();
         fs::create_dir(hung.join(".lock")).unwrap();
+        let properties = hung.join("meta.properties");
+        fs::remove_file(&properties).unwrap();
+        rustix::fs::mkfifoat(rustix::fs::CWD, &properties, rustix::fs::Mode::RWXU).unwrap();
     }
     rustix::fs::syncfs(fs::File::open(&hung).unwrap()).unwrap();
 
