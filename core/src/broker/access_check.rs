@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use trialog_base::config::Config;
-use trialog_base::config::omissions::{Omission, Remedy};
+use trialog_base::config::omissions::Omission;
 use trialog_base::time::Instant;
 use trialog_wire::ids::LeaderEpoch;
 
@@ -40,7 +40,7 @@ impl AccessCheck {
         files: &PeerFiles,
         controller_epoch: Option<LeaderEpoch>,
     ) -> Result<(), String> {
-        if suspicion(files).is_none() {
+        if files.suspicion().is_none() {
             *self = AccessCheck::Clear;
             return Ok(());
         }
@@ -84,12 +84,6 @@ impl AccessCheck {
             AccessCheck::Clear | AccessCheck::AwaitingMetadata | AccessCheck::Outlasted => None,
         }
     }
-}
-
-/// An access control that the file omits, and that another broker has registered with.
-pub fn suspicion(files: &PeerFiles) -> Option<&Omission> {
-    let mut omissions = files.omissions().iter();
-    omissions.find(|omission| omission.remedy == Remedy::Exit)
 }
 
 fn rejection(

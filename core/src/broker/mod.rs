@@ -50,7 +50,7 @@ use previous_epoch::PreviousEpoch;
 use crate::controller_client::ControllerClient;
 use crate::instrumentation::Mutant;
 
-pub use access_check::{AccessCheck, suspicion};
+pub use access_check::AccessCheck;
 pub use readiness::{
     can_serve, check_stored_security, warn_of_overridden_settings, warn_of_stored_security,
 };

@@ -28,6 +28,9 @@ pub struct PeerFiles {
     omissions: Vec<Omission>,
     /// An omission with [`Remedy::Exit`], compared with the brokers that are unfenced.
     unenforced: Option<Omission>,
+    /// Whether such an omission stops this node's start. A node that is only a controller must also
+    /// differ from another controller: if all of them omit the line, the quorum would end.
+    is_checked_at_start: bool,
 }
 
 /// How long this process has seen a broker fenced. It counts minutes instead of comparing times, so
@@ -79,6 +82,7 @@ impl PeerFiles {
         files.retain(|id, _| image.is_unfenced(*id));
         let mut of_unfenced = file.omissions(&files).into_iter();
         self.unenforced = of_unfenced.find(|omission| omission.remedy == Remedy::Exit);
+        self.is_checked_at_start = file.roles().broker || is_laxer_than_controllers(file, image);
     }
 
     /// Counts the minutes that have ended. Returns true if a broker no longer counts.
@@ -104,6 +108,12 @@ impl PeerFiles {
         &self.omissions
     }
 
+    /// An access control that this node must not start without, if the broker that has it is alive.
+    pub fn suspicion(&self) -> Option<&Omission> {
+        let mut omissions = self.omissions.iter();
+        omissions.find(|omission| omission.remedy == Remedy::Exit && self.is_checked_at_start)
+    }
+
     /// An access control of an unfenced broker that this node's file omits.
     pub fn unenforced(&self) -> Option<&Omission> {
         self.unenforced.as_ref()
@@ -118,10 +128,26 @@ impl PeerFiles {
             format!("The properties file of broker {me} omits {name}. It uses {name}={value}, because the default would delete data that broker {node} keeps.")
         });
         let unenforced = self.unenforced.iter().map(|Omission { name, node, .. }| {
-            format!("The properties file of node {me} omits {name}, so it admits clients that broker {node} rejects. It will not start again like that.")
+            format!("The properties file of node {me} omits {name}, so it admits clients that broker {node} rejects.")
         });
         adopted.chain(unenforced).collect()
     }
+}
+
+fn is_laxer_than_controllers(file: &Config, image: &Image) -> bool {
+    let others = image
+        .controllers
+        .iter()
+        .filter(|(id, _)| **id != file.node_id());
+    let files = others.map(|(id, controller)| {
+        let features = controller.features.iter();
+        let features = features.map(|it| (it.name.as_str(), it.max_supported_version));
+        (*id, file_features::decode(features))
+    });
+    let omissions = file.omissions(&files.collect());
+    omissions
+        .iter()
+        .any(|omission| omission.remedy == Remedy::Exit)
 }
 
 fn settings_of(broker: &RegisterBrokerRecord) -> BTreeMap<String, String> {
@@ -131,7 +157,9 @@ fn settings_of(broker: &RegisterBrokerRecord) -> BTreeMap<String, String> {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use trialog_base::config::authorizer::STANDARD;
     use trialog_wire::register_broker_record::BrokerFeature;
+    use trialog_wire::register_controller_record::ControllerFeature;
 
     use super::*;
 
@@ -181,6 +209,32 @@ pub(super) mod tests {
 
         files.review(now, &file, &image_with(2, UNLIMITED, false));
         assert_eq!(files.omissions().len(), 1, "it has returned");
+    }
+
+    #[test]
+    fn a_controller_must_also_differ_from_another_controller() {
+        let lines = [
+            ("process.roles", "controller"),
+            ("listeners", "CONTROLLER://127.0.0.1:9093"),
+        ];
+        let file = Config::single(1, &["/data"], &lines).expect("valid");
+        let mut image = image_with(2, ("authorizer.class.name", STANDARD), false);
+        let mut files = PeerFiles::default();
+        files.review(Instant(0), &file, &image);
+        assert!(files.unenforced().is_some() && files.suspicion().is_none());
+
+        let feature = ControllerFeature {
+            name: image.brokers[&2].features[0].name.clone(),
+            ..Default::default()
+        };
+        image
+            .controllers
+            .entry(3)
+            .or_default()
+            .features
+            .push(feature);
+        files.review(Instant(0), &file, &image);
+        assert!(files.suspicion().is_some());
     }
 
     #[test]

@@ -9,7 +9,7 @@ use trialog_metadata::{Delta, Resource};
 
 use super::scheduler::Timer;
 use super::{Node, Phase};
-use crate::broker::{AccessCheck, suspicion};
+use crate::broker::AccessCheck;
 use crate::instrumentation::Mutant;
 
 impl Node {
@@ -51,7 +51,8 @@ impl Node {
             return;
         }
         cx.wake(Trigger::Broker);
-        if let (AccessCheck::AwaitingSessions { .. }, Some(omission)) = (*check, suspicion(files)) {
+        if let (AccessCheck::AwaitingSessions { .. }, Some(omission)) = (*check, files.suspicion())
+        {
             let (name, node) = (&omission.name, omission.node);
             let message = format!(
                 "this node's properties omit {name}, which broker {node} has set. It waits for broker.session.timeout.ms, and exits if such a broker is alive"

@@ -108,6 +108,18 @@ fn a_broker_without_an_authorizer_starts_only_if_no_live_broker_has_one() {
 }
 
 #[test]
+fn the_only_controller_starts_without_the_authorizer_of_the_brokers() {
+    let properties = [(AUTHORIZER, STANDARD), ("super.users", "User:ANONYMOUS")];
+    let mut cluster = Cluster::start_separate(1, &properties);
+    cluster.stop(NODES);
+    cluster.change(NODES, |setup| setup.without(AUTHORIZER));
+    cluster.start_node(NODES);
+    let warning = format!("The properties file of node 4 omits {AUTHORIZER}");
+    cluster.running(NODES).await_log(&warning);
+    cluster.cli().await_health();
+}
+
+#[test]
 fn a_controller_deletes_no_topic_if_another_voter_forbids_it() {
     let mut cluster = Cluster::start(&[]);
     let status = cluster

@@ -14,7 +14,7 @@ pub(crate) fn reported_settings(file: &Config) -> impl Iterator<Item = (Str, i16
         .chain([broker_key::MIN_INSYNC_REPLICAS])
         .filter_map(|key| Some((key.name.to_owned(), file.explicit(key)?.to_string())));
     replication
-        .chain(file.protective_settings(&[Remedy::KeepTopics]))
+        .chain(file.protective_settings(&[Remedy::KeepTopics, Remedy::Exit]))
         .map(|(name, value)| file_features::encode(&name, &value))
 }
 
