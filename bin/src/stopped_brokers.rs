@@ -8,7 +8,7 @@ use trialog_core::config::topic_key::MIN_INSYNC_REPLICAS;
 use trialog_core::wire::metadata_response::MetadataResponseTopic;
 
 use crate::exit;
-use crate::output::{joined, plain};
+use crate::output::plain;
 
 /// The brokers whose replicas are out of sync in the partitions of `topic` that have a leader, but
 /// fewer than `min_isr` replicas in sync.
@@ -26,8 +26,8 @@ pub fn blocking(topic: &MetadataResponseTopic, min_isr: usize) -> impl Iterator<
 /// As in "brokers 2, 3".
 pub fn named(brokers: &BTreeSet<i32>) -> String {
     let plural = if brokers.len() == 1 { "" } else { "s" };
-    let ids = Vec::from_iter(brokers.iter().copied());
-    format!("broker{plural} {}", joined(&ids))
+    let ids = Vec::from_iter(brokers.iter().map(i32::to_string));
+    format!("broker{plural} {}", ids.join(", "))
 }
 
 /// What to do if `brokers` do not return. Where that is not enough, the command names the drain.

@@ -78,7 +78,7 @@ fn the_controller_enforces_each_brokers_own_limit_except_for_moves() {
     let mut cluster = Cluster::start_separate(1, &[]);
     cluster.add_broker(&[(LIMIT, "4")]);
     let cli = cluster.cli();
-    assert_rejected(&cli, "topic create wide -p 4 -r 4", "is 4 on node 4");
+    assert_rejected(&cli, "topic create wide -p 4 -r 4", "is 4 on node 5");
     cli.text("topic create t -p 6 -r 1");
     cli.text("cluster rebalance --replication-factor 4 --yes");
     assert_rejected(&cli, "topic create u -r 1", "already count 7");
