@@ -1,5 +1,7 @@
 //! The parsed and resolved properties that the log uses.
 
+mod producer_budget;
+
 use trialog_base::chunk::ChunkLimits;
 use trialog_base::config::memory::Budget;
 use trialog_base::config::tiering::{METADATA_TOPIC, Tiering};
@@ -7,7 +9,7 @@ use trialog_base::work::TimestampType;
 use trialog_wire::batch::Compression;
 use trialog_wire::ids::NodeId;
 
-use crate::producer_budget::ProducerBudget;
+pub use producer_budget::{ProducerBudget, ProducerUsage};
 
 /// The size of the smallest block that is read from a segment.
 pub const BLOCK_BYTES_MIN: u64 = 256 << 10;

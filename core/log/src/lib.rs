@@ -63,7 +63,6 @@ mod directory;
 mod disk;
 mod instrumentation;
 mod partition;
-mod producer_budget;
 mod store;
 mod types;
 #[doc(hidden)]

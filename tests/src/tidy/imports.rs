@@ -93,7 +93,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["target"],
             &["groups", "reader"],
             &["router"],
-            &["fetch", "hidden", "lanes", "report", "topics"],
+            &["arrival", "fetch", "hidden", "lanes", "report", "topics"],
         ],
     ),
     (

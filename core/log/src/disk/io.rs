@@ -19,8 +19,7 @@ use super::throttle::Throttle;
 use super::volume::Volume;
 use super::waiter::{DirectoryPlan, DiskResult, FileUse, Lane, LogPlan, PlanId, Purpose, Signal};
 use crate::cache::{BlockCache, TailBudget};
-use crate::config::StoreConfig;
-use crate::producer_budget::ProducerUsage;
+use crate::config::{ProducerUsage, StoreConfig};
 use crate::types::{DiskUsage, LogEvent};
 
 #[derive(Clone, Debug)]

@@ -12,13 +12,13 @@ use trialog_base::mutate;
 use trialog_wire::batch::BatchHeader;
 use trialog_wire::ids::{FileId, LogId, Offset, PartitionIndex, Uuid};
 
+use super::arrival_samples::ArrivalSamples;
 use super::checkpointed::Checkpointed;
 use super::corruption::Corruption;
 use super::epoch_cache::EpochCache;
 use super::gaps::Gaps;
 use super::holes::{Cause, Holes};
 use super::offsets::Offsets;
-use super::producer_expiry::ArrivalSamples;
 use super::producers::Producers;
 use super::segment::Segment;
 use super::tail::Tail;

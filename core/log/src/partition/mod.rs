@@ -4,6 +4,7 @@
 //! cleaning. The components know neither the log nor each other.
 
 mod arrival;
+mod arrival_samples;
 mod checkpointed;
 mod cleaning;
 mod contents;

@@ -8,28 +8,21 @@
 //!
 //! A restart or a copy dates all batches of a segment by its last one, and may so bring back a week
 //! of producers. They must not lock out new ones, so arrivals count only within a
-//! [budget](crate::producer_budget).
+//! [budget](crate::config::ProducerBudget).
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use trialog_base::decision;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
-use trialog_base::time::{ExpiryTime, WallMs};
+use trialog_base::time::ExpiryTime;
 use trialog_wire::ids::Offset;
 
+use super::arrival_samples::ArrivalSamples;
 use super::contents::Contents;
+use crate::config::ProducerUsage;
 use crate::disk::Io;
 use crate::instrumentation::Mutant;
-use crate::producer_budget::ProducerUsage;
-
-/// A log keeps about so many samples. A producer stays that fraction of the expiration longer.
-const SAMPLES: i64 = 64;
-
-/// The high watermark at earlier checks, oldest first. The batches below it had arrived by then.
-#[derive(Clone, Debug, Default)]
-pub struct ArrivalSamples(VecDeque<(Offset, WallMs)>);
 
 /// Forgets the idle ones among the producers that a recovery has loaded, and counts the others.
 pub fn after_recovery(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
@@ -74,7 +67,7 @@ pub fn expire(cx: &mut Cx<'_>, io: &Io, data: &mut Contents, broker: ProducerUsa
         data.arrival_samples = ArrivalSamples::default();
     } else {
         let sample = (data.offsets.high_watermark, cx.now.wall);
-        data.arrival_samples.add(sample, expiration_ms / SAMPLES);
+        data.arrival_samples.add(sample, expiration_ms);
     }
 }
 
@@ -84,30 +77,5 @@ fn old_arrivals_end(data: &mut Contents, time: ExpiryTime, age_ms: i64) -> Offse
     let mut segments = data.segments.iter();
     let segment = segments.rfind(|segment| time.written_age_ms(segment.modified.0) >= age_ms);
     let by_segment = segment.map_or(Offset(0), |segment| data.end_of(segment.base));
-    // A sample from before a step of the clock may have any time.
-    let is_old = |at: WallMs| time.written_age_ms(at.0).min(time.steady_ms()) >= age_ms;
-    let samples = &mut data.arrival_samples.0;
-    let Some(index) = samples.iter().rposition(|(_, at)| is_old(*at)) else {
-        return by_segment;
-    };
-    samples.drain(..index);
-    by_segment.max(samples[0].0)
-}
-
-impl ArrivalSamples {
-    /// Other batches get the offsets from `end` on.
-    fn truncate(&mut self, end: Offset) {
-        for (offset, _) in &mut self.0 {
-            *offset = end.min(*offset);
-        }
-    }
-
-    fn add(&mut self, (offset, time): (Offset, WallMs), interval_ms: i64) {
-        let is_due = self.0.back().is_none_or(|(last_offset, last_time)| {
-            offset > *last_offset && time.0.abs_diff(last_time.0) >= interval_ms.unsigned_abs()
-        });
-        if is_due {
-            self.0.push_back((offset, time));
-        }
-    }
+    by_segment.max(data.arrival_samples.old_end(time, age_ms))
 }

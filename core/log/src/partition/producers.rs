@@ -17,9 +17,9 @@ use trialog_base::work::EndMarker;
 use trialog_wire::batch::{BatchHeader, NO_SEQUENCE, NO_TIMESTAMP, crc32c};
 use trialog_wire::ids::{Offset, ProducerId};
 
+use crate::config::ProducerUsage;
 use crate::format::transaction_index::Aborted;
 use crate::instrumentation::Mutant;
-use crate::producer_budget::ProducerUsage;
 use crate::types::{AppendError, Origin, ProducerState};
 use producer::{
     BATCHES_REMEMBERED, Continuation, NO_EPOCH, ProducedBatch, Producer, SNAPSHOT_ENTRY,

@@ -3,9 +3,9 @@
 use trialog_base::io::Cx;
 use trialog_wire::ids::LogId;
 
+use crate::config::ProducerUsage;
 use crate::disk::{Io, Task, Timer};
 use crate::partition::{Log, Logs};
-use crate::producer_budget::ProducerUsage;
 
 /// Sets the timer of the next check, unless the retention checks are frequent enough.
 pub fn schedule(cx: &Cx<'_>, io: &mut Io) {

@@ -10,6 +10,7 @@ use trialog_base::time::{ExpiryTime, WallMs};
 use trialog_wire::ids::Offset;
 
 use super::state::{Change, Cleanup, Log, State};
+use crate::config::ProducerUsage;
 use crate::disk::{Io, Signal, Timer};
 use crate::format::checkpoint::CheckpointKind;
 use crate::format::truncation::Target;
@@ -24,7 +25,6 @@ use crate::partition::recovery::{Recovery, RecoveryInput};
 use crate::partition::retention::{self, Check, Decision};
 use crate::partition::rolling;
 use crate::partition::tier::Tier;
-use crate::producer_budget::ProducerUsage;
 use crate::types::{LogEvent, ReadError, Role};
 
 impl Log {
