@@ -235,5 +235,5 @@ fn an_open_transaction_is_aborted_and_the_bootstrap_repeated() {
         .expect("fine")
         .expect("records");
     let ids: Vec<i16> = records.iter().map(|(record, _)| record.id()).collect();
-    assert_eq!(ids, [25, 23, 12, 4, 4, 4, 24]);
+    assert_eq!(ids, [25, 23, 12, 4, 4, 4, 4, 24]);
 }
