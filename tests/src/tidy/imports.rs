@@ -12,7 +12,12 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["clock"],
             &["api"],
             &["broker"],
-            &["broker_monitor", "controller_client", "coordinators"],
+            &[
+                "broker_monitor",
+                "controller_client",
+                "coordinators",
+                "leader_offsets",
+            ],
             &["format", "instrumentation"],
         ],
     ),
