@@ -110,16 +110,23 @@ pub fn correct_file(cx: &mut Cx<'_>, segment: &Segment) -> Option<DiskOp> {
     (lag_ms >= PRECISION_MS).then_some(DiskOp::SetModified { file, time })
 }
 
-/// Dates the segments that a recovery has opened, and returns the stage that dates their files.
+/// Dates the segments that a recovery has opened, and returns the stages that date their files.
 /// The batches from `unsynced` on may have come from the journal, or have been written just before
 /// a crash, so the listed time of their file proves nothing.
-pub fn date_recovered(cx: &mut Cx<'_>, data: &mut Contents, unsynced: Offset) -> Stage {
-    let mut stage = Stage::new();
-    let mut end = data.offsets.end;
+pub fn date_recovered(
+    cx: &mut Cx<'_>,
+    io: &mut Io,
+    data: &mut Contents,
+    unsynced: Offset,
+) -> [Stage; 2] {
+    let (mut open, mut date) = (Stage::new(), Stage::new());
+    let (folder, mut end) = (data.folder(), data.offsets.end);
     for segment in data.segments.iter_mut().rev() {
         let (listed, has_unsynced) = (segment.modified, end > unsynced.max(segment.base));
         end = segment.base;
-        let Some(file) = segment.file else { continue };
+        if segment.file.is_none() {
+            continue;
+        }
         if has_unsynced {
             let arrival = listed.max(cx.now.wall);
             mutate!(cx.mutants, Mutant::KeepArrivalAtReplay => let arrival = listed);
@@ -128,10 +135,14 @@ pub fn date_recovered(cx: &mut Cx<'_>, data: &mut Contents, unsynced: Offset) ->
         }
         let time = segment.modified;
         let is_outdated = time.0.saturating_sub(listed.0) > OUTDATED_MS;
-        let op = is_outdated.then_some(DiskOp::SetModified { file, time });
-        stage.extend(op.or_else(|| correct_file(cx, segment)).map(Step::new));
+        if is_outdated || correct_file(cx, segment).is_some() {
+            // The seal of a rebuilt segment may close its file meanwhile.
+            let (file, step) = files::open(io, folder, segment.name(LOG));
+            open.push(step);
+            date.push(Step::new(DiskOp::SetModified { file, time }));
+        }
     }
-    stage
+    [open, date]
 }
 
 /// The node's time has been too early since its start, so what it has dated counts as arriving now.

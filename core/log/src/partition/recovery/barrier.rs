@@ -92,14 +92,15 @@ impl Barrier {
             rolling::create_file(cx, io, data, base, preparation);
             return barrier;
         }
-        // A log that was online still knows when its batches have arrived.
-        let unsynced =
-            if evidence.is_clean() || evidence.truncation().is_some_and(|it| !it.is_recorded) {
-                end
-            } else {
-                evidence.replay_start()
-            };
-        let dates = arrival::date_recovered(cx, data, unsynced);
+        // Apache Kafka has no journal, and a log that was online still knows its arrivals.
+        let has_crashed = evidence.last_run() == LastRun::TrialogCrashed
+            && evidence.truncation().is_none_or(|it| it.is_recorded);
+        let unsynced = if has_crashed {
+            evidence.replay_start()
+        } else {
+            end
+        };
+        let [open, date] = arrival::date_recovered(cx, io, data, unsynced);
         barrier.is_shared =
             io.ops.unchanged.take(data.id()) && unlink.is_empty() && is_complete(data, evidence);
         if barrier.is_shared {
@@ -133,8 +134,7 @@ impl Barrier {
                 unlink.push(open);
                 sync.push(folder.sync_files(vec![file]));
             }
-            unlink.extend(dates);
-            data.run(cx, io, [unlink, sync], LogPlan::DirectorySynced);
+            data.run(cx, io, [open, date, unlink, sync], LogPlan::DirectorySynced);
         }
         seal_rebuilt_segments(cx, io, data, found);
         barrier
