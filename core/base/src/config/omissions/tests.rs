@@ -1,3 +1,5 @@
+//! Which omissions a file has beside other files, and what a node then adopts.
+
 use super::*;
 use crate::config::authorizer::STANDARD;
 use crate::config::{Dynamic, LogConfig, topic_key};
