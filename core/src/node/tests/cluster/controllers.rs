@@ -350,7 +350,7 @@ fn one_node_becomes_three_by_copies_of_its_metadata_log() {
         cluster.leader().is_some()
     });
     assert!(!elected, "{}", cluster.summary());
-    let is_warning = |event: &Event| matches!(event, Event::Note { message, .. } if message.contains("cluster add-controller"));
+    let is_warning = |event: &Event| matches!(event, Event::Cluster(trialog_base::event::ClusterEvent::QuorumUnavailable { cause, .. }) if cause.contains("cluster add-controller"));
     assert!((1..3).any(|at| cluster.members[at].events.iter().any(is_warning)));
 
     (0..3).for_each(|at| cluster.kill(at));
