@@ -5,31 +5,28 @@ use trialog_sim_base::{Invariant, Subject, Violation};
 use super::exemptions::Exemption;
 use crate::Model;
 
-/// The invariants that hold however early a node's timeouts fire.
-const UNTIMED: [Invariant; 21] = {
+/// The invariants that compare a deadline, a session or a lock with the true time.
+const TIMED: [Invariant; 18] = {
     use Invariant::*;
     [
-        Lost,
-        Undeleted,
-        InconsistentOffset,
-        Duplicate,
-        Order,
-        PollSkip,
-        AboveHighWatermark,
-        HighWatermarkRegressed,
-        Altered,
-        Damaged,
-        Unsynced,
-        Derived,
-        Tiered,
-        Compaction,
-        CommittedOffset,
-        GroupModel,
-        Atomicity,
-        ExactlyOnce,
-        Replay,
-        NodeInvariant,
-        Boundary,
+        Retained,
+        Late,
+        Memory,
+        Bystander,
+        BrokerSession,
+        Isr,
+        Election,
+        Throttle,
+        SelfHealing,
+        GroupOwner,
+        GroupSkip,
+        GroupFenced,
+        TransactionModel,
+        ShareDelivery,
+        ShareState,
+        DeadLetter,
+        Unexplained,
+        Authentication,
     ]
 };
 
@@ -55,7 +52,7 @@ impl Model {
         let subject = subject.into();
         if self.is_explained_by_rollback(subject, invariant) {
             self.exempt(Exemption::Rollback);
-        } else if self.clocks.has_leapt() && !UNTIMED.contains(&invariant) {
+        } else if self.clocks.has_leapt() && TIMED.contains(&invariant) {
             self.exempt(Exemption::EarlyTimeouts);
         } else if self.violation.is_none() {
             self.violation = Some(Violation {
