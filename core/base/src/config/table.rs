@@ -511,7 +511,7 @@ mod tests {
 
     #[test]
     fn every_row_is_read_and_every_default_is_allowed() {
-        assert_eq!((BROKER.len(), TOPIC.len()), (415, 38));
+        assert_eq!((BROKER.len(), TOPIC.len()), (416, 38));
         assert_eq!((GROUP.len(), CLIENT_METRICS.len()), (27, 3));
         for row in BROKER
             .iter()
