@@ -1,6 +1,5 @@
 //! Routes between the share partitions, the share coordinator, the group coordinator and the requests that wait for them.
 
-use trialog_base::config::topic_key;
 use trialog_base::io::{Cx, Wake};
 use trialog_base::trigger::Trigger;
 use trialog_group::share::StateChange;
@@ -8,11 +7,10 @@ use trialog_metadata::SHARE_STATE_TOPIC;
 use trialog_share::ShareKey;
 use trialog_share::client::{Caller, Query, Reply};
 use trialog_share::state::Operation;
-use trialog_wire::Str;
-use trialog_wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 
 use super::Node;
 use super::scheduler::Timer;
+use crate::api::controller::auto_creation;
 use crate::api::coordinator_request;
 use crate::api::share::{describe_offsets, fetch, state};
 
@@ -41,7 +39,7 @@ impl Node {
             );
         }
         while let Some(name) = share.leaders.next_missing_topic() {
-            creation.request_topics(cx, vec![dead_letter_topic(name)], None);
+            creation.request_topics(cx, vec![auto_creation::dead_letter_topic(name)], None);
         }
         for _ in 0..cx.chunks.items(REQUESTS_PER_RUN) {
             let Some(id) = self.api.share.leaders.next_woken() else {
@@ -161,24 +159,5 @@ impl Node {
                 unreachable!("only a request needs an end offset")
             }
         }
-    }
-}
-
-fn dead_letter_topic(name: Str) -> CreatableTopic {
-    let properties = [
-        (topic_key::ERRORS_DEADLETTERQUEUE_GROUP_ENABLE.name, "true"),
-        (topic_key::MESSAGE_TIMESTAMP_TYPE.name, "CreateTime"),
-    ];
-    let configs = properties.map(|(name, value)| CreatableTopicConfig {
-        name: name.into(),
-        value: Some(value.into()),
-        ..Default::default()
-    });
-    CreatableTopic {
-        name,
-        num_partitions: -1,
-        replication_factor: -1,
-        configs: configs.into(),
-        ..Default::default()
     }
 }

@@ -275,6 +275,17 @@ fn exhaust_and_reject(broker: &trialog_tests::broker::Broker, group: &str) {
 }
 
 #[test]
+fn the_default_topic_takes_letters_even_if_a_client_has_caused_its_creation() {
+    let (_home, broker) = Setup::serve(Kind::Trialog);
+    broker.cli().pipe("produce dlq.default", "early\n");
+    let topic = broker.cli().json("topic describe dlq.default");
+    assert_eq!(
+        topic["configs"]["errors.deadletterqueue.group.enable"],
+        "true"
+    );
+}
+
+#[test]
 fn an_exhausted_record_is_listed_in_the_default_topic_which_never_blocks() {
     let broker = Setup::temporary(Kind::Trialog)
         .with_all(&[ONE_PARTITION, ("group.share.delivery.count.limit", "2")])

@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use trialog_base::config::broker_key;
+use trialog_base::config::{Config, broker_key};
 use trialog_base::event::{Delivery, Event, ShareEvent};
 use trialog_base::io::{Component, Cx, Effect};
 use trialog_base::time::Instant;
@@ -36,6 +36,16 @@ const SOURCES_MAX: usize = 5_000;
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// This outlasts the creation of the topic, and a failover of its leader.
 const RETRY_PERIOD: Duration = Duration::from_secs(30);
+
+/// The name of the default topic.
+#[must_use]
+pub fn default_topic(config: &Config) -> Str {
+    format!(
+        "{}{NAME}",
+        config.errors_deadletterqueue_topic_name_prefix()
+    )
+    .into()
+}
 
 /// A share partition, by the names that its letters carry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -130,7 +140,7 @@ impl DefaultLetters {
                 batch.offsets.retain(|offset| *offset < end.0);
                 self.stage = Stage::Built(batch, bytes);
             }
-            Err(fault) => self.on_failure(cx, &Obstacle::lasting(fault.message)),
+            Err(fault) => self.on_failure(cx, &Obstacle::lasting(fault.message), None),
         }
     }
 
@@ -143,7 +153,7 @@ impl DefaultLetters {
                 reason: format!("the write to the default dead-letter topic failed with {error}"),
                 is_transient: error.is_retriable(),
             };
-            return self.on_failure(cx, &obstacle);
+            return self.on_failure(cx, &obstacle, Some(&batch.source));
         }
         report(cx, Delivery::DeadLettered, batch.offsets.len() as i64);
         self.failing_since = None;
@@ -175,11 +185,7 @@ impl DefaultLetters {
             return;
         };
         let config = logs.config;
-        let name = format!(
-            "{}{NAME}",
-            config.errors_deadletterqueue_topic_name_prefix()
-        )
-        .into();
+        let name = default_topic(config);
         // Only an operator's explicit value forbids the creation.
         let auto_create = broker_key::ERRORS_DEADLETTERQUEUE_AUTO_CREATE_TOPICS_ENABLE;
         let may_create = !config.set().contains_key(auto_create.name)
@@ -187,7 +193,7 @@ impl DefaultLetters {
         let found = Destination::find(logs, resources, &name, source.partition, may_create);
         let destination = match found {
             Ok(destination) => destination,
-            Err(obstacle) => return self.on_failure(cx, &obstacle),
+            Err(obstacle) => return self.on_failure(cx, &obstacle, None),
         };
         let letters = waiting.iter().take(cx.chunks.items(LETTERS_PER_BATCH));
         let letters = Vec::from_iter(letters.map(|(&offset, &delivery_count)| Letter {
@@ -216,15 +222,20 @@ impl DefaultLetters {
         });
     }
 
-    /// Retries for a while if that can help. Otherwise it drops all letters, which share the topic.
-    fn on_failure(&mut self, cx: &mut Cx, obstacle: &Obstacle) {
+    /// Retries for a while if that can help. Otherwise it drops all letters, which share the topic,
+    /// or `only` those of one source: the others may go to a partition that works.
+    fn on_failure(&mut self, cx: &mut Cx, obstacle: &Obstacle, only: Option<&Source>) {
         let now = cx.now.mono;
         let since = *self.failing_since.get_or_insert(now);
         if obstacle.is_transient && now.since(since) < RETRY_PERIOD {
             self.stage = Stage::Backoff(now + RETRY_BACKOFF);
             return;
         }
-        for (source, letters) in std::mem::take(self).waiting {
+        self.failing_since = None;
+        self.stage = Stage::Idle;
+        let is_affected = |source: &Source, _: &mut _| only.is_none_or(|only| only == source);
+        for (source, letters) in self.waiting.extract_if(.., is_affected) {
+            self.count -= letters.len();
             if let Some(first) = letters.keys().next() {
                 report_skipped(cx, &source, *first, letters.len() as i64, &obstacle.reason);
             }
@@ -281,12 +292,12 @@ mod tests {
             reason: "no leader".to_owned(),
             is_transient: true,
         };
-        queue.on_failure(cx, &outage);
+        queue.on_failure(cx, &outage, None);
         assert_eq!(queue.retry_at(), Some(cx.now.mono + RETRY_BACKOFF));
         assert_eq!(skipped(cx), [(100_000, 2)]);
 
         cx.now.mono = cx.now.mono + RETRY_PERIOD;
-        queue.on_failure(cx, &outage);
+        queue.on_failure(cx, &outage, None);
         assert_eq!((queue.retry_at(), queue.count), (None, 0));
         assert_eq!(skipped(cx), [(100_000, 2), (0, 100_000)]);
     }

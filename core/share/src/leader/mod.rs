@@ -33,6 +33,7 @@ use crate::ShareKey;
 use crate::client::StateClient;
 use crate::state::Outcome;
 use crate::window::Window;
+pub use default_letters::default_topic;
 use default_letters::{DefaultLetters, Source};
 pub use fetching::{Availability, Fetch, Receipt};
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use trialog_base::config::replication::internal_factor;
-use trialog_base::config::{BrokerKey, Config, broker_key};
+use trialog_base::config::{BrokerKey, Config, broker_key, topic_key};
 use trialog_base::event::{Event, Level, Requester};
 use trialog_base::io::Cx;
 use trialog_base::trigger::Trigger;
@@ -323,11 +323,36 @@ fn create_request(config: &Config, names: &[Str], unset_factor: usize) -> Create
                     ("retention.ms", "-1"),
                 ],
             ),
+            // A consumer may subscribe before the first letter.
+            _ if *name == trialog_share::leader::default_topic(config) => CreatableTopic {
+                configs: dead_letter_topic(name.clone()).configs,
+                ..topic
+            },
             _ => topic,
         }
     });
     CreateTopicsRequest {
         topics: topics.collect(),
+        ..Default::default()
+    }
+}
+
+/// A topic that takes the dead letters of share groups.
+pub fn dead_letter_topic(name: Str) -> CreatableTopic {
+    let properties = [
+        (topic_key::ERRORS_DEADLETTERQUEUE_GROUP_ENABLE.name, "true"),
+        (topic_key::MESSAGE_TIMESTAMP_TYPE.name, "CreateTime"),
+    ];
+    let configs = properties.map(|(name, value)| CreatableTopicConfig {
+        name: name.into(),
+        value: Some(value.into()),
+        ..Default::default()
+    });
+    CreatableTopic {
+        name,
+        num_partitions: -1,
+        replication_factor: -1,
+        configs: configs.into(),
         ..Default::default()
     }
 }
