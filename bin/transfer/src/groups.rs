@@ -26,6 +26,14 @@ pub enum Pending {
     Await,
 }
 
+/// What to do about a listed group whose offsets the user may not read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Denied {
+    Fail,
+    /// The caller warns of hidden groups.
+    Skip,
+}
+
 /// The result of [`write`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Written {
@@ -44,6 +52,7 @@ pub fn read_all(
     known: &BTreeSet<String>,
     has_topic: &dyn Fn(&str) -> bool,
     pending: Pending,
+    denied: Denied,
 ) -> Result<Groups> {
     let mut all = Groups::new();
     let listed = client.retry(|client| {
@@ -64,7 +73,15 @@ pub fn read_all(
         } else {
             Kind::Consumer
         };
-        let group = read_topics(client, &listed.group_id, kind, has_topic, pending)?;
+        let group = match read_topics(client, &listed.group_id, kind, has_topic, pending) {
+            Err(error)
+                if error.code == ErrorCode::GROUP_AUTHORIZATION_FAILED
+                    && denied == Denied::Skip =>
+            {
+                continue;
+            }
+            group => group?,
+        };
         if !group.commits.is_empty() {
             all.insert(listed.group_id.to_string(), group);
         }

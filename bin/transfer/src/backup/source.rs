@@ -13,7 +13,7 @@ use trialog_transfer_core::io::{self, Error, Response, Result};
 use trialog_transfer_core::topic::Listing;
 
 use super::{RunOptions, Store, access};
-use crate::groups::{self, Pending};
+use crate::groups::{self, Denied, Pending};
 use crate::report::{Reporter, Reporting};
 use crate::target::imports;
 use crate::{core_error, hidden, reader, topics};
@@ -111,8 +111,15 @@ impl backup::Source for Source {
     fn groups(&mut self, known: &BTreeSet<String>) -> Result<Groups> {
         let RunOptions { topics, groups, .. } = &self.options;
         let has_topic = |name: &str| topics.has(name);
-        groups::read_all(&mut self.client, groups, known, &has_topic, Pending::Ignore)
-            .map_err(core_error)
+        groups::read_all(
+            &mut self.client,
+            groups,
+            known,
+            &has_topic,
+            Pending::Ignore,
+            Denied::Fail,
+        )
+        .map_err(core_error)
     }
 
     fn access(&mut self) -> Result<Access> {

@@ -12,7 +12,7 @@ use trialog_transfer_core::mirror::{Coverage, Gate, LogStarts, Stage};
 use trialog_transfer_core::topic::Listing;
 
 use super::{RunOptions, at_source, offsets, source_topic};
-use crate::groups::{self, Pending};
+use crate::groups::{self, Denied, Pending};
 use crate::report::{Reporter, uptime_ms};
 use crate::target::imports;
 use crate::{now_ms, topics};
@@ -124,6 +124,7 @@ impl GroupFollower {
             &known,
             &is_selected,
             Pending::Ignore,
+            Denied::Skip,
         );
         let groups = groups.map_err(at_source)?;
         self.starts.lock().on_groups_read(starts, &groups);

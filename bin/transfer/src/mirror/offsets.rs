@@ -7,7 +7,7 @@ use trialog_transfer_core::groups::{Commit, Group, Groups, Kind, SkippedInput};
 use trialog_transfer_core::mirror::{Stage, leave_unwritten};
 
 use super::at_source;
-use crate::groups::{self, Pending, Written};
+use crate::groups::{self, Denied, Pending, Written};
 use crate::{Selection, topics};
 
 /// The ids of the groups with offsets in the topics.
@@ -73,6 +73,7 @@ pub fn raised_to_starts(
         &BTreeSet::new(),
         &|_| true,
         Pending::Ignore,
+        Denied::Skip,
     )?;
     for (id, group) in &mut groups {
         group.commits.retain_mut(|commit| {

@@ -16,7 +16,7 @@ use trialog_transfer_core::{Blueprint, Purpose, Stop};
 use super::copier::Copier;
 use super::review::follow_starts;
 use super::{SOURCE_PREFIX, at_source, doubt, explain_stop, offsets, source_topic};
-use crate::groups::{self, Pending};
+use crate::groups::{self, Denied, Pending};
 use crate::report::{Outage, Reporter};
 use crate::target::topics::{apply, await_listing};
 use crate::target::{completion, imports};
@@ -105,6 +105,7 @@ pub fn promote(
         &known,
         &is_named,
         Pending::Await,
+        Denied::Fail,
     )
     .map_err(at_source)?;
     if groups.is_empty() {
@@ -138,6 +139,7 @@ pub fn promote(
         &known,
         &is_named,
         Pending::Ignore,
+        Denied::Fail,
     )
     .unwrap_or_default()
     {
