@@ -158,11 +158,14 @@ fn existing(client: &mut Client, group: &Str) -> Result<groups::Description, Fai
 
 fn list(client: &mut Client, stuck_after: Duration) -> Result<Vec<Summary>, Failure> {
     let listed = groups::list(client)?;
-    let mut all = Vec::new();
+    let (mut all, mut hidden) = (Vec::new(), Vec::new());
     for group in &listed {
         let description = match groups::describe_members(client, group) {
             // The ACLs hide a topic of its members. The lag is that of the other topics.
-            Err(error) if error.code == ErrorCode::TOPIC_AUTHORIZATION_FAILED => None,
+            Err(error) if error.code == ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
+                hidden.push(&group.group_id);
+                None
+            }
             description => description?,
         };
         let (id, protocol_type) = (&group.group_id, &group.protocol_type);
@@ -179,7 +182,10 @@ fn list(client: &mut Client, stuck_after: Duration) -> Result<Vec<Summary>, Fail
         r#type: groups::type_of(group),
         state: group.group_state.to_string(),
         lag: progress.total(|key| progress.lag(key, &starts, &ends)),
-        stuck: stuck::find(client, &group.group_id, progress, &ends, stuck_after),
+        stuck: match stuck::find(client, &group.group_id, progress, &ends, stuck_after) {
+            verdict if hidden.contains(&&group.group_id) => verdict.without_assignment(),
+            verdict => verdict,
+        },
     });
     Ok(summaries.collect())
 }

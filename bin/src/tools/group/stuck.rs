@@ -33,7 +33,12 @@ pub fn find(
     stuck_after: Duration,
 ) -> Verdict {
     let mut verdict = Verdict {
-        stuck: Some(false),
+        // An unknown end may be that of a stuck partition.
+        stuck: group
+            .assigned
+            .iter()
+            .all(|key| ends.contains_key(key))
+            .then_some(false),
         stuck_partitions: Vec::new(),
         stuck_without_commit: false,
         time: Duration::MAX,
@@ -90,6 +95,14 @@ pub fn find(
 }
 
 impl Verdict {
+    /// The verdict for a group whose assignment is hidden.
+    pub fn without_assignment(self) -> Verdict {
+        Verdict {
+            stuck: None,
+            ..self
+        }
+    }
+
     /// For the column of a table.
     pub fn word(&self) -> &'static str {
         match self.stuck {
