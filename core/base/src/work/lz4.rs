@@ -15,6 +15,8 @@ const HEADER_LEN_MIN: usize = 7;
 /// The words that begin a block: its length, with one bit for stored bytes, or the frame's end.
 const UNCOMPRESSED: u32 = 1 << 31;
 const END_MARK: u32 = 0;
+/// The xxHash32 of no bytes.
+const EMPTY_CHECKSUM: u32 = 0x02CC_5D05;
 
 pub(super) fn decoder(frame: &Bytes) -> io::Result<impl Read + use<>> {
     let invalid = |what| io::Error::new(io::ErrorKind::InvalidData, what);
@@ -38,10 +40,14 @@ fn final_empty_blocks(frame: &[u8], flags: u8) -> Option<Range<usize>> {
     let len_if = |flag, len| if flags & flag == 0 { 0 } else { len };
     let mut at = HEADER_LEN_MIN + len_if(CONTENT_SIZE, 8);
     let mut first = None;
+    let word_at = |at: usize| Some(u32::from_le_bytes(*frame.get(at..)?.first_chunk()?));
     loop {
-        let word = u32::from_le_bytes(*frame.get(at..)?.first_chunk()?);
+        let word = word_at(at)?;
         match word {
             END_MARK => return Some(first?..at),
+            UNCOMPRESSED if flags & BLOCK_CHECKSUMS != 0 && word_at(at + 4)? != EMPTY_CHECKSUM => {
+                return None;
+            }
             UNCOMPRESSED => first = first.or(Some(at)),
             _ if first.is_some() => return None,
             _ => {}
@@ -58,9 +64,6 @@ mod tests {
     use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
 
     use super::*;
-
-    /// The xxHash32 of no bytes.
-    const EMPTY_CHECKSUM: u32 = 0x02CC_5D05;
 
     fn decode(frame: &[u8]) -> io::Result<Vec<u8>> {
         let mut plain = Vec::new();
@@ -93,6 +96,9 @@ mod tests {
             assert!(decode(&with_empty(HEADER_LEN_MIN + 8 * extra, 1)).is_err());
             let accepted = with_empty(end_mark, 1);
             assert!(decode(&accepted[..accepted.len() - 1]).is_err());
+            let mut corrupt = accepted;
+            corrupt[end_mark + 4] ^= 1;
+            assert!(decode(&corrupt).is_err());
         }
     }
 }
