@@ -21,6 +21,10 @@ use crate::format;
 pub fn check(config: &Config) -> Result<(), Failure> {
     let dirs = Vec::from_iter(config.log_dirs().iter().map(Path::new));
     let log = dirs[config.metadata_log_dir()].join(METADATA_LOG);
+    // Another directory may hang, so a normal start touches only this one.
+    if may_have_records(dirs[config.metadata_log_dir()]) {
+        return Ok(());
+    }
     // The node itself reports a log in the wrong directory.
     if dirs.iter().any(|dir| may_have_records(dir)) || !is_alone(config, &log) {
         return Ok(());
