@@ -188,6 +188,10 @@ fn validate(broker: &Broker) -> (Option<Config>, Vec<ConfigError>) {
         if property.source != Source::StaticBroker && Config::is_unknown(name) {
             return None;
         }
+        // Trialog hides the URL of its store, without which the other properties would not parse.
+        if broker.is_trialog && name.contains("remote.") {
+            return None;
+        }
         let is_secret = table::position(&table::BROKER, name)
             .is_some_and(|at| table::BROKER[at].kind == ValueKind::Password);
         // Kafka hides a secret's value, and that of any property whose type it does not know.
