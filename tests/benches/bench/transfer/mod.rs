@@ -46,6 +46,7 @@ pub fn measure_week(settings: &Settings) -> Vec<Line> {
     let directory = tempfile::tempdir().expect("a directory");
     generated::write(
         directory.path(),
+        None,
         points,
         PARTITIONS,
         100,

@@ -1,7 +1,9 @@
 //! An expiry deletes the data that no remaining point needs, and nothing else.
 
 use serde_json::json;
-use trialog_tests::broker::full_or_smoke;
+use trialog_core::api::founding_report;
+use trialog_tests::broker::{Broker, full_or_smoke};
+use trialog_tests::transactional::call;
 use trialog_tests::wait::until;
 
 use super::harness::{Backup, Service, Topics, generated, now_ms, start_node};
@@ -129,6 +131,7 @@ fn the_objects_of_a_restore_follow_its_data_and_not_the_number_of_points() {
     let (node, backup, points) = (start_node(), Backup::temporary(), full_or_smoke(2000, 300));
     generated::write(
         &backup.path(""),
+        None,
         points,
         1,
         1200,
@@ -144,7 +147,14 @@ fn the_objects_of_a_restore_follow_its_data_and_not_the_number_of_points() {
 #[test]
 fn a_clock_that_was_a_year_ahead_affects_only_its_own_points() {
     let (node, backup) = (start_node(), Backup::temporary());
-    generated::write(&backup.path(""), 2, 1, 10, now_ms() + 365 * 86_400_000);
+    generated::write(
+        &backup.path(""),
+        founding_id(&node),
+        2,
+        1,
+        10,
+        now_ms() + 365 * 86_400_000,
+    );
     node.create_numbered("t", 2);
     assert!(backup.run_once(&node)["written_ms"].as_i64() <= Some(now_ms()));
     assert_eq!(backup.json("backup verify --at -1ms")["point"], 3);
@@ -155,7 +165,14 @@ fn a_clock_that_was_a_year_ahead_affects_only_its_own_points() {
 #[test]
 fn a_clock_that_jumps_ahead_expires_no_point_and_does_not_stop_the_expiry() {
     let (node, backup) = (start_node(), Backup::temporary());
-    generated::write(&backup.path(""), 3, 1, 10, now_ms() - 8 * 86_400_000);
+    generated::write(
+        &backup.path(""),
+        founding_id(&node),
+        3,
+        1,
+        10,
+        now_ms() - 8 * 86_400_000,
+    );
     let oldest =
         |keep: &str| backup.json(&format!("backup expire --keep {keep}"))["oldest_point"].take();
     assert_eq!(oldest("7d"), 1);
@@ -173,4 +190,10 @@ fn a_clock_that_jumps_ahead_expires_no_point_and_does_not_stop_the_expiry() {
 
     assert_eq!(oldest("4m"), 3);
     assert_eq!(oldest("1ms"), 5);
+}
+
+fn founding_id(node: &Broker) -> Option<String> {
+    let mut client = node.client();
+    let id = client.metadata().expect("metadata").brokers[0].node_id.0;
+    founding_report::parse(&call(&mut client, 4, &founding_report::request(id)))
 }

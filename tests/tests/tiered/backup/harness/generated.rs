@@ -25,6 +25,7 @@ pub const INTERVAL_MS: i64 = 30_000;
 
 struct Generator<'a> {
     directory: &'a Path,
+    founding_id: Option<String>,
     topic: Topic,
     now_ms: i64,
     /// The end of each partition.
@@ -33,7 +34,15 @@ struct Generator<'a> {
 }
 
 /// Each point adds a record of `record_bytes` to each partition. The first is from `start_ms`.
-pub fn write(directory: &Path, points: i64, partitions: i32, record_bytes: usize, start_ms: i64) {
+/// With its `founding_id`, a real cluster can continue the backup.
+pub fn write(
+    directory: &Path,
+    founding_id: Option<String>,
+    points: i64,
+    partitions: i32,
+    record_bytes: usize,
+    start_ms: i64,
+) {
     let topic = Topic {
         id: Uuid([7; 16]).to_string(),
         partitions,
@@ -42,6 +51,7 @@ pub fn write(directory: &Path, points: i64, partitions: i32, record_bytes: usize
     };
     let world = &mut Generator {
         directory,
+        founding_id,
         topic,
         now_ms: start_ms,
         end: 0,
@@ -137,6 +147,10 @@ impl Source for Generator<'_> {
 
     fn access(&mut self) -> Result<Access> {
         Ok(Access::default())
+    }
+
+    fn founding_id(&mut self) -> Result<Option<String>> {
+        Ok(self.founding_id.clone())
     }
 
     fn offsets(&mut self, partitions: &[TopicPartition], bound: Bound) -> Vec<Result<i64>> {
