@@ -151,9 +151,10 @@ impl Responses {
                     ErrorCode::NONE => {
                         self.leader_acknowledged(request, log, batch, (base, end), node_view, model)
                     }
-                    // Clocks drift by less than a thousandth.
+                    // Clocks drift by less than a thousandth, unless one leaps.
                     ErrorCode::REQUEST_TIMED_OUT
-                        if model.now - request.arrived < produce.timeout / 1000 * 999 =>
+                        if !model.clocks.has_leapt()
+                            && model.now - request.arrived < produce.timeout / 1000 * 999 =>
                     {
                         self.violate_at(
                             log,

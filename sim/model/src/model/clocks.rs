@@ -40,7 +40,9 @@ impl Clocks {
         self.first_retention_check = 0;
     }
 
-    pub(super) fn has_leapt(&self) -> bool {
+    /// Whether a node's timeouts may have fired early by the true time.
+    #[must_use]
+    pub fn has_leapt(&self) -> bool {
         self.has_leapt
     }
 

@@ -151,15 +151,21 @@ impl ControllerModel {
                 continue;
             };
             term.healing.begin_batch(cx, &term.metadata, records);
+            // The run may go on after a violation that is exempt, so the model takes every record.
+            let mut result = Ok(());
             for record in records
                 .iter()
                 .filter(|record| !matches!(record, MetadataRecord::NoOp(_)))
             {
                 term.idle_since = None;
-                term.check_broker_record(cx, record, &mut self.sessions)?;
-                term.check_partition_record(cx, record, &self.requests, proposals)?;
+                result = result
+                    .and_then(|()| term.check_broker_record(cx, record, &mut self.sessions))
+                    .and_then(|()| {
+                        term.check_partition_record(cx, record, &self.requests, proposals)
+                    });
                 term.metadata.apply(record);
             }
+            result?;
             term.healing.end_batch(cx, &term.metadata)?;
         }
         if controller.is_busy() {
