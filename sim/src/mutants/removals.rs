@@ -25,7 +25,7 @@ bank! {
 
     /// A node whose clock is days behind corrects the time of a segment's file only when it closes
     /// the segment, so after a crash its records look old.
-    DateFileOnlyAtSeal: on 3 [Lost],
+    DateFileOnlyAtSeal: on 3 [Lost] missed "the node must crash while its clock is days behind, and then lead with a corrected one; a scenario covers it",
 
     /// A segment stays until the time of a marker or of `LogAppendTime` that a wrong clock has written.
     AwaitFutureTimeOfBroker: on 3 [Retained] missed "such a time must be written before the other clocks are read; the scenario clock_ahead covers it",
