@@ -1,4 +1,4 @@
-//! The faults in which a voter's disk is replaced, formatted again, restored or only mounted anew.
+//! The faults in which a voter's disk is replaced, formatted again, restored or only remounted.
 //!
 //! A run has at most one loss of a disk or of its vote files, because a quorum survives only one.
 

@@ -193,7 +193,7 @@ pub fn first_age_ms(segments: &[Segment], time: ExpiryTime) -> i64 {
     let own = segments
         .first()
         .map(|it| time.written_age_ms(it.modified.0));
-    own.map_or(by_order, |own| own.max(by_order))
+    own.map_or(by_order, |age_ms| age_ms.max(by_order))
 }
 
 #[cfg(test)]
