@@ -4,7 +4,7 @@ use std::fmt;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-use trialog_core::escape;
+use trialog_base::escape;
 
 /// The failure of a command.
 #[derive(Debug)]

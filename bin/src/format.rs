@@ -15,15 +15,15 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use trialog_base::config::{Channel, Config};
 use trialog_client::properties::Override;
-use trialog_core::config::{Channel, Config};
 use trialog_core::format::{Format, FormatFile, InitialController, InitialVoters};
-use trialog_core::ids::Uuid;
-use trialog_core::metadata::features::METADATA_VERSION;
-use trialog_core::metadata::scram_record;
-use trialog_core::sasl::{Mechanism, scram};
-use trialog_core::wire::UserScramCredentialRecord;
+use trialog_metadata::features::METADATA_VERSION;
+use trialog_metadata::scram_record;
 use trialog_net::recorder::is_secret;
+use trialog_sasl::{Mechanism, scram};
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::UserScramCredentialRecord;
 
 use crate::endpoint::Endpoint;
 use crate::exit::{self, Failure};
@@ -368,7 +368,7 @@ fn command(config: &Config, file: Option<&Path>, overrides: &[Override]) -> Stri
     }
     for flag in overrides {
         let shown = match is_secret(flag.name())
-            || trialog_core::sasl::url::is_secret(flag.name(), flag.value())
+            || trialog_sasl::url::is_secret(flag.name(), flag.value())
         {
             true => format!("{}=[hidden]", flag.name()),
             false => flag.to_string(),
@@ -406,7 +406,7 @@ pub fn cluster_of(dir: &Path) -> Option<String> {
 /// A property in the `meta.properties` of a directory.
 pub fn meta_property(dir: &Path, name: &str) -> Option<String> {
     let text = fs::read_to_string(dir.join(META_PROPERTIES)).ok()?;
-    let value = trialog_core::config::properties::read(&text)
+    let value = trialog_base::config::properties::read(&text)
         .ok()?
         .remove(name);
     value.filter(|value| !value.is_empty())

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use trialog_client::{Client, Error};
-use trialog_core::metadata::{Resource, import};
-use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
-use trialog_core::wire::{DescribeConfigsRequest, DescribeConfigsResponse};
+use trialog_metadata::{Resource, import};
+use trialog_wire::wire::describe_configs_request::DescribeConfigsResource;
+use trialog_wire::wire::{DescribeConfigsRequest, DescribeConfigsResponse};
 
 use crate::output::{quoted, some_of};
 

@@ -2,9 +2,9 @@
 
 use std::net::{IpAddr, ToSocketAddrs};
 
+use trialog_base::config::{Config, Listener, SecurityProtocol};
+use trialog_base::io::ListenerBoot;
 use trialog_client::address;
-use trialog_core::config::{Config, Listener, SecurityProtocol};
-use trialog_core::io::ListenerBoot;
 use trialog_net::listen::Listen;
 
 const ALL_INTERFACES: &str = "0.0.0.0";

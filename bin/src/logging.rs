@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tracing_subscriber::filter::{EnvFilter, LevelFilter};
 use tracing_subscriber::reload::Handle;
-use trialog_core::escape;
+use trialog_base::escape;
 use trialog_net::background_writer::BackgroundWriter;
 use trialog_net::events;
 

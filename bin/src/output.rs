@@ -1,7 +1,7 @@
 //! Text for the terminal: tables, counts, and escaping of text that brokers and other clients chose.
 
 use comfy_table::{Row, Table, presets};
-use trialog_core::escape;
+use trialog_base::escape;
 use unicode_width::UnicodeWidthStr;
 
 use crate::layout;

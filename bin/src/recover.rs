@@ -13,9 +13,9 @@ use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use trialog_base::config::Config;
 use trialog_client::properties::Override;
-use trialog_core::config::Config;
-use trialog_core::ids::Uuid;
+use trialog_wire::ids::Uuid;
 
 use crate::exit::{self, Failure};
 use crate::format::{self, META_PROPERTIES};

@@ -5,7 +5,7 @@ pub mod memory;
 use std::io;
 
 use tokio::runtime::{Builder, Handle};
-use trialog_core::config::Config;
+use trialog_base::config::Config;
 use trialog_net::disk::Backend;
 use trialog_net::driver::Threads;
 use trialog_net::machine;

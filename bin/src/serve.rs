@@ -10,10 +10,9 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 use tokio::sync::{mpsc, oneshot};
+use trialog_base::config::Config;
+use trialog_base::io::{Boot, Halt, JournalDirBoot, ListenerBoot, LogDirBoot};
 use trialog_core::api::connection_quotas::ListenerRole;
-use trialog_core::config::Config;
-use trialog_core::ids::DirId;
-use trialog_core::io::{Boot, Halt, JournalDirBoot, ListenerBoot, LogDirBoot};
 use trialog_core::node::Node;
 use trialog_net::admission::ConnectionLimits;
 use trialog_net::allocator::ThreadCache;
@@ -26,6 +25,7 @@ use trialog_net::objects::Objects;
 use trialog_net::recorder::{LastPage, Origin, Recorder};
 use trialog_net::tls::Tls;
 use trialog_net::{machine, metrics};
+use trialog_wire::ids::DirId;
 
 use crate::endpoint::Endpoint;
 use crate::exit::{self, Failure};

@@ -5,12 +5,12 @@
 
 use std::collections::BTreeMap;
 
+use trialog_base::config::replication::FACTOR;
+use trialog_base::config::{BrokerKey, broker_key};
 use trialog_client::Connection;
-use trialog_core::config::replication::FACTOR;
-use trialog_core::config::{BrokerKey, broker_key};
-use trialog_core::metadata::{OFFSETS_TOPIC, Resource, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
-use trialog_core::wire::DescribeConfigsRequest;
-use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
+use trialog_metadata::{OFFSETS_TOPIC, Resource, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
+use trialog_wire::wire::DescribeConfigsRequest;
+use trialog_wire::wire::describe_configs_request::DescribeConfigsResource;
 
 /// What new replicas do to a topic whose minimum ISR is above its number of replicas, as a clause.
 pub const GROWTH_STOPS_WRITES: &str = "writes with acks=all fail until they have caught up, unless you give the topic min.insync.replicas=1 meanwhile";

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use trialog_base::config::topic_key::MIN_INSYNC_REPLICAS;
 use trialog_client::{Client, admin};
 use trialog_core::api::unstarted_report;
-use trialog_core::config::topic_key::MIN_INSYNC_REPLICAS;
-use trialog_core::wire::metadata_response::MetadataResponseTopic;
+use trialog_wire::wire::metadata_response::MetadataResponseTopic;
 
 use crate::exit;
 use crate::output::plain;

@@ -6,7 +6,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use trialog_core::api::connection_quotas::ListenerRole;
-use trialog_core::ids::{ConnId, ListenerId};
+use trialog_wire::ids::{ConnId, ListenerId};
 
 use crate::frame_memory::Traffic;
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::time::Instant;
-use trialog_core::time::{self, Now, WallMs};
+use trialog_base::time::{self, Now, WallMs};
 
 /// A monotonic clock that starts at zero, and the wall clock.
 #[derive(Clone, Copy, Debug)]

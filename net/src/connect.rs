@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep, timeout};
-use trialog_core::io::ConnectError;
+use trialog_base::io::ConnectError;
 
 use crate::conn::{self, Socket};
 use crate::events::ConnectionWarning;

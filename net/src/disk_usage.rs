@@ -5,8 +5,8 @@ use std::thread;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
-use trialog_core::io::{Boot, Input};
-use trialog_core::log::DiskUsage;
+use trialog_base::io::{Boot, Input};
+use trialog_log::DiskUsage;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The longest that a start waits for the first measurements, which a hung file system may never return.

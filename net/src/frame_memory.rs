@@ -17,8 +17,8 @@ mod tests;
 
 use std::time::Duration;
 
-use trialog_core::config::Config;
-use trialog_core::config::memory::{Budget, BudgetUsage};
+use trialog_base::config::Config;
+use trialog_base::config::memory::{Budget, BudgetUsage};
 
 pub(crate) use self::account::{Account, Change};
 use self::pool::Pool;

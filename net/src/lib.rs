@@ -2,7 +2,7 @@
 //!
 //! Owns connections, files and clocks, on tokio and io_uring (under `--cfg madsim` the same code runs on a
 //! simulated network). It holds no rule of Kafka: it never interprets a frame, never retries, and drops no effect. The
-//! contract that it keeps is [`trialog_core::io`].
+//! contract that it keeps is [`trialog_base::io`].
 
 pub mod admission;
 pub mod allocator;

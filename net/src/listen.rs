@@ -7,7 +7,7 @@ use std::fmt;
 use std::io;
 
 use tokio::net::TcpListener;
-use trialog_core::io::ListenerBoot;
+use trialog_base::io::ListenerBoot;
 
 #[cfg(not(madsim))]
 pub use self::wildcard::{Families, bind_address};

@@ -21,7 +21,7 @@ use std::time::Duration;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
-use trialog_core::io::{CloseReason, ConnectError};
+use trialog_base::io::{CloseReason, ConnectError};
 
 use crate::conn::Socket;
 

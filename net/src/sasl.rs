@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use trialog_core::ids::ConnId;
-use trialog_core::io::SaslRole;
-use trialog_core::sasl::{Outcome, Step};
+use trialog_base::io::SaslRole;
+use trialog_sasl::{Outcome, Step};
+use trialog_wire::ids::ConnId;
 
 use crate::pool::{Pool, Queue, Worker};
 

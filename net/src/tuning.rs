@@ -1,7 +1,7 @@
 //! Thread counts and socket options: from the properties that the operator set, or else from the machine.
 
-use trialog_core::config::memory::Budget;
-use trialog_core::config::{BrokerKey, Config, broker_key};
+use trialog_base::config::memory::Budget;
+use trialog_base::config::{BrokerKey, Config, broker_key};
 
 use crate::disk::{Backend, DiskOptions};
 use crate::socket::SocketOptions;

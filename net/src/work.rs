@@ -14,9 +14,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use trialog_core::io::Token;
-use trialog_core::wire::batch::{BatchHeader, Compression};
-use trialog_core::work::{self, Job, JobResult};
+use trialog_base::io::Token;
+use trialog_base::work::{self, Job, JobResult};
+use trialog_wire::wire::batch::{BatchHeader, Compression};
 
 use crate::platform::Priority;
 use crate::pool::{Pool, Queue, Worker};
@@ -242,12 +242,12 @@ fn cost(job: &Job) -> usize {
 #[cfg(all(test, not(madsim)))]
 mod tests {
     use super::*;
-    use trialog_core::wire::batch::{
+    use trialog_base::work::ValidateRules;
+    use trialog_base::work::codec::compress;
+    use trialog_wire::wire::batch::{
         BatchHeader, BatchOptions, Compression, HEADER_LEN, RecordToWrite, encode_batch,
         header_and_body,
     };
-    use trialog_core::work::ValidateRules;
-    use trialog_core::work::codec::compress;
 
     /// A batch whose only record has a value of so many zeros.
     fn zeros(len: usize) -> Job {
@@ -269,7 +269,7 @@ mod tests {
     /// Returns the indexes of the jobs that ran inline.
     fn submit(work: &mut Work, jobs: Vec<Job>) -> Vec<u32> {
         let token = |slot| Token {
-            component: trialog_core::io::Component::Log,
+            component: trialog_base::io::Component::Log,
             slot,
             generation: 0,
         };

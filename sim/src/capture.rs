@@ -1,6 +1,6 @@
 //! Captures the inputs of simulated nodes, so that the production recorder can be tested on everything that a cluster does.
 
-pub use trialog_sim_base::machine::Incarnation;
+pub use trialog_sim_machine::Incarnation;
 
 use crate::Options;
 use crate::world::{RunOptions, World};

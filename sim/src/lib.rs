@@ -31,7 +31,8 @@ pub use world::{RunOptions, World};
 
 use trialog_core::mutant::Mutant;
 
-use trace::{Rank, Trace, Tracer};
+use trace::{Rank, Trace};
+use trialog_sim_tracer::Tracer;
 
 /// How to run a seed.
 #[derive(Clone, Copy, Debug)]

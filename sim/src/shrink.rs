@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use trialog_core::collect::set_of;
+use trialog_base::collect::set_of;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::faults::DISASTERS;

@@ -6,7 +6,7 @@
 /// A message with these fields, and the defaults for all others.
 macro_rules! message {
     ($($path:ident)::+ { $($field:ident $(: $value:expr)?),* $(,)? }) => {
-        trialog_core::wire::$($path)::+ { $($field $(: $value)?,)* ..Default::default() }
+        trialog_wire::wire::$($path)::+ { $($field $(: $value)?,)* ..Default::default() }
     };
 }
 
@@ -27,7 +27,7 @@ use std::io::Write;
 use std::ops::RangeInclusive;
 
 use trialog_core::node::api_table::{apis, is_served};
-use trialog_core::wire::{self, ApiKey, Request};
+use trialog_wire::wire::{self, ApiKey, Request};
 
 use crate::broker::{Kind, Setup, free_port};
 use crate::client::Client;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use trialog_core::log::format::journal_link::{self, JournalLink};
+use trialog_log::format::journal_link::{self, JournalLink};
 
 /// A test's choice. `TRIALOG_JOURNAL` overrides it: `shared`, `separate`, or `other`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

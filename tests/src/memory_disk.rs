@@ -8,9 +8,9 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use trialog_core::ids::DirId;
-use trialog_core::rng;
+use trialog_base::rng;
 use trialog_net::disk::{Completion, Disk, Submission};
+use trialog_wire::ids::DirId;
 
 /// The contents of a disk.
 #[derive(Clone)]

@@ -2,11 +2,11 @@
 //!
 //! `tests/tests/repository/docs.rs` compares the result with the committed pages, or updates them.
 
-use trialog_core::config::cache;
-use trialog_core::config::effective::{documentation, is_effective};
-use trialog_core::config::table::{self, Property, Value};
+use trialog_base::config::cache;
+use trialog_base::config::effective::{documentation, is_effective};
+use trialog_base::config::table::{self, Property, Value};
 use trialog_core::node::api_table::{self, served_versions};
-use trialog_core::wire::ApiKey;
+use trialog_wire::wire::ApiKey;
 
 /// The command that rewrites the generated pages.
 pub const UPDATE_COMMAND: &str = "tests/chore docs";

@@ -11,7 +11,7 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::{Value, json};
-use trialog_core::sasl::{self, Mechanism, Outcome, Secret, Step, jaas};
+use trialog_sasl::{Mechanism, Outcome, Secret, Step, jaas};
 
 use crate::broker::Setup;
 use crate::client::{Client, text};
@@ -104,7 +104,7 @@ pub fn exchange(
         name.ends_with("token.endpoint.url")
             .then(|| "file:".to_owned())
     };
-    let login = sasl::Client::new(mechanism, &token_file, &[entry.expect("a valid line")]);
+    let login = trialog_sasl::Client::new(mechanism, &token_file, &[entry.expect("a valid line")]);
     let (login, mut step) = (login.expect("a valid entry"), Step::default());
     loop {
         match login.step(&step, &[7; 24], |_| Ok(secret.to_owned())) {
@@ -159,7 +159,7 @@ impl Issuer {
         let socket = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = socket.local_addr().expect("an address");
         let properties =
-            trialog_core::config::properties::read(&crate::tls::client_properties(Some("node")));
+            trialog_base::config::properties::read(&crate::tls::client_properties(Some("node")));
         let properties = properties.expect("valid properties");
         let listener = trialog_tls::Listener {
             name: "issuer",

@@ -2,8 +2,8 @@
 
 use std::io::{self, Write};
 
-use trialog_core::ids::Uuid;
-use trialog_core::wire::{self, ErrorCode, Request};
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::{self, ErrorCode, Request};
 
 use crate::authorization::message;
 use crate::client::Client;

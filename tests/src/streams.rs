@@ -1,10 +1,10 @@
 //! A member of a streams group that a test drives heartbeat by heartbeat.
 
-use trialog_core::wire::streams_group_describe_response::DescribedGroup;
-use trialog_core::wire::streams_group_heartbeat_request::{
+use trialog_wire::wire::streams_group_describe_response::DescribedGroup;
+use trialog_wire::wire::streams_group_heartbeat_request::{
     Endpoint, KeyValue, Subtopology, TaskIds, TopicInfo, Topology,
 };
-use trialog_core::wire::{
+use trialog_wire::wire::{
     ErrorCode, FindCoordinatorRequest, StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest,
     StreamsGroupHeartbeatResponse,
 };

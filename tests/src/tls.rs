@@ -48,7 +48,7 @@ pub fn client_properties(certificate: Option<&str>) -> String {
 
 /// The same settings for [`Socket::connect`] and `Client::connect_tls`.
 pub fn context(certificate: Option<&str>) -> Context {
-    let properties = trialog_core::config::properties::read(&client_properties(certificate))
+    let properties = trialog_base::config::properties::read(&client_properties(certificate))
         .expect("valid properties");
     Context::client(&|name| properties.get(name).cloned()).expect("valid stores")
 }

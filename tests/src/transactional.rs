@@ -1,11 +1,11 @@
 //! A transactional producer that sends single requests in chosen versions, and returns their error codes.
 
 use bytes::Bytes;
-use trialog_core::ids::{ProducerId, Uuid};
-use trialog_core::wire::batch::{
+use trialog_wire::ids::{ProducerId, Uuid};
+use trialog_wire::wire::batch::{
     ATTRIBUTE_TRANSACTIONAL, BatchOptions, RecordToWrite, encode_batch,
 };
-use trialog_core::wire::{self, ErrorCode, Request, Str};
+use trialog_wire::wire::{self, ErrorCode, Request, Str};
 
 use crate::client::Client;
 use crate::wait::until_some;

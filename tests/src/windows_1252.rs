@@ -5,7 +5,7 @@
 
 use std::io::Write;
 
-use trialog_core::wire::{self, Request};
+use trialog_wire::wire::{self, Request};
 
 use crate::client::Client;
 

@@ -1,8 +1,8 @@
 //! Lists, creates and deletes ACLs (KIP-140, KIP-290).
 
-use trialog_core::wire::create_acls_request::AclCreation;
-use trialog_core::wire::delete_acls_request::DeleteAclsFilter;
-use trialog_core::wire::{
+use trialog_wire::wire::create_acls_request::AclCreation;
+use trialog_wire::wire::delete_acls_request::DeleteAclsFilter;
+use trialog_wire::wire::{
     CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, ErrorCode, Str,
 };
 

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use trialog_core::wire::create_partitions_request::CreatePartitionsTopic;
-use trialog_core::wire::create_topics_request::CreatableTopic;
-use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
-use trialog_core::wire::describe_configs_response::DescribeConfigsResourceResult;
-use trialog_core::wire::incremental_alter_configs_request::{
+use trialog_wire::wire::create_partitions_request::CreatePartitionsTopic;
+use trialog_wire::wire::create_topics_request::CreatableTopic;
+use trialog_wire::wire::describe_configs_request::DescribeConfigsResource;
+use trialog_wire::wire::describe_configs_response::DescribeConfigsResourceResult;
+use trialog_wire::wire::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use trialog_core::wire::{
+use trialog_wire::wire::{
     CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, DescribeConfigsRequest,
     ErrorCode, IncrementalAlterConfigsRequest, Str,
 };

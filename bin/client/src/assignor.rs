@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_core::wire::{
+use trialog_wire::wire::{
     ConsumerProtocolAssignment, Message, Reader, Str, Writer, consumer_protocol_assignment,
 };
 

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use trialog_core::balance::{Move, Reason, State, is_controller_throttle};
-use trialog_core::config::broker_key;
-use trialog_core::ids::Uuid;
-use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
-use trialog_core::wire::metadata_response::MetadataResponsePartition;
-use trialog_core::wire::{DescribeConfigsRequest, DescribeConfigsResponse, Str};
+use trialog_base::balance::{Move, Reason, State, is_controller_throttle};
+use trialog_base::config::broker_key;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::describe_configs_request::DescribeConfigsResource;
+use trialog_wire::wire::metadata_response::MetadataResponsePartition;
+use trialog_wire::wire::{DescribeConfigsRequest, DescribeConfigsResponse, Str};
 
 use super::cluster::Client;
 use super::configs::{self, RESOURCE_BROKER};

@@ -4,10 +4,10 @@ use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use trialog_core::ids::Uuid;
-use trialog_core::wire::metadata_request::MetadataRequestTopic;
-use trialog_core::wire::metadata_response::MetadataResponseTopic;
-use trialog_core::wire::{
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::metadata_request::MetadataRequestTopic;
+use trialog_wire::wire::metadata_response::MetadataResponseTopic;
+use trialog_wire::wire::{
     ApiKey, ErrorCode, FindCoordinatorRequest, MetadataRequest, MetadataResponse, Request, Str,
 };
 

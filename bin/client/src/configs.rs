@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
-use trialog_core::wire::describe_configs_response::DescribeConfigsResult;
-use trialog_core::wire::incremental_alter_configs_request::{
+use trialog_wire::wire::describe_configs_request::DescribeConfigsResource;
+use trialog_wire::wire::describe_configs_response::DescribeConfigsResult;
+use trialog_wire::wire::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use trialog_core::wire::{DescribeConfigsRequest, ErrorCode, IncrementalAlterConfigsRequest, Str};
+use trialog_wire::wire::{DescribeConfigsRequest, ErrorCode, IncrementalAlterConfigsRequest, Str};
 
 use super::admin::{self, Configs};
 use super::cluster::Client;

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use trialog_core::sasl::{Outcome, Secret, Step};
-use trialog_core::wire::frame::FrameError;
-use trialog_core::wire::{
+use trialog_sasl::{Outcome, Secret, Step};
+use trialog_wire::wire::frame::FrameError;
+use trialog_wire::wire::{
     ApiKey, ApiVersionsRequest, ErrorCode, FrameDecoder, MetadataRequest, Request,
     SaslAuthenticateRequest, SaslHandshakeRequest, decode_response, request_frame,
 };

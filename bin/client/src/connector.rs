@@ -4,12 +4,12 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use trialog_core::config::properties::{self, Entry};
-use trialog_core::config::{Channel, Config, unknown};
-use trialog_core::keyring;
-use trialog_core::wire::Str;
-use trialog_core::wire::reader::STRING_BYTES_MAX;
+use trialog_base::config::properties::{self, Entry};
+use trialog_base::config::{Channel, Config, unknown};
+use trialog_base::keyring;
 use trialog_tls::{CLIENT_PROPERTIES, Context, Listener};
+use trialog_wire::wire::Str;
+use trialog_wire::wire::reader::STRING_BYTES_MAX;
 
 use super::bootstrap::{self, Protocol};
 use super::librdkafka::{self, Translation};

@@ -1,7 +1,7 @@
 //! Deletes the oldest records of partitions (KIP-107).
 
-use trialog_core::wire::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use trialog_core::wire::{DeleteRecordsRequest, ErrorCode, Str};
+use trialog_wire::wire::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use trialog_wire::wire::{DeleteRecordsRequest, ErrorCode, Str};
 
 use super::cluster::Client;
 use super::error::{Error, Result};

@@ -1,6 +1,6 @@
 //! Names the permission that an authorization error stands for. A broker's own message is empty, or a dump of the request.
 
-use trialog_core::wire::{ApiKey, ErrorCode};
+use trialog_wire::wire::{ApiKey, ErrorCode};
 
 /// The type of resource that `code` denies, if it is an authorization error.
 pub fn resource(code: ErrorCode) -> Option<&'static str> {

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::partition::UNKNOWN_EPOCH_END;
-use trialog_core::wire::describe_topic_partitions_request::{Cursor, TopicRequest};
-use trialog_core::wire::elect_leaders_request::TopicPartitions;
-use trialog_core::wire::offset_for_leader_epoch_request::{
+use trialog_partition::UNKNOWN_EPOCH_END;
+use trialog_wire::wire::describe_topic_partitions_request::{Cursor, TopicRequest};
+use trialog_wire::wire::elect_leaders_request::TopicPartitions;
+use trialog_wire::wire::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use trialog_core::wire::{
+use trialog_wire::wire::{
     ApiKey, DescribeTopicPartitionsRequest, ElectLeadersRequest, ElectLeadersResponse, ErrorCode,
     OffsetForLeaderEpochRequest,
 };

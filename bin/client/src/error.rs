@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
-use trialog_core::wire::{ApiKey, ErrorCode, Str};
+use trialog_wire::wire::{ApiKey, ErrorCode, Str};
 
 use super::denial;
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::wire::update_features_request::FeatureUpdateKey;
-use trialog_core::wire::{ApiVersionsRequest, Str, UpdateFeaturesRequest};
+use trialog_wire::wire::update_features_request::FeatureUpdateKey;
+use trialog_wire::wire::{ApiVersionsRequest, Str, UpdateFeaturesRequest};
 
 use super::admin;
 use super::cluster::Client;

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::wire::batch::{self, BatchError, BatchView};
-use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
-use trialog_core::wire::fetch_response::PartitionData;
-use trialog_core::wire::{ErrorCode, FetchRequest};
+use trialog_wire::wire::batch::{self, BatchError, BatchView};
+use trialog_wire::wire::fetch_request::{FetchPartition, FetchTopic};
+use trialog_wire::wire::fetch_response::PartitionData;
+use trialog_wire::wire::{ErrorCode, FetchRequest};
 
 use super::cluster::Client;
 use super::error::{Backoff, Error, Result};
@@ -207,11 +207,11 @@ impl Fetched {
 
 #[cfg(test)]
 mod tests {
-    use trialog_core::ids::ProducerId;
-    use trialog_core::wire::batch::{
+    use trialog_wire::ids::ProducerId;
+    use trialog_wire::wire::batch::{
         ATTRIBUTE_CONTROL, ATTRIBUTE_TRANSACTIONAL, BatchOptions, RecordToWrite,
     };
-    use trialog_core::wire::fetch_response::AbortedTransaction;
+    use trialog_wire::wire::fetch_response::AbortedTransaction;
 
     use super::*;
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::wire::list_groups_response::ListedGroup;
-use trialog_core::wire::offset_commit_request::{
+use trialog_wire::wire::list_groups_response::ListedGroup;
+use trialog_wire::wire::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use trialog_core::wire::{
+use trialog_wire::wire::{
     ApiKey, ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, ErrorCode,
     ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest, Str,
 };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use trialog_core::sasl::Mechanism;
+use trialog_sasl::Mechanism;
 
 use super::bootstrap::Protocol;
 

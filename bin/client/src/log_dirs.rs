@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::wire::alter_replica_log_dirs_request::{
+use trialog_wire::wire::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic,
 };
-use trialog_core::wire::describe_log_dirs_request::DescribableLogDirTopic;
-use trialog_core::wire::describe_log_dirs_response::DescribeLogDirsResult;
-use trialog_core::wire::{AlterReplicaLogDirsRequest, DescribeLogDirsRequest, Str};
+use trialog_wire::wire::describe_log_dirs_request::DescribableLogDirTopic;
+use trialog_wire::wire::describe_log_dirs_response::DescribeLogDirsResult;
+use trialog_wire::wire::{AlterReplicaLogDirsRequest, DescribeLogDirsRequest, Str};
 
 use super::cluster::Client;
 use super::error::{Error, Result};

@@ -9,10 +9,10 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use trialog_core::wire::join_group_request::JoinGroupRequestProtocol;
-use trialog_core::wire::leave_group_request::MemberIdentity;
-use trialog_core::wire::sync_group_request::SyncGroupRequestAssignment;
-use trialog_core::wire::{
+use trialog_wire::wire::join_group_request::JoinGroupRequestProtocol;
+use trialog_wire::wire::leave_group_request::MemberIdentity;
+use trialog_wire::wire::sync_group_request::SyncGroupRequestAssignment;
+use trialog_wire::wire::{
     ConsumerProtocolSubscription, ErrorCode, HeartbeatRequest, JoinGroupRequest, JoinGroupResponse,
     LeaveGroupRequest, Request, Str, SyncGroupRequest,
 };

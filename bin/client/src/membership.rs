@@ -1,12 +1,12 @@
 //! The members of a cluster: registered brokers, and the voters of the metadata quorum (KIP-853).
 
-use trialog_core::ids::Uuid;
-use trialog_core::wire::add_raft_voter_request::Listener;
-use trialog_core::wire::describe_cluster_response::DescribeClusterBroker;
-use trialog_core::wire::describe_quorum_request::{PartitionData, TopicData};
-use trialog_core::wire::describe_quorum_response::{self, ReplicaState};
-use trialog_core::wire::update_features_request::FeatureUpdateKey;
-use trialog_core::wire::{
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::add_raft_voter_request::Listener;
+use trialog_wire::wire::describe_cluster_response::DescribeClusterBroker;
+use trialog_wire::wire::describe_quorum_request::{PartitionData, TopicData};
+use trialog_wire::wire::describe_quorum_response::{self, ReplicaState};
+use trialog_wire::wire::update_features_request::FeatureUpdateKey;
+use trialog_wire::wire::{
     AddRaftVoterRequest, ApiKey, DescribeClusterRequest, DescribeQuorumRequest, ErrorCode,
     MetadataResponse, RemoveRaftVoterRequest, UnregisterBrokerRequest, UnregisterControllerRequest,
     UpdateFeaturesRequest,

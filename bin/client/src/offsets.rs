@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::str::FromStr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use trialog_core::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use trialog_core::wire::{ListOffsetsRequest, ListOffsetsResponse};
+use trialog_wire::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use trialog_wire::wire::{ListOffsetsRequest, ListOffsetsResponse};
 
 use super::cluster::Client;
 use super::error::{Error, Result};

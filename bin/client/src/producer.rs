@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_core::ids::ProducerId;
-use trialog_core::murmur::murmur2;
-use trialog_core::wire::batch::{
+use trialog_base::murmur::murmur2;
+use trialog_base::work::codec;
+use trialog_wire::ids::ProducerId;
+use trialog_wire::wire::batch::{
     self, BatchHeader, BatchOptions, Compression, HEADER_LEN, RecordToWrite,
 };
-use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
-use trialog_core::wire::produce_response::PartitionProduceResponse;
-use trialog_core::wire::{ErrorCode, InitProducerIdRequest, ProduceRequest};
-use trialog_core::work::codec;
+use trialog_wire::wire::produce_request::{PartitionProduceData, TopicProduceData};
+use trialog_wire::wire::produce_response::PartitionProduceResponse;
+use trialog_wire::wire::{ErrorCode, InitProducerIdRequest, ProduceRequest};
 
 use super::cluster::Client;
 use super::error::{Error, Result};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::wire::alter_client_quotas_request::{EntityData, EntryData, OpData};
-use trialog_core::wire::{
+use trialog_wire::wire::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use trialog_wire::wire::{
     AlterClientQuotasRequest, DescribeClientQuotasRequest, ErrorCode, F64Bits, Str,
 };
 

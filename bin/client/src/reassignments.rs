@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::wire::alter_partition_reassignments_request::{
+use trialog_wire::wire::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use trialog_core::wire::metadata_response::MetadataResponsePartition;
-use trialog_core::wire::{
+use trialog_wire::wire::metadata_response::MetadataResponsePartition;
+use trialog_wire::wire::{
     AlterPartitionReassignmentsRequest, ApiKey, ErrorCode, ListPartitionReassignmentsRequest,
     MetadataRequest, MetadataResponse,
 };

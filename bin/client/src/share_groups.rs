@@ -1,10 +1,10 @@
 //! Describes share groups, and reads and resets their start offsets.
 
-use trialog_core::wire::alter_share_group_offsets_request::{
+use trialog_wire::wire::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
-use trialog_core::wire::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
-use trialog_core::wire::{
+use trialog_wire::wire::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use trialog_wire::wire::{
     AlterShareGroupOffsetsRequest, ApiKey, DescribeShareGroupOffsetsRequest, ErrorCode,
     ShareGroupDescribeRequest, Str,
 };

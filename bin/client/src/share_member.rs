@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use trialog_core::ids::Uuid;
-use trialog_core::wire::share_acknowledge_request::{
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::share_acknowledge_request::{
     AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,
 };
-use trialog_core::wire::share_fetch_request::{FetchPartition, FetchTopic};
-use trialog_core::wire::share_fetch_response::AcquiredRecords;
-use trialog_core::wire::{
+use trialog_wire::wire::share_fetch_request::{FetchPartition, FetchTopic};
+use trialog_wire::wire::share_fetch_response::AcquiredRecords;
+use trialog_wire::wire::{
     ErrorCode, ShareAcknowledgeRequest, ShareFetchRequest, ShareGroupHeartbeatRequest, Str,
 };
 

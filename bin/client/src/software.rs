@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use trialog_core::api::software_report;
-use trialog_core::wire::ApiKey;
+use trialog_wire::wire::ApiKey;
 
 use super::connection::Connection;
 

@@ -1,9 +1,9 @@
 //! The state of tiered storage on one broker.
 
-use trialog_core::config::tiering::REPORT;
-use trialog_core::remote::StoreReport;
-use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
-use trialog_core::wire::{DescribeConfigsRequest, DescribeConfigsResponse};
+use trialog_base::config::tiering::REPORT;
+use trialog_remote::StoreReport;
+use trialog_wire::wire::describe_configs_request::DescribeConfigsResource;
+use trialog_wire::wire::{DescribeConfigsRequest, DescribeConfigsResponse};
 
 use super::configs::RESOURCE_BROKER;
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use trialog_core::wire::streams_group_describe_response::{Member, Subtopology, TaskIds};
-use trialog_core::wire::{ApiKey, ErrorCode, Str, StreamsGroupDescribeRequest};
+use trialog_wire::wire::streams_group_describe_response::{Member, Subtopology, TaskIds};
+use trialog_wire::wire::{ApiKey, ErrorCode, Str, StreamsGroupDescribeRequest};
 
 use super::cluster::Client;
 use super::error::{Error, Result};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::wire::Str;
-pub use trialog_core::work::placement::TopicPartition;
+pub use trialog_base::work::placement::TopicPartition;
+use trialog_wire::wire::Str;
 
 /// An offset for each partition.
 pub type Offsets = BTreeMap<TopicPartition, i64>;

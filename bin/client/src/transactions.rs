@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::wire::describe_producers_request::TopicRequest;
-use trialog_core::wire::describe_transactions_response::TransactionState;
-use trialog_core::wire::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
-use trialog_core::wire::{
+use trialog_wire::wire::describe_producers_request::TopicRequest;
+use trialog_wire::wire::describe_transactions_response::TransactionState;
+use trialog_wire::wire::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+use trialog_wire::wire::{
     DescribeProducersRequest, DescribeProducersResponse, DescribeTransactionsRequest, ErrorCode,
     FindCoordinatorRequest, InitProducerIdRequest, ListTransactionsRequest, Str,
     WriteTxnMarkersRequest,

@@ -1,13 +1,13 @@
 //! Lists, sets and deletes SCRAM credentials (KIP-554). A password never leaves this process.
 
 use bytes::Bytes;
-use trialog_core::sasl::Entropy;
-use trialog_core::sasl::scram::Hash;
-use trialog_core::wire::alter_user_scram_credentials_request::{
+use trialog_sasl::Entropy;
+use trialog_sasl::scram::Hash;
+use trialog_wire::wire::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
-use trialog_core::wire::describe_user_scram_credentials_request::UserName;
-use trialog_core::wire::{
+use trialog_wire::wire::describe_user_scram_credentials_request::UserName;
+use trialog_wire::wire::{
     AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest, ErrorCode, Str,
 };
 

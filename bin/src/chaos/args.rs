@@ -5,12 +5,12 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use regex::bytes::{Regex, RegexBuilder};
+use trialog_base::config::units;
 use trialog_chaos::faults::Kind;
 use trialog_chaos::library::LIBRARIES;
 use trialog_chaos::rule::{IdField, Inputs};
 use trialog_chaos::verdict::KINDS;
 use trialog_client::properties::Override;
-use trialog_core::config::units;
 use trialog_sim::hosted::Topic;
 
 use super::process_tree::Reach;

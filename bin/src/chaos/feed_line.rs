@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde::Deserializer as _;
 use serde::de::{IgnoredAny, Visitor};
 use serde_json::Deserializer;
-use trialog_core::wire::batch::RecordToWrite;
+use trialog_wire::wire::batch::RecordToWrite;
 
 use super::processed::BYTE_ORDER_MARK;
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use trialog_chaos::faults::Disruption;
 use trialog_chaos::{Output, Process, Run};
-use trialog_core::ids::ConnId;
+use trialog_wire::ids::ConnId;
 
 use super::load::Load;
 use super::security::{Channel, Security, Traffic};

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use trialog_chaos::Report;
 use trialog_chaos::plan::Plan;
-use trialog_core::sasl::url;
 use trialog_net::recorder::is_secret;
+use trialog_sasl::url;
 
 use super::args::Args;
 use crate::output::quoted;

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use trialog_chaos::Process;
-use trialog_core::ids::NodeId;
 use trialog_net::listen::{Families, bind_address};
+use trialog_wire::ids::NodeId;
 
 use super::instances::Owners;
 use super::link::Link;

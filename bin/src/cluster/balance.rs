@@ -8,7 +8,7 @@ use trialog_client::balance::{self, EXCLUDE, PAUSE_UNTIL};
 use trialog_client::configs::{self, Changes, Operation};
 use trialog_client::offsets::epoch_ms;
 use trialog_client::{Client, Error};
-use trialog_core::wire::ErrorCode;
+use trialog_wire::wire::ErrorCode;
 
 use crate::exit::{self, Failure};
 use crate::output::{joined, plain};

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use trialog_client::{Client, Error};
-use trialog_core::remote::{CheckReport, RebindMode};
+use trialog_remote::{CheckReport, RebindMode};
 
 use super::store_request::Target;
 use crate::exit::{self, Failure};

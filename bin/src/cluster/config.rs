@@ -1,10 +1,10 @@
 //! `trialog cluster config`: shows and changes the broker properties that are stored in the cluster's metadata.
 
+use trialog_base::config::dynamic::RATES;
+use trialog_base::config::{Config, units, unknown};
 use trialog_client::Client;
 use trialog_client::configs::{self, Changes, Operation};
 use trialog_client::properties::Override;
-use trialog_core::config::dynamic::RATES;
-use trialog_core::config::{Config, units, unknown};
 
 use crate::exit::{self, Failure};
 use crate::output::{plain, table};

@@ -8,8 +8,8 @@ use trialog_client::elections::{self, Election};
 use trialog_client::reassignments::{self, Assignments};
 use trialog_client::view::{self, Scope};
 use trialog_client::{Client, Error, TopicPartition, log_dirs};
-use trialog_core::wire::Str;
-use trialog_core::wire::metadata_response::MetadataResponsePartition;
+use trialog_wire::wire::Str;
+use trialog_wire::wire::metadata_response::MetadataResponsePartition;
 
 use super::plan::named;
 use crate::exit::{self, Failure};

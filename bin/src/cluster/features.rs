@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 use trialog_client::features::{self, Direction, Features, Levels};
-use trialog_core::metadata::features::{METADATA_VERSION, METADATA_VERSION_MIN};
-use trialog_core::wire::Str;
+use trialog_metadata::features::{METADATA_VERSION, METADATA_VERSION_MIN};
+use trialog_wire::wire::Str;
 
 use crate::exit::Failure;
 use crate::output::{plain, table};
@@ -197,7 +197,7 @@ fn feature_level(text: &str) -> Result<(Str, i16), String> {
 
 #[cfg(test)]
 mod tests {
-    use trialog_core::metadata::features::{DIRECTORIES_FROM, METADATA_VERSION_MAX};
+    use trialog_metadata::features::{DIRECTORIES_FROM, METADATA_VERSION_MAX};
 
     use super::*;
 

@@ -7,8 +7,8 @@ use indicatif::DecimalBytes;
 use serde::Serialize;
 use trialog_client::{Client, Error, address, log_dirs, membership};
 use trialog_core::api::stray_report::{self, StrayReport};
-use trialog_core::wire::describe_log_dirs_response::DescribeLogDirsResult;
-use trialog_core::wire::{ErrorCode, Str};
+use trialog_wire::wire::describe_log_dirs_response::DescribeLogDirsResult;
+use trialog_wire::wire::{ErrorCode, Str};
 
 use crate::exit::Failure;
 use crate::output::{or_dash, plain, table};

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use indicatif::DecimalBytes;
 use serde_json::json;
 use trialog_client::{Client, TopicPartition, log_dirs};
-use trialog_core::wire::describe_log_dirs_response::DescribeLogDirsResult;
-use trialog_core::wire::{ErrorCode, Str};
+use trialog_wire::wire::describe_log_dirs_response::DescribeLogDirsResult;
+use trialog_wire::wire::{ErrorCode, Str};
 
 use super::log_dirs::{brokers, state};
 use super::plan::named;

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use trialog_base::config::units::bytes_per_second;
+use trialog_base::work::placement::planner::{self, Goal, State, TooFewBrokers};
 use trialog_client::view::{self, Scope};
 use trialog_client::{Client, TopicPartition, reassignments};
-use trialog_core::config::units::bytes_per_second;
-use trialog_core::wire::Str;
-use trialog_core::work::placement::planner::{self, Goal, State, TooFewBrokers};
+use trialog_wire::wire::Str;
 
 use super::plan::{Plan, named};
 use super::snapshot::{Snapshot, Stable};

@@ -4,9 +4,9 @@ use serde_json::json;
 use trialog_client::membership::{self, Quorum};
 use trialog_client::view::{self, Scope};
 use trialog_client::{Client, Error, TopicPartition, address, reassignments};
-use trialog_core::wire::ApiKey;
-use trialog_core::wire::add_raft_voter_request::Listener;
-use trialog_core::wire::describe_quorum_response::ReplicaState;
+use trialog_wire::wire::ApiKey;
+use trialog_wire::wire::add_raft_voter_request::Listener;
+use trialog_wire::wire::describe_quorum_response::ReplicaState;
 
 use super::balance;
 use super::plan::named;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_client::reassignments::{self, Reassignment};
 use trialog_client::{Client, Error, TopicPartition};
-use trialog_core::wire::metadata_response::MetadataResponsePartition;
+use trialog_wire::wire::metadata_response::MetadataResponsePartition;
 
 use super::plan::{Move, named};
 use crate::output::joined;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use indicatif::DecimalBytes;
 use serde_json::{Value, json};
+use trialog_base::work::placement::planner::{Goal, State};
 use trialog_client::TopicPartition;
 use trialog_client::reassignments::Reassignment;
-use trialog_core::work::placement::planner::{Goal, State};
 
 use super::snapshot::Snapshot;
 use super::throttle::{Side, Throttle};

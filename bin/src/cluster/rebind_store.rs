@@ -5,7 +5,7 @@
 //! brokers upload to the previous store until the rebind.
 
 use trialog_client::Client;
-use trialog_core::remote::{RebindMode, Sample};
+use trialog_remote::{RebindMode, Sample};
 
 use super::check_store::{Findings, check};
 use super::store_request::Target;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use trialog_base::work::placement::planner::{Broker, Goal, Partition, State};
 use trialog_client::reassignments::{self, Reassignment};
 use trialog_client::{Client, Error, TopicPartition, address, log_dirs, membership};
-use trialog_core::wire::ErrorCode;
-use trialog_core::work::placement::planner::{Broker, Goal, Partition, State};
+use trialog_wire::wire::ErrorCode;
 
 /// The time between two reads that must agree.
 const SETTLE_TIME: Duration = Duration::from_millis(100);

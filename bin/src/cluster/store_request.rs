@@ -6,11 +6,11 @@
 
 use std::time::SystemTime;
 
+use trialog_base::config::tiering::REBIND;
 use trialog_client::configs::{self, Changes, Operation};
 use trialog_client::offsets::epoch_ms;
 use trialog_client::{Client, Error, store_report};
-use trialog_core::config::tiering::REBIND;
-use trialog_core::remote::{CheckReport, RebindMode, RebindRequest, Sample, StoreReport};
+use trialog_remote::{CheckReport, RebindMode, RebindRequest, Sample, StoreReport};
 
 use crate::exit::{self, Failure};
 use crate::output::plain;

@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use trialog_base::balance::is_controller_throttle;
 use trialog_client::admin::Configs;
 use trialog_client::balance::RATES;
 use trialog_client::configs::{self, Changes, Operation};
 use trialog_client::{Client, Error, TopicPartition, reassignments};
-use trialog_core::balance::is_controller_throttle;
-use trialog_core::wire::Str;
+use trialog_wire::wire::Str;
 
 use super::plan::Move;
 use crate::exit;

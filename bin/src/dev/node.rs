@@ -10,7 +10,7 @@ use std::process::{Child, ChildStderr, Command, ExitStatus, Stdio};
 use std::{io, thread};
 
 use rustix::process::{Pid, Signal, kill_process};
-use trialog_core::config::{Config, SecurityProtocol};
+use trialog_base::config::{Config, SecurityProtocol};
 
 use super::control::Responder;
 use super::readiness::Probe;

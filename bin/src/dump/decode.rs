@@ -3,19 +3,19 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use trialog_core::config::table::{self, Kind, Property};
-use trialog_core::ids::Uuid;
-use trialog_core::log::format::names::METADATA_TOPIC;
-use trialog_core::quorum::{self, Content, Control};
-use trialog_core::sasl::url;
-use trialog_core::wire::batch::BatchView;
-use trialog_core::wire::{
+use trialog_base::config::table::{self, Kind, Property};
+use trialog_base::work::ValidBatch;
+use trialog_base::work::decoded::Record;
+use trialog_log::format::names::METADATA_TOPIC;
+use trialog_quorum::{Content, Control};
+use trialog_sasl::url;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::batch::BatchView;
+use trialog_wire::wire::{
     ConfigRecord, ConsumerProtocolAssignment, ConsumerProtocolSubscription, DecodeError,
     GroupMetadataValue, GroupRecordKey, GroupRecordValue, Message, MetadataRecord, Reader,
     ShareRecordKey, TransactionRecordKey, TransactionRecordValue,
 };
-use trialog_core::work::ValidBatch;
-use trialog_core::work::decoded::Record;
 
 use super::fields::Family;
 use super::files;
@@ -123,7 +123,7 @@ pub fn quorum_controls(batch: &BatchView) -> Vec<Control> {
     if !batch.header.is_control() {
         return Vec::new();
     }
-    let decoded = quorum::records::decode(&batch.bytes).unwrap_or_default();
+    let decoded = trialog_quorum::records::decode(&batch.bytes).unwrap_or_default();
     match decoded.into_iter().next().map(|batch| batch.content) {
         Some(Content::Control(controls)) => controls,
         Some(Content::Records(_)) | None => Vec::new(),

@@ -1,12 +1,12 @@
-//! Supplies the small files of a stopped node's log to the [verdict](trialog_core::log::verdict).
+//! Supplies the small files of a stopped node's log to the [verdict](trialog_log::verdict).
 
-use trialog_core::ids::Offset;
-use trialog_core::log::format::checkpoint::CheckpointKind;
-use trialog_core::log::format::gaps;
-use trialog_core::log::format::length_marker::Mismatch;
-use trialog_core::log::format::names::{OFFSET_INDEX, parse_log_name, parse_topic_marker};
-use trialog_core::log::format::truncation::{self, TruncationFile};
-use trialog_core::log::verdict::{Evidence, GapEvidence, JournalEvidence, LastRun, Verdict};
+use trialog_log::format::checkpoint::CheckpointKind;
+use trialog_log::format::gaps;
+use trialog_log::format::length_marker::Mismatch;
+use trialog_log::format::names::{OFFSET_INDEX, parse_log_name, parse_topic_marker};
+use trialog_log::format::truncation::{self, TruncationFile};
+use trialog_log::verdict::{Evidence, GapEvidence, JournalEvidence, LastRun, Verdict};
+use trialog_wire::ids::Offset;
 
 use super::decode::Decoder;
 use super::files::{self, Listing};

@@ -3,7 +3,7 @@
 //! The lists are exhaustive patterns. A new field in a schema does not compile until it is listed here, so check then whether
 //! [`decode`](super::decode) must hide it.
 
-use trialog_core::wire;
+use trialog_wire::wire;
 
 use super::value::{ToValue, Value};
 

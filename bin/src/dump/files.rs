@@ -6,12 +6,12 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use trialog_core::ids::{Offset, PartitionIndex, Uuid};
-use trialog_core::log::format::checkpoint::{PARTITION_METADATA, decode_partition_metadata};
-use trialog_core::log::format::length_marker::{LengthMarker, Mismatch};
-use trialog_core::log::format::names::{self, LOG, parse_file_name, parse_log_name};
-use trialog_core::log::format::truncation::Target;
-use trialog_core::quorum::SnapshotId;
+use trialog_log::format::checkpoint::{PARTITION_METADATA, decode_partition_metadata};
+use trialog_log::format::length_marker::{LengthMarker, Mismatch};
+use trialog_log::format::names::{self, LOG, parse_file_name, parse_log_name};
+use trialog_log::format::truncation::Target;
+use trialog_quorum::SnapshotId;
+use trialog_wire::ids::{Offset, PartitionIndex, Uuid};
 
 use crate::exit::Failure;
 

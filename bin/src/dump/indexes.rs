@@ -7,10 +7,10 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use bytes::{Buf, Bytes};
-use trialog_core::ids::Offset;
-use trialog_core::log::format::index::{OFFSET_ENTRY, TIME_ENTRY};
-use trialog_core::log::format::names::{OFFSET_INDEX, TIME_INDEX, TRANSACTION_INDEX};
-use trialog_core::log::format::transaction_index::{Aborted, AbortedTransactions};
+use trialog_log::format::index::{OFFSET_ENTRY, TIME_ENTRY};
+use trialog_log::format::names::{OFFSET_INDEX, TIME_INDEX, TRANSACTION_INDEX};
+use trialog_log::format::transaction_index::{Aborted, AbortedTransactions};
+use trialog_wire::ids::Offset;
 
 use super::files;
 

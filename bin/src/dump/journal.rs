@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use trialog_core::ids::{Offset, Uuid};
+use trialog_wire::ids::{Offset, Uuid};
 
-use trialog_core::log::format::frontier::{self, Prover};
-use trialog_core::log::format::journal::{self, Digest, Entry};
-use trialog_core::log::format::journal_check::{Found, JournalCheck};
-use trialog_core::log::format::journal_link::{self, JournalLink};
-use trialog_core::log::format::journal_summary::{JournalSummary, JournaledLog};
-use trialog_core::log::format::manifest::Manifest;
-use trialog_core::log::format::names::METADATA_TOPIC;
-use trialog_core::log::format::truncation::{self, TruncationFile};
 use trialog_core::mutant::Mutants;
-use trialog_core::wire::batch;
+use trialog_log::format::frontier::{self, Prover};
+use trialog_log::format::journal::{self, Digest, Entry};
+use trialog_log::format::journal_check::{Found, JournalCheck};
+use trialog_log::format::journal_link::{self, JournalLink};
+use trialog_log::format::journal_summary::{JournalSummary, JournaledLog};
+use trialog_log::format::manifest::Manifest;
+use trialog_log::format::names::METADATA_TOPIC;
+use trialog_log::format::truncation::{self, TruncationFile};
+use trialog_wire::wire::batch;
 
 use super::files::{self, Listing};
 

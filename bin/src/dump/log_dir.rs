@@ -5,16 +5,16 @@ use std::path::Path;
 
 use bytes::Bytes;
 use rustix::process::{Flock, FlockType, fcntl_getlk};
-use trialog_core::ids::Offset;
-use trialog_core::log::format::checkpoint::{
+use trialog_log::format::checkpoint::{
     CLEAN_SHUTDOWN, CheckpointKind, Key, META_PROPERTIES, MetaProperties, OffsetsReader,
     decode_meta_properties,
 };
-use trialog_core::log::format::frontier;
-use trialog_core::log::format::journal_check::Found;
-use trialog_core::log::format::journal_summary::JournaledLog;
-use trialog_core::log::format::manifest::{self, Manifest};
-use trialog_core::log::format::names::{METADATA_LOG, RESERVE, parse_log_name};
+use trialog_log::format::frontier;
+use trialog_log::format::journal_check::Found;
+use trialog_log::format::journal_summary::JournaledLog;
+use trialog_log::format::manifest::{self, Manifest};
+use trialog_log::format::names::{METADATA_LOG, RESERVE, parse_log_name};
+use trialog_wire::ids::Offset;
 
 use super::files::{self, Listing};
 use super::journal::Journal;

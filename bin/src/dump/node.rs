@@ -4,12 +4,12 @@
 
 use std::path::{Path, PathBuf};
 
-use trialog_core::ids::{Offset, Uuid};
-use trialog_core::log::format::LogKey;
-use trialog_core::log::format::journal_check::Verdict;
-use trialog_core::log::format::journal_marker::{self, JournalId};
-use trialog_core::log::format::names::METADATA_LOG;
-use trialog_core::metadata::Image;
+use trialog_log::format::LogKey;
+use trialog_log::format::journal_check::Verdict;
+use trialog_log::format::journal_marker::{self, JournalId};
+use trialog_log::format::names::METADATA_LOG;
+use trialog_metadata::Image;
+use trialog_wire::ids::{Offset, Uuid};
 
 use super::files::{self, Listing};
 use super::log_dir::LogDir;

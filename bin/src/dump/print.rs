@@ -5,18 +5,16 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-use trialog_core::ids::Offset;
-use trialog_core::log::decode_producer_snapshot;
-use trialog_core::log::format::checkpoint::{
-    CheckpointKind, META_PROPERTIES, decode_meta_properties,
-};
-use trialog_core::log::format::names::{
+use trialog_log::decode_producer_snapshot;
+use trialog_log::format::checkpoint::{CheckpointKind, META_PROPERTIES, decode_meta_properties};
+use trialog_log::format::names::{
     LEFTOVER_SUFFIXES, LOG, OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX, TRANSACTION_INDEX,
     parse_file_name, parse_log_name,
 };
-use trialog_core::log::format::transaction_index::Aborted;
-use trialog_core::partition::follower::TAIL_FILE_PREFIX;
-use trialog_core::wire::batch::{BatchView, PREFIX_LEN};
+use trialog_log::format::transaction_index::Aborted;
+use trialog_partition::follower::TAIL_FILE_PREFIX;
+use trialog_wire::ids::Offset;
+use trialog_wire::wire::batch::{BatchView, PREFIX_LEN};
 
 use super::Args;
 use super::decode::{self, Decoder};

@@ -6,14 +6,14 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use bytes::Bytes;
-use trialog_core::ids::Offset;
-use trialog_core::log::format::journal_summary::JournaledLog;
-use trialog_core::wire::batch::{
+use trialog_base::work;
+use trialog_base::work::decoded::{Batch, Record};
+use trialog_log::format::journal_summary::JournaledLog;
+use trialog_wire::ids::Offset;
+use trialog_wire::wire::batch::{
     BatchError, BatchHeader, BatchView, Compression, HEADER_LEN, MAGIC, PREFIX_LEN,
 };
-use trialog_core::wire::message_set;
-use trialog_core::work;
-use trialog_core::work::decoded::{Batch, Record};
+use trialog_wire::wire::message_set;
 
 use super::files;
 

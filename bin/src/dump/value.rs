@@ -6,9 +6,9 @@ use std::path::Path;
 
 use bytes::Bytes;
 use serde::{Serialize, Serializer};
-use trialog_core::escape;
-use trialog_core::ids::{Offset, Uuid};
-use trialog_core::wire::{F64Bits, Str, TaggedFields};
+use trialog_base::escape;
+use trialog_wire::ids::{Offset, Uuid};
+use trialog_wire::wire::{F64Bits, Str, TaggedFields};
 
 use crate::exit::{self, Failure};
 

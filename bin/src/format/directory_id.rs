@@ -7,8 +7,8 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
-use trialog_core::ids::Uuid;
-use trialog_core::log::format::checkpoint::decode_meta_properties;
+use trialog_log::format::checkpoint::decode_meta_properties;
+use trialog_wire::ids::Uuid;
 
 use super::{META_PROPERTIES, random_id};
 

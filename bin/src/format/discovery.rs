@@ -10,7 +10,7 @@ use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-use trialog_core::config::Config;
+use trialog_base::config::Config;
 use trialog_core::format::InitialVoters;
 use trialog_net::listen::{Families, bind_address};
 

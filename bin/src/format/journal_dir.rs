@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use trialog_core::config::Config;
+use trialog_base::config::Config;
 
 use super::make_directory;
 use crate::exit::Failure;

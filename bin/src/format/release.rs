@@ -1,6 +1,6 @@
 //! Kafka's names for the levels of `metadata.version`, as `--release-version` takes them.
 
-use trialog_core::metadata::features::METADATA_VERSION_MIN;
+use trialog_metadata::features::METADATA_VERSION_MIN;
 
 /// Each release and its last level. Its `IV0` is the level after the previous release's last.
 const RELEASES: [(&str, i16); 13] = [
@@ -43,7 +43,7 @@ pub fn level(text: &str) -> Result<i16, String> {
 
 #[cfg(test)]
 mod tests {
-    use trialog_core::metadata::features::METADATA_VERSION_MAX;
+    use trialog_metadata::features::METADATA_VERSION_MAX;
 
     use super::*;
 

@@ -9,11 +9,11 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use trialog_base::config::Config;
 use trialog_client::{Connection, Connector, address};
-use trialog_core::config::Config;
-use trialog_core::ids::Uuid;
-use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
-use trialog_core::wire::{ErrorCode, FetchRequest};
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::fetch_request::{FetchPartition, FetchTopic};
+use trialog_wire::wire::{ErrorCode, FetchRequest};
 
 use crate::exit::Failure;
 

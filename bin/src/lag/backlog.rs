@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use trialog_client::offsets::{self, EARLIEST, epoch_ms};
 use trialog_client::{Client, Offsets, TopicPartition, fetcher};
 use trialog_core::api::activity_report::PartitionCounters;
-use trialog_core::wire::Str;
+use trialog_wire::wire::Str;
 
 use super::Progress;
 

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_client::groups::{self, Description};
 use trialog_client::{Client, Offsets, Result, TopicPartition, partitions_of, share_groups};
-use trialog_core::wire::{MetadataResponse, Str};
+use trialog_wire::wire::{MetadataResponse, Str};
 
 pub use backlog::{Backlog, Lookahead, Readable};
 pub use stuck::{NO_COMMIT_CAVEAT, StuckAfter, is_without_commit, stalled};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use trialog_client::{Client, Software, TopicPartition};
 use trialog_core::api::progress_report;
-use trialog_core::wire::Str;
+use trialog_wire::wire::Str;
 
 use super::Progress;
 use crate::tools::options::timeout;

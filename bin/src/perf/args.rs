@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use clap::value_parser;
-use trialog_core::config::units;
-use trialog_core::wire::Str;
-use trialog_core::wire::batch::Compression;
+use trialog_base::config::units;
+use trialog_wire::wire::Str;
+use trialog_wire::wire::batch::Compression;
 
 use super::payload::STAMP_BYTES;
 use super::phase::Extent;

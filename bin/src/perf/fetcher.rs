@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use trialog_client::{Client, Connection, Error, Offsets, TopicPartition};
-use trialog_core::ids::ProducerId;
-use trialog_core::wire::batch::{self, BatchError};
-use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
-use trialog_core::wire::{ErrorCode, FetchRequest, FetchResponse, Str};
+use trialog_wire::ids::ProducerId;
+use trialog_wire::wire::batch::{self, BatchError};
+use trialog_wire::wire::fetch_request::{FetchPartition, FetchTopic};
+use trialog_wire::wire::{ErrorCode, FetchRequest, FetchResponse, Str};
 
 use super::payload;
 use super::phase::{Phase, Tally};
@@ -225,7 +225,7 @@ impl Cursor {
 
 #[cfg(test)]
 mod tests {
-    use trialog_core::wire::batch::BatchOptions;
+    use trialog_wire::wire::batch::BatchOptions;
 
     use super::payload::Payload;
     use super::*;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use trialog_client::member::Member;
 use trialog_client::offsets::{self, Isolation, Position};
 use trialog_client::{Client, Error, Offsets, TopicPartition};
-use trialog_core::wire::batch::Compression;
+use trialog_wire::wire::batch::Compression;
 
 use super::args::Args;
 use super::check_interrupt;

@@ -16,8 +16,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use trialog_client::member::Member;
 use trialog_client::{Client, Error, admin, groups, partitions_of};
-use trialog_core::wire::create_topics_request::CreatableTopic;
-use trialog_core::wire::{ErrorCode, Str};
+use trialog_wire::wire::create_topics_request::CreatableTopic;
+use trialog_wire::wire::{ErrorCode, Str};
 
 pub use self::args::Args;
 use self::load::Load;

@@ -6,12 +6,12 @@ use std::io::Read;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use trialog_base::work::codec;
 use trialog_client::offsets::epoch_ms;
 use trialog_client::producer::encode_batch;
-use trialog_core::wire::batch::{
+use trialog_wire::wire::batch::{
     self, BatchHeader, BatchOptions, BatchView, Compression, HEADER_LEN, RecordToWrite,
 };
-use trialog_core::work::codec;
 
 /// The scheduled time is in nanoseconds since the start of the phase.
 pub const STAMP_BYTES: usize = 8;

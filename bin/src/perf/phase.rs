@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use trialog_core::wire::batch::BatchHeader;
+use trialog_wire::wire::batch::BatchHeader;
 
 use super::histogram::Histogram;
 

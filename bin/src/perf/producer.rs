@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use trialog_client::producer::new_identity;
 use trialog_client::{Client, Connection, Error, TopicPartition};
-use trialog_core::ids::ProducerId;
-use trialog_core::wire::ProduceRequest;
-use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
 use trialog_net::platform;
+use trialog_wire::ids::ProducerId;
+use trialog_wire::wire::ProduceRequest;
+use trialog_wire::wire::produce_request::{PartitionProduceData, TopicProduceData};
 
 use super::args::Args;
 use super::payload::Payload;

@@ -93,7 +93,7 @@ fn escaped(name: &str) -> String {
 mod tests {
     use std::fs;
 
-    use trialog_core::config::properties;
+    use trialog_base::config::properties;
 
     use super::*;
 

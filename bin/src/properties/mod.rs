@@ -10,8 +10,8 @@ mod secrets;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use trialog_base::config::{Config, LogConfig, flush, properties, unknown, zookeeper};
 use trialog_client::properties::{Override, providers, text};
-use trialog_core::config::{Config, LogConfig, flush, properties, unknown, zookeeper};
 
 use crate::exit::Failure;
 use crate::format;
@@ -326,8 +326,8 @@ impl Properties {
     /// Warnings about valid values that probably do not do what the operator expects.
     fn surprises(&self, config: &Config) -> Vec<String> {
         let defaults = LogConfig::resolve(config, &BTreeMap::new());
-        let is_relaxed = config.roles().broker
-            && trialog_core::log::LogConfig::from(&defaults).has_relaxed_flush();
+        let is_relaxed =
+            config.roles().broker && trialog_log::LogConfig::from(&defaults).has_relaxed_flush();
         let mut warnings = Vec::new();
         if self.get("broker.rack") == Some("") {
             warnings.push(self.at(

@@ -4,7 +4,7 @@
 //! and after `log.retention.hour=-1` records expire. A near miss that asks for no more than the node
 //! does anyway, such as `log.retention.hour=1`, stays a warning.
 
-use trialog_core::config::{Config, LogConfig, unknown};
+use trialog_base::config::{Config, LogConfig, unknown};
 
 /// The value of such a property matters unless it is empty, `none`, or the one in effect.
 const PROTECTING: [&str; 18] = [

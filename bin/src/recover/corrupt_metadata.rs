@@ -7,15 +7,15 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use trialog_core::config::Config;
+use trialog_base::config::Config;
 use trialog_core::format::FormatFile;
-use trialog_core::ids::Offset;
-use trialog_core::log::Epochs;
-use trialog_core::log::format::checkpoint::LEADER_EPOCHS;
-use trialog_core::log::format::names::{LOG, METADATA_LOG, name};
-use trialog_core::log::format::truncation::{self, Target, TruncationFile};
-use trialog_core::log::verdict::JournalEvidence;
-use trialog_core::quorum::{LogEnd, QuorumState, state_file};
+use trialog_log::Epochs;
+use trialog_log::format::checkpoint::LEADER_EPOCHS;
+use trialog_log::format::names::{LOG, METADATA_LOG, name};
+use trialog_log::format::truncation::{self, Target, TruncationFile};
+use trialog_log::verdict::JournalEvidence;
+use trialog_quorum::{LogEnd, QuorumState, state_file};
+use trialog_wire::ids::Offset;
 
 use super::{files, now_ms, partitions};
 use crate::dump::evidence::LogEvidence;

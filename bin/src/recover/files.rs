@@ -10,8 +10,8 @@ use rustix::fs::{CWD, FlockOperation, RenameFlags, fcntl_lock, renameat_with};
 use rustix::io::Errno;
 use trialog_core::format::FormatFile;
 use trialog_core::format::recovery::MetadataCopy;
-use trialog_core::ids::Offset;
-use trialog_core::quorum::{QuorumState, SnapshotId, state_file};
+use trialog_quorum::{QuorumState, SnapshotId, state_file};
+use trialog_wire::ids::Offset;
 
 use crate::exit::Failure;
 use crate::format::{META_PROPERTIES, sync_directory, write_all};

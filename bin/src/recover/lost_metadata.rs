@@ -7,10 +7,10 @@
 use std::fs;
 use std::path::Path;
 
-use trialog_core::config::Config;
+use trialog_base::config::Config;
 use trialog_core::format::recovery::MetadataCopy;
-use trialog_core::log::format::names::{LOG, METADATA_LOG, parse_log_name};
-use trialog_core::quorum::SnapshotId;
+use trialog_log::format::names::{LOG, METADATA_LOG, parse_log_name};
+use trialog_quorum::SnapshotId;
 
 use crate::dump::files::{self, Listing};
 use crate::dump::log_dir::LogDir;

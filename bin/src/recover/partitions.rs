@@ -15,13 +15,13 @@ mod salvage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use trialog_base::config::{Config, LogConfig, tiering};
 use trialog_client::address;
-use trialog_core::config::{Config, LogConfig, tiering};
 use trialog_core::format::recovery::MetadataCopy;
-use trialog_core::ids::Uuid;
-use trialog_core::log::format::LogKey;
-use trialog_core::log::format::names::{parse_log_name, parse_topic_marker};
-use trialog_core::metadata::Resource;
+use trialog_log::format::LogKey;
+use trialog_log::format::names::{parse_log_name, parse_topic_marker};
+use trialog_metadata::Resource;
+use trialog_wire::ids::Uuid;
 
 use super::files::{self, METADATA_LOG};
 use super::{Args, confirm, directory_id, lost_metadata, now_ms, open_source, plan};

@@ -6,10 +6,10 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, UNIX_EPOCH};
 
+use trialog_base::config::Config;
 use trialog_client::address;
-use trialog_core::config::Config;
 use trialog_core::format::recovery::MetadataCopy;
-use trialog_core::metadata::Partition;
+use trialog_metadata::Partition;
 
 use super::files::METADATA_LOG;
 use crate::exit::Failure;

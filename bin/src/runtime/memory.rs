@@ -2,8 +2,8 @@
 
 use std::num::NonZeroU64;
 
-use trialog_core::config::Config;
-use trialog_core::config::memory::Budget;
+use trialog_base::config::Config;
+use trialog_base::config::memory::Budget;
 use trialog_net::{allocator, machine};
 
 /// Gives the node an equal share of the memory among `nodes`, unless `trialog.memory.bytes` is set.

@@ -6,15 +6,15 @@ mod password_file;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use trialog_base::config::{Channel, Config};
+use trialog_base::keyring::{self, Issuer, JaasFile, Keyring};
+use trialog_base::time::WallMs;
 use trialog_client::security::http::Http;
 use trialog_client::security::{Tokens, jaas_file, now_ms};
-use trialog_core::config::{Channel, Config};
-use trialog_core::ids::ListenerId;
-use trialog_core::keyring::{self, Issuer, JaasFile, Keyring};
-use trialog_core::sasl::jwt::KeySet;
-use trialog_core::sasl::{Mechanism, Step, TokenSource};
-use trialog_core::time::WallMs;
 use trialog_net::sasl::SaslThreads;
+use trialog_sasl::jwt::KeySet;
+use trialog_sasl::{Mechanism, Step, TokenSource};
+use trialog_wire::ids::ListenerId;
 
 use self::oauth::Keys;
 use self::password_file::PasswordFiles;

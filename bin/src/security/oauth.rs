@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use trialog_client::security::http::{self, FetchError, Http};
 use trialog_client::security::lock;
-use trialog_core::sasl::KeySource;
-use trialog_core::sasl::jwt::KeySet;
-use trialog_core::sasl::url::shown;
+use trialog_sasl::KeySource;
+use trialog_sasl::jwt::KeySet;
+use trialog_sasl::url::shown;
 
 use super::invalid;
 use crate::exit::Failure;

@@ -6,14 +6,14 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 
+use trialog_base::config::{Channel, Config};
+use trialog_base::io::SaslRole;
+use trialog_base::keyring::{self, JaasFile};
 use trialog_client::security::{PASSWORD_FILE, lock, read_password_file};
-use trialog_core::config::{Channel, Config};
-use trialog_core::ids::ListenerId;
-use trialog_core::io::SaslRole;
-use trialog_core::keyring::{self, JaasFile};
-use trialog_core::sasl::jaas::Entry;
-use trialog_core::sasl::scram::{Credential, Hash, ITERATIONS};
-use trialog_core::sasl::{Client, Entropy, Lookup, Mechanism, Outcome, Step};
+use trialog_sasl::jaas::Entry;
+use trialog_sasl::scram::{Credential, Hash, ITERATIONS};
+use trialog_sasl::{Client, Entropy, Lookup, Mechanism, Outcome, Step};
+use trialog_wire::ids::ListenerId;
 
 /// The listeners and channels whose SCRAM entry has the option.
 pub struct PasswordFiles(Vec<(SaslRole, PasswordFile)>);

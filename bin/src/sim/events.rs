@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::io::{self, BufWriter, Stdout, Write};
 use std::time::Duration;
 
-use trialog_core::escape;
+use trialog_base::escape;
 use trialog_sim::trace::{Event, Filter, Rank, Snapshot};
 
 use crate::exit::{self, Failure};

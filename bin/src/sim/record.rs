@@ -5,7 +5,7 @@ use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
-use trialog_core::escape;
+use trialog_base::escape;
 use trialog_sim::Violation;
 use trialog_sim::clock::MILLISECOND;
 use trialog_sim::exemptions::Usage;

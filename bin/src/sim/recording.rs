@@ -4,14 +4,15 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
 
-use trialog_core::config::Config;
-use trialog_core::io::{Effects, Input, Wake};
+use trialog_base::config::Config;
+use trialog_base::io::{Effects, Input, Wake};
+use trialog_base::time::{Instant, Now};
 use trialog_core::node::Node;
-use trialog_core::time::{Instant, Now};
 use trialog_net::driver::Machine;
 use trialog_net::recorder;
 use trialog_net::recorder::replay::{ReplayError, Replayed, replay};
-use trialog_sim::trace::{Event, Tracer};
+use trialog_sim::trace::Event;
+use trialog_sim_tracer::Tracer;
 
 use super::events::{Printer, Selection};
 use crate::exit::{self, Failure};

@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 
-use trialog_core::escape;
+use trialog_base::escape;
 use trialog_sim::trace::Rank;
 
 use super::events::{Printer, Selection};

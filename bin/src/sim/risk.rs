@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use comfy_table::ContentArrangement;
+use trialog_base::config::broker_key;
 use trialog_client::properties::Override;
-use trialog_core::config::broker_key;
 use trialog_sim::committer::Kind;
 use trialog_sim::plan::{Incident, Load};
 

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-use trialog_core::escape;
+use trialog_base::escape;
 use trialog_core::mutant::Mutant;
 use trialog_sim::script::{BYTES_MAX, COMMANDS, Difference, Outcome, Scenario, ScenarioError};
 

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use trialog_base::config::effective::is_effective;
+use trialog_base::config::{broker_key, properties, table, unknown};
 use trialog_client::properties::{Override, text};
-use trialog_core::config::effective::is_effective;
-use trialog_core::config::{broker_key, properties, table, unknown};
 use trialog_core::mutant::Mutant;
 use trialog_sim::faults::Fault;
 use trialog_sim::plan::{self, Expect, Incident, Load, PlanError, Properties, SavedFailure};

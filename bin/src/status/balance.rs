@@ -12,11 +12,11 @@ mod text;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Serialize, Serializer};
+use trialog_base::balance::{Obstacle, Running, Waiting};
 use trialog_client::balance::{Settings, is_in_move};
-use trialog_core::balance::{Obstacle, Running, Waiting};
-use trialog_core::ids::Uuid;
-use trialog_core::wire::describe_cluster_response::DescribeClusterBroker;
-use trialog_core::wire::metadata_response::MetadataResponseTopic;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::describe_cluster_response::DescribeClusterBroker;
+use trialog_wire::wire::metadata_response::MetadataResponseTopic;
 
 use super::cluster::Problem;
 use super::{Probe, Probes, Responses};

@@ -5,13 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
+use trialog_base::config::tiering::METADATA_TOPIC;
 use trialog_client::balance::target_of;
 use trialog_client::{Software, TopicPartition};
 use trialog_core::api::hidden_report::HiddenReport;
-use trialog_core::config::tiering::METADATA_TOPIC;
-use trialog_core::wire::ErrorCode;
-use trialog_core::wire::describe_cluster_response::DescribeClusterBroker;
-use trialog_core::wire::metadata_response::MetadataResponsePartition;
+use trialog_wire::wire::ErrorCode;
+use trialog_wire::wire::describe_cluster_response::DescribeClusterBroker;
+use trialog_wire::wire::metadata_response::MetadataResponsePartition;
 
 use super::balance::Balance;
 use super::memory::MemoryBudget;
@@ -538,8 +538,8 @@ pub fn bring_back(
 
 #[cfg(test)]
 mod tests {
-    use trialog_core::balance;
-    use trialog_core::ids::Uuid;
+    use trialog_base::balance;
+    use trialog_wire::ids::Uuid;
 
     use super::*;
 

@@ -2,7 +2,7 @@
 //!
 //! As in `replication`, that is no problem of the moment, so the exit code stays 0.
 
-use trialog_core::config::replication::{FACTOR, MIN_ISR};
+use trialog_base::config::replication::{FACTOR, MIN_ISR};
 
 use super::cluster::{Cluster, Problem};
 use super::{Probes, Responses};

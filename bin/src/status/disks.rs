@@ -2,7 +2,7 @@
 //! A full journal volume is a problem, since the broker may not start again.
 
 use trialog_core::api::disk_report::DiskReport;
-use trialog_core::log::DiskWaits;
+use trialog_log::DiskWaits;
 
 use super::Probes;
 use super::cluster::{Cluster, Problem};

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use trialog_client::Connection;
-use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
-use trialog_core::wire::{DescribeConfigsRequest, DescribeConfigsResponse};
 use trialog_transfer::restore::Suspension;
+use trialog_wire::wire::describe_configs_request::DescribeConfigsResource;
+use trialog_wire::wire::{DescribeConfigsRequest, DescribeConfigsResponse};
 
 use super::cluster::{Cluster, Problem, State};
 use super::{Probes, Responses};

@@ -1,10 +1,10 @@
 //! Names the memory budgets that keep connections waiting, and the limits that reject a client.
 
 use serde::Serialize;
+use trialog_base::config::limits::Limit;
+use trialog_base::config::memory::Budget;
+use trialog_base::config::replica_limit;
 use trialog_core::api::memory_report::{BudgetReport, LimitReport};
-use trialog_core::config::limits::Limit;
-use trialog_core::config::memory::Budget;
-use trialog_core::config::replica_limit;
 
 use super::Probes;
 use super::cluster::{Cluster, Problem};

@@ -27,6 +27,7 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, SystemTime};
 
+use trialog_base::balance::State;
 use trialog_client::balance::Settings;
 use trialog_client::offsets::epoch_ms;
 use trialog_client::{Client, Connection, Connector, Error, Software, membership};
@@ -37,11 +38,10 @@ use trialog_core::api::memory_report::{self, BudgetReport, LimitReport};
 use trialog_core::api::omission_report;
 use trialog_core::api::replica_report::{self, ConcernReport};
 use trialog_core::api::stray_report::{self, StrayReport};
-use trialog_core::balance::State;
-use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
-use trialog_core::wire::describe_log_dirs_response::DescribeLogDirsResult;
-use trialog_core::wire::metadata_response::MetadataResponseTopic;
-use trialog_core::wire::{
+use trialog_wire::wire::describe_configs_request::DescribeConfigsResource;
+use trialog_wire::wire::describe_log_dirs_response::DescribeLogDirsResult;
+use trialog_wire::wire::metadata_response::MetadataResponseTopic;
+use trialog_wire::wire::{
     ApiKey, DescribeClusterRequest, DescribeClusterResponse, DescribeConfigsRequest,
     DescribeLogDirsRequest, ErrorCode, MetadataRequest, MetadataResponse, Str,
     describe_quorum_response,

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use trialog_client::transactions::describe_producers;
 use trialog_client::{Connection, TopicPartition, by_topic, partitions_of};
-use trialog_core::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use trialog_core::wire::metadata_response::MetadataResponsePartition;
-use trialog_core::wire::{ErrorCode, ListOffsetsRequest, MetadataRequest, MetadataResponse};
+use trialog_wire::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use trialog_wire::wire::metadata_response::MetadataResponsePartition;
+use trialog_wire::wire::{ErrorCode, ListOffsetsRequest, MetadataRequest, MetadataResponse};
 
 use super::cluster::{Problem, address};
 use super::{Probes, Responses, TIMEOUT};

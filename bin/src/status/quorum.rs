@@ -1,8 +1,8 @@
 //! Reads the active controller's description of the metadata log.
 
 use trialog_client::Connection;
-use trialog_core::wire::describe_quorum_request::{PartitionData, TopicData};
-use trialog_core::wire::{ApiKey, DescribeQuorumRequest, ErrorCode, describe_quorum_response};
+use trialog_wire::wire::describe_quorum_request::{PartitionData, TopicData};
+use trialog_wire::wire::{ApiKey, DescribeQuorumRequest, ErrorCode, describe_quorum_response};
 
 /// Why the quorum is unknown.
 pub enum NoQuorum {

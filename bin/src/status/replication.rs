@@ -6,12 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::config::broker_key::MIN_INSYNC_REPLICAS;
-use trialog_core::config::log::Source;
-use trialog_core::config::replication::FACTOR;
-use trialog_core::metadata::Resource;
-use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
-use trialog_core::wire::{DescribeConfigsRequest, DescribeConfigsResponse};
+use trialog_base::config::broker_key::MIN_INSYNC_REPLICAS;
+use trialog_base::config::log::Source;
+use trialog_base::config::replication::FACTOR;
+use trialog_metadata::Resource;
+use trialog_wire::wire::describe_configs_request::DescribeConfigsResource;
+use trialog_wire::wire::{DescribeConfigsRequest, DescribeConfigsResponse};
 
 use super::cluster::{Cluster, NAMED_MAX, Problem, State};
 use super::{Probes, Responses};

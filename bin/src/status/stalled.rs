@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use trialog_client::{Connection, Connector};
-use trialog_core::wire::{DescribeClusterRequest, ErrorCode, MetadataResponse};
+use trialog_wire::wire::{DescribeClusterRequest, ErrorCode, MetadataResponse};
 
 use super::cluster::address;
 use super::quorum::NoQuorum;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use trialog_base::config::tiering::{METADATA_TOPIC, REBIND};
 use trialog_client::{Connection, Software, store_report};
-use trialog_core::config::tiering::{METADATA_TOPIC, REBIND};
-use trialog_core::remote::{Obstacle, StoreProblem, StoreReport};
-use trialog_core::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use trialog_core::wire::{ErrorCode, ListOffsetsRequest};
+use trialog_remote::{Obstacle, StoreProblem, StoreReport};
+use trialog_wire::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use trialog_wire::wire::{ErrorCode, ListOffsetsRequest};
 
 use super::cluster::{Cluster, Problem, address};
 use super::{PROBE_TIMEOUT, Probes, Responses};

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use trialog_client::transactions::{OpenTransaction, describe_producers, open_transactions};
 use trialog_client::{Client, Connection, Error, TopicPartition, partitions_of, view};
-use trialog_core::metadata::TRANSACTIONS_TOPIC;
-use trialog_core::wire::{DescribeTransactionsRequest, ErrorCode, ListTransactionsRequest, Str};
+use trialog_metadata::TRANSACTIONS_TOPIC;
+use trialog_wire::wire::{DescribeTransactionsRequest, ErrorCode, ListTransactionsRequest, Str};
 
 use super::cluster::{Problem, address};
 use super::view::{TRANSACTIONS, unchecked};
@@ -261,7 +261,7 @@ impl Blocking {
     pub fn describe(&self) -> Problem {
         let (topic, partition, offset) = (&self.topic, self.partition, self.start_offset);
         let effect = match topic.as_str() {
-            trialog_core::metadata::OFFSETS_TOPIC => {
+            trialog_metadata::OFFSETS_TOPIC => {
                 format!(
                     "keeps consumers from fetching the offsets that it wrote to {topic}-{partition}"
                 )

@@ -9,7 +9,7 @@ use serde::Serialize;
 use trialog_client::view::{self, Scope};
 use trialog_client::{Error, Software};
 use trialog_core::api::hidden_report::HiddenReport;
-use trialog_core::wire::{ApiKey, ErrorCode};
+use trialog_wire::wire::{ApiKey, ErrorCode};
 
 use super::cluster::{self, Cluster, Node, Problem};
 use super::{Probes, Responses, lacks_replica};

@@ -1,12 +1,12 @@
 //! `trialog acl`: lists, adds and removes ACLs.
 
 use serde::Serialize;
-use trialog_client::acls::{self, Acl};
-use trialog_core::acl::{
+use trialog_base::acl::{
     ALLOW, ANY, CLUSTER_NAME, DENY, LITERAL, MATCH, Operation, PREFIXED, ResourceType,
     client_address, is_valid_range, java_text,
 };
-use trialog_core::wire::Str;
+use trialog_client::acls::{self, Acl};
+use trialog_wire::wire::Str;
 
 use super::options::{Options, name};
 use crate::exit::{self, Failure};

@@ -10,13 +10,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use trialog_base::work::decoded::{Batch, Record};
 use trialog_client::fetcher::{FetchedBatch, Fetcher};
 use trialog_client::member::{Member, existing_partitions};
 use trialog_client::offsets::{self, Isolation, Position};
 use trialog_client::{Client, Offsets, TopicPartition, groups};
-use trialog_core::ids::Uuid;
-use trialog_core::wire::Str;
-use trialog_core::work::decoded::{Batch, Record};
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::Str;
 
 use super::options::{Options, name};
 use super::record_format::{self, Format};

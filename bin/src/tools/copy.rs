@@ -15,9 +15,9 @@ use serde_json::json;
 use trialog_client::offsets::{self, Isolation, Position};
 use trialog_client::producer::{Producer, key_hash};
 use trialog_client::{Client, Offsets, TopicPartition, partitions_of};
-use trialog_core::ids::Uuid;
-use trialog_core::wire::Str;
-use trialog_core::wire::batch::Compression;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::Str;
+use trialog_wire::wire::batch::Compression;
 
 use self::position::GroupPosition;
 use self::reader::{Chunk, Gaps};

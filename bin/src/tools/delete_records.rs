@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use serde::Serialize;
 use trialog_client::offsets::{self, Isolation, Position};
 use trialog_client::{Client, Offsets, TopicPartition, deletion};
-use trialog_core::wire::Str;
+use trialog_wire::wire::Str;
 
 use super::options::{Options, name};
 use super::topic::reject_internal;

@@ -12,7 +12,7 @@ use serde_json::json;
 use trialog_client::offsets::{self, EARLIEST, LATEST};
 use trialog_client::streams_groups::Thread;
 use trialog_client::{Client, Offsets, TopicPartition, groups};
-use trialog_core::wire::{ErrorCode, Str};
+use trialog_wire::wire::{ErrorCode, Str};
 
 use super::options::{Options, name};
 use crate::exit::Failure;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use trialog_client::{Client, Connector, Error};
-use trialog_core::wire::Str;
-use trialog_core::wire::reader::STRING_BYTES_MAX;
+use trialog_wire::wire::Str;
+use trialog_wire::wire::reader::STRING_BYTES_MAX;
 
 use self::properties::ClientProperties;
 use crate::dev;

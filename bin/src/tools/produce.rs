@@ -10,8 +10,8 @@ use bytes::Bytes;
 use serde_json::json;
 use trialog_client::producer::{Producer, size_estimate};
 use trialog_client::{admin, offsets};
-use trialog_core::wire::Str;
-use trialog_core::wire::batch::{Compression, RecordToWrite};
+use trialog_wire::wire::Str;
+use trialog_wire::wire::batch::{Compression, RecordToWrite};
 
 use super::options::{Options, name};
 use crate::exit::{self, Failure};

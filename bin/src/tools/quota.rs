@@ -5,9 +5,9 @@ use std::net::IpAddr;
 
 use serde::Serialize;
 use serde_json::Value;
+use trialog_base::config::units::bytes_per_second;
 use trialog_client::quotas::{self, Entity, Quotas};
-use trialog_core::config::units::bytes_per_second;
-use trialog_core::wire::Str;
+use trialog_wire::wire::Str;
 
 use super::options::{Options, name};
 use crate::exit::Failure;

@@ -6,9 +6,9 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use serde::Serialize;
 use serde_json::ser::{Formatter, Serializer};
+use trialog_base::escape;
+use trialog_base::work::decoded::Record;
 use trialog_client::TopicPartition;
-use trialog_core::escape;
-use trialog_core::work::decoded::Record;
 
 /// RFC 3339 cannot express the year 10000.
 const YEAR_10000_MS: i64 = 253_402_300_800_000;

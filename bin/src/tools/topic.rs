@@ -5,9 +5,9 @@ use trialog_client::admin::{self, Configs};
 use trialog_client::offsets::{self, EARLIEST, LATEST};
 use trialog_client::properties::Override;
 use trialog_client::{Client, partitions_of};
-use trialog_core::wire::Str;
-use trialog_core::wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use trialog_core::wire::metadata_response::MetadataResponseTopic;
+use trialog_wire::wire::Str;
+use trialog_wire::wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use trialog_wire::wire::metadata_response::MetadataResponseTopic;
 
 use super::options::{Options, name};
 use super::{copy, delete_records};

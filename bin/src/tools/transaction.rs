@@ -7,8 +7,8 @@ use serde_json::json;
 use trialog_client::offsets::epoch_ms;
 use trialog_client::transactions::{self, OPEN_STATES};
 use trialog_client::{Client, TopicPartition, view};
-use trialog_core::wire::Str;
-use trialog_core::wire::describe_transactions_response::TransactionState;
+use trialog_wire::wire::Str;
+use trialog_wire::wire::describe_transactions_response::TransactionState;
 
 use super::options::{Options, name};
 use crate::exit::{self, Failure};

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use serde::Serialize;
 use trialog_client::users::{self, Credential};
-use trialog_core::sasl::Mechanism;
-use trialog_core::sasl::scram::{Hash, ITERATIONS};
-use trialog_core::wire::Str;
+use trialog_sasl::Mechanism;
+use trialog_sasl::scram::{Hash, ITERATIONS};
+use trialog_wire::wire::Str;
 
 use super::options::{Options, name};
 use super::password;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use trialog_client::{Client, Offsets, TopicPartition, groups};
-use trialog_core::wire::Str;
+use trialog_wire::wire::Str;
 
 use super::arrivals::Arrivals;
 use super::per_second;

@@ -7,8 +7,8 @@ use std::time::Instant;
 use trialog_client::offsets::{self, LATEST};
 use trialog_client::{Client, Error, Offsets, Result, address, groups, partitions_of};
 use trialog_core::api::activity_report::{self, ActivityReport};
-use trialog_core::wire::list_groups_response::ListedGroup;
-use trialog_core::wire::{ApiKey, ErrorCode, Str};
+use trialog_wire::wire::list_groups_response::ListedGroup;
+use trialog_wire::wire::{ApiKey, ErrorCode, Str};
 
 use crate::lag::{self, Progress, Readable, Topics};
 use crate::output::{counted, some_of};

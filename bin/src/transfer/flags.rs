@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use trialog_client::properties::Override;
-use trialog_core::controller::check_topic_name;
+use trialog_controller::check_topic_name;
 use trialog_transfer::{Pattern, Placement, Selection};
 
 use crate::exit::Failure;

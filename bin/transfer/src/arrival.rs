@@ -1,7 +1,7 @@
 //! Whether a cluster counts the retention of records from their arrival, if their timestamps are older.
 
+use trialog_base::config::broker_key::TRIALOG_RETENTION_FROM_ARRIVAL;
 use trialog_client::{Client, configs};
-use trialog_core::config::broker_key::TRIALOG_RETENTION_FROM_ARRIVAL;
 
 /// False if the cluster does not show its properties, so that a caller assumes the earlier expiry.
 pub fn is_counted(client: &mut Client) -> bool {

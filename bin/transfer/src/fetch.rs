@@ -4,9 +4,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use trialog_client::{Client, Error, Result, TopicPartition};
-use trialog_core::wire::FetchRequest;
-use trialog_core::wire::batch::BatchHeader;
-use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
+use trialog_wire::wire::FetchRequest;
+use trialog_wire::wire::batch::BatchHeader;
+use trialog_wire::wire::fetch_request::{FetchPartition, FetchTopic};
 
 /// The batch at or after `offset`, which must be below the high watermark. Does not retry.
 pub fn batch_at(client: &mut Client, partition: &TopicPartition, offset: i64) -> Result<Bytes> {

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_client::configs::{self, Operation};
 use trialog_client::{Client, Error, Result, TopicPartition, by_topic, groups, share_groups};
-use trialog_core::metadata::OFFSETS_TOPIC;
-use trialog_core::wire::offset_commit_request::{
+use trialog_metadata::OFFSETS_TOPIC;
+use trialog_transfer_core::groups::{Commit, Group, Groups, Kind, Metadata};
+use trialog_wire::wire::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use trialog_core::wire::{ApiKey, ErrorCode, OffsetCommitRequest, OffsetFetchRequest, Str};
-use trialog_transfer_core::groups::{Commit, Group, Groups, Kind, Metadata};
+use trialog_wire::wire::{ApiKey, ErrorCode, OffsetCommitRequest, OffsetFetchRequest, Str};
 
 use crate::Selection;
 

@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use trialog_client::offsets::{self, EARLIEST, LATEST};
 use trialog_client::{Client, Connection, Error, Result, TopicPartition, by_topic};
-use trialog_core::ids::Uuid;
-use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
-use trialog_core::wire::fetch_response::PartitionData;
-use trialog_core::wire::{ApiKey, ErrorCode, FetchRequest, Str};
 use trialog_transfer_core::io::{Fetch, Fetched, Leader, Response};
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::fetch_request::{FetchPartition, FetchTopic};
+use trialog_wire::wire::fetch_response::PartitionData;
+use trialog_wire::wire::{ApiKey, ErrorCode, FetchRequest, Str};
 
 use crate::lanes::Lanes;
 use crate::router::Router;

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use trialog_client::{Client, Error, Result, TopicPartition, address};
-use trialog_core::ids::Uuid;
-use trialog_core::wire::{MetadataResponse, Str};
 use trialog_transfer_core::io::Leader;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::{MetadataResponse, Str};
 
 use crate::lanes::Lanes;
 

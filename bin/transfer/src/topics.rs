@@ -1,14 +1,14 @@
 //! Describes the topics of a cluster.
 
+use trialog_base::config::log::Source;
+use trialog_base::config::tiering;
 use trialog_client::offsets::{self, Isolation, Position};
 use trialog_client::{Client, Error, Offsets, Result, TopicPartition, view};
-use trialog_core::config::log::Source;
-use trialog_core::config::tiering;
-use trialog_core::metadata::Resource;
-use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
-use trialog_core::wire::describe_configs_response::DescribeConfigsResult;
-use trialog_core::wire::{DescribeConfigsRequest, ErrorCode, Str};
+use trialog_metadata::Resource;
 use trialog_transfer_core::topic::{ESSENTIAL, Listing, Topic};
+use trialog_wire::wire::describe_configs_request::DescribeConfigsResource;
+use trialog_wire::wire::describe_configs_response::DescribeConfigsResult;
+use trialog_wire::wire::{DescribeConfigsRequest, ErrorCode, Str};
 
 use crate::{client_error, core_error};
 

@@ -1,5 +1,5 @@
 //! Kafka's wire protocol ([`wire`]) and identifier types ([`ids`]). They are a separate package because the generated
-//! message types are slow to compile and rarely change. `trialog_core` re-exports both modules.
+//! message types are slow to compile and rarely change.
 #![forbid(unsafe_code)]
 
 pub mod ids;

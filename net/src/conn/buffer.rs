@@ -1,8 +1,8 @@
 //! The buffer into which a connection reads.
 
 use bytes::{BufMut, BytesMut};
-use trialog_core::wire::frame::{FrameDecoder, FrameError, LENGTH_BYTES};
-use trialog_core::work::Received;
+use trialog_base::work::Received;
+use trialog_wire::wire::frame::{FrameDecoder, FrameError, LENGTH_BYTES};
 
 use crate::frame_memory::FREE;
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use tokio::sync::OwnedSemaphorePermit;
-use trialog_core::ids::{ConnId, ListenerId};
-use trialog_core::io::{CloseReason, ConnectError, Token};
-use trialog_core::work::Received;
+use trialog_base::io::{CloseReason, ConnectError, Token};
+use trialog_base::work::Received;
+use trialog_wire::ids::{ConnId, ListenerId};
 
 use super::Socket;
 use crate::events::ConnectionWarning;

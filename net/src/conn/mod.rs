@@ -1,5 +1,5 @@
 //! One connection: a task that owns the socket, splits its input into frames and sends the core's output. It also
-//! [prepares](trialog_core::work::Received::prepare) Produce requests, while their bytes are in its core's cache.
+//! [prepares](trialog_base::work::Received::prepare) Produce requests, while their bytes are in its core's cache.
 
 mod buffer;
 mod halves;
@@ -23,8 +23,8 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc::{Sender, UnboundedReceiver};
 use tokio::sync::watch;
 use tokio::time::timeout;
-use trialog_core::ids::ConnId;
-use trialog_core::io::{CloseReason, Parts};
+use trialog_base::io::{CloseReason, Parts};
+use trialog_wire::ids::ConnId;
 
 #[cfg(not(madsim))]
 pub(crate) use self::halves::reset;

@@ -5,7 +5,7 @@ use std::io::{self, IoSlice};
 
 use bytes::{Buf, Bytes};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
-use trialog_core::io::Parts;
+use trialog_base::io::Parts;
 
 use crate::spill::{BLOCK_BYTES, Block, Spill};
 

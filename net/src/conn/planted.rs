@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use trialog_core::io::Parts;
-use trialog_core::wire::frame::{FrameDecoder, LENGTH_BYTES};
+use trialog_base::io::Parts;
+use trialog_wire::wire::frame::{FrameDecoder, LENGTH_BYTES};
 
 /// Two responses that wait together leave in the wrong order.
 pub static REORDER: AtomicBool = AtomicBool::new(false);

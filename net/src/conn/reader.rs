@@ -13,10 +13,10 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc::Sender;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::sleep_until;
-use trialog_core::ids::ConnId;
-use trialog_core::io::CloseReason;
-use trialog_core::wire::frame::FrameError;
-use trialog_core::work::Received;
+use trialog_base::io::CloseReason;
+use trialog_base::work::Received;
+use trialog_wire::ids::ConnId;
+use trialog_wire::wire::frame::FrameError;
 
 use super::buffer::FrameBuffer;
 use super::halves::Source;

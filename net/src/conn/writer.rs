@@ -8,8 +8,8 @@ use tokio::io::AsyncWrite;
 use tokio::sync::mpsc::{Sender, UnboundedReceiver};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
-use trialog_core::ids::ConnId;
-use trialog_core::io::{CloseReason, Parts};
+use trialog_base::io::{CloseReason, Parts};
+use trialog_wire::ids::ConnId;
 
 use super::message::{Control, Message};
 use super::outbox::{Outbox, SLICES_MAX, WriteError};

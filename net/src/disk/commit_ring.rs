@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use rustix::io::Errno;
-use trialog_core::io::DiskDone;
+use trialog_base::io::DiskDone;
 
 use super::Completion;
 use super::file_system::FileSystem;

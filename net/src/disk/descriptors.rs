@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock, Weak};
 
 use rustix::fs::{AtFlags, Dev, Mode, OFlags};
 use rustix::io::{Errno, retry_on_intr};
-use trialog_core::io::Name;
+use trialog_base::io::Name;
 
 use crate::id_map::IdMap;
 use crate::platform;

@@ -7,7 +7,7 @@ use std::os::fd::OwnedFd;
 
 use bytes::Bytes;
 use rustix::io::{Errno, retry_on_intr};
-use trialog_core::io::DIRECT_ALIGNMENT;
+use trialog_base::io::DIRECT_ALIGNMENT;
 
 use super::descriptors::Handle;
 

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::{AtFlags, Mode, Timespec, Timestamps};
 use rustix::io::{Errno, retry_on_intr};
-use trialog_core::ids::{DirId, FileId};
-use trialog_core::io::{DiskDone, Entry, Name, Token};
-use trialog_core::time::WallMs;
+use trialog_base::io::{DiskDone, Entry, Name, Token};
+use trialog_base::time::WallMs;
+use trialog_wire::ids::{DirId, FileId};
 
 use super::descriptors::{DIRECTORY, FILE, Handle, NEW};
 use super::dirty_pages::DirtyPages;

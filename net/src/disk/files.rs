@@ -11,8 +11,8 @@ use std::task::{Context, Poll};
 
 use rustix::fs::Dev;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
-use trialog_core::ids::{DirId, FileId};
-use trialog_core::io::{DiskDone, DiskError, DiskOp};
+use trialog_base::io::{DiskDone, DiskError, DiskOp};
+use trialog_wire::ids::{DirId, FileId};
 
 use super::descriptors::Handle;
 use super::entries::{Action, EntryTask};

@@ -6,11 +6,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
-use trialog_core::ids::DirId;
-use trialog_core::io::LogDirBoot;
-use trialog_core::log::format::journal_link::{self, JournalLink};
-use trialog_core::log::format::names::METADATA_LOG;
-use trialog_core::quorum::state_file;
+use trialog_base::io::LogDirBoot;
+use trialog_log::format::journal_link::{self, JournalLink};
+use trialog_log::format::names::METADATA_LOG;
+use trialog_quorum::state_file;
+use trialog_wire::ids::DirId;
 
 /// FAT rounds modification times down to this, but not birth times.
 const TIME_GRANULARITY_MAX: Duration = Duration::from_secs(2);

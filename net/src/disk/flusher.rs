@@ -12,7 +12,7 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
-use trialog_core::io::DiskPriority;
+use trialog_base::io::DiskPriority;
 
 use super::dirty_pages::Extent;
 use super::scheduler::{Direction, OPERATION_BYTES, Scheduler};

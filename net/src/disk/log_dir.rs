@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::task::Context;
 
-use trialog_core::io::DiskPriority::{self, Background, Bulk, Bypass, Commit, Metadata, Writeback};
+use trialog_base::io::DiskPriority::{self, Background, Bulk, Bypass, Commit, Metadata, Writeback};
 
 use super::Completion;
 use super::commit_ring::CommitRing;

@@ -1,11 +1,11 @@
 //! Carries out [`DiskOp`]s.
 //!
 //! [`files::FileDisk`] is the operating system's. The conformance suite of the simulated disk
-//! holds it to the contract of [`trialog_core::io`]: `tests/tests/storage/conformance.rs`.
+//! holds it to the contract of [`trialog_base::io`]: `tests/tests/storage/conformance.rs`.
 
 use std::task::{Context, Poll};
 
-use trialog_core::io::{DiskDone, DiskError, DiskOp, DiskPriority, Token};
+use trialog_base::io::{DiskDone, DiskError, DiskOp, DiskPriority, Token};
 
 pub use engine::Backend;
 pub use lock::await_earlier_writes;

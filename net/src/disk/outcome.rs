@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use rustix::io::Errno;
 use tokio::sync::mpsc::UnboundedSender;
-use trialog_core::ids::{DirId, FileId};
-use trialog_core::io::{DiskDone, DiskError, Token};
+use trialog_base::io::{DiskDone, DiskError, Token};
+use trialog_wire::ids::{DirId, FileId};
 
 use super::descriptors::Handle;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rustix::io::Errno;
-use trialog_core::io::{DiskDone, DiskPriority, Token};
+use trialog_base::io::{DiskDone, DiskPriority, Token};
 
 use super::descriptors::Handle;
 use super::direct_reads::read_direct;

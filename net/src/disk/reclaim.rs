@@ -9,8 +9,8 @@ use std::time::Instant;
 
 use rustix::fs::{AtFlags, FileType};
 use rustix::io::{Errno, retry_on_intr};
-use trialog_core::io::{DiskPriority, Name};
-use trialog_core::log::format::names::RESERVE;
+use trialog_base::io::{DiskPriority, Name};
+use trialog_log::format::names::RESERVE;
 
 use super::descriptors::{FILE, Handle};
 use super::scheduler::{Direction, Scheduler};

@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use trialog_core::io::DiskPriority;
+use trialog_base::io::DiskPriority;
+use trialog_base::time::Instant;
 use trialog_core::mutant::Mutants;
-pub(super) use trialog_core::scheduler::Direction;
-use trialog_core::scheduler::{self as policy, Transfer, Wait};
-use trialog_core::time::Instant;
+pub(super) use trialog_scheduler::Direction;
+use trialog_scheduler::{self as policy, Transfer, Wait};
 
 use crate::pool::lock;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use rustix::fs::{AtFlags, FileType, OFlags};
 use rustix::io::Errno;
-use trialog_core::io::Name;
+use trialog_base::io::Name;
 
 use super::descriptors::Handle;
 

@@ -7,7 +7,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use rustix::io::{Errno, retry_on_intr};
-use trialog_core::io::{DIRECT_ALIGNMENT, DiskDone};
+use trialog_base::io::{DIRECT_ALIGNMENT, DiskDone};
 
 use super::descriptors::Handle;
 use super::file_system::FileSystem;

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use rustix::io::Errno;
-use trialog_core::io::{DiskDone, DiskPriority, Token};
+use trialog_base::io::{DiskDone, DiskPriority, Token};
 
 use super::descriptors::Handle;
 use super::dirty_pages::DirtyPages;

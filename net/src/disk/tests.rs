@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rustix::fs::{Mode, OFlags};
-use trialog_core::ids::{DirId, FileId};
-use trialog_core::io::{Component, DiskDone, DiskError, DiskOp, DiskPriority, Name, Parts, Token};
+use trialog_base::io::{Component, DiskDone, DiskError, DiskOp, DiskPriority, Name, Parts, Token};
+use trialog_wire::ids::{DirId, FileId};
 
 use super::files::{FileDisk, OpenError};
 use super::{Backend, Completion, Disk, DiskOptions};

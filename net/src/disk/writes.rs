@@ -7,7 +7,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use rustix::io::Errno;
-use trialog_core::io::{DiskDone, Parts, Token};
+use trialog_base::io::{DiskDone, Parts, Token};
 
 use super::descriptors::Handle;
 use super::dirty_pages::DirtyPages;

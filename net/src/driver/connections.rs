@@ -6,9 +6,9 @@ use std::sync::Arc;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use trialog_core::ids::ConnId;
-use trialog_core::io::{FRAME_LIMIT_UNTRUSTED, Parts};
-use trialog_core::work::Received;
+use trialog_base::io::{FRAME_LIMIT_UNTRUSTED, Parts};
+use trialog_base::work::Received;
+use trialog_wire::ids::ConnId;
 
 use crate::conn::Control;
 use crate::frame_memory::Reservation;

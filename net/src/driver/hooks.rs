@@ -4,10 +4,10 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
-use trialog_core::event::Event;
-use trialog_core::io::{DiskOp, DiskPriority, Effect, Effects, Input, Token, Wake};
+use trialog_base::event::Event;
+use trialog_base::io::{DiskOp, DiskPriority, Effect, Effects, Input, Token, Wake};
+use trialog_base::time::{self, Now};
 use trialog_core::node::Node;
-use trialog_core::time::{self, Now};
 
 use crate::events::ConnectionWarning;
 
@@ -96,7 +96,7 @@ impl<M> Hooks<M> {
             witness.input(now, input);
         }
         if let (Some(observer), Input::Disk { token, result }) = (&mut self.observer, input)
-            && matches!(result, Ok(trialog_core::io::DiskDone::Synced) | Err(_))
+            && matches!(result, Ok(trialog_base::io::DiskDone::Synced) | Err(_))
             && let Some(issued) = syncs.remove(token)
         {
             observer.synced(Duration::from_nanos(now.mono.0 - issued.0));

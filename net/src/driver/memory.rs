@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use trialog_core::config::memory::BudgetUsage;
-use trialog_core::io::Input;
+use trialog_base::config::memory::BudgetUsage;
+use trialog_base::io::Input;
 
 use super::Machine;
 use crate::clock::Clock;

@@ -27,10 +27,10 @@ use tokio::sync::mpsc::{self, Receiver};
 use tokio::sync::watch;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout};
+use trialog_base::io::{CloseReason, Component, Effect, Effects, Halt, Input, Token};
+use trialog_base::work::Job;
 use trialog_core::api::connection_quotas::is_from_replica_fetcher;
-use trialog_core::ids::{ConnId, ListenerId};
-use trialog_core::io::{CloseReason, Component, Effect, Effects, Halt, Input, Token};
-use trialog_core::work::Job;
+use trialog_wire::ids::{ConnId, ListenerId};
 
 use self::alarm::Alarm;
 use self::connections::{Connections, Queued};

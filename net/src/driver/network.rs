@@ -9,8 +9,8 @@ use tokio::sync::mpsc::{Sender, UnboundedReceiver};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
-use trialog_core::ids::{ConnId, ListenerId};
-use trialog_core::io::{Component, Parts, Token};
+use trialog_base::io::{Component, Parts, Token};
+use trialog_wire::ids::{ConnId, ListenerId};
 
 use crate::admission::ACCEPTED_MAX;
 use crate::conn::{self, Control, FirstBuffer, Message, ReceiveBuffers, Share, Socket, Task};

@@ -41,7 +41,7 @@ pub(super) fn start(runtime: &Handle, inbox: Sender<Message>) -> Sender<Message>
 
 #[cfg(all(test, not(madsim)))]
 mod tests {
-    use trialog_core::ids::ConnId;
+    use trialog_wire::ids::ConnId;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
-use trialog_core::time::Instant;
+use trialog_base::time::Instant;
 
 /// Reading the CPU clock is a system call, so only one step in this many is timed. A prime avoids the rhythm of a workload.
 const SAMPLE_INTERVAL: u32 = 101;

@@ -6,8 +6,8 @@ use crate::admission::ACCEPTED_MAX;
 use std::sync::Arc;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc::Sender;
-use trialog_core::io::Wake;
-use trialog_core::time::{self, Now};
+use trialog_base::io::Wake;
+use trialog_base::time::{self, Now};
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};

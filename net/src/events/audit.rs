@@ -6,12 +6,12 @@
 use std::fmt::Display;
 
 use tokio::time::Instant;
-use trialog_core::acl::{self, Acl, Operation, ResourceType};
-use trialog_core::config::replication::LOWERED_MIN_ISR;
-use trialog_core::config::topic_key::MIN_INSYNC_REPLICAS;
-use trialog_core::event::{AdminChange, AuditEvent, Level, OffsetReset, Requester};
-use trialog_core::sasl::url::HIDDEN;
-use trialog_core::wire::{F64Bits, Str};
+use trialog_base::acl::{self, Acl, Operation, ResourceType};
+use trialog_base::config::replication::LOWERED_MIN_ISR;
+use trialog_base::config::topic_key::MIN_INSYNC_REPLICAS;
+use trialog_base::event::{AdminChange, AuditEvent, Level, OffsetReset, Requester};
+use trialog_sasl::url::HIDDEN;
+use trialog_wire::wire::{F64Bits, Str};
 
 use super::limiter::{Limiter, Quota};
 use super::shorten;

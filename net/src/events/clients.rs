@@ -1,7 +1,7 @@
 //! Log lines that name a busy or throttled client.
 
 use tokio::time::Instant;
-use trialog_core::event::{ClientEvent, ClientLoad, Level};
+use trialog_base::event::{ClientEvent, ClientLoad, Level};
 
 use super::limiter::{Limiter, Quota};
 use super::shorten;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::Instant;
-use trialog_core::event::{BrokerState, ClusterEvent, Level, PeerFailure};
-use trialog_core::ids::NodeId;
+use trialog_base::event::{BrokerState, ClusterEvent, Level, PeerFailure};
+use trialog_wire::ids::NodeId;
 
 use super::CHANGES;
 use super::limiter::Limiter;

@@ -1,7 +1,7 @@
 //! Log lines about deleted topics, replicas and records. Every `end` is exclusive.
 
 use tokio::time::Instant;
-use trialog_core::event::{DeletionEvent, DeletionReason, Level};
+use trialog_base::event::{DeletionEvent, DeletionReason, Level};
 
 use super::CHANGES;
 use super::limiter::Limiter;

@@ -5,7 +5,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::time::Duration;
 
 use tokio::time::Instant;
-use trialog_core::event::Level;
+use trialog_base::event::Level;
 
 const WINDOW: Duration = Duration::from_secs(10);
 

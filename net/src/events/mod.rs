@@ -34,11 +34,11 @@ use cluster::ClusterLog;
 use limiter::{Limiter, Quota};
 use tokio::time::Instant;
 use tracing::{debug, error, info, trace, warn};
-use trialog_core::event::{
+use trialog_base::event::{
     CleanerEvent, Event, EvictionReason, GroupEvent, Level, LoginEvent, ShareEvent, StorageEvent,
 };
-use trialog_core::ids::ConnId;
-use trialog_core::io::CloseWhy;
+use trialog_base::io::CloseWhy;
+use trialog_wire::ids::ConnId;
 
 /// For changes of partitions, groups and nodes.
 const CHANGES: Quota = Quota {

@@ -19,7 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep_until};
 use trialog_core::api::connection_quotas::is_from_replica_fetcher;
-use trialog_core::wire::ApiKey;
+use trialog_wire::wire::ApiKey;
 
 use super::ledger::{Demand, Grant, Part, Rank};
 use super::pool::{Pool, Reservation};

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::task::{Poll, Waker};
 
 use tokio::time::Instant;
-use trialog_core::reservations::Reservations;
+use trialog_base::reservations::Reservations;
 
 /// Identifies a frame. Older frames have lower ones.
 pub(super) type Ticket = u64;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::FutureExt;
-use trialog_core::wire::{FetchRequest, request_frame};
+use trialog_wire::wire::{FetchRequest, request_frame};
 
 use super::*;
 

@@ -13,14 +13,14 @@ use std::time::Duration;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
-use trialog_core::config::Config;
-use trialog_core::config::limits::Limit;
-use trialog_core::config::quotas::QuotaKind;
-use trialog_core::event::{EvictionReason, FailoverReason, FailoverRole};
+use trialog_base::config::Config;
+use trialog_base::config::limits::Limit;
+use trialog_base::config::quotas::QuotaKind;
+use trialog_base::event::{EvictionReason, FailoverReason, FailoverRole};
 use trialog_core::node::gauges::{
     DirectoryGauges, Gauges, LeaderGauges, OffsetGauges, ReplicaGauges,
 };
-use trialog_core::wire::Str;
+use trialog_wire::wire::Str;
 
 use super::counters::{Counters, RequestCounters, TopicCounters};
 use super::encoder::Label::{Number, Text};

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use trialog_core::acl::ResourceType;
-use trialog_core::config::quotas::QuotaKind;
-use trialog_core::event::{
+use trialog_base::acl::ResourceType;
+use trialog_base::config::quotas::QuotaKind;
+use trialog_base::event::{
     CleanerEvent, ClusterEvent, CompletedRequest, DeletionEvent, Delivery, Event, EvictionReason,
     FailoverReason, FailoverRole, Flow, GroupEvent, LoginEvent, RebalanceReason, ShareEvent,
     StorageEvent,
 };
-use trialog_core::partition::throttle::Side;
-use trialog_core::wire::{ApiKey, ErrorCode, Str};
+use trialog_partition::throttle::Side;
+use trialog_wire::wire::{ApiKey, ErrorCode, Str};
 
 use crate::driver::Observer;
 use crate::events::ConnectionWarning;

@@ -7,7 +7,7 @@ use prometheus_client::encoding::{
     MetricEncoder, NoLabelSet,
 };
 use prometheus_client::metrics::MetricType;
-use trialog_core::escape::is_invisible;
+use trialog_base::escape::is_invisible;
 
 use super::counters::Histogram;
 

@@ -13,7 +13,7 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 
-use trialog_core::config::Config;
+use trialog_base::config::Config;
 use trialog_core::node::Node;
 
 use crate::driver::Hooks;

@@ -9,11 +9,11 @@ use prometheus_client::encoding::text;
 use prometheus_client::registry::Registry;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::time::{Instant, sleep};
-use trialog_core::config::Config;
-use trialog_core::io::{Input, OffsetQuery};
+use trialog_base::config::Config;
+use trialog_base::io::{Input, OffsetQuery};
 use trialog_core::node::Node;
 use trialog_core::node::gauges::{Gauges, Scan, StuckGroups};
-use trialog_core::wire::Str;
+use trialog_wire::wire::Str;
 
 use super::catalog::Snapshot;
 use super::counters::SharedCounters;

@@ -2,8 +2,8 @@
 
 use std::task::{Context, Poll};
 
-use trialog_core::io::{Input, Token};
-use trialog_core::object::ObjectRequest;
+use trialog_base::io::{Input, Token};
+use trialog_base::object::ObjectRequest;
 
 /// No store.
 #[derive(Default)]

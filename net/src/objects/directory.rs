@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use trialog_core::config::tiering::METADATA_TOPIC;
-use trialog_core::object::{ObjectDone, ObjectError, ObjectOp};
-use trialog_core::wire::Parts;
+use trialog_base::config::tiering::METADATA_TOPIC;
+use trialog_base::object::{ObjectDone, ObjectError, ObjectOp};
+use trialog_wire::wire::Parts;
 
 use super::failure::Failure;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use trialog_core::object::ObjectError;
+use trialog_base::object::ObjectError;
 
 /// An operation's cause is logged once in this time.
 const WINDOW: Duration = Duration::from_secs(60);

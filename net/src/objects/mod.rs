@@ -12,9 +12,9 @@ use std::task::{Context, Poll};
 use object_store::path::Path;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use trialog_core::config::Config;
-use trialog_core::io::{Input, Token};
-use trialog_core::object::{ObjectDone, ObjectOp, ObjectRequest};
+use trialog_base::config::Config;
+use trialog_base::io::{Input, Token};
+use trialog_base::object::{ObjectDone, ObjectOp, ObjectRequest};
 
 use cloud::Cloud;
 pub use cloud::Service;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use rustix::io::Errno;
-use trialog_core::io::{DIRECT_ALIGNMENT, Parts};
+use trialog_base::io::{DIRECT_ALIGNMENT, Parts};
 
 /// The writes that a ring can have in flight.
 pub(crate) const WRITES_MAX: usize = 16;

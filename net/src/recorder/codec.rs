@@ -6,23 +6,23 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_core::balance::{Move, Obstacle, Reason, Waiting};
-use trialog_core::config::memory::{Budget, BudgetUsage};
-use trialog_core::ids::{ConnId, DirId, LeaderEpoch, ListenerId, Offset, ProducerId, Uuid};
-use trialog_core::io::{
+use trialog_base::balance::{Move, Obstacle, Reason, Waiting};
+use trialog_base::config::memory::{Budget, BudgetUsage};
+use trialog_base::io::{
     Boot, CloseReason, Component, ConnectError, DiskDone, DiskError, Entry, Input, JournalDirBoot,
     ListenerBoot, LogDirBoot, Name, OffsetQuery, OffsetTarget, Token,
 };
-use trialog_core::object::{ObjectDone, ObjectError};
-use trialog_core::sasl::{Outcome, Secret};
-use trialog_core::time::{Instant, WallMs};
-use trialog_core::wire::batch::BatchHeader;
-use trialog_core::work::clean::{Cleaned, InvalidBatch, KeyMap, Mapped, Matched, MissingRecords};
-use trialog_core::work::placement::healing::Plan;
-use trialog_core::work::{
+use trialog_base::object::{ObjectDone, ObjectError};
+use trialog_base::time::{Instant, WallMs};
+use trialog_base::work::clean::{Cleaned, InvalidBatch, KeyMap, Mapped, Matched, MissingRecords};
+use trialog_base::work::placement::healing::Plan;
+use trialog_base::work::{
     BatchSpan, EndMarker, JobResult, PreparedProduce, RecordsFault, RecordsFaultKind,
     RecordsSummary, ScanRest, Scanned, ScannedBatch, UnpackedBatch, UnpackedRecord, ValidBatch,
 };
+use trialog_sasl::{Outcome, Secret};
+use trialog_wire::ids::{ConnId, DirId, LeaderEpoch, ListenerId, Offset, ProducerId, Uuid};
+use trialog_wire::wire::batch::BatchHeader;
 
 use super::Origin;
 use super::digest::Digest;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use trialog_core::io::{DiskDone, Input};
+use trialog_base::io::{DiskDone, Input};
 
 use super::codec::Writer;
 use super::redact::{Fragment, Source};

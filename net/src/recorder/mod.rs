@@ -21,9 +21,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use trialog_core::io::{Boot, Effect, Input};
-use trialog_core::sasl::url::HIDDEN;
-use trialog_core::time::{Instant, Now};
+use trialog_base::io::{Boot, Effect, Input};
+use trialog_base::time::{Instant, Now};
+use trialog_sasl::url::HIDDEN;
 
 use crate::background_writer::BackgroundWriter;
 use crate::driver::Witness;

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use trialog_core::io::{CloseWhy, DiskOp, Effect, Halt, Name, Token};
-use trialog_core::work::Job;
+use trialog_base::io::{CloseWhy, DiskOp, Effect, Halt, Name, Token};
+use trialog_base::work::Job;
 
 use super::codec::{Item, Reader, Torn, Writer};
 use super::digest::Digest;

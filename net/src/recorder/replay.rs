@@ -3,9 +3,9 @@
 use std::fmt;
 use std::io::{self, Read};
 
-use trialog_core::config::ConfigErrors;
-use trialog_core::io::{Effect, Effects, Input};
-use trialog_core::time::Now;
+use trialog_base::config::ConfigErrors;
+use trialog_base::io::{Effect, Effects, Input};
+use trialog_base::time::Now;
 
 use crate::driver::Machine;
 

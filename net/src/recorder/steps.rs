@@ -1,6 +1,6 @@
 //! The moment of a step: what the clocks show, as the difference from the step before.
 
-use trialog_core::time::{Instant, Now, WallMs};
+use trialog_base::time::{Instant, Now, WallMs};
 
 use super::codec::{Item, Reader, Torn, Writer};
 

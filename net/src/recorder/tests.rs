@@ -5,22 +5,22 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 
-use trialog_core::ids::{ConnId, DirId, FileId, LeaderEpoch, ListenerId, Offset};
-use trialog_core::io::{
+use trialog_base::io::{
     Boot, CloseReason, Component, ConnectError, DiskDone, DiskError, DiskOp, Effect, Effects,
     Entry, Halt, Input, ListenerBoot, LogDirBoot, Name, Parts, Token, Wake,
 };
-use trialog_core::time::{Instant, Now, WallMs};
-use trialog_core::wire::batch::{self, BatchHeader, BatchOptions, RecordToWrite};
-use trialog_core::wire::{
+use trialog_base::time::{Instant, Now, WallMs};
+use trialog_base::work::{
+    self, EndMarker, Job, JobResult, RecordsFault, RecordsFaultKind, ScanRest, Scanned,
+    ScannedBatch, ValidBatch, ValidateRules,
+};
+use trialog_wire::ids::{ConnId, DirId, FileId, LeaderEpoch, ListenerId, Offset};
+use trialog_wire::wire::batch::{self, BatchHeader, BatchOptions, RecordToWrite};
+use trialog_wire::wire::{
     ApiKey, FetchRequest, FetchResponse, Message, ProduceRequest, Reader, RequestHeader,
     fetch_response,
     produce_request::{PartitionProduceData, TopicProduceData},
     request_frame, response_frame,
-};
-use trialog_core::work::{
-    self, EndMarker, Job, JobResult, RecordsFault, RecordsFaultKind, ScanRest, Scanned,
-    ScannedBatch, ValidBatch, ValidateRules,
 };
 
 use super::codec::{self, Item, Writer};

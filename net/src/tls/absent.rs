@@ -3,8 +3,8 @@
 use std::io;
 
 use tokio::net::TcpStream;
-use trialog_core::config::Channel;
-use trialog_core::ids::ListenerId;
+use trialog_base::config::Channel;
+use trialog_wire::ids::ListenerId;
 
 use crate::conn::Task;
 use crate::events::ConnectionWarning;

@@ -9,10 +9,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tracing::{info, warn};
+use trialog_base::config::{Channel, Config};
 use trialog_core::api::connection_quotas::ListenerRole;
-use trialog_core::config::{Channel, Config};
-use trialog_core::ids::ListenerId;
 use trialog_tls::{Context, Failure, FailureKind, Listener, Reload};
+use trialog_wire::ids::ListenerId;
 
 use self::handshake_threads::HandshakeThreads;
 pub(crate) use self::stream::{Established, serve};

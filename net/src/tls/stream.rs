@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::time::timeout;
-use trialog_core::io::CloseReason;
+use trialog_base::io::CloseReason;
 use trialog_tls::Session;
 
 use super::{Endpoint, State, warning_for};

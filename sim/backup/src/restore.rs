@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_core::wire::batch::{self, BatchView};
-use trialog_core::work::decoded;
+use trialog_base::work::decoded;
 use trialog_sim_base::Invariant;
 use trialog_sim_harness::{Checked, require};
 use trialog_transfer_core::backup::{self, Choice, Hold};
@@ -13,6 +12,7 @@ use trialog_transfer_core::io::{Host, Result, Store, TopicPartition};
 use trialog_transfer_core::restore::{self, GroupOffsets, Options, Plan, Restored, Scope, Target};
 use trialog_transfer_core::topic::{Listing, Topic};
 use trialog_transfer_core::{Abort, Placement, Selection};
+use trialog_wire::wire::batch::{self, BatchView};
 
 use crate::actions::{Action, failed, survived};
 use crate::source::{NAMES, Record};

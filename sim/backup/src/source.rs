@@ -5,10 +5,6 @@ use std::fmt;
 use std::ops::Range;
 
 use bytes::Bytes;
-use trialog_core::ids::{LeaderEpoch, Offset, ProducerId, Uuid};
-use trialog_core::wire::batch::{
-    self, BatchHeader, BatchOptions, HEADER_LEN, NO_SEQUENCE, RecordToWrite,
-};
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::text::plain;
 use trialog_sim_harness::Detail;
@@ -18,6 +14,10 @@ use trialog_transfer_core::io::{
     Error, Fetch, Fetched, Host, Leader, Response, Result, TopicPartition,
 };
 use trialog_transfer_core::topic::{Listing, Topic, partition};
+use trialog_wire::ids::{LeaderEpoch, Offset, ProducerId, Uuid};
+use trialog_wire::wire::batch::{
+    self, BatchHeader, BatchOptions, HEADER_LEN, NO_SEQUENCE, RecordToWrite,
+};
 
 use crate::actions::Action;
 use crate::world::World;

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
-use trialog_core::ids::Uuid;
-use trialog_core::wire::Parts;
 use trialog_sim_harness::Detail;
 use trialog_transfer_core::backup::Repairer;
 use trialog_transfer_core::io::{
     Error, Fetch, Found, Host, Response, Result, Store, TopicPartition, Unusable,
 };
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::Parts;
 
 use crate::actions::Action;
 use crate::world::World;

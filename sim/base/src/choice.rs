@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::rng::{keyed, scale};
+use trialog_base::rng::{keyed, scale};
 
 /// The random stream of one fault, client, topic or property.
 #[derive(Clone, Debug)]

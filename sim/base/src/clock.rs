@@ -3,7 +3,7 @@
 //! Owns skew, drift and jumps, but not the simulation's time. The monotonic clock restarts at each boot and never goes back, but it may leap forward. The wall clock may
 //! jump either way, as when an operator sets it.
 
-use trialog_core::time::{Instant, Now, WallMs};
+use trialog_base::time::{Instant, Now, WallMs};
 
 /// One machine's view of time. All arithmetic is in integer nanoseconds, so that no platform rounds differently.
 #[derive(Clone, Debug, PartialEq, Eq)]

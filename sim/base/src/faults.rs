@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use trialog_core::collect::set_of;
+use trialog_base::collect::set_of;
 
 use crate::choice::Draws;
 use crate::serde_as_text;

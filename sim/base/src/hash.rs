@@ -4,12 +4,12 @@
 
 use std::fmt::{self, Write as _};
 
-use trialog_core::io::{
+use trialog_base::io::{
     CloseReason, CloseWhy, ConnectError, DiskDone, DiskError, DiskOp, Effect, Halt, Input, Parts,
     Token,
 };
-use trialog_core::wire::batch::{BatchHeader, HEADER_LEN};
-use trialog_core::work::{JobResult, Scanned};
+use trialog_base::work::{JobResult, Scanned};
+use trialog_wire::wire::batch::{BatchHeader, HEADER_LEN};
 
 use crate::net::MachineId;
 
@@ -475,7 +475,7 @@ impl fmt::Write for Sink<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use trialog_core::ids::ConnId;
+    use trialog_wire::ids::ConnId;
 
     #[test]
     fn order_and_content_matter() {

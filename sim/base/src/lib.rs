@@ -1,12 +1,13 @@
 //! The simulated hardware, and the terms that all packages of the simulator share.
 //!
-//! Disks, the network, clocks and processes are data here, and every random choice is keyed by a
+//! Disks, the network and clocks are data here, and every random choice is keyed by a
 //! seed. Nothing owns a file, a thread or a wall clock.
 #![forbid(unsafe_code)]
 
 pub mod choice;
 pub mod clock;
 pub mod damage;
+pub mod derived;
 pub mod difference;
 pub mod disk;
 pub mod faults;
@@ -15,7 +16,7 @@ pub mod hash;
 pub mod ids;
 mod invariant;
 pub mod limits;
-pub mod machine;
+pub mod medium;
 pub mod members;
 pub mod names;
 pub mod net;
@@ -26,8 +27,6 @@ mod subject;
 pub mod text;
 pub mod users;
 mod verdict;
-pub mod voter_set;
-mod wakeup_check;
 
 pub use invariant::{Invariant, Violation};
 pub use subject::Subject;
@@ -38,7 +37,7 @@ pub use verdict::Verdict;
 macro_rules! message {
     ($($path:ident)::+ { $($field:ident $(: $value:expr)?),* $(,)? }) => {{
         #[allow(clippy::needless_update)]
-        let message = trialog_core::wire::$($path)::+ { $($field $(: $value)?,)* ..Default::default() };
+        let message = trialog_wire::wire::$($path)::+ { $($field $(: $value)?,)* ..Default::default() };
         message
     }};
 }

@@ -2,8 +2,8 @@
 //!
 //! The properties come from Kafka's table, selected by the unit in their names. `LEFT_OUT` lists the exceptions and their reasons.
 
-use trialog_core::config::effective::is_effective;
-use trialog_core::config::table::{self, Kind, Property};
+use trialog_base::config::effective::is_effective;
+use trialog_base::config::table::{self, Kind, Property};
 
 /// The prefixes of properties that are not drawn here.
 const LEFT_OUT: [&str; 48] = [

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use trialog_core::wire::streams_group_describe_response::Assignment;
-use trialog_core::wire::{ConsumerProtocolAssignment, Message, Reader};
+use trialog_wire::wire::streams_group_describe_response::Assignment;
+use trialog_wire::wire::{ConsumerProtocolAssignment, Message, Reader};
 
 /// A member id with only the first characters of its random part. Other ids are unchanged.
 #[must_use]

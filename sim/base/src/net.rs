@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use trialog_core::ids::{ConnId, ListenerId};
-use trialog_core::io::{CloseReason, ConnectError, Parts, Token};
+use trialog_base::io::{CloseReason, ConnectError, Parts, Token};
+use trialog_wire::ids::{ConnId, ListenerId};
 
 use crate::choice::{Choices, Subsystem};
 use crate::clock::SECOND;

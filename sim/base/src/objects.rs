@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_core::object::{ObjectDone, ObjectError, ObjectOp, ObjectResult};
+use trialog_base::object::{ObjectDone, ObjectError, ObjectOp, ObjectResult};
 
 /// Which store a request reaches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

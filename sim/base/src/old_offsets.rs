@@ -6,8 +6,8 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use trialog_core::ids::{LeaderEpoch, Offset, ProducerId};
-use trialog_core::wire::batch::{BatchHeader, NO_SEQUENCE, NO_TIMESTAMP, header_and_body};
+use trialog_wire::ids::{LeaderEpoch, Offset, ProducerId};
+use trialog_wire::wire::batch::{BatchHeader, NO_SEQUENCE, NO_TIMESTAMP, header_and_body};
 
 use crate::choice::Draws;
 
@@ -43,7 +43,7 @@ pub fn empty_batches(offsets: Range<i64>) -> Bytes {
 
 #[cfg(test)]
 mod tests {
-    use trialog_core::wire::batch::batches;
+    use trialog_wire::wire::batch::batches;
 
     use super::*;
 

@@ -6,12 +6,12 @@
 use std::io::Read;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use trialog_core::ids::ProducerId;
-use trialog_core::wire::batch::{
+use trialog_base::work::codec;
+use trialog_wire::ids::ProducerId;
+use trialog_wire::wire::batch::{
     self, BatchHeader, BatchOptions, Compression, HEADER_LEN, RecordToWrite, encode_batch,
     header_and_body, varlong,
 };
-use trialog_core::work::codec;
 
 /// Identifies one record of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -151,7 +151,7 @@ fn has_empty_key(id: RecordId) -> bool {
 }
 
 fn bits_of(id: RecordId) -> u32 {
-    trialog_core::rng::keyed(0, 0, [id.producer.into(), id.nth.into()]) as u32
+    trialog_base::rng::keyed(0, 0, [id.producer.into(), id.nth.into()]) as u32
 }
 
 /// The header fields of an idempotent producer's batch.

@@ -1,6 +1,6 @@
 //! The subject of a violation: the client, topic, partition or group that the failure trace follows.
 
-use trialog_core::ids::ConnId;
+use trialog_wire::ids::ConnId;
 
 use crate::ids::{GroupNo, TopicNo, TopicPartition};
 use crate::net::ClientId;

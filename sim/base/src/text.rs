@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serializer};
 use serde_json::Value;
-use trialog_core::decision::{self, ToValue};
-use trialog_core::wire::batch::Compression;
+use trialog_base::decision::{self, ToValue};
+use trialog_wire::wire::batch::Compression;
 
 /// Reads a string, number or boolean as text.
 pub fn scalar<'de, D: Deserializer<'de>>(input: D) -> Result<String, D::Error> {
@@ -149,7 +149,7 @@ named_values!(
 /// Escapes control and invisible characters, so that a name can neither forge a line nor command a terminal.
 #[must_use]
 pub fn printable(text: String) -> String {
-    trialog_core::escape::line(&text).into_owned()
+    trialog_base::escape::line(&text).into_owned()
 }
 
 /// A number, a name, an error code, or a list or `Option` of those, for the message of a violation.
@@ -181,7 +181,7 @@ fn spell(value: &decision::Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use trialog_core::ids::Offset;
+    use trialog_wire::ids::Offset;
 
     use super::*;
 

@@ -1,10 +1,10 @@
 //! The users of a simulated cluster, and their credentials.
 
-use trialog_core::config::{Channel, Config};
-use trialog_core::metadata::scram_record;
-use trialog_core::sasl::Mechanism;
-use trialog_core::sasl::scram::ITERATIONS;
-use trialog_core::wire::UserScramCredentialRecord;
+use trialog_base::config::{Channel, Config};
+use trialog_metadata::scram_record;
+use trialog_sasl::Mechanism;
+use trialog_sasl::scram::ITERATIONS;
+use trialog_wire::wire::UserScramCredentialRecord;
 
 /// The user of all nodes.
 pub const NODE_USER: &str = "node";

@@ -5,13 +5,13 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use trialog_core::ids::{DirId, FileId};
-use trialog_core::io::{DiskDone, DiskError, DiskOp, Name, Parts};
+use trialog_base::io::{DiskDone, DiskError, DiskOp, Name, Parts};
 use trialog_sim_base::choice::Choices;
 use trialog_sim_base::disk::conformance::{
     BoundedDevice, CASES, Device, FULL_DISK_CASES, POWER_CASES, PoweredDevice,
 };
 use trialog_sim_base::disk::{Disk, FilePosition, PowerLoss};
+use trialog_wire::ids::{DirId, FileId};
 
 struct Simulated {
     disk: Disk,

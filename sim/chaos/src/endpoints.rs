@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use trialog_core::wire::{self, ApiKey, Request, RequestHeader, response_correlation_id};
+use trialog_wire::wire::{self, ApiKey, Request, RequestHeader, response_correlation_id};
 
 /// The state of one connection.
 #[derive(Debug, Default)]

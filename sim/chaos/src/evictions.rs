@@ -2,14 +2,14 @@
 
 use std::task::Poll;
 
-use trialog_core::coordinator::partition_for;
-use trialog_core::wire::leave_group_request::MemberIdentity;
-use trialog_core::wire::{
+use trialog_coordinator::partition_for;
+use trialog_sim_base::clock::SECOND;
+use trialog_sim_hosted::{Call, Hosted};
+use trialog_wire::wire::leave_group_request::MemberIdentity;
+use trialog_wire::wire::{
     ConsumerGroupHeartbeatRequest, ErrorCode, LeaveGroupRequest, Request,
     ShareGroupHeartbeatRequest, StreamsGroupHeartbeatRequest,
 };
-use trialog_sim_base::clock::SECOND;
-use trialog_sim_hosted::{Call, Hosted};
 
 use crate::history::{Member, Protocol};
 

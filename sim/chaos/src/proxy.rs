@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use trialog_core::ids::{ConnId, NodeId};
-use trialog_core::wire::{
+use trialog_sim_hosted::View;
+use trialog_wire::ids::{ConnId, NodeId};
+use trialog_wire::wire::{
     self, ApiKey, FrameDecoder, FrameError, Message, Reader, RequestHeader, response_correlation_id,
 };
-use trialog_sim_hosted::View;
 
 use crate::endpoints::Endpoints;
 use crate::history::{Action, ClientNo, Exchange, History, Pending, Process};

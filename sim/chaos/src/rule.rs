@@ -5,8 +5,8 @@ use std::fmt;
 use std::str::FromStr;
 
 use regex::bytes::{Captures, Regex};
-use trialog_core::wire::batch::RecordToWrite;
-use trialog_core::work::decoded::Record;
+use trialog_base::work::decoded::Record;
+use trialog_wire::wire::batch::RecordToWrite;
 
 /// Every record of the inputs, or every id of a list, must reach a sink.
 #[derive(Clone, Debug)]

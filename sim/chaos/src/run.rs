@@ -14,10 +14,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use trialog_core::ids::ConnId;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
-use trialog_sim_base::machine::Incarnation;
 use trialog_sim_hosted::{Hosted, Layout, Setup, Topic};
+use trialog_sim_machine::Incarnation;
+use trialog_wire::ids::ConnId;
 
 use crate::evictions::Evictions;
 use crate::faults::{

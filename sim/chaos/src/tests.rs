@@ -13,13 +13,13 @@ mod routes;
 mod scope;
 
 use bytes::Bytes;
-use trialog_core::ids::{NodeId, ProducerId};
-use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
-use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
-use trialog_core::wire::{self, ErrorCode, ProduceRequest};
 use trialog_sim_base::Verdict;
 use trialog_sim_base::clock::{EPOCH_MS, MILLISECOND, SECOND};
 use trialog_sim_hosted::{Layout, Topic};
+use trialog_wire::ids::{NodeId, ProducerId};
+use trialog_wire::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+use trialog_wire::wire::produce_request::{PartitionProduceData, TopicProduceData};
+use trialog_wire::wire::{self, ErrorCode, ProduceRequest};
 
 use crate::faults::{Kind, Selection, Target};
 use crate::plan::Plan;

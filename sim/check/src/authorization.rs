@@ -10,14 +10,14 @@ mod table;
 
 use std::fmt;
 
-use trialog_core::acl::Operation::{
+use trialog_base::acl::Operation::{
     self, All, Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs,
     IdempotentWrite, Read, TwoPhaseCommit, Write,
 };
-use trialog_core::acl::{ALLOW, Acl, Acls, CLUSTER_NAME, LITERAL, ResourceType};
-use trialog_core::metadata::Image;
-use trialog_core::wire::{ApiKey, Str};
+use trialog_base::acl::{ALLOW, Acl, Acls, CLUSTER_NAME, LITERAL, ResourceType};
+use trialog_metadata::Image;
 use trialog_sim_base::users::NODE_USER;
+use trialog_wire::wire::{ApiKey, Str};
 
 use crate::message::Value;
 use response::{Expected, Verdict};

@@ -3,25 +3,25 @@
 use std::ops::{Deref, DerefMut};
 
 use bytes::Bytes;
-use trialog_core::coordinator::TraceEvent;
-use trialog_core::group::Groups;
-use trialog_core::ids::ConnId;
-use trialog_core::io::{Effect, Input};
-use trialog_core::metadata::Image;
+use trialog_base::io::{Effect, Input};
+use trialog_coordinator::TraceEvent;
 use trialog_core::node::Node;
-use trialog_core::wire::{ApiKey, Parts, Reader, RequestHeader};
+use trialog_group::Groups;
+use trialog_metadata::Image;
 use trialog_sim_base::Subject;
 use trialog_sim_base::damage::Damage;
 use trialog_sim_base::disk::Disk;
-use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_check_cluster::{
     causes, cluster, commits, epoch_starts, expansions, fencing, protection, quorum, registrations,
     replicas, restarted_voters, synced_logs, voter_changes, witnesses,
 };
 use trialog_sim_check_coordinator::{groups::Coordinators, transactions::TransactionModel};
+use trialog_sim_machine::Machine;
 use trialog_sim_model::observation::{Check, Checks, NodeAudit, PeerRequest, Poll, Step};
 use trialog_sim_model::{Model, NodeView};
+use trialog_wire::ids::ConnId;
+use trialog_wire::wire::{ApiKey, Parts, Reader, RequestHeader};
 
 use crate::{
     compaction, configured, final_read, flushed, groups, log_properties, order, reads, responses,

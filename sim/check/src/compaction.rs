@@ -6,10 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use trialog_core::collect::set_of;
-use trialog_core::ids::LogId;
-use trialog_core::log::LogView;
-use trialog_core::wire::batch::{self, BatchView};
+use trialog_base::collect::set_of;
+use trialog_log::LogView;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::disk::Disk;
 use trialog_sim_base::ids::TopicPartition;
@@ -18,6 +16,8 @@ use trialog_sim_base::records::{self, Key, RecordId};
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::Check;
 use trialog_sim_model::{Log, Model, Names};
+use trialog_wire::ids::LogId;
+use trialog_wire::wire::batch::{self, BatchView};
 
 /// The checker of compacted replicas.
 #[derive(Clone, Debug, Default)]

@@ -5,15 +5,16 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::metadata::Resource;
-use trialog_core::wire::batch::BatchHeader;
+use trialog_metadata::Resource;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::SECOND;
+use trialog_sim_base::medium;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_model::ledger::Debtor;
 use trialog_sim_model::observation::{Check, NodeAudit};
 use trialog_sim_model::replicas::ReplicaId;
-use trialog_sim_model::{Model, NodeView, medium};
+use trialog_sim_model::{Model, NodeView};
+use trialog_wire::wire::batch::BatchHeader;
 
 const SEGMENT_BYTES: &str = "internal.segment.bytes";
 /// Within this time a partition applies its new configuration.

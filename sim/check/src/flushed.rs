@@ -3,15 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::{LeaderEpoch, LogId};
 use trialog_core::node::Node;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::MILLISECOND;
+use trialog_sim_base::medium::Cursor;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_model::ledger::Obligation;
-use trialog_sim_model::medium::Cursor;
 use trialog_sim_model::observation::{Check, NodeAudit};
 use trialog_sim_model::{Log, Model, NodeView};
+use trialog_wire::ids::{LeaderEpoch, LogId};
 
 /// The checker of delayed flushes.
 #[derive(Clone, Debug, Default)]

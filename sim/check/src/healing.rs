@@ -2,9 +2,9 @@
 
 use std::borrow::Cow;
 
-use trialog_core::balance::{Reason, Running, THROTTLE_MARK};
-use trialog_core::metadata::{Image, Resource};
-use trialog_sim_base::machine::Machine;
+use trialog_base::balance::{Reason, Running, THROTTLE_MARK};
+use trialog_metadata::{Image, Resource};
+use trialog_sim_machine::Machine;
 
 /// Whether the controller may move a partition with one replica, which then has a follower and
 /// changes its leader. A dead broker's only replica cannot move.

@@ -9,22 +9,22 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use trialog_core::config::table::{self, Value};
-use trialog_core::config::tiering::{self, Tiering};
-use trialog_core::config::{self, Config};
-use trialog_core::coordinator::TraceEvent;
-use trialog_core::group::Groups;
-use trialog_core::ids::{LogId, Offset, Uuid};
-use trialog_core::io::Effect;
-use trialog_core::log::LogConfig;
-use trialog_core::metadata::{Image, Resource};
+use trialog_base::config::table::{self, Value};
+use trialog_base::config::tiering::{self, Tiering};
+use trialog_base::config::{self, Config};
+use trialog_base::io::Effect;
+use trialog_base::work::TimestampType;
+use trialog_coordinator::TraceEvent;
 use trialog_core::node::Node;
-use trialog_core::work::TimestampType;
+use trialog_group::Groups;
+use trialog_log::LogConfig;
+use trialog_metadata::{Image, Resource};
 use trialog_sim_base::Invariant;
-use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_machine::Machine;
 use trialog_sim_model::Model;
 use trialog_sim_model::observation::{Check, NodeAudit, Step};
+use trialog_wire::ids::{LogId, Offset, Uuid};
 
 type Properties = BTreeMap<String, String>;
 

@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::LazyLock;
 
 use bytes::{BufMut, Bytes};
-use trialog_core::ids::Uuid;
-use trialog_core::wire::{ApiKey, ErrorCode, Str};
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::{ApiKey, ErrorCode, Str};
 
 #[allow(dead_code, reason = "the build script uses the rest")]
 #[path = "../../../core/wire/build/model.rs"]

@@ -1,8 +1,8 @@
 //! A log that has just moved to another log directory: a power loss now must leave an exact copy of the original.
 
-use trialog_core::log::LogView;
+use trialog_log::LogView;
 use trialog_sim_base::disk::Disk;
-use trialog_sim_model::medium;
+use trialog_sim_base::medium;
 
 /// Compares what is durable in the log's new directory with the original in `source`, which is not renamed yet.
 ///

@@ -6,16 +6,16 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_core::coordinator::Record;
-use trialog_core::group::Groups;
-use trialog_core::ids::{Offset, PartitionIndex};
-use trialog_core::metadata::OFFSETS_TOPIC;
+use trialog_base::work::{self, Job, JobResult};
+use trialog_coordinator::Record;
 use trialog_core::node::Node;
-use trialog_core::wire::{GroupRecordKey, GroupRecordValue, Reader, batch};
-use trialog_core::work::{self, Job, JobResult};
+use trialog_group::Groups;
+use trialog_metadata::OFFSETS_TOPIC;
 use trialog_sim_base::Subject;
 use trialog_sim_base::disk::Disk;
 use trialog_sim_model::Names;
+use trialog_wire::ids::{Offset, PartitionIndex};
+use trialog_wire::wire::{GroupRecordKey, GroupRecordValue, Reader, batch};
 
 /// Compares each active coordinator with the log of its partition, if all its records are written.
 ///

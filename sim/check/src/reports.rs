@@ -5,20 +5,20 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use trialog_core::ids::ConnId;
-use trialog_core::metadata::Image;
-use trialog_core::share::ShareKey;
-use trialog_core::wire::{RegisterBrokerRecord, Str};
+use trialog_metadata::Image;
+use trialog_share::ShareKey;
 use trialog_sim_base::ids::{Bounds, GroupNo, TopicNo, TopicPartition};
-use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::{ClientId, MachineId};
 use trialog_sim_base::records::RecordId;
 use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_check_coordinator::transactions::AbortedTransaction;
+use trialog_sim_machine::Machine;
 use trialog_sim_model::NodeView;
 use trialog_sim_model::coverage::Coverage;
 use trialog_sim_model::lookup::Lookup;
 use trialog_sim_model::observation::Check;
+use trialog_wire::ids::ConnId;
+use trialog_wire::wire::{RegisterBrokerRecord, Str};
 
 use crate::checker::Checker;
 use crate::compaction::Replica;

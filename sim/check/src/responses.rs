@@ -19,26 +19,26 @@ mod timeline;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use trialog_core::collect::set_of;
-use trialog_core::config::memory::Budget;
-use trialog_core::coordinator::TraceEvent;
-use trialog_core::group::Groups;
-use trialog_core::ids::{ConnId, Offset, Uuid};
-use trialog_core::io::{Effect, Input};
-use trialog_core::metadata::Image;
+use trialog_base::collect::set_of;
+use trialog_base::config::memory::Budget;
+use trialog_base::io::{Effect, Input};
+use trialog_coordinator::TraceEvent;
 use trialog_core::node::Node;
-use trialog_core::wire::{
-    AddPartitionsToTxnRequest, ApiKey, DeleteRecordsRequest, FetchRequest, InitProducerIdRequest,
-    ListOffsetsRequest, Parts, ProduceRequest, Reader, RequestHeader, ShareFetchRequest, Str,
-};
+use trialog_group::Groups;
+use trialog_metadata::Image;
+use trialog_sim_base::medium::{self, Cursor};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_model::ledger::Obligation;
-use trialog_sim_model::medium::{self, Cursor};
 use trialog_sim_model::observation::{Check, NodeAudit, PeerRequest, Step};
 use trialog_sim_model::replicas::{ReplicaChange, ReplicaId};
 use trialog_sim_model::traffic::{LENGTH, body, response_body};
 use trialog_sim_model::{Log, Model, NodeView, admin};
+use trialog_wire::ids::{ConnId, Offset, Uuid};
+use trialog_wire::wire::{
+    AddPartitionsToTxnRequest, ApiKey, DeleteRecordsRequest, FetchRequest, InitProducerIdRequest,
+    ListOffsetsRequest, Parts, ProduceRequest, Reader, RequestHeader, ShareFetchRequest, Str,
+};
 
 use crate::healing;
 use memory::{Content, NodeMemory, RequestMemory};

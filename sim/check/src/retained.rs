@@ -5,19 +5,20 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::coordinator::TraceEvent;
-use trialog_core::group::Groups;
-use trialog_core::ids::{DirId, Offset, PartitionIndex};
-use trialog_core::io::{DiskOp, Effect, Name};
-use trialog_core::metadata::Resource;
-use trialog_core::wire::batch::BatchHeader;
+use trialog_base::io::{DiskOp, Effect, Name};
+use trialog_coordinator::TraceEvent;
+use trialog_group::Groups;
+use trialog_metadata::Resource;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::is_days_ahead;
+use trialog_sim_base::medium;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_model::ledger::{Backlog, Debtor, Obligation};
 use trialog_sim_model::observation::{Check, Checks, NodeAudit, Step};
 use trialog_sim_model::replicas::ReplicaId;
-use trialog_sim_model::{Model, NodeView, medium};
+use trialog_sim_model::{Model, NodeView};
+use trialog_wire::ids::{DirId, Offset, PartitionIndex};
+use trialog_wire::wire::batch::BatchHeader;
 
 /// A cleaning pass opens a segment to map it and to clean it. A second pass may begin before the
 /// next retention check.

@@ -7,12 +7,12 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::coordinator::TraceEvent;
-use trialog_core::group::Groups;
-use trialog_core::io::Effect;
+use trialog_base::io::Effect;
+use trialog_coordinator::TraceEvent;
+use trialog_group::Groups;
 use trialog_sim_base::Invariant;
-use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_machine::Machine;
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::image::METADATA_LOG;
 use trialog_sim_model::observation::{Check, Step};

@@ -2,16 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::wire::batch::Compression;
+use trialog_sim_base::derived;
 use trialog_sim_base::ids::{Bounds, TopicPartition, next_of_name};
 use trialog_sim_base::records::{Polled, RecordId};
 use trialog_sim_base::{Invariant, Subject};
+use trialog_sim_model::NodeView;
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::lookup::{Lookup, Target};
 use trialog_sim_model::observation::{Checks, Poll};
 use trialog_sim_model::rollback::Cause;
 use trialog_sim_model::topics::TopicRules;
-use trialog_sim_model::{NodeView, derived};
+use trialog_wire::wire::batch::Compression;
 
 use super::*;
 

@@ -7,10 +7,10 @@ mod response;
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::Uuid;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::net::ToClient;
 use trialog_sim_base::records;
+use trialog_wire::ids::Uuid;
 
 use crate::session::{Profile, Session, SessionEvent};
 use crate::{Client, Cx};

@@ -8,14 +8,7 @@ mod responses;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use trialog_core::collect::{map_of, set_of};
-use trialog_core::ids::Uuid;
-use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
-use trialog_core::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use trialog_core::wire::offset_for_leader_epoch_request::{
-    OffsetForLeaderPartition, OffsetForLeaderTopic,
-};
-use trialog_core::wire::{ApiKey, FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest};
+use trialog_base::collect::{map_of, set_of};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::ids::{Bounds, TopicNo, TopicPartition, name_of};
@@ -24,6 +17,13 @@ use trialog_sim_base::net::ToClient;
 use trialog_sim_base::text::plain;
 use trialog_sim_check::Checker;
 use trialog_sim_model::lookup::Target;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
+use trialog_wire::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use trialog_wire::wire::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use trialog_wire::wire::{ApiKey, FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest};
 
 use crate::lookup::{self, Leaders};
 use crate::session::{Profile, Session, SessionEvent};

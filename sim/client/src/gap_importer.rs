@@ -6,17 +6,17 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use trialog_core::metadata::import;
-use trialog_core::wire::metadata_response::MetadataResponseTopic;
-use trialog_core::wire::{
-    ApiKey, DeleteRecordsRequest, ErrorCode, IncrementalAlterConfigsRequest, ProduceRequest, Str,
-};
+use trialog_metadata::import;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::message;
 use trialog_sim_base::net::ToClient;
 use trialog_sim_base::old_offsets::empty_batches;
 use trialog_sim_check::Checker;
+use trialog_wire::wire::metadata_response::MetadataResponseTopic;
+use trialog_wire::wire::{
+    ApiKey, DeleteRecordsRequest, ErrorCode, IncrementalAlterConfigsRequest, ProduceRequest, Str,
+};
 
 use crate::importer::{DELETE, SET, mark_request};
 use crate::lookup::{self, Partition, Reply, Routing};

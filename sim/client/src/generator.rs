@@ -4,15 +4,15 @@
 //! value at a bound of its type. A field with an unknown name gets its default or a small value.
 
 use bytes::Bytes;
-use trialog_core::acl::{Acl, CLUSTER_NAME};
-use trialog_core::ids::{ProducerId, Uuid};
-use trialog_core::metadata::Image;
-use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
-use trialog_core::wire::{ApiKey, Str};
+use trialog_base::acl::{Acl, CLUSTER_NAME};
+use trialog_metadata::Image;
 use trialog_sim_base::choice::Draws;
-use trialog_sim_base::machine::CLUSTER_ID;
 use trialog_sim_check::message::model::{Field, Type};
 use trialog_sim_check::message::{Schema, Value, width};
+use trialog_sim_machine::CLUSTER_ID;
+use trialog_wire::ids::{ProducerId, Uuid};
+use trialog_wire::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+use trialog_wire::wire::{ApiKey, Str};
 
 use crate::guest::{ID, NEW_TOPIC};
 
@@ -360,9 +360,9 @@ mod tests {
     use std::collections::BTreeMap;
 
     use trialog_core::node::api_table;
-    use trialog_core::wire::{self, Message, Reader, RequestHeader};
     use trialog_sim_base::message;
     use trialog_sim_check::authorization::{Case, Rights, row};
+    use trialog_wire::wire::{self, Message, Reader, RequestHeader};
 
     use super::*;
     use crate::guest::USERS;
@@ -402,7 +402,7 @@ mod tests {
                 [$((wire::messages::$message::NAME, (|reader, version| wire::messages::$message::decode(reader, version).is_ok()) as Decoder)),*]
             };
         }
-        let decoders = BTreeMap::from(trialog_core::for_each_message!(decoders));
+        let decoders = BTreeMap::from(trialog_wire::for_each_message!(decoders));
         for (schema, requests) in requests(&image()) {
             for request in requests {
                 let mut reader = Reader::new(schema.encode(&request));

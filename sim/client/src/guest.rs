@@ -5,15 +5,15 @@
 mod acls;
 
 use bytes::Bytes;
-use trialog_core::acl::Operation::{self, Alter, ClusterAction, Create, Describe, Read, Write};
-use trialog_core::acl::ResourceType::{Cluster, Group, Topic, TransactionalId};
-use trialog_core::acl::{ALLOW, CLUSTER_NAME};
-use trialog_core::ids::Uuid;
-use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
-use trialog_core::wire::{ApiKey, FetchRequest, Request, request_frame};
+use trialog_base::acl::Operation::{self, Alter, ClusterAction, Create, Describe, Read, Write};
+use trialog_base::acl::ResourceType::{Cluster, Group, Topic, TransactionalId};
+use trialog_base::acl::{ALLOW, CLUSTER_NAME};
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::message;
 use trialog_sim_check::authorization::{Condition, Right, User};
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+use trialog_wire::wire::{ApiKey, FetchRequest, Request, request_frame};
 
 pub use acls::{change_acls, create_base_acls};
 

@@ -9,13 +9,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use trialog_core::ids::{Offset, Uuid};
-use trialog_core::metadata::import;
-use trialog_core::wire::batch::{self, BatchHeader, Compression, HEADER_LEN, header_and_body};
-use trialog_core::wire::{
-    CreateTopicsRequest, ErrorCode, FetchRequest, IncrementalAlterConfigsRequest, MetadataRequest,
-    ProduceRequest, Str,
-};
+use trialog_metadata::import;
 use trialog_sim_base::clock::{EPOCH_MS, MILLISECOND, SECOND};
 use trialog_sim_base::net::{ClientId, ToClient};
 use trialog_sim_base::records::{self, Outgoing, ProducerSequence, RecordId};
@@ -23,6 +17,12 @@ use trialog_sim_base::text::Nanos;
 use trialog_sim_base::text::plain;
 use trialog_sim_base::{Invariant, message};
 use trialog_sim_check::Checker;
+use trialog_wire::ids::{Offset, Uuid};
+use trialog_wire::wire::batch::{self, BatchHeader, Compression, HEADER_LEN, header_and_body};
+use trialog_wire::wire::{
+    CreateTopicsRequest, ErrorCode, FetchRequest, IncrementalAlterConfigsRequest, MetadataRequest,
+    ProduceRequest, Str,
+};
 
 use crate::session::{Profile, Session, SessionEvent};
 use crate::{Client, Cx};

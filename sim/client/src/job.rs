@@ -11,17 +11,6 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use trialog_core::ids::Uuid;
-use trialog_core::wire::batch::Compression;
-use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
-use trialog_core::wire::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
-use trialog_core::wire::{
-    ConsumerGroupHeartbeatRequest, ErrorCode, FetchRequest, FindCoordinatorRequest,
-    InitProducerIdRequest, MetadataRequest, OffsetCommitRequest, ProduceRequest, Str,
-};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::ids::TopicPartition;
@@ -30,6 +19,17 @@ use trialog_sim_base::net::{ClientId, ToClient};
 use trialog_sim_base::records::{self, Outgoing, ProducerSequence};
 use trialog_sim_base::text::Nanos;
 use trialog_sim_check::Checker;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::batch::Compression;
+use trialog_wire::wire::fetch_request::{FetchPartition, FetchTopic};
+use trialog_wire::wire::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use trialog_wire::wire::produce_request::{PartitionProduceData, TopicProduceData};
+use trialog_wire::wire::{
+    ConsumerGroupHeartbeatRequest, ErrorCode, FetchRequest, FindCoordinatorRequest,
+    InitProducerIdRequest, MetadataRequest, OffsetCommitRequest, ProduceRequest, Str,
+};
 
 use crate::session::{Profile, Session, SessionEvent};
 use crate::{Client, Cx};

@@ -7,24 +7,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use trialog_core::coordinator::partition_for;
-use trialog_core::ids::Uuid;
-use trialog_core::wire::batch::Compression;
-use trialog_core::wire::create_topics_request::CreatableTopic;
-use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
-use trialog_core::wire::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
-use trialog_core::wire::{
-    ApiKey, CreateTopicsRequest, ErrorCode, FetchRequest, InitProducerIdRequest, MetadataRequest,
-    MetadataResponse, OffsetCommitRequest, ProduceRequest,
-};
+use trialog_coordinator::partition_for;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::names::topic_name;
 use trialog_sim_base::net::ToClient;
 use trialog_sim_base::records::{self, Outgoing, RecordId};
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::batch::Compression;
+use trialog_wire::wire::create_topics_request::CreatableTopic;
+use trialog_wire::wire::fetch_request::{FetchPartition, FetchTopic};
+use trialog_wire::wire::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use trialog_wire::wire::produce_request::{PartitionProduceData, TopicProduceData};
+use trialog_wire::wire::{
+    ApiKey, CreateTopicsRequest, ErrorCode, FetchRequest, InitProducerIdRequest, MetadataRequest,
+    MetadataResponse, OffsetCommitRequest, ProduceRequest,
+};
 
 use crate::session::{Profile, Session, SessionEvent};
 use crate::{Client, Cx};

@@ -14,13 +14,7 @@ mod responses;
 use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
-use trialog_core::collect::map_of;
-use trialog_core::ids::Uuid;
-use trialog_core::wire::batch::Compression;
-use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
-use trialog_core::wire::{
-    ApiKey, ErrorCode, InitProducerIdRequest, ProduceRequest, ProduceResponse,
-};
+use trialog_base::collect::map_of;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::ids::{TopicNo, TopicPartition};
@@ -31,6 +25,12 @@ use trialog_sim_base::text::plain;
 use trialog_sim_check::Checker;
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::topics::TopicState;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::batch::Compression;
+use trialog_wire::wire::produce_request::{PartitionProduceData, TopicProduceData};
+use trialog_wire::wire::{
+    ApiKey, ErrorCode, InitProducerIdRequest, ProduceRequest, ProduceResponse,
+};
 
 use crate::lookup::{self, Leaders};
 use crate::session::{Profile, Session, SessionEvent};

@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use trialog_core::wire::{
-    self, ApiKey, ApiVersionsRequest, ErrorCode, FrameDecoder, Request, decode_response,
-    request_frame,
-};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::net::ToClient;
 use trialog_sim_base::text::plain;
+use trialog_wire::wire::{
+    self, ApiKey, ApiVersionsRequest, ErrorCode, FrameDecoder, Request, decode_response,
+    request_frame,
+};
 
 use crate::{Cx, Line, NetAction};
 

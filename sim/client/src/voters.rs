@@ -1,11 +1,11 @@
 //! The requests that change the voters of the metadata quorum (KIP-853).
 
 use bytes::Bytes;
-use trialog_core::wire::{ApiKey, Request, request_frame};
-use trialog_sim_base::machine::{CLUSTER_ID, CONTROLLER_LISTENER};
 use trialog_sim_base::message;
 use trialog_sim_base::net::PORTS;
+use trialog_sim_machine::{CLUSTER_ID, CONTROLLER_LISTENER};
 use trialog_sim_model::voters::Change;
+use trialog_wire::wire::{ApiKey, Request, request_frame};
 
 /// The `timeout_ms` of the requests that have one.
 const TIMEOUT_MS: i32 = 3000;

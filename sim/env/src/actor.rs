@@ -7,11 +7,11 @@ use std::any::{Any, TypeId};
 use std::fmt::Debug;
 use std::mem;
 
-use trialog_core::event::Event as NodeEvent;
-use trialog_core::ids::ConnId;
-use trialog_core::io::{DiskOp, Effect, Input, Parts};
+use trialog_base::event::Event as NodeEvent;
+use trialog_base::io::{DiskOp, Effect, Input, Parts};
 use trialog_sim_base::disk::OpSubject;
 use trialog_sim_base::net::MachineId;
+use trialog_wire::ids::ConnId;
 
 use crate::{Env, Event, Host};
 

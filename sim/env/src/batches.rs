@@ -1,7 +1,7 @@
 //! Imitates a busy driver: it groups a node's inputs into batches, and prepares Produce requests before their step.
 
-use trialog_core::io::Input;
-use trialog_core::work::Received;
+use trialog_base::io::Input;
+use trialog_base::work::Received;
 use trialog_sim_base::choice::{Draws, Subsystem};
 use trialog_sim_base::net::{ConnRole, MachineId, conn_role};
 

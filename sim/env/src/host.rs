@@ -3,13 +3,13 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
-use trialog_core::coordinator::TraceEvent;
-use trialog_core::group::Groups;
-use trialog_core::ids::ConnId;
-use trialog_core::io::{Effect, Input, Parts};
-use trialog_core::wire::ApiKey;
+use trialog_base::io::{Effect, Input, Parts};
+use trialog_coordinator::TraceEvent;
+use trialog_group::Groups;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::net::{ClientId, MachineId, ToClient};
+use trialog_wire::ids::ConnId;
+use trialog_wire::wire::ApiKey;
 
 use crate::Env;
 

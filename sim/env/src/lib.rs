@@ -20,18 +20,18 @@ mod view;
 
 use std::collections::BTreeMap;
 
-use trialog_core::io::{Effects, Input};
+use trialog_base::io::{Effects, Input};
+use trialog_base::work;
 use trialog_core::mark::Mark;
-use trialog_core::work;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::choice::Choices;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::disk::PowerLoss;
 use trialog_sim_base::hash::RollingHash;
-use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::{MachineId, Net};
 use trialog_sim_base::text::plain;
-use trialog_sim_trace::Tracer;
+use trialog_sim_machine::Machine;
+use trialog_sim_tracer::Tracer;
 
 use actor::Actors;
 pub use actor::{Actor, Hook, Signal};

@@ -1,8 +1,8 @@
 //! Delivers what the network carries to the nodes and to the host's clients.
 
-use trialog_core::ids::ListenerId;
-use trialog_core::io::Input;
+use trialog_base::io::Input;
 use trialog_sim_base::net::{NetEvent, Outcome, ToNode};
+use trialog_wire::ids::ListenerId;
 
 use crate::{Env, Event, Host, Signal};
 

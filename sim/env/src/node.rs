@@ -1,19 +1,19 @@
 //! The driver of a simulated node: steps it, and carries out its effects.
 
 use std::time::Duration;
-use trialog_core::config::broker_key;
+use trialog_base::config::broker_key;
 
-use trialog_core::event::Event as NodeEvent;
-use trialog_core::io::{DiskError, DiskOp, Effect, Halt, Input, Token, Wake};
-use trialog_core::wire::ApiKey;
+use trialog_base::event::Event as NodeEvent;
+use trialog_base::io::{DiskError, DiskOp, Effect, Halt, Input, Token, Wake};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::choice::Subsystem;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::disk::OpId;
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::hash::subject;
-use trialog_sim_base::machine::{CHUNK, Target, root_at};
 use trialog_sim_base::net::{ConnRole, MachineId, Outcome, conn_role, is_probe};
+use trialog_sim_machine::{CHUNK, Target, root_at};
+use trialog_wire::wire::ApiKey;
 
 use crate::view::STARVED;
 use crate::{Env, Event, Host, Signal, Speed};

@@ -1,6 +1,6 @@
 //! Ends the process of a node, and repairs its disk.
 
-use trialog_core::io::Input;
+use trialog_base::io::Input;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::choice::{Choices, Subsystem};
 use trialog_sim_base::clock::SECOND;

@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use trialog_core::io::{DiskError, Token};
-use trialog_core::work::Job;
+use trialog_base::io::{DiskError, Token};
+use trialog_base::work::Job;
 use trialog_sim_base::disk::OpId;
 use trialog_sim_base::net::{ClientId, Endpoint, MachineId, NetEvent};
 
@@ -39,7 +39,7 @@ pub enum Event {
     Completed {
         machine: MachineId,
         incarnation: u64,
-        input: Box<trialog_core::io::Input>,
+        input: Box<trialog_base::io::Input>,
     },
     /// A node's timer expires.
     Wakeup {

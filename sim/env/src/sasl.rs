@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use trialog_core::config::Channel;
-use trialog_core::ids::{ConnId, ListenerId};
-use trialog_core::io::{Input, SaslRole};
-use trialog_core::keyring::Issuer;
-use trialog_core::sasl::jwt::KeySet;
-use trialog_core::sasl::{Step, TokenSource};
-use trialog_core::time::WallMs;
+use trialog_base::config::Channel;
+use trialog_base::io::{Input, SaslRole};
+use trialog_base::keyring::Issuer;
+use trialog_base::time::WallMs;
+use trialog_sasl::jwt::KeySet;
+use trialog_sasl::{Step, TokenSource};
 use trialog_sim_base::choice::Subsystem;
 use trialog_sim_base::net::MachineId;
+use trialog_wire::ids::{ConnId, ListenerId};
 
 use crate::{Env, Event, Host};
 

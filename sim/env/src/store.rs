@@ -3,8 +3,8 @@
 
 use std::collections::VecDeque;
 
-use trialog_core::io::{Input, Token};
-use trialog_core::object::{ObjectError, ObjectRequest, ObjectResult};
+use trialog_base::io::{Input, Token};
+use trialog_base::object::{ObjectError, ObjectRequest, ObjectResult};
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::faults::Fault;

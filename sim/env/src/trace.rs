@@ -1,12 +1,13 @@
 //! The environment's hooks for its tracer. Without a tracer each is one branch, and no closure runs.
 
-use trialog_core::coordinator::TraceEvent;
-use trialog_core::group::Groups;
-use trialog_core::io::{Effects, Input};
-use trialog_sim_base::machine::node_id;
+use trialog_base::io::{Effects, Input};
+use trialog_coordinator::TraceEvent;
+use trialog_group::Groups;
 use trialog_sim_base::names::client_id;
 use trialog_sim_base::net::{ClientId, MachineId};
-use trialog_sim_trace::{Event, Injection, Kind, Phase, Status, Tracer};
+use trialog_sim_machine::node_id;
+use trialog_sim_trace::{Event, Injection, Kind, Phase, Status};
+use trialog_sim_tracer::Tracer;
 
 use crate::{Env, Host};
 

@@ -1,13 +1,13 @@
 //! Read-only questions about the cluster that the driver and several actors share.
 
-use trialog_core::config::BrokerKey;
-use trialog_core::ids::{Offset, PartitionIndex, Uuid};
-use trialog_core::metadata::Image;
+use trialog_base::config::BrokerKey;
 use trialog_core::node::Node;
-use trialog_core::partition::Partition;
+use trialog_metadata::Image;
+use trialog_partition::Partition;
 use trialog_sim_base::clock::MILLISECOND;
-use trialog_sim_base::machine::{Machine, machine_of};
 use trialog_sim_base::net::MachineId;
+use trialog_sim_machine::{Machine, machine_of};
+use trialog_wire::ids::{Offset, PartitionIndex, Uuid};
 
 use crate::{Env, Host};
 

@@ -1,13 +1,13 @@
 //! The properties that a seed draws, and the actions of members, admins and faults.
 
-use trialog_core::coordinator::LogStart;
-use trialog_core::group::{Groups, Request, RequestContext};
-use trialog_core::ids::{Offset, ProducerId, Uuid};
-use trialog_core::metadata::Resource;
+use trialog_coordinator::LogStart;
+use trialog_group::{Groups, Request, RequestContext};
+use trialog_metadata::Resource;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::message;
 use trialog_sim_harness::coordinator::{Brief, Coordinator};
 use trialog_sim_harness::{Checked, Runtime};
+use trialog_wire::ids::{Offset, ProducerId, Uuid};
 
 use crate::application::Application;
 use crate::checker::GroupChecker;

@@ -2,11 +2,11 @@
 //! decides whether a group can be upgraded, and which of its offsets may expire or be deleted.
 
 use bytes::Bytes;
-use trialog_core::wire::{
-    ConsumerProtocolAssignment, ConsumerProtocolSubscription, Message, Reader, Str, Writer,
-};
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::message;
+use trialog_wire::wire::{
+    ConsumerProtocolAssignment, ConsumerProtocolSubscription, Message, Reader, Str, Writer,
+};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Application {

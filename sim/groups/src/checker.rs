@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use trialog_core::config::Config;
-use trialog_core::coordinator::{Machine, Record, TraceEvent};
-use trialog_core::group::Groups;
-use trialog_core::time::{Instant, Now};
+use trialog_base::config::Config;
+use trialog_base::time::{Instant, Now};
+use trialog_coordinator::{Machine, Record, TraceEvent};
+use trialog_group::Groups;
 use trialog_sim_check_coordinator::groups::Standalone;
 use trialog_sim_harness::coordinator::Checker;
 use trialog_sim_harness::{Checked, require};

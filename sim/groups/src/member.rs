@@ -1,12 +1,12 @@
 //! A group member of either protocol. It follows the responses that reach it, and has no timers.
 
 use bytes::Bytes;
-use trialog_core::group::{Request, Response};
-use trialog_core::metadata::Image;
-use trialog_core::wire::consumer_group_heartbeat_request::TopicPartitions;
-use trialog_core::wire::{ErrorCode, OffsetCommitRequest, Str};
+use trialog_group::{Request, Response};
+use trialog_metadata::Image;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::message;
+use trialog_wire::wire::consumer_group_heartbeat_request::TopicPartitions;
+use trialog_wire::wire::{ErrorCode, OffsetCommitRequest, Str};
 
 use crate::application::Application;
 

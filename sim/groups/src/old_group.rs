@@ -1,13 +1,13 @@
 //! A group that has rebalanced for years before the run. Its records are the first of the log.
 
-use trialog_core::coordinator::Record;
-use trialog_core::group::Groups;
-use trialog_core::wire::{GroupRecordKey, GroupRecordValue, Str};
+use trialog_coordinator::Record;
+use trialog_group::Groups;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::clock::EPOCH_MS;
 use trialog_sim_base::message;
 use trialog_sim_check_coordinator::groups::OldGroup;
 use trialog_sim_harness::coordinator::Coordinator;
+use trialog_wire::wire::{GroupRecordKey, GroupRecordValue, Str};
 
 use crate::checker::GroupChecker;
 use crate::member::GROUPS;

@@ -1,7 +1,7 @@
 //! The chunk sizes of a small world.
 
-use trialog_core::chunk::ChunkLimits;
-use trialog_core::log::Sizes;
+use trialog_base::chunk::ChunkLimits;
+use trialog_log::Sizes;
 use trialog_sim_base::choice::Draws;
 
 /// The deployed sizes, but in a third of the seeds with chunks that even a small world exceeds.

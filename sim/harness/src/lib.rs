@@ -12,7 +12,7 @@ mod shrink;
 
 use std::collections::BTreeMap;
 
-use trialog_core::mark::Mark;
+use trialog_base::mark::MarkId as Mark;
 use trialog_sim_base::{Verdict, Violation};
 
 pub use chunks::{chunk_limits, drawn_sizes};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-use trialog_core::mutant::Mutant;
+use trialog_base::mutant::MutantId as Mutant;
 use trialog_sim_base::choice::Draws;
 
 /// Everything that determines a run.

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::task::Poll;
 
 use bytes::Bytes;
-use trialog_core::ids::ConnId;
-use trialog_core::wire::FrameDecoder;
 use trialog_sim_base::net::{ClientId, MachineId, Outcome, ToClient};
+use trialog_wire::ids::ConnId;
+use trialog_wire::wire::FrameDecoder;
 
 use crate::host::Env;
 

@@ -1,10 +1,10 @@
 //! Collects what the environment has for the program outside.
 
-use trialog_core::ids::ConnId;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::net::{ClientId, ToClient};
 use trialog_sim_env::Host;
 use trialog_sim_env::inject::FaultHost;
+use trialog_wire::ids::ConnId;
 
 pub type Env = trialog_sim_env::Env<External>;
 

@@ -1,7 +1,7 @@
 //! The shape and the default properties of a hosted cluster. Nothing here is drawn: real clients need ordinary hardware.
 
 use serde_json::{Value, json};
-use trialog_core::log::Sizes;
+use trialog_log::Sizes;
 use trialog_sim_base::hardware::{Hardware, Pace};
 use trialog_sim_env::plan::{
     Cluster, Document, MetadataVersion, NODES_MAX, PlanError, Properties, validate,

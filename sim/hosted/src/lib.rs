@@ -15,16 +15,16 @@ mod view;
 use std::task::Poll;
 
 use bytes::Bytes;
-use trialog_core::ids::{ConnId, NodeId};
-use trialog_core::wire::{self, Request};
 use trialog_sim_base::faults::{Fault, Scope};
-use trialog_sim_base::machine::{Incarnation, machine_of};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::text::Nanos;
 use trialog_sim_env::inject::{inject, inject_after, repair};
 use trialog_sim_env::plan::{NodeTarget, PlannedFault, When};
 use trialog_sim_env::{Event, Stage};
+use trialog_sim_machine::{Incarnation, machine_of};
 use trialog_sim_trace as trace;
+use trialog_wire::ids::{ConnId, NodeId};
+use trialog_wire::wire::{self, Request};
 
 use crate::host::Env;
 pub use connections::Received;

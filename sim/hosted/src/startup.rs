@@ -2,14 +2,15 @@
 
 use std::task::Poll;
 
-use trialog_core::ids::NodeId;
-use trialog_core::wire::{CreateTopicsRequest, ErrorCode};
 use trialog_sim_base::clock::{Clock, EPOCH_MS, MILLISECOND, SECOND};
+use trialog_sim_base::message;
 use trialog_sim_base::net::{Link, Net};
-use trialog_sim_base::{machine, message};
 use trialog_sim_env::inject::Injector;
 use trialog_sim_env::plan::Properties;
-use trialog_sim_trace::{Rank, Tracer};
+use trialog_sim_trace::Rank;
+use trialog_sim_tracer::Tracer;
+use trialog_wire::ids::NodeId;
+use trialog_wire::wire::{CreateTopicsRequest, ErrorCode};
 
 use crate::connections::{CALLER, Connections};
 use crate::host::{Env, External};
@@ -67,7 +68,10 @@ impl Hosted {
             properties,
         } = setup.layout;
         let mut machines = cluster.build(setup.seed, properties, None);
-        let mut net = Net::new(machine::names(machines.len()), vec![LINK; CALLER + 1]);
+        let mut net = Net::new(
+            trialog_sim_machine::names(machines.len()),
+            vec![LINK; CALLER + 1],
+        );
         for (index, (machine, hardware)) in machines.iter_mut().zip(&cluster.machines).enumerate() {
             machine.is_checked = false;
             machine.prepares = true;

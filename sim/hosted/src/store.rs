@@ -1,6 +1,6 @@
 //! The object store of a hosted cluster.
 
-use trialog_core::io::Effect;
+use trialog_base::io::Effect;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::objects::{Location, ObjectStore};
 use trialog_sim_env::store::{Caller, Requests};

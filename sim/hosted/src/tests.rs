@@ -2,14 +2,14 @@
 
 use std::task::Poll;
 
-use trialog_core::ids::{NodeId, Uuid};
-use trialog_core::remote::StoreGauges;
-use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
-use trialog_core::wire::{ErrorCode, Request};
+use trialog_remote::StoreGauges;
 use trialog_sim_base::clock::{EPOCH_MS, MILLISECOND, SECOND};
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::message;
 use trialog_sim_env::plan::Properties;
+use trialog_wire::ids::{NodeId, Uuid};
+use trialog_wire::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+use trialog_wire::wire::{ErrorCode, Request};
 
 use crate::store::Store;
 use crate::{Hosted, Layout, Setup, Topic};

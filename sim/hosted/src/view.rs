@@ -1,13 +1,13 @@
 //! The state of a hosted cluster, read from its nodes and disks without a request.
 
-use trialog_core::config::Config;
-use trialog_core::ids::{LeaderEpoch, NodeId, PartitionIndex, Uuid};
-use trialog_core::metadata::Image;
+use trialog_base::config::Config;
+use trialog_metadata::Image;
 use trialog_sim_base::disk::Disk;
-use trialog_sim_base::machine::{machine_of, node_id};
 use trialog_sim_env::inject::resolve;
 use trialog_sim_env::newest;
 use trialog_sim_env::plan::NodeTarget;
+use trialog_sim_machine::{machine_of, node_id};
+use trialog_wire::ids::{LeaderEpoch, NodeId, PartitionIndex, Uuid};
 
 use crate::host::Env;
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use trialog_core::collect::set_of;
+use trialog_base::collect::set_of;
 use trialog_core::node::api_table;
-use trialog_core::wire::{self, ApiKey, ErrorCode, Request, decode_response};
+use trialog_wire::wire::{self, ApiKey, ErrorCode, Request, decode_response};
 
 use crate::traffic::Call;
 

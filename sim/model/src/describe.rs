@@ -1,8 +1,8 @@
 //! Puts parts of the metadata into words, for the messages of violations.
 
-use trialog_core::metadata::Partition;
-use trialog_core::wire::RegisterBrokerRecord;
+use trialog_metadata::Partition;
 use trialog_sim_base::text::plain;
+use trialog_wire::wire::RegisterBrokerRecord;
 
 /// The leader and the replicas of a partition.
 #[must_use]

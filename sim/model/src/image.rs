@@ -5,15 +5,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_core::ids::Offset;
-use trialog_core::metadata::{Delta, Image};
 use trialog_core::mutant::Mutants;
-use trialog_core::quorum::records::{Content, decode};
-use trialog_core::quorum::{Checkpoint, SnapshotId};
-use trialog_core::wire::{MetadataRecord, batch};
+use trialog_metadata::{Delta, Image};
+use trialog_quorum::records::{Content, decode};
+use trialog_quorum::{Checkpoint, SnapshotId};
 use trialog_sim_base::Subject;
 use trialog_sim_base::disk::Disk;
 use trialog_sim_base::text::plain;
+use trialog_wire::ids::Offset;
+use trialog_wire::wire::{MetadataRecord, batch};
 
 use crate::leadership::Leadership;
 use crate::{Names, describe};
@@ -141,7 +141,7 @@ pub fn segments(disk: &Disk, root: usize) -> Vec<Bytes> {
 }
 
 /// The complete batches of a segment. An append in flight may have written part of another.
-fn complete_batches(segment: &Bytes) -> Result<Vec<trialog_core::quorum::records::Batch>, String> {
+fn complete_batches(segment: &Bytes) -> Result<Vec<trialog_quorum::records::Batch>, String> {
     let end = batch::batches(segment)
         .map_while(Result::ok)
         .take_while(|view| view.header.crc == batch::checksum(&view.bytes))

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::Uuid;
-use trialog_core::metadata::Image;
-use trialog_core::wire::MetadataRecord;
+use trialog_metadata::Image;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::MetadataRecord;
 
 /// The leader in a PartitionChangeRecord that changes neither leader nor epoch.
 const SAME_LEADER: i32 = -2;

@@ -3,13 +3,11 @@
 #![forbid(unsafe_code)]
 
 pub mod coverage;
-pub mod derived;
 pub mod describe;
 pub mod image;
 mod leadership;
 pub mod ledger;
 pub mod lookup;
-pub mod medium;
 mod model;
 pub mod moves;
 mod names;

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::balance::is_controller_throttle;
-use trialog_core::ids::Uuid;
-use trialog_core::metadata::{Image, Resource};
-use trialog_core::wire::RegisterBrokerRecord;
+use trialog_base::balance::is_controller_throttle;
+use trialog_metadata::{Image, Resource};
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::RegisterBrokerRecord;
 
 /// The prefix of the leaders' throttle properties.
 pub const LEADER: &str = "leader";

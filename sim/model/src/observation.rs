@@ -1,18 +1,18 @@
 //! The trait of a checker, and the observations that it receives.
 
 use bytes::Bytes;
-use trialog_core::coordinator::TraceEvent;
-use trialog_core::group::Groups;
-use trialog_core::ids::ConnId;
-use trialog_core::io::{Effect, Input};
-use trialog_core::metadata::Image;
+use trialog_base::io::{Effect, Input};
+use trialog_coordinator::TraceEvent;
 use trialog_core::node::Node;
-use trialog_core::wire::{Parts, Reader, RequestHeader};
+use trialog_group::Groups;
+use trialog_metadata::Image;
 use trialog_sim_base::disk::Disk;
 use trialog_sim_base::ids::{Bounds, TopicPartition};
-use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::records::Polled;
+use trialog_sim_machine::Machine;
+use trialog_wire::ids::ConnId;
+use trialog_wire::wire::{Parts, Reader, RequestHeader};
 
 use crate::replicas::ReplicaChange;
 use crate::{Model, NodeView};

@@ -5,9 +5,9 @@
 //! has corrupted.
 
 use bytes::Bytes;
-use trialog_core::wire::batch;
-use trialog_core::wire::batch::BatchError;
 use trialog_sim_base::disk::Disk;
+use trialog_wire::wire::batch;
+use trialog_wire::wire::batch::BatchError;
 
 /// Checks that the batches of the log in `dir` are intact and contiguous up to `committed_end`. The log may start anywhere up to `deletable`:
 /// segments are deleted from the start, and the last one stays. A `compacted` log has gaps within its segments, but none between them.
@@ -103,9 +103,9 @@ fn describe(error: BatchError) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use trialog_core::io::Name;
-    use trialog_core::wire::batch::Compression;
+    use trialog_base::io::Name;
     use trialog_sim_base::records::{self, Outgoing, RecordId};
+    use trialog_wire::wire::batch::Compression;
 
     fn batch_at(offset: i64) -> Vec<u8> {
         let record = Outgoing {

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use trialog_core::ids::ConnId;
-use trialog_core::io::{Effect, Input};
-use trialog_core::wire::{
+use trialog_base::io::{Effect, Input};
+use trialog_sim_base::net::{ConnRole, conn_role};
+use trialog_wire::ids::ConnId;
+use trialog_wire::wire::{
     ApiKey, EnvelopeRequest, Parts, Reader, Request, RequestHeader, decode_response,
     response_correlation_id,
 };
-use trialog_sim_base::net::{ConnRole, conn_role};
 
 /// A request that a node has sent or received.
 #[derive(Clone, Debug)]
@@ -161,7 +161,7 @@ impl Traffic {
 pub const LENGTH: usize = 4;
 
 /// Decodes the message that follows a header.
-pub fn body<M: trialog_core::wire::Message>(reader: &mut Reader, version: i16) -> Option<M> {
+pub fn body<M: trialog_wire::wire::Message>(reader: &mut Reader, version: i16) -> Option<M> {
     M::decode(reader, version).ok()
 }
 

@@ -1,14 +1,14 @@
 //! The state of a node that checkers read.
 
-use trialog_core::config::BrokerKey;
-use trialog_core::ids::{NodeId, PartitionIndex, Uuid};
-use trialog_core::log::LogView;
-use trialog_core::metadata::Image;
+use trialog_base::config::BrokerKey;
 use trialog_core::node::Node;
-use trialog_core::partition::Partition;
+use trialog_log::LogView;
+use trialog_metadata::Image;
+use trialog_partition::Partition;
 use trialog_sim_base::disk::Disk;
-use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_machine::Machine;
+use trialog_wire::ids::{NodeId, PartitionIndex, Uuid};
 
 /// The state of a node when it sends a response, or is audited.
 #[derive(Clone, Copy, Debug)]

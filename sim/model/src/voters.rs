@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use bytes::Bytes;
-use trialog_core::ids::{LeaderEpoch, Offset};
 use trialog_core::node::Node;
-use trialog_core::quorum::checkpoint::CheckpointReader;
-use trialog_core::quorum::{Content, Control, SnapshotId};
-use trialog_core::wire::VotersRecord;
-use trialog_sim_base::machine::Machine;
-use trialog_sim_base::voter_set::{Replica, VoterSet};
+use trialog_quorum::checkpoint::CheckpointReader;
+use trialog_quorum::{Content, Control, SnapshotId};
+use trialog_sim_machine::Machine;
+use trialog_sim_machine::voter_set::{Replica, VoterSet};
+use trialog_wire::ids::{LeaderEpoch, Offset};
+use trialog_wire::wire::VotersRecord;
 
 use crate::image::METADATA_LOG;
 
@@ -417,7 +417,7 @@ fn epoch_at(node: &Node, offset: Offset) -> LeaderEpoch {
 
 #[cfg(test)]
 mod tests {
-    use trialog_core::ids::Uuid;
+    use trialog_wire::ids::Uuid;
 
     use super::*;
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use trialog_core::ids::Offset;
-use trialog_core::quorum::{Quorum, ReplicaKey, state_file};
-use trialog_core::time::Instant;
+use trialog_base::time::Instant;
+use trialog_quorum::{Quorum, ReplicaKey, state_file};
 use trialog_sim_base::choice::Draws;
 use trialog_sim_harness::Checked;
+use trialog_wire::ids::Offset;
 
 use crate::corruption::Corruption;
 use crate::process::record;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_core::ids::{LeaderEpoch, NodeId, Offset};
-use trialog_core::quorum::{
+use trialog_quorum::{
     Checkpoint, Content, Quorum, QuorumState, ReplicaKey, SnapshotId, VoterSet, state_file,
 };
 use trialog_sim_harness::{Checked, Invariant, require};
+use trialog_wire::ids::{LeaderEpoch, NodeId, Offset};
 
 use crate::log::{Batch, MemoryLog, content_of};
 use crate::process::{Image, Process, sum_of};

@@ -1,9 +1,9 @@
 //! Corrupts the records in Fetch and FetchSnapshot responses. The checker notices a follower that
 //! stores them, because it compares each committed batch and decodes each snapshot.
 
-use trialog_core::time::Instant;
-use trialog_core::wire::{Parts, batch};
+use trialog_base::time::Instant;
 use trialog_sim_base::choice::Draws;
+use trialog_wire::wire::{Parts, batch};
 
 #[derive(Debug)]
 pub struct Corruption {

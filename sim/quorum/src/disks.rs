@@ -2,9 +2,9 @@
 //!
 //! A run has at most one loss of a disk or of its vote files, because a quorum survives only one.
 
-use trialog_core::ids::{Offset, Uuid};
-use trialog_core::quorum::{ReplicaKey, state_file};
+use trialog_quorum::{ReplicaKey, state_file};
 use trialog_sim_harness::Checked;
+use trialog_wire::ids::{Offset, Uuid};
 
 use crate::actions::FAULT_MAX;
 use crate::log::MemoryLog;

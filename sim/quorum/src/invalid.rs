@@ -1,11 +1,11 @@
 //! Requests that have one invalid field. In any role, a node must reject them and change nothing.
 
-use trialog_core::ids::{LeaderEpoch, Uuid};
-use trialog_core::io::Cx;
-use trialog_core::quorum::{Quorum, ReplicaKey, Voter};
-use trialog_core::wire::ErrorCode;
+use trialog_base::io::Cx;
+use trialog_quorum::{Quorum, ReplicaKey, Voter};
 use trialog_sim_base::message;
 use trialog_sim_harness::{Checked, require};
+use trialog_wire::ids::{LeaderEpoch, Uuid};
+use trialog_wire::wire::ErrorCode;
 
 use crate::log::MemoryLog;
 use crate::process::Process;

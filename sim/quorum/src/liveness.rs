@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use trialog_core::quorum::Quorum;
-use trialog_core::time::Instant;
+use trialog_base::time::Instant;
+use trialog_quorum::Quorum;
 use trialog_sim_harness::{Checked, Invariant, require};
 
 use crate::actions::FAULT_MAX;

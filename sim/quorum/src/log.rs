@@ -4,17 +4,17 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use trialog_core::ids::{LeaderEpoch, LogId, Offset, Uuid};
-use trialog_core::io::{Component, Cx};
-use trialog_core::log::{
+use trialog_base::io::{Component, Cx};
+use trialog_log::{
     Append, AppendError, Appended, Epochs, LogEvent, Read, ReadError, ReadId, ReadOutcome, Records,
 };
-use trialog_core::quorum::{
+use trialog_quorum::{
     Content, Control, DirectoryOrigin, LogEnd, MetadataLog, ReplicaKey, SnapshotId, VoterSet,
     records,
 };
-use trialog_core::wire::{Str, batch};
 use trialog_sim_base::choice::Draws;
+use trialog_wire::ids::{LeaderEpoch, LogId, Offset, Uuid};
+use trialog_wire::wire::{Str, batch};
 
 pub const CLUSTER_ID: &str = "quorum-world";
 pub const LOG: LogId = LogId(0);

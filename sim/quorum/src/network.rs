@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use trialog_core::ids::ConnId;
-use trialog_core::time::Instant;
+use trialog_base::time::Instant;
+use trialog_wire::ids::ConnId;
 
 /// One incarnation of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,12 +3,12 @@
 //! Each record holds a random number, and the image is their sum. So a snapshot needs one of them,
 //! and the image reveals any record that was skipped, repeated or replaced.
 
-use trialog_core::ids::{ConnId, LeaderEpoch, Offset};
-use trialog_core::io::Cx;
-use trialog_core::quorum::{Quorum, QuorumConfig, QuorumEvent, SnapshotId};
-use trialog_core::time::Instant;
-use trialog_core::wire::MetadataRecord;
+use trialog_base::io::Cx;
+use trialog_base::time::Instant;
+use trialog_quorum::{Quorum, QuorumConfig, QuorumEvent, SnapshotId};
 use trialog_sim_base::message;
+use trialog_wire::ids::{ConnId, LeaderEpoch, Offset};
+use trialog_wire::wire::MetadataRecord;
 
 use crate::log::{MemoryLog, TOPIC_ID};
 use crate::server::{Response, Server};

@@ -6,13 +6,13 @@
 use std::fmt::Display;
 
 use bytes::Bytes;
-use trialog_core::ids::{LeaderEpoch, NodeId, Offset, Uuid};
-use trialog_core::quorum::{Endpoints, ReplicaKey, endpoints_of};
-use trialog_core::wire::{
+use trialog_quorum::{Endpoints, ReplicaKey, endpoints_of};
+use trialog_sim_harness::{Checked, require};
+use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, Uuid};
+use trialog_wire::wire::{
     ApiKey, BeginQuorumEpochRequest, EndQuorumEpochRequest, FetchRequest, FetchSnapshotRequest,
     Reader, RequestHeader, Str, UpdateRaftVoterRequest, VoteRequest,
 };
-use trialog_sim_harness::{Checked, require};
 
 use crate::log::{CLUSTER_ID, MemoryLog};
 use crate::server::decode;

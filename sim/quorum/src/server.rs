@@ -4,17 +4,17 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use trialog_core::ids::{ConnId, LeaderEpoch, NodeId, Offset, Uuid};
-use trialog_core::io::Cx;
-use trialog_core::log::{LogEvent, ReadId};
-use trialog_core::quorum::{FetchOutcome, Quorum, ReplicaKey};
-use trialog_core::time::Instant;
-use trialog_core::wire::{
+use trialog_base::io::Cx;
+use trialog_base::time::Instant;
+use trialog_log::{LogEvent, ReadId};
+use trialog_quorum::{FetchOutcome, Quorum, ReplicaKey};
+use trialog_sim_base::message;
+use trialog_wire::ids::{ConnId, LeaderEpoch, NodeId, Offset, Uuid};
+use trialog_wire::wire::{
     ApiKey, ApiVersionsResponse, ErrorCode, FetchRequest, FetchResponse, FetchSnapshotRequest,
     FetchSnapshotResponse, Message, Parts, Reader, RequestHeader, UpdateRaftVoterRequest,
     VoteRequest, response_frame,
 };
-use trialog_sim_base::message;
 
 use crate::corruption::Corruption;
 use crate::log::MemoryLog;

@@ -3,12 +3,12 @@
 use std::fmt;
 use std::time::Duration;
 
-use trialog_core::config::Config;
-use trialog_core::ids::{LeaderEpoch, ListenerId, NodeId, Uuid};
-use trialog_core::quorum::{
+use trialog_base::config::Config;
+use trialog_quorum::{
     Checkpoint, Endpoints, QuorumConfig, ReplicaKey, SnapshotId, Voter, VoterSet,
 };
 use trialog_sim_base::choice::Draws;
+use trialog_wire::ids::{LeaderEpoch, ListenerId, NodeId, Uuid};
 
 use crate::log::MemoryLog;
 

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use trialog_core::ids::{ConnId, LeaderEpoch};
-use trialog_core::io::{ConnectError, Cx, Effect, Token};
-use trialog_core::log::LogEvent;
-use trialog_core::peer::PeerInput;
-use trialog_core::quorum::Quorum;
-use trialog_core::time::Instant;
-use trialog_core::wire::{ApiKey, Parts};
+use trialog_base::io::{ConnectError, Cx, Effect, Token};
+use trialog_base::peer::PeerInput;
+use trialog_base::time::Instant;
+use trialog_log::LogEvent;
+use trialog_quorum::Quorum;
 use trialog_sim_harness::{Checked, Invariant, Runtime, require};
+use trialog_wire::ids::{ConnId, LeaderEpoch};
+use trialog_wire::wire::{ApiKey, Parts};
 
 use crate::checker::Checker;
 use crate::log::{LOG, MemoryLog};

@@ -1,16 +1,16 @@
 //! The choice of the next action and its target, and the actions of a single step.
 
-use trialog_core::wire::ApiKey;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::faults::Fault;
-use trialog_sim_base::machine::node_id;
 use trialog_sim_base::net::{MachineId, Outcome};
 use trialog_sim_base::text::Nanos;
 use trialog_sim_env::inject::inject;
 use trialog_sim_env::inject::network::mark_unreachable;
 use trialog_sim_env::plan::{NodeTarget, PlannedFault, When};
+use trialog_sim_machine::node_id;
 use trialog_sim_model::traffic::Call;
 use trialog_sim_trace::Injection;
+use trialog_wire::wire::ApiKey;
 
 use crate::world::World;
 

@@ -1,17 +1,17 @@
 //! The requests of producers, consumers and admins. Each arrives at once, on a new connection.
 
 use bytes::Bytes;
-use trialog_core::ids::{ConnId, ListenerId};
-use trialog_core::io::Input;
-use trialog_core::metadata::Resource;
-use trialog_core::wire::batch::Compression;
-use trialog_core::wire::{Request, request_frame};
+use trialog_base::io::Input;
+use trialog_metadata::Resource;
 use trialog_sim_base::clock::{EPOCH_MS, SECOND};
-use trialog_sim_base::machine::{machine_of, node_id};
 use trialog_sim_base::message;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::records::{self, Outgoing, ProducerSequence, RecordId};
+use trialog_sim_machine::{machine_of, node_id};
 use trialog_sim_model::traffic::LENGTH;
+use trialog_wire::ids::{ConnId, ListenerId};
+use trialog_wire::wire::batch::Compression;
+use trialog_wire::wire::{Request, request_frame};
 
 use crate::world::World;
 

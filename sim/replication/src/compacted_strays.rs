@@ -5,12 +5,12 @@
 //! topic, because the client reads the main one without gaps.
 
 use bytes::Bytes;
-use trialog_core::metadata::Resource;
-use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+use trialog_metadata::Resource;
 use trialog_sim_base::clock::{EPOCH_MS, SECOND};
 use trialog_sim_base::faults::Fault;
+use trialog_sim_base::medium;
 use trialog_sim_base::{message, records};
-use trialog_sim_model::medium;
+use trialog_wire::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
 
 use crate::actions::FAULT_MAX;
 use crate::strays::{CHECK_TIME, DOWNTIME, SEGMENT_BYTES};

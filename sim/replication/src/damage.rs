@@ -3,17 +3,17 @@
 
 use std::ops::Range;
 
-use trialog_core::wire::batch::Compression;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{EPOCH_MS, MILLISECOND, SECOND};
 use trialog_sim_base::damage::{Cell, Damage, Extent, How, Kind, Outcome, Snapshot};
 use trialog_sim_base::faults::Fault;
-use trialog_sim_base::machine::node_id;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::records::{self, Outgoing, RecordId};
 use trialog_sim_env::newest;
+use trialog_sim_machine::node_id;
 use trialog_sim_model::stored;
 use trialog_sim_trace::Injection;
+use trialog_wire::wire::batch::Compression;
 
 use crate::actions::FAULT_MAX;
 use crate::restarts::LATENESS;

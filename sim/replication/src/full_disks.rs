@@ -3,14 +3,14 @@
 //! A follower that only lags leaves the ISR too, after `replica.lag.time.max.ms`, which is short in
 //! most runs. So the action does not time the writes. It requires the broker's own report.
 
-use trialog_core::ids::{NodeId, Uuid};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::SECOND;
-use trialog_sim_base::machine::node_id;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::inject::repair;
 use trialog_sim_env::newest;
+use trialog_sim_machine::node_id;
 use trialog_sim_trace::Injection;
+use trialog_wire::ids::{NodeId, Uuid};
 
 use crate::world::{World, topic_partition};
 

@@ -2,12 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use trialog_core::balance::State;
-use trialog_core::coordinator::TraceEvent;
-use trialog_core::group::Groups;
-use trialog_core::ids::{ConnId, Offset};
-use trialog_core::io::{Effect, Input, Parts};
-use trialog_core::wire::{ApiKey, Reader, RequestHeader};
+use trialog_base::balance::State;
+use trialog_base::io::{Effect, Input, Parts};
+use trialog_coordinator::TraceEvent;
+use trialog_group::Groups;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::net::{ClientId, ConnRole, MachineId, ToClient, conn_role};
@@ -21,6 +19,8 @@ use trialog_sim_model::Model;
 use trialog_sim_model::ledger::Delay;
 use trialog_sim_model::observation::{Check, PeerRequest, Step};
 use trialog_sim_model::traffic::{Call, LENGTH};
+use trialog_wire::ids::{ConnId, Offset};
+use trialog_wire::wire::{ApiKey, Reader, RequestHeader};
 
 use crate::import::Imports;
 use crate::records::Records;

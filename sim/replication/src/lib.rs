@@ -59,7 +59,8 @@ mod world;
 
 use trialog_sim_base::choice::Draws;
 use trialog_sim_harness::{Detail, Plan, Report, SmallWorld, enabled_actions};
-use trialog_sim_trace::{Rank, Trace, Tracer};
+use trialog_sim_trace::{Rank, Trace};
+use trialog_sim_tracer::Tracer;
 
 use setup::Workload;
 use world::World;

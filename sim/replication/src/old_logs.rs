@@ -8,12 +8,12 @@
 
 use std::fmt;
 
-use trialog_core::metadata::{Resource, import};
+use trialog_metadata::{Resource, import};
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::clock::SECOND;
-use trialog_sim_base::machine::node_id;
 use trialog_sim_base::old_offsets::{draw_first_offset, empty_batches};
 use trialog_sim_env::plan::OldMetadata;
+use trialog_sim_machine::node_id;
 
 use crate::setup::Workload;
 use crate::world::World;

@@ -1,7 +1,6 @@
 //! The actions in which changes of a partition overtake a broker: it still waits for a response of
 //! the previous leader epoch, or it applies several states at once.
 
-use trialog_core::wire::{ApiKey, BrokerHeartbeatRequest};
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::damage::{Cell, How, Kind, Snapshot};
 use trialog_sim_base::faults::Fault;
@@ -9,6 +8,7 @@ use trialog_sim_base::net::MachineId;
 use trialog_sim_env::inject::repair;
 use trialog_sim_env::newest;
 use trialog_sim_model::traffic::Call;
+use trialog_wire::wire::{ApiKey, BrokerHeartbeatRequest};
 
 use crate::actions::FAULT_MAX;
 use crate::restarts::LATENESS;

@@ -2,18 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::coordinator::TraceEvent;
-use trialog_core::group::Groups;
-use trialog_core::io::{Effect, Input};
-use trialog_core::metadata::import;
+use trialog_base::io::{Effect, Input};
+use trialog_coordinator::TraceEvent;
 use trialog_core::node::Node;
-use trialog_core::wire::{DeleteRecordsRequest, ErrorCode, FetchRequest, ProduceRequest};
+use trialog_group::Groups;
+use trialog_metadata::import;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::net::{ConnRole, MachineId, conn_role};
 use trialog_sim_base::records::{self, RecordId};
 use trialog_sim_model::Model;
 use trialog_sim_model::observation::{Check, Step};
 use trialog_sim_model::traffic::{Packet, Reply, Traffic};
+use trialog_wire::wire::{DeleteRecordsRequest, ErrorCode, FetchRequest, ProduceRequest};
 
 use crate::world::topic_partition;
 

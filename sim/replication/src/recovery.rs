@@ -1,7 +1,7 @@
 //! The phases without faults: the start, and the recoveries after which all replicas must agree.
 
-use trialog_core::log::Read;
-use trialog_core::metadata::Resource;
+use trialog_log::Read;
+use trialog_metadata::Resource;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::net::MachineId;

@@ -3,14 +3,14 @@
 //! The first read rejects that partition, and finds a batch of the other one too large for its
 //! reservation. The follower must join the ISRs of both without a further write.
 
-use trialog_core::ids::NodeId;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::faults::Fault;
-use trialog_sim_base::machine::{Target, node_id};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::inject::network::block;
+use trialog_sim_machine::{Target, node_id};
 use trialog_sim_trace::Direction;
+use trialog_wire::ids::NodeId;
 
 use crate::actions::FAULT_MAX;
 use crate::world::{World, topic_partition};

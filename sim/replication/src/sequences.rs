@@ -1,14 +1,14 @@
 //! Actions of several steps, which lead to states that independent faults rarely reach.
 
-use trialog_core::wire::ApiKey;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::faults::Fault;
-use trialog_sim_base::machine::node_id;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::inject::middlebox::reject;
 use trialog_sim_env::inject::network::block;
 use trialog_sim_env::inject::repair;
+use trialog_sim_machine::node_id;
 use trialog_sim_trace::Direction;
+use trialog_wire::wire::ApiKey;
 
 use crate::actions::FAULT_MAX;
 use crate::world::World;

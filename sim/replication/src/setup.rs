@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use trialog_core::log::Sizes;
+use trialog_log::Sizes;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::hardware::{Hardware, Pace};
 use trialog_sim_env::plan::{Cluster, MetadataVersion, Properties};

@@ -3,20 +3,20 @@
 //! The checker of deletions finds a batch whose only copy is deleted. This action adds the rules
 //! that need its knowledge: when a stray must go, and when the ISR cannot vouch for it.
 
-use trialog_core::config::broker_key;
-use trialog_core::ids::Offset;
-use trialog_core::io::Name;
-use trialog_core::log::Stray;
-use trialog_core::metadata::Resource;
-use trialog_core::wire::batch::HEADER_LEN;
+use trialog_base::config::broker_key;
+use trialog_base::io::Name;
+use trialog_log::Stray;
+use trialog_metadata::Resource;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::faults::Fault;
-use trialog_sim_base::machine::node_id;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::inject::repair;
+use trialog_sim_machine::node_id;
 use trialog_sim_trace::Injection;
+use trialog_wire::ids::Offset;
+use trialog_wire::wire::batch::HEADER_LEN;
 
 use crate::actions::FAULT_MAX;
 use crate::world::{World, topic_partition};

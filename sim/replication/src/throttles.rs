@@ -2,15 +2,15 @@
 //!
 //! The checker of throttles finds a replica that is held although the high watermark waits for it.
 
-use trialog_core::ids::Offset;
-use trialog_core::metadata::Resource;
-use trialog_core::wire::FetchRequest;
+use trialog_metadata::Resource;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::inject::network::block;
 use trialog_sim_env::inject::repair;
 use trialog_sim_model::traffic::Call;
 use trialog_sim_trace::Direction;
+use trialog_wire::ids::Offset;
+use trialog_wire::wire::FetchRequest;
 
 use crate::actions::FAULT_MAX;
 use crate::world::World;

@@ -3,23 +3,22 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_core::ids::PartitionIndex;
-use trialog_core::io::{CloseReason, Input};
-use trialog_core::log::LogView;
-use trialog_core::metadata;
-use trialog_core::partition::Partition;
-use trialog_core::wire::Str;
+use trialog_base::io::{CloseReason, Input};
+use trialog_log::LogView;
+use trialog_partition::Partition;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::ids::TopicPartition;
-use trialog_sim_base::machine::{self, machine_of, node_id};
 use trialog_sim_base::names::topic_name;
 use trialog_sim_base::net::{Link, MachineId, Net};
 use trialog_sim_check_cluster::stray_deletions::StrayDeletions;
 use trialog_sim_env::inject::Injector;
 use trialog_sim_env::newest;
 use trialog_sim_harness::{Plan, Report};
+use trialog_sim_machine::{machine_of, node_id};
 use trialog_sim_model::topics::TopicRules;
 use trialog_sim_model::voters::VoterHistory;
+use trialog_wire::ids::PartitionIndex;
+use trialog_wire::wire::Str;
 
 use crate::client::Client;
 use crate::healing::LastingFaults;
@@ -57,7 +56,7 @@ impl World {
         if let Some(metadata) = setup.old_logs.metadata {
             metadata.install(&mut machines);
         }
-        let mut net = Net::new(machine::names(machines.len()), Vec::new());
+        let mut net = Net::new(trialog_sim_machine::names(machines.len()), Vec::new());
         // The check for lost wake-ups is expensive in a short run, in which most steps are rare.
         let is_checked = draws.one_in(16);
         for (index, machine) in machines.iter_mut().enumerate() {
@@ -136,7 +135,7 @@ impl World {
     }
 
     /// The partition in the newest metadata.
-    pub fn state(&self) -> Option<&metadata::Partition> {
+    pub fn state(&self) -> Option<&trialog_metadata::Partition> {
         let topic = newest(&self.env.machines)?.topics.by_name(&self.topic)?;
         topic.partitions.get(&self.partition)
     }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use trialog_core::time::Instant;
+use trialog_base::time::Instant;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 

@@ -3,9 +3,9 @@
 use std::fmt;
 use std::time::Duration;
 
-use trialog_core::io::DiskPriority;
-use trialog_core::scheduler::{Direction, Transfer, UrgentSync, Wait};
-use trialog_core::time::Instant;
+use trialog_base::io::DiskPriority;
+use trialog_base::time::Instant;
+use trialog_scheduler::{Direction, Transfer, UrgentSync, Wait};
 use trialog_sim_base::choice::Draws;
 
 /// One for each flow that can run at once.

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use trialog_core::io::DiskPriority;
-use trialog_core::scheduler::{Direction, Scheduler, UrgentSync, Wait};
-use trialog_core::time::Instant;
+use trialog_base::io::DiskPriority;
+use trialog_base::time::Instant;
+use trialog_scheduler::{Direction, Scheduler, UrgentSync, Wait};
 use trialog_sim_base::text::span;
 use trialog_sim_harness::{Checked, Runtime, require};
 

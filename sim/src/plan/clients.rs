@@ -1,8 +1,7 @@
 //! The clients of a plan, and how they become state machines.
 
 use serde::{Deserialize, Serialize};
-use trialog_core::config::Config;
-use trialog_core::wire::Str;
+use trialog_base::config::Config;
 use trialog_sim_base::ids::{GroupNo, TopicNo, TopicPartition};
 use trialog_sim_base::net::ClientId;
 use trialog_sim_base::text::Nanos;
@@ -28,6 +27,7 @@ use trialog_sim_client::producer::{self, Producer};
 use trialog_sim_client::queue::{Queue, QueueClient};
 use trialog_sim_client::streams::{Application, Instance};
 use trialog_sim_client::{Client, Profile};
+use trialog_wire::wire::Str;
 
 /// The clients of a plan have ids below this. The world's own clients follow.
 pub const CLIENT_IDS: ClientId = 100;
@@ -251,7 +251,7 @@ impl Clients {
             let Some(producer) = self.producers.iter().find(|producer| producer.id == id) else {
                 checker
                     .producers
-                    .add(false, false, trialog_core::wire::batch::Compression::None);
+                    .add(false, false, trialog_wire::wire::batch::Compression::None);
                 continue;
             };
             checker.producers.add(

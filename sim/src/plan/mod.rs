@@ -67,7 +67,6 @@ mod validate;
 
 use serde::{Deserialize, Serialize, Serializer};
 use trialog_core::mutant::Mutant;
-pub use trialog_sim_base::machine::DynamicQuorum;
 use trialog_sim_base::text::Nanos;
 use trialog_sim_client::admin::NewTopic;
 use trialog_sim_env::plan::document;
@@ -75,6 +74,7 @@ pub use trialog_sim_env::plan::{
     Cluster, Document, Expect, FORMAT, NODES_MAX, NodeTarget, PlanError, PlannedFault, Properties,
     Trigger, When, is_node_specific,
 };
+pub use trialog_sim_machine::DynamicQuorum;
 
 pub(crate) use clients::ADMIN;
 pub use clients::{CLIENT_IDS, Clients};

@@ -6,9 +6,8 @@ mod queues;
 
 use std::collections::BTreeSet;
 
-use trialog_core::collect::set_of;
-use trialog_core::config::{Config, broker_key, log};
-use trialog_core::wire::batch::Compression;
+use trialog_base::collect::set_of;
+use trialog_base::config::{Config, broker_key, log};
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::faults::{Fault, Scope};
 use trialog_sim_base::ids::{TopicNo, TopicPartition};
@@ -23,6 +22,7 @@ use trialog_sim_env::plan::MetadataVersion;
 use trialog_sim_env::plan::document::Field;
 use trialog_sim_env::plan::validate::{PARTITIONS_MAX, millis, top};
 pub(super) use trialog_sim_env::plan::validate::{REPLICA_COUNTS, cluster, properties};
+use trialog_wire::wire::batch::Compression;
 
 use super::clients::{Group, GroupProtocol, allows_migration, offsets_expire};
 use super::{

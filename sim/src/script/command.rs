@@ -4,15 +4,15 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::log::DiskUsage;
 use trialog_core::mutant::Mutant;
+use trialog_log::DiskUsage;
 use trialog_sim_base::damage::{Cell, Extent};
 use trialog_sim_base::disk::stall::Stall;
 use trialog_sim_base::disk::{KINDS, PowerLoss};
 use trialog_sim_base::faults::Fault;
-use trialog_sim_base::machine::{CHUNK, Target, root_at};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_client::caller::{Call, Placement, Writer};
+use trialog_sim_machine::{CHUNK, Target, root_at};
 use trialog_sim_trace::Direction;
 
 use crate::plan::DynamicQuorum;

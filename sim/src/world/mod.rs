@@ -16,7 +16,7 @@
 //!    they do not wait for a client to notice a loss: after each step, `sim/check/cluster/replicas`
 //!    checks that the logs agree, and that every ISR member and eligible leader replica has synced
 //!    all committed records.
-//! 5. After a violation, the plan runs again under `sim/trace/tracer`, which derives typed events
+//! 5. After a violation, the plan runs again under `sim/tracer`, which derives typed events
 //!    from the nodes' inputs, effects and state. The explanation, the report and the replay filters
 //!    read only these events. Code that commits, deletes, truncates, skips or elects calls
 //!    `decision!`, and explanations show it with no change in `sim`.
@@ -25,17 +25,18 @@ mod actors;
 mod host;
 mod scenario;
 
-use trialog_core::config::broker_key;
+use trialog_base::config::broker_key;
 use trialog_core::mutant::{self, Mutant};
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::hardware::draw_link;
-use trialog_sim_base::machine::{self, Incarnation, Machine};
 use trialog_sim_base::net::Net;
 use trialog_sim_base::{Invariant, Verdict};
 use trialog_sim_env::Stage;
-use trialog_sim_trace::{Trace, Tracer};
+use trialog_sim_machine::{Incarnation, Machine};
+use trialog_sim_trace::Trace;
+use trialog_sim_tracer::Tracer;
 
 use crate::plan::{Minimum, Plan};
 use crate::report::Report;
@@ -72,7 +73,10 @@ impl World {
     pub fn new(plan: &Plan, options: RunOptions) -> World {
         let link = |label, id: usize| draw_link(Draws::new(plan.seed, label, id as u64));
         let client_links = (0..SLOTS).map(|client| link("client link", client));
-        let mut net = Net::new(machine::names(plan.nodes), client_links.collect());
+        let mut net = Net::new(
+            trialog_sim_machine::names(plan.nodes),
+            client_links.collect(),
+        );
         for other in 1..plan.nodes {
             for one in 0..other {
                 net.join([one, other], link("node link", one * 100 + other));

@@ -8,21 +8,21 @@ mod voters;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use trialog_core::ids::ConnId;
-use trialog_core::io::DiskError;
-use trialog_core::log::Sizes;
+use trialog_base::io::DiskError;
 use trialog_core::mutant::Mutant;
+use trialog_log::Sizes;
 use trialog_sim_base::choice::Choices;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::disk::PowerLoss;
 use trialog_sim_base::disk::stall::Stall;
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::hardware::{Hardware, Pace};
-use trialog_sim_base::machine::{self, Failing, Identity, Machine, Target};
 use trialog_sim_base::net::{ClientId, Link, MachineId, Net, Outcome};
 use trialog_sim_client::Client;
 use trialog_sim_client::caller::{Call, Caller};
 use trialog_sim_env::Event;
+use trialog_sim_machine::{Failing, Identity, Machine, Target};
+use trialog_wire::ids::ConnId;
 
 use super::host::Simulation;
 use crate::plan::DynamicQuorum;
@@ -91,7 +91,7 @@ impl Runner {
             skew_ms: 0,
             drift_ppm: 0,
         };
-        let names = machine::names(nodes);
+        let names = trialog_sim_machine::names(nodes);
         let machine = |index| {
             let identity = Identity {
                 index,

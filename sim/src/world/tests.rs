@@ -3,23 +3,23 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_core::event::Event as NodeEvent;
-use trialog_core::ids::ListenerId;
-use trialog_core::ids::{DirId, FileId};
-use trialog_core::io::{Component, DiskOp, Effect, Halt, Input, Name, Parts, Token};
+use trialog_base::event::Event as NodeEvent;
+use trialog_base::io::{Component, DiskOp, Effect, Halt, Input, Name, Parts, Token};
 use trialog_core::mutant::Mutant;
-use trialog_core::wire::batch::Compression;
-use trialog_core::wire::create_topics_request::CreatableTopic;
-use trialog_core::wire::{CreateTopicsRequest, request_frame};
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::ids::TopicPartition;
-use trialog_sim_base::machine::{self, Machine};
 use trialog_sim_client::Client;
 use trialog_sim_client::admin::{Admin, Topics};
 use trialog_sim_client::caller::{Call, Placement};
 use trialog_sim_client::producer::Producer;
 use trialog_sim_env::{Event, Queue, SPIN_LIMIT, Stage};
+use trialog_sim_machine::Machine;
 use trialog_sim_model::topics::TopicRules;
+use trialog_wire::ids::ListenerId;
+use trialog_wire::ids::{DirId, FileId};
+use trialog_wire::wire::batch::Compression;
+use trialog_wire::wire::create_topics_request::CreatableTopic;
+use trialog_wire::wire::{CreateTopicsRequest, request_frame};
 
 use super::*;
 use crate::world::actors::audit::audit;

@@ -1,7 +1,7 @@
 //! Fails an operation that opens, lists or reads. The store may give up a log or a directory, but
 //! must not take an unreadable file for a missing or torn one: the next start needs every record.
 
-use trialog_core::io::DiskError;
+use trialog_base::io::DiskError;
 
 use crate::Checked;
 use crate::world::{Phase, World};

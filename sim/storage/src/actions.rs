@@ -5,17 +5,17 @@ mod races;
 use std::time::Duration;
 
 use bytes::Bytes;
-use trialog_core::ids::{LogId, Offset, PartitionIndex, ProducerId, Uuid};
-use trialog_core::log::{Append, AppendError, NewLog, Origin, TimestampQuery};
-use trialog_core::wire::batch::{
-    ATTRIBUTE_CONTROL, ATTRIBUTE_TRANSACTIONAL, BatchHeader, BatchOptions, RecordToWrite,
-    encode_batch,
-};
-use trialog_core::work::{TimestampTarget, ValidBatch};
+use trialog_base::work::{TimestampTarget, ValidBatch};
+use trialog_log::{Append, AppendError, NewLog, Origin, TimestampQuery};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::disk::PowerLoss;
 use trialog_sim_harness::enabled_actions;
+use trialog_wire::ids::{LogId, Offset, PartitionIndex, ProducerId, Uuid};
+use trialog_wire::wire::batch::{
+    ATTRIBUTE_CONTROL, ATTRIBUTE_TRANSACTIONAL, BatchHeader, BatchOptions, RecordToWrite,
+    encode_batch,
+};
 
 use crate::model::{Batch, Content, Partition, State, Truncation};
 use crate::process::Crash;

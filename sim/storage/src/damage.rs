@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use trialog_core::ids::Offset;
-use trialog_core::log::format::checkpoint::OffsetsReader;
-use trialog_core::log::format::manifest::{self, Manifest};
+use trialog_log::format::checkpoint::OffsetsReader;
+use trialog_log::format::manifest::{self, Manifest};
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::damage::{Cell, Damage, Edit, Extent, How, Kind, Outcome, Scope, Snapshot};
 use trialog_sim_base::disk::{Disk, PowerLoss};
-use trialog_sim_model::medium;
+use trialog_sim_base::medium;
+use trialog_wire::ids::Offset;
 
 use crate::model::{Partition, State, Truncation};
 use crate::process::Crash;
@@ -331,7 +331,7 @@ fn require_rows(snapshot: &Snapshot) -> Checked {
 
 #[cfg(test)]
 mod tests {
-    use trialog_core::log::format::checkpoint::OffsetsWriter;
+    use trialog_log::format::checkpoint::OffsetsWriter;
 
     use super::*;
 

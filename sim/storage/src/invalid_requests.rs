@@ -4,13 +4,13 @@
 use std::fmt;
 
 use bytes::Bytes;
-use trialog_core::ids::{LogId, Offset, ProducerId};
-use trialog_core::io::Component;
-use trialog_core::log::{Append, AppendError, Origin, Read, ReadError};
-use trialog_core::wire::batch::{
+use trialog_base::io::Component;
+use trialog_base::work::ValidBatch;
+use trialog_log::{Append, AppendError, Origin, Read, ReadError};
+use trialog_wire::ids::{LogId, Offset, ProducerId};
+use trialog_wire::wire::batch::{
     ATTRIBUTE_CONTROL, ATTRIBUTE_TRANSACTIONAL, BatchOptions, RecordToWrite, encode_batch,
 };
-use trialog_core::work::ValidBatch;
 
 use crate::actions::PRODUCERS;
 use crate::model::Partition;

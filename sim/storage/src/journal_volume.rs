@@ -1,8 +1,8 @@
 //! The faults and checks of a journal on its own volume. Other seeds draw nothing here.
 
-use trialog_core::log::format::checkpoint::CLEAN_SHUTDOWN;
-use trialog_core::log::format::journal::{self, Defect};
-use trialog_core::log::format::journal_link;
+use trialog_log::format::checkpoint::CLEAN_SHUTDOWN;
+use trialog_log::format::journal::{self, Defect};
+use trialog_log::format::journal_link;
 use trialog_sim_base::disk::WrongMount;
 
 use crate::damage::is_locked;

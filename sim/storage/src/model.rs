@@ -3,10 +3,10 @@
 use std::fmt;
 
 use bytes::Bytes;
-use trialog_core::ids::{LeaderEpoch, LogId, Offset, ProducerId, Uuid};
-use trialog_core::log::{Epochs, LogConfig, LogView};
-use trialog_core::wire::batch::BatchHeader;
+use trialog_log::{Epochs, LogConfig, LogView};
 use trialog_sim_base::damage::Outcome;
+use trialog_wire::ids::{LeaderEpoch, LogId, Offset, ProducerId, Uuid};
+use trialog_wire::wire::batch::BatchHeader;
 
 use crate::{Checked, require};
 

@@ -1,8 +1,8 @@
 //! Starts a log near a limit of 32 bits, as a new replica of an old partition does.
 
-use trialog_core::ids::Offset;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::old_offsets::draw_first_offset;
+use trialog_wire::ids::Offset;
 
 use crate::Checked;
 use crate::model::Truncation;

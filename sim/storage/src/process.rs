@@ -3,20 +3,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use trialog_core::event::Event;
-use trialog_core::ids::Uuid;
-use trialog_core::io::{Boot, Cx, DiskError, DiskOp, Effect, Effects, LogDirBoot, Name, Token};
-use trialog_core::log::LogStore;
-use trialog_core::mark::Mark;
-use trialog_core::mutant::Mutants;
-use trialog_core::rng::Rng;
-use trialog_core::time::{Instant, Now, WallMs};
-use trialog_core::work::{self, Job};
+use trialog_base::event::Event;
+use trialog_base::io::{Boot, Cx, DiskError, DiskOp, Effect, Effects, LogDirBoot, Name, Token};
+use trialog_base::mark::MarkId as Mark;
+use trialog_base::mutant::Mutants;
+use trialog_base::rng::Rng;
+use trialog_base::time::{Instant, Now, WallMs};
+use trialog_base::work::{self, Job};
+use trialog_log::LogStore;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::choice::{Choices, Draws};
 use trialog_sim_base::disk::{self, Disk, OpId, PowerLoss};
 use trialog_sim_base::hash::RollingHash;
 use trialog_sim_harness::catch_panic;
+use trialog_wire::ids::Uuid;
 
 use crate::Checked;
 use crate::access_errors::AccessError;

@@ -3,17 +3,17 @@
 use std::fmt;
 use std::time::Duration;
 
-use trialog_core::ids::{LeaderEpoch, LogId, Offset};
-use trialog_core::io::Component;
-use trialog_core::log::format::names::LOG;
-use trialog_core::log::{
+use trialog_base::io::Component;
+use trialog_base::work::TimestampTarget;
+use trialog_log::format::names::LOG;
+use trialog_log::{
     FoundTimestamp, LookupOutcome, Read, ReadError, ReadId, ReadOutcome, Records, TimestampQuery,
 };
-use trialog_core::wire::batch::{self, PREFIX_LEN};
-use trialog_core::work::TimestampTarget;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::damage::Outcome;
+use trialog_wire::ids::{LeaderEpoch, LogId, Offset};
+use trialog_wire::wire::batch::{self, PREFIX_LEN};
 
 use crate::actions::PRODUCERS;
 use crate::model::Batch;

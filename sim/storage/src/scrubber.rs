@@ -6,12 +6,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use trialog_core::ids::{LogId, Offset};
-use trialog_core::log::Integrity;
-use trialog_core::log::format::names::LOG;
-use trialog_core::wire::batch;
+use trialog_log::Integrity;
+use trialog_log::format::names::LOG;
 use trialog_sim_base::damage::Outcome;
 use trialog_sim_base::disk::PowerLoss;
+use trialog_wire::ids::{LogId, Offset};
+use trialog_wire::wire::batch;
 
 use crate::process::Crash;
 use crate::world::{Phase, World};

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use trialog_core::chunk::ChunkLimits;
-use trialog_core::log::{CleanerConfig, LogConfig, StoreConfig};
+use trialog_base::chunk::ChunkLimits;
+use trialog_log::{CleanerConfig, LogConfig, StoreConfig};
 use trialog_sim_base::choice::Draws;
 use trialog_sim_harness::chunk_limits;
 

@@ -5,11 +5,11 @@
 //! each neighbour in another block.
 
 use bytes::Bytes;
-use trialog_core::ids::Offset;
-use trialog_core::io::Component;
-use trialog_core::log::Read;
-use trialog_core::wire::batch::{self, BatchHeader};
+use trialog_base::io::Component;
+use trialog_log::Read;
 use trialog_sim_base::damage::Outcome;
+use trialog_wire::ids::Offset;
+use trialog_wire::wire::batch::{self, BatchHeader};
 
 use crate::world::World;
 use crate::{Checked, require};

@@ -4,8 +4,8 @@
 //! shows it. Each is replaced atomically, so only damage excuses that fallback.
 
 use bytes::Bytes;
-use trialog_core::log::format::checkpoint::{CheckpointKind, OffsetsReader};
-use trialog_core::log::format::{incarnations, index_intervals};
+use trialog_log::format::checkpoint::{CheckpointKind, OffsetsReader};
+use trialog_log::format::{incarnations, index_intervals};
 
 use crate::world::{Phase, World};
 use crate::{Checked, require};

@@ -1,9 +1,9 @@
 //! Starts and stops the store, and matches the logs that it finds with the model, as a broker does with its metadata.
 
-use trialog_core::ids::{LogId, Offset, Uuid};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::damage::Outcome;
-use trialog_sim_model::derived;
+use trialog_sim_base::derived;
+use trialog_wire::ids::{LogId, Offset, Uuid};
 
 use crate::damage::is_locked;
 use crate::model::{Partition, State};

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::decision::Decision;
-use trialog_core::ids::{DirId, FileId};
-use trialog_core::io::{DiskError, DiskOp};
+use trialog_base::decision::Decision;
+use trialog_base::io::{DiskError, DiskOp};
 use trialog_sim_base::disk::{self, OpId};
 use trialog_sim_trace::Note;
+use trialog_wire::ids::{DirId, FileId};
 
 /// Without all disk operations, a trace still shows this many changes before each crash.
 const CHANGES_BEFORE_CRASH: usize = 8;

@@ -1,9 +1,9 @@
 //! Checks what a `read_committed` consumer relies on: the last stable offset, the list of aborted
 //! transactions, and that a marker outlives the records of its transaction.
 
-use trialog_core::ids::{LogId, Offset};
-use trialog_core::wire::batch::BatchHeader;
 use trialog_sim_base::damage::Outcome;
+use trialog_wire::ids::{LogId, Offset};
+use trialog_wire::wire::batch::BatchHeader;
 
 use crate::model::{Batch, Content, Partition};
 use crate::world::World;

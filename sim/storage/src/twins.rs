@@ -1,9 +1,9 @@
 //! On a file system that ignores case, creates and deletes a log whose name differs from an existing
 //! one's only in case. The existing log must keep its directory.
 
-use trialog_core::ids::{PartitionIndex, Uuid};
-use trialog_core::log::NewLog;
+use trialog_log::NewLog;
 use trialog_sim_base::choice::Draws;
+use trialog_wire::ids::{PartitionIndex, Uuid};
 
 use crate::crashes::Forks;
 use crate::world::{Phase, World};

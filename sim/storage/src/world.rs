@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use trialog_core::ids::{LogId, Offset, Uuid};
-use trialog_core::io::Cx;
-use trialog_core::log::{LogEvent, LogStore, LogView, ReadId};
-use trialog_core::mutant::{Mutant, Mutants};
+use trialog_base::io::Cx;
+use trialog_base::mutant::{MutantId as Mutant, Mutants};
+use trialog_log::{LogEvent, LogStore, LogView, ReadId};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::damage::{Outcome, Snapshot};
+use trialog_wire::ids::{LogId, Offset, Uuid};
 
 use crate::crashes::Crashes;
 use crate::model::{Partition, State};

@@ -30,10 +30,10 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use trialog_core::ids::{ConnId, NodeId};
 use trialog_sim_base::faults;
 use trialog_sim_env::plan::Properties;
 use trialog_sim_hosted::{Hosted, Layout, NodeFault, Received, Setup, Topic};
+use trialog_wire::ids::{ConnId, NodeId};
 
 /// The brokers, their properties and their first topics.
 #[derive(Clone, Debug)]
@@ -126,7 +126,7 @@ impl Cluster {
         if let Some(name) = config
             .properties
             .keys()
-            .find(|name| !trialog_core::config::effective::is_effective(name))
+            .find(|name| !trialog_base::config::effective::is_effective(name))
         {
             return Err(Error(format!("{name} has no effect in Trialog")));
         }

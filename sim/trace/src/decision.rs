@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::Serialize;
 use serde_json::Value;
-use trialog_core::decision::{self as reported, Subject};
+use trialog_base::decision::{self as reported, Subject};
 
 use crate::digest::Entry;
 use crate::event::{Event, Kind, METADATA_LOG, as_map};

@@ -7,7 +7,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::collect::set_of;
+use trialog_base::collect::set_of;
 
 /// Commands add up to four lines, such as the verdict and the replay command. That makes 60.
 const LINES_MAX: usize = 56;

@@ -316,7 +316,9 @@ impl Event {
         }
     }
 
-    pub(crate) fn in_partition(mut self, partition: &str) -> Event {
+    /// Sets the partition that the event concerns.
+    #[must_use]
+    pub fn in_partition(mut self, partition: &str) -> Event {
         self.partition = Some(partition.to_owned());
         self
     }
@@ -359,7 +361,8 @@ impl Event {
         }
     }
 
-    pub(crate) fn message(&self) -> Option<&Message> {
+    /// The message, if the event is one.
+    pub fn message(&self) -> Option<&Message> {
         match &self.kind {
             Kind::Message(message) => Some(message),
             _ => None,

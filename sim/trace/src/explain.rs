@@ -15,7 +15,7 @@ mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::collect::set_of;
+use trialog_base::collect::set_of;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::text::printable;
 use trialog_sim_base::{Invariant, Violation};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::Serialize;
-use trialog_core::collect::set_of;
+use trialog_base::collect::set_of;
 use trialog_sim_base::ids::name_of;
 use trialog_sim_base::names::{group_name, topic_name};
 use trialog_sim_base::{Subject, Violation};

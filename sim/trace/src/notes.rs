@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use trialog_core::decision as reported;
+use trialog_base::decision as reported;
 use trialog_sim_base::text::printable;
 use trialog_sim_base::{Invariant, Violation};
 
@@ -164,8 +164,8 @@ fn wait_of(violation: &Violation, notes: &[Note]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use trialog_core::ids::Offset;
     use trialog_sim_base::Subject;
+    use trialog_wire::ids::Offset;
 
     use super::*;
 

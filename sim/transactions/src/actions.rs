@@ -1,10 +1,10 @@
 //! The properties that a seed draws, and the actions of producers, admins and faults.
 
-use trialog_core::metadata::features::TRANSACTION_VERSION;
-use trialog_core::txn::{Producer, Request, Sender, Transactions};
+use trialog_metadata::features::TRANSACTION_VERSION;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_harness::coordinator::{Brief, Coordinator};
 use trialog_sim_harness::{Checked, Runtime};
+use trialog_txn::{Producer, Request, Sender, Transactions};
 
 use crate::checker::TransactionChecker;
 use crate::client::Client;

@@ -1,12 +1,12 @@
 //! Connects the transaction model to the driver.
 
-use trialog_core::config::Config;
-use trialog_core::coordinator::TraceEvent;
-use trialog_core::time::{Instant, Now};
-use trialog_core::txn::{Ending, Transactions};
+use trialog_base::config::Config;
+use trialog_base::time::{Instant, Now};
+use trialog_coordinator::TraceEvent;
 use trialog_sim_check_coordinator::transactions::Standalone;
 use trialog_sim_harness::Checked;
 use trialog_sim_harness::coordinator::Checker;
+use trialog_txn::{Ending, Transactions};
 
 #[derive(Debug, Default)]
 pub struct TransactionChecker(Standalone);

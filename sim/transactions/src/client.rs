@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use trialog_core::txn::{Filter, Producer, Reply, Request, Response, State, TopicPartition, Write};
-use trialog_core::wire::{ErrorCode, Str};
 use trialog_sim_base::choice::Draws;
+use trialog_txn::{Filter, Producer, Reply, Request, Response, State, TopicPartition, Write};
+use trialog_wire::wire::{ErrorCode, Str};
 
 #[derive(Clone, Debug)]
 pub struct Client {

@@ -4,12 +4,12 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::records::Compression;
 use rustix::thread::{CpuSet, Pid, sched_getaffinity, sched_setaffinity};
-use trialog_core::wire::create_acls_request::AclCreation;
-use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
-use trialog_core::wire::{CreateAclsRequest, ErrorCode, FetchRequest};
 use trialog_tests::broker::{Broker, Kind, Setup};
 use trialog_tests::client::{Client, PLAIN, PRODUCE, batch, produce_request};
 use trialog_tests::transactional::call;
+use trialog_wire::wire::create_acls_request::AclCreation;
+use trialog_wire::wire::fetch_request::{FetchPartition, FetchTopic};
+use trialog_wire::wire::{CreateAclsRequest, ErrorCode, FetchRequest};
 
 use crate::Line;
 use crate::metrics::{precise_cpu_seconds, quantile};

@@ -3,13 +3,13 @@
 //! Each figure is the growth of the resident memory. The cache is tiny, and a first part of the
 //! items is not counted, so that the node's buffers have their size by then.
 
-use trialog_core::wire::share_fetch_request::FetchPartition;
-use trialog_core::wire::{ErrorCode, FindCoordinatorRequest, InitProducerIdRequest};
 use trialog_tests::broker::{Broker, Kind, Setup};
 use trialog_tests::client::{Client, Producer, batch_at, now_ms};
 use trialog_tests::share;
 use trialog_tests::transactional::call;
 use trialog_tests::wait::{until, until_some};
+use trialog_wire::wire::share_fetch_request::FetchPartition;
+use trialog_wire::wire::{ErrorCode, FindCoordinatorRequest, InitProducerIdRequest};
 
 use crate::Line;
 use crate::round_trips::{WIDE, WIDE_PARTITIONS, commit, is_committed, is_produced, produce};

@@ -12,10 +12,10 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{ProduceResponse, ResponseHeader};
 use kafka_protocol::protocol::Decodable;
 use kafka_protocol::records::{Compression, Record, RecordBatchEncoder, RecordEncodeOptions};
-use trialog_core::wire::batch::crc32c;
 use trialog_tests::broker::{Broker, Kind, Setup};
 use trialog_tests::client::{PLAIN, PRODUCE, batch, produce_request, records_of};
 use trialog_tests::compaction::{self, EAGER_CLEANER, closed_bytes, wait_until_clean};
+use trialog_wire::wire::batch::crc32c;
 
 use crate::Line;
 use crate::generator::{GIB, quantile};

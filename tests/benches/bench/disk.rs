@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use trialog_core::config::Config;
+use trialog_base::config::Config;
+use trialog_base::io::{Boot, DiskDone, DiskError, DiskOp, ListenerBoot, LogDirBoot};
 use trialog_core::format::Format;
-use trialog_core::ids::{DirId, FileId, Uuid};
-use trialog_core::io::{Boot, DiskDone, DiskError, DiskOp, ListenerBoot, LogDirBoot};
+use trialog_wire::ids::{DirId, FileId, Uuid};
 
 /// The log directories: how the node knows them, what it calls them, where they are here.
 const ROOTS: [(DirId, &str, &str); 2] = [(DirId(1), "/d", "d"), (DirId(2), "/e", "e")];

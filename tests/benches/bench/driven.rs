@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rustix::time::{ClockId, clock_gettime};
-use trialog_core::config::Config;
-use trialog_core::ids::{ConnId, ListenerId, Uuid};
-use trialog_core::io::{Effect, Effects, Input};
+use trialog_base::config::Config;
+use trialog_base::io::{Effect, Effects, Input};
+use trialog_base::time::{Instant, Now, WallMs};
+use trialog_base::work;
 use trialog_core::node::Node;
-use trialog_core::time::{Instant, Now, WallMs};
-use trialog_core::wire::create_topics_request::CreatableTopic;
-use trialog_core::wire::{CreateTopicsRequest, Request, decode_response, request_frame};
-use trialog_core::work;
+use trialog_wire::ids::{ConnId, ListenerId, Uuid};
+use trialog_wire::wire::create_topics_request::CreatableTopic;
+use trialog_wire::wire::{CreateTopicsRequest, Request, decode_response, request_frame};
 
 use crate::disk::{self, Disk};
 

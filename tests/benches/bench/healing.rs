@@ -8,20 +8,20 @@ use std::net::TcpListener;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use trialog_core::balance::{Reason, State};
-use trialog_core::config::{Listener, SecurityProtocol};
-use trialog_core::controller::{Operation, Registration};
-use trialog_core::ids::{NodeId, Uuid};
-use trialog_core::metadata::Resource;
-use trialog_core::wire::create_topics_request::CreatableTopic;
-use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
-use trialog_core::wire::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
-use trialog_core::wire::{self, BrokerHeartbeatRequest, ErrorCode, Request};
+use trialog_base::balance::{Reason, State};
+use trialog_base::config::{Listener, SecurityProtocol};
+use trialog_controller::{Operation, Registration};
+use trialog_metadata::Resource;
 use trialog_tests::broker::{Broker, CLUSTER_ID, Kind, Setup};
 use trialog_tests::client::Client;
 use trialog_tests::wait::until;
+use trialog_wire::ids::{NodeId, Uuid};
+use trialog_wire::wire::create_topics_request::CreatableTopic;
+use trialog_wire::wire::describe_configs_request::DescribeConfigsResource;
+use trialog_wire::wire::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use trialog_wire::wire::{self, BrokerHeartbeatRequest, ErrorCode, Request};
 
 use crate::Line;
 use crate::metrics::quantile;

@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use rustix::time::ClockId;
-use trialog_core::config::Config;
-use trialog_core::ids::Uuid;
-use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
-use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
-use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
-use trialog_core::wire::{FetchRequest, ProduceRequest};
+use trialog_base::config::Config;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+use trialog_wire::wire::fetch_request::{FetchPartition, FetchTopic};
+use trialog_wire::wire::produce_request::{PartitionProduceData, TopicProduceData};
+use trialog_wire::wire::{FetchRequest, ProduceRequest};
 
 use crate::Line;
 use crate::disk::Disk;

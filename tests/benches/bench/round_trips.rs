@@ -3,20 +3,20 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
-use trialog_core::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use trialog_core::wire::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
-use trialog_core::wire::{
-    self, DescribeLogDirsRequest, ErrorCode, FetchRequest, ListGroupsRequest, ListOffsetsRequest,
-    MetadataRequest, OffsetCommitRequest, OffsetFetchRequest, ProduceRequest, Request,
-};
 use trialog_tests::broker::{Broker, Kind, Setup};
 use trialog_tests::client::{Client, PLAIN, batch_at, now_ms};
 use trialog_tests::transactional::{Transactional, call};
 use trialog_tests::wait::until;
+use trialog_wire::wire::fetch_request::{FetchPartition, FetchTopic};
+use trialog_wire::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use trialog_wire::wire::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use trialog_wire::wire::produce_request::{PartitionProduceData, TopicProduceData};
+use trialog_wire::wire::{
+    self, DescribeLogDirsRequest, ErrorCode, FetchRequest, ListGroupsRequest, ListOffsetsRequest,
+    MetadataRequest, OffsetCommitRequest, OffsetFetchRequest, ProduceRequest, Request,
+};
 
 use crate::Line;
 

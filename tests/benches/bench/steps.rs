@@ -13,15 +13,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rustix::time::ClockId;
-use trialog_core::config::Config;
-use trialog_core::ids::Uuid;
-use trialog_core::io::Input;
-use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
-use trialog_core::wire::delete_topics_request::DeleteTopicState;
-use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
-use trialog_core::wire::metadata_request::MetadataRequestTopic;
-use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
-use trialog_core::wire::{DeleteTopicsRequest, FetchRequest, MetadataRequest, ProduceRequest};
+use trialog_base::config::Config;
+use trialog_base::io::Input;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+use trialog_wire::wire::delete_topics_request::DeleteTopicState;
+use trialog_wire::wire::fetch_request::{FetchPartition, FetchTopic};
+use trialog_wire::wire::metadata_request::MetadataRequestTopic;
+use trialog_wire::wire::produce_request::{PartitionProduceData, TopicProduceData};
+use trialog_wire::wire::{DeleteTopicsRequest, FetchRequest, MetadataRequest, ProduceRequest};
 
 use crate::Line;
 use crate::disk::Disk;

@@ -4,11 +4,11 @@ use std::sync::Barrier;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use trialog_core::wire::ErrorCode;
 use trialog_tests::broker::{Kind, Setup};
 use trialog_tests::cli::Cli;
 use trialog_tests::cluster::Cluster;
 use trialog_tests::transactional::Transactional;
+use trialog_wire::wire::ErrorCode;
 
 use crate::Line;
 use crate::replicas::DEFAULTS;

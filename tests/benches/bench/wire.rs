@@ -4,8 +4,8 @@ use std::hint::black_box;
 use std::time::Instant;
 
 use bytes::Bytes;
-use trialog_core::ids::Uuid;
-use trialog_core::wire::{self, ApiKey, ErrorCode, Message, Reader, RequestHeader};
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::{self, ApiKey, ErrorCode, Message, Reader, RequestHeader};
 use wire::{fetch_request, fetch_response, produce_request, produce_response};
 
 use crate::Line;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use madsim::runtime::{NodeHandle, Runtime};
 use tokio::sync::mpsc;
-use trialog_core::io::Halt;
+use trialog_base::io::Halt;
 use trialog_net::admission::ConnectionLimits;
 use trialog_net::driver::{self, Ended, Stop, World};
 use trialog_net::frame_memory;

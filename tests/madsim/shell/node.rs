@@ -10,16 +10,16 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
-use trialog_core::config::Config;
+use trialog_base::config::Config;
 use trialog_core::format::Format;
-use trialog_core::ids::{DirId, Uuid};
-use trialog_core::io::{Boot, LogDirBoot};
+use trialog_wire::ids::{DirId, Uuid};
+use trialog_base::io::{Boot, LogDirBoot};
 use trialog_core::node::Node;
-use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
-use trialog_core::wire::create_topics_request::CreatableTopic;
-use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
-use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
-use trialog_core::wire::{
+use trialog_wire::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+use trialog_wire::wire::create_topics_request::CreatableTopic;
+use trialog_wire::wire::fetch_request::{FetchPartition, FetchTopic};
+use trialog_wire::wire::produce_request::{PartitionProduceData, TopicProduceData};
+use trialog_wire::wire::{
     CreateTopicsRequest, FetchRequest, Parts, ProduceRequest, Request, decode_response,
     request_frame,
 };
@@ -221,7 +221,7 @@ async fn client() -> u32 {
             connection = Client::connect().await;
             continue;
         };
-        for batch in trialog_core::wire::batch::batches(&block).flatten() {
+        for batch in trialog_wire::wire::batch::batches(&block).flatten() {
             offset = batch.header.next_offset().0;
             // A record of one null key and a value of four bytes: its value ends before the count of its headers.
             let records = batch.records();

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use madsim::rand::{Rng, thread_rng};
-use trialog_core::ids::{ConnId, DirId, FileId};
-use trialog_core::io::{
+use trialog_wire::ids::{ConnId, DirId, FileId};
+use trialog_base::io::{
     CloseWhy, Component, DiskDone, DiskOp, Effect, Effects, Halt, Input, Name, Parts, Token, Wake,
 };
-use trialog_core::time::{Instant, Now};
-use trialog_core::work::Job;
+use trialog_base::time::{Instant, Now};
+use trialog_base::work::Job;
 use trialog_net::driver::Machine;
 
 use crate::ledger::{Shared, lock};

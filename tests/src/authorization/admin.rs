@@ -1,8 +1,8 @@
 //! Cases for topics, configurations, ACLs, quotas and SCRAM credentials.
 
-use trialog_core::wire::alter_client_quotas_request::EntryData;
-use trialog_core::wire::create_acls_request::AclCreation;
-use trialog_core::wire::{
+use trialog_wire::wire::alter_client_quotas_request::EntryData;
+use trialog_wire::wire::create_acls_request::AclCreation;
+use trialog_wire::wire::{
     AlterClientQuotasRequest, AlterUserScramCredentialsRequest, CreateTopicsRequest,
     DeleteAclsRequest, DescribeAclsRequest, F64Bits,
 };

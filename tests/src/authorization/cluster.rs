@@ -1,7 +1,7 @@
 //! Cases for metadata and for the APIs between nodes. The latter name an unknown broker or cluster, so that they change nothing.
 
-use trialog_core::ids::Uuid;
-use trialog_core::wire::{self, Message, Str};
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::{self, Message, Str};
 
 use super::fixture::{NAMES, PRESENT, each};
 use super::{Cases, Listener, admin};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::Uuid;
-use trialog_core::wire::{self, ErrorCode, Request, Str};
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::{self, ErrorCode, Request, Str};
 
 use super::principals::{self, code::ANY};
 use super::{admin, groups, records, share};

@@ -1,6 +1,6 @@
 //! Cases for groups and offsets. Their member ids are unknown, so no case changes a membership.
 
-use trialog_core::wire::{ConsumerGroupHeartbeatRequest, OffsetCommitRequest, OffsetFetchRequest};
+use trialog_wire::wire::{ConsumerGroupHeartbeatRequest, OffsetCommitRequest, OffsetFetchRequest};
 
 use super::Cases;
 use super::fixture::{CONSUMER_GROUPS, DOOMED, Fixture, NAMES, PRESENT, STREAMS_GROUPS, each};
@@ -232,7 +232,7 @@ fn offset_fetch(
             topics: topics.map(|names| each(names, topic))
         });
     }
-    let topic = |name: trialog_core::wire::Str| {
+    let topic = |name: trialog_wire::wire::Str| {
         message!(offset_fetch_request::OffsetFetchRequestTopics {
             topic_id: fixture.id(&name),
             name,

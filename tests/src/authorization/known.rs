@@ -1,6 +1,6 @@
 //! The documented differences from Apache Kafka 4.4.0. None of them grants or denies anything else than Kafka does.
 
-use trialog_core::wire::ApiKey;
+use trialog_wire::wire::ApiKey;
 
 use super::{Listener, NO_RESPONSE, Outcome};
 

@@ -1,7 +1,7 @@
 //! The users, their ACLs, and the listeners on which they log in.
 
-use trialog_core::wire::ErrorCode;
-use trialog_core::wire::create_acls_request::AclCreation;
+use trialog_wire::wire::ErrorCode;
+use trialog_wire::wire::create_acls_request::AclCreation;
 
 use crate::broker::Setup;
 use crate::client::Client;

@@ -1,12 +1,12 @@
 //! Cases for partitions and transactions. The producer id of the cases is unknown, so no case changes a transaction.
 
 use bytes::Bytes;
-use trialog_core::ids::ProducerId;
-use trialog_core::wire::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
-use trialog_core::wire::batch::{
+use trialog_wire::ids::ProducerId;
+use trialog_wire::wire::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use trialog_wire::wire::batch::{
     ATTRIBUTE_TRANSACTIONAL, BatchOptions, RecordToWrite, encode_batch,
 };
-use trialog_core::wire::{FetchRequest, ProduceRequest};
+use trialog_wire::wire::{FetchRequest, ProduceRequest};
 
 use super::fixture::{Fixture, NAMES, PRESENT, each};
 use super::{Cases, Listener};

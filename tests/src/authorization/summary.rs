@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 
-use trialog_core::wire::ApiKey;
+use trialog_wire::wire::ApiKey;
 
 /// Fields that say nothing about permissions.
 const OMITTED: &[&str] = &[

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use trialog_core::wire::{DecodeError, EncodeError, Message, Parts, Reader, Writer};
+use trialog_wire::wire::{DecodeError, EncodeError, Message, Parts, Reader, Writer};
 
 pub mod random;
 
@@ -69,14 +69,14 @@ fn codec<M: Message + 'static>() -> Codec {
 
 macro_rules! all {
     ($(($module:ident $message:ident $kind:ident))*) => {
-        vec![$(codec::<trialog_core::wire::messages::$message>()),*]
+        vec![$(codec::<trialog_wire::wire::messages::$message>()),*]
     };
 }
 
 /// Every message and record.
 #[must_use]
 pub fn codecs() -> Vec<Codec> {
-    trialog_core::for_each_message!(all)
+    trialog_wire::for_each_message!(all)
 }
 
 /// Every message and record as `core/wire/schema/` describes it, in the order of [`codecs`].

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse, TransactionalId};
 use kafka_protocol::records::Compression;
-use trialog_core::wire::batch::{BatchHeader, CRC_COVERS_FROM, checksum};
+use trialog_wire::wire::batch::{BatchHeader, CRC_COVERS_FROM, checksum};
 
 pub(super) fn produce(
     side: &Side,

@@ -1,6 +1,6 @@
 //! Strings that are not UTF-8.
 
-use trialog_core::wire::{ErrorCode, Request};
+use trialog_wire::wire::{ErrorCode, Request};
 
 use super::{Pair, comparable, groups};
 use crate::authorization::message;

@@ -1,6 +1,6 @@
 //! The transaction coordinator of a new cluster, and its filter by regular expression.
 
-use trialog_core::wire::ErrorCode;
+use trialog_wire::wire::ErrorCode;
 
 use super::Pair;
 use crate::authorization::message;

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use bytes::{BufMut, BytesMut};
-use trialog_core::wire::batch::{self, ATTRIBUTE_TRANSACTIONAL, HEADER_LEN, LOG_OVERHEAD};
-use trialog_core::wire::{ApiKey, batch::put_varlong};
+use trialog_wire::wire::batch::{self, ATTRIBUTE_TRANSACTIONAL, HEADER_LEN, LOG_OVERHEAD};
+use trialog_wire::wire::{ApiKey, batch::put_varlong};
 
 use super::message::{self, BATCH_HEADER, Parser};
 use super::workload::{MOMENT, Workload};

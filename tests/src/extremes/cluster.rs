@@ -4,19 +4,19 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use trialog_core::config::Config;
-use trialog_core::format::Format;
-use trialog_core::ids::{ConnId, DirId, ListenerId, Uuid};
-use trialog_core::io::{
+use trialog_base::config::Config;
+use trialog_base::io::{
     Boot, CloseReason, ConnectError, DiskError, DiskOp, Effect, Effects, Input, ListenerBoot,
     LogDirBoot,
 };
-use trialog_core::log::Sizes;
+use trialog_base::object::{ObjectDone, ObjectError, ObjectOp, ObjectResult};
+use trialog_base::time::{Instant, Now, WallMs};
+use trialog_base::work::{self, Received};
+use trialog_core::format::Format;
 use trialog_core::node::Node;
-use trialog_core::object::{ObjectDone, ObjectError, ObjectOp, ObjectResult};
-use trialog_core::time::{Instant, Now, WallMs};
-use trialog_core::work::{self, Received};
+use trialog_log::Sizes;
 use trialog_test_disk::Disk;
+use trialog_wire::ids::{ConnId, DirId, ListenerId, Uuid};
 
 pub const CLUSTER_ID: &str = "AAAAAAAAQACAAAAAAAAAAQ";
 pub const BROKER_LISTENER: ListenerId = ListenerId(0);

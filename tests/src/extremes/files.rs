@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use trialog_core::io::Input;
-use trialog_core::wire::batch::crc32c;
+use trialog_base::io::Input;
+use trialog_wire::wire::batch::crc32c;
 
 use super::cluster::Cluster;
 use super::message::{self, Number, Parser, distinct};

@@ -5,9 +5,9 @@ use std::ops::Range;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use trialog_core::ids::Uuid;
-use trialog_core::wire::ApiKey;
-use trialog_core::wire::batch::{self, HEADER_LEN};
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::ApiKey;
+use trialog_wire::wire::batch::{self, HEADER_LEN};
 
 use crate::codec::model::{Field, Kind, Message, Type};
 

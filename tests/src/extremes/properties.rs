@@ -1,9 +1,9 @@
 //! The extreme legal values of every numeric property and quota, each followed by some work.
 
-use trialog_core::config::effective::is_effective;
-use trialog_core::config::quotas::QuotaKind;
-use trialog_core::config::table::{self, Kind, Property, Update};
-use trialog_core::wire::ApiKey;
+use trialog_base::config::effective::is_effective;
+use trialog_base::config::quotas::QuotaKind;
+use trialog_base::config::table::{self, Kind, Property, Update};
+use trialog_wire::wire::ApiKey;
 
 use super::cluster::{BROKER_LISTENER, Cluster};
 use super::message::{self, Values};

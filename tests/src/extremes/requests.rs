@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use trialog_core::io::Input;
-use trialog_core::wire::ApiKey;
+use trialog_base::io::Input;
+use trialog_wire::wire::ApiKey;
 
 use super::cluster::{CLUSTER_ID, Cluster, End};
 use super::message::{self, Number, Parser, distinct};

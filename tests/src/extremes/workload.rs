@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use trialog_core::config::Config;
-use trialog_core::ids::{ListenerId, Uuid};
-use trialog_core::io::Input;
-use trialog_core::metadata::import;
+use trialog_base::config::Config;
+use trialog_base::io::Input;
 use trialog_core::node::api_table;
 use trialog_core::node::gauges::Scan;
-use trialog_core::wire::ApiKey;
+use trialog_metadata::import;
+use trialog_wire::ids::{ListenerId, Uuid};
+use trialog_wire::wire::ApiKey;
 
 use super::batches::Batch;
 use super::cluster::{BROKER_LISTENER, CLUSTER_ID, CONTROLLER_LISTENER, Cluster};

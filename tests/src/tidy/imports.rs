@@ -65,7 +65,8 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     (
         "sim/base/src/",
         &[
-            &["machine", "faults", "invariant", "names"],
+            &["derived"],
+            &["medium", "faults", "invariant", "names"],
             &["disk", "hardware", "old_offsets", "subject"],
             &["hash", "damage"],
             &["net"],
@@ -81,8 +82,6 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
                 "text",
                 "users",
                 "verdict",
-                "voter_set",
-                "wakeup_check",
             ],
         ],
     ),
@@ -225,7 +224,7 @@ mod tests {
             1
         );
         assert_eq!(count("core/src/attic/mod.rs", ""), 1);
-        assert_eq!(count("sim/base/src/net.rs", "use crate::machine::x;"), 1);
+        assert_eq!(count("sim/base/src/net.rs", "use crate::medium::x;"), 1);
         let path = "sim/src/world/host/view.rs";
         assert_eq!(count(path, "use crate::{plan::x, world::RunOptions};"), 0);
         assert_eq!(count(path, "use crate::world::actors::x;"), 1);

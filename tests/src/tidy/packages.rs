@@ -20,7 +20,9 @@ const NEED_LOG: &[&str] = &[
 /// The packages of the simulator that a hosted cluster needs.
 const HOSTING: &[&str] = &[
     "trialog-sim-base",
+    "trialog-sim-machine",
     "trialog-sim-trace",
+    "trialog-sim-tracer",
     "trialog-sim-env",
     "trialog-sim-hosted",
 ];
@@ -61,9 +63,11 @@ pub fn package_direction(path: &str, manifest: &str) -> Vec<Complaint> {
         .iter()
         .any(|package| path == format!("core/{package}/Cargo.toml"));
     // Applications that use a hosted cluster build without the checkers and the simulated clients.
-    let is_hosting = ["base", "trace", "env", "hosted", "chaos", "testkit"]
-        .iter()
-        .any(|package| path == format!("sim/{package}/Cargo.toml"));
+    let is_hosting = [
+        "base", "machine", "trace", "tracer", "env", "hosted", "chaos", "testkit",
+    ]
+    .iter()
+    .any(|package| path == format!("sim/{package}/Cargo.toml"));
     let mut complaints = Vec::new();
     let mut section = "";
     for (number, line) in manifest.lines().enumerate() {

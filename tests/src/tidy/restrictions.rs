@@ -72,7 +72,7 @@ const RESTRICTED: &[Restricted] = &[
     Restricted {
         word: "with_mutants",
         within: is_product_source,
-        files: &["core/src/node.rs", "sim/base/src/machine.rs"],
+        files: &["core/src/node.rs", "sim/machine/src/lib.rs"],
         reason: "only the simulator enables mutants",
     },
     Restricted {
@@ -199,7 +199,7 @@ mod tests {
             locations(&restricted_words("bin/src/a.rs", broken)),
             ["bin/src/a.rs:1"]
         );
-        assert_eq!(restricted_words("sim/base/src/machine.rs", broken), vec![]);
+        assert_eq!(restricted_words("sim/machine/src/lib.rs", broken), vec![]);
         for path in ["bin/transfer/src/a.rs", "core/transfer/src/a.rs"] {
             assert_eq!(restricted_words(path, broken).len(), 1, "{path}");
         }

@@ -50,6 +50,7 @@ const OTHER_PATHS: &[&str] = &[
     "sim/src/plan/",
     "sim/src/world/scenario/",
     "sim/trace/",
+    "sim/tracer/",
 ];
 
 /// The simulator formats no value of an unknown type with `Debug`, other than for a trace or a panic.

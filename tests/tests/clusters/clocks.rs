@@ -4,13 +4,13 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use trialog_core::wire::ErrorCode;
 use trialog_tests::broker::{Kind, Setup};
 use trialog_tests::cli::Cli;
 use trialog_tests::client::now_ms;
 use trialog_tests::cluster::Cluster;
 use trialog_tests::transactional::Transactional;
 use trialog_tests::wait::{until, until_some};
+use trialog_wire::wire::ErrorCode;
 
 const FREQUENT_CHECKS: [(&str, &str); 5] = [
     ("log.initial.task.delay.ms", "0"),

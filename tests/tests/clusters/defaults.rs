@@ -2,12 +2,12 @@
 
 use kafka_protocol::records::Compression;
 use serde_json::Value;
-use trialog_core::wire::ErrorCode;
 use trialog_tests::broker::{self, Kind, Setup};
 use trialog_tests::cli::Cli;
 use trialog_tests::client::{PLAIN, batch};
 use trialog_tests::cluster::{Cluster, until};
 use trialog_tests::transactional::Transactional;
+use trialog_wire::wire::ErrorCode;
 
 /// Nodes of a dynamic quorum whose only voter is the first.
 fn setups(home: &std::path::Path) -> [Setup; 3] {

@@ -2,13 +2,13 @@
 
 use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::{AlterConfigsRequest, DeleteTopicsRequest, TopicName};
-use trialog_core::config::authorizer::STANDARD;
-use trialog_core::wire::ErrorCode;
+use trialog_base::config::authorizer::STANDARD;
 use trialog_tests::broker::{Kind, Setup};
 use trialog_tests::cli::Cli;
 use trialog_tests::client::{now_ms, text};
 use trialog_tests::cluster::{Cluster, NODES};
 use trialog_tests::wait::until;
+use trialog_wire::wire::ErrorCode;
 
 const DAY_MS: i64 = 86_400_000;
 const RETENTION: &str = "log.retention.hours";

@@ -4,11 +4,11 @@ use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use kafka_protocol::records::Compression;
-use trialog_core::wire::batch::{batches, checksum};
 use trialog_tests::broker::{Kind, Setup};
 use trialog_tests::client::{Client, PLAIN, Producer, batch, batch_at, now_ms};
 use trialog_tests::cluster::{Cluster, NODES};
 use trialog_tests::wait::until;
+use trialog_wire::wire::batch::{batches, checksum};
 
 const DAY_MS: i64 = 86_400_000;
 

@@ -4,7 +4,6 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 use trialog_core::api::{activity_report, progress_report};
-use trialog_core::wire::ErrorCode;
 use trialog_tests::broker::{self, Broker, Kind, Setup, binary, free_address};
 use trialog_tests::cli::{Cli, Process};
 use trialog_tests::client::Client;
@@ -12,6 +11,7 @@ use trialog_tests::tls;
 use trialog_tests::transactional::Transactional;
 use trialog_tests::transactional::call;
 use trialog_tests::wait::until;
+use trialog_wire::wire::ErrorCode;
 
 const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 

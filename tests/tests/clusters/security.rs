@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use trialog_core::sasl::Mechanism;
-use trialog_core::sasl::scram::Hash;
 use trialog_net::recorder::recordings;
+use trialog_sasl::Mechanism;
+use trialog_sasl::scram::Hash;
 use trialog_tests::broker::{Kind, Setup, binary, finish, free_address, java, root, run};
 use trialog_tests::cli::replay;
 use trialog_tests::cluster::Cluster;

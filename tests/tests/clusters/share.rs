@@ -3,8 +3,6 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use trialog_core::ids::Uuid;
-use trialog_core::wire::ErrorCode;
 use trialog_tests::broker::{Kind, Setup, java, run, target};
 use trialog_tests::cli::Process;
 use trialog_tests::client::Client;
@@ -13,6 +11,8 @@ use trialog_tests::crashfs::{CrashFs, Plan};
 use trialog_tests::links::Links;
 use trialog_tests::share::{ACCEPT, REJECT, RELEASE, Session, start_at};
 use trialog_tests::wait::{TIMEOUT, until, until_some};
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::ErrorCode;
 
 const ONE_PARTITION: (&str, &str) = ("offsets.topic.num.partitions", "1");
 

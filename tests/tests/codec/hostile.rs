@@ -6,10 +6,10 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
 use bytes::Bytes;
-use trialog_core::wire::{DecodeErrorKind, FrameDecoder, Reader, RequestHeader};
 use trialog_tests::codec::model::{Message, Type};
 use trialog_tests::codec::random::{self, Form, Length, Random, Written};
 use trialog_tests::codec::{self, Codec};
+use trialog_wire::wire::{DecodeErrorKind, FrameDecoder, Reader, RequestHeader};
 
 /// The peak memory of decoding a frame: arrays are limited to 64 KiB and 16 times the frame, and a growing array briefly holds its old and its
 /// new memory, together up to twice its content.

@@ -1,11 +1,11 @@
 //! `trialog topic copy` writes each committed record, and commits only what it has written.
 
 use serde_json::{Value, json};
-use trialog_core::wire::ErrorCode;
 use trialog_tests::broker::{Broker, Kind, Setup};
 use trialog_tests::cli::Cli;
 use trialog_tests::transactional::Transactional;
 use trialog_tests::wait::until;
+use trialog_wire::wire::ErrorCode;
 
 fn start_node() -> Broker {
     Setup::temporary(Kind::Trialog)

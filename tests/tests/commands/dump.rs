@@ -7,14 +7,14 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use trialog_core::quorum::records::encode_records;
-use trialog_core::wire::batch::{self, BatchOptions, RecordToWrite};
-use trialog_core::wire::{ConfigRecord, ErrorCode, MetadataRecord, message_set};
+use trialog_quorum::records::encode_records;
 use trialog_tests::broker::{Broker, Kind, Setup, binary, finish};
 use trialog_tests::cli::Cli;
 use trialog_tests::transactional::Transactional;
 use trialog_tests::wait::TIMEOUT;
 use trialog_tests::{compaction, golden};
+use trialog_wire::wire::batch::{self, BatchOptions, RecordToWrite};
+use trialog_wire::wire::{ConfigRecord, ErrorCode, MetadataRecord, message_set};
 
 const SEGMENT: &str = "00000000000000000000.log";
 

@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
-use trialog_core::escape;
+use trialog_base::escape;
 use trialog_tests::broker::{Kind, Setup, binary, free_address, run};
 use trialog_tests::metrics;
 use trialog_tests::wait::until;

@@ -1,12 +1,12 @@
 //! The commands that an operator needs in an incident, on running nodes. `TRIALOG_TARGET=kafka` runs them against Apache Kafka.
 
 use serde_json::{Value, json};
-use trialog_core::wire::ErrorCode;
 use trialog_tests::broker::{Setup, target};
 use trialog_tests::cli::Cli;
 use trialog_tests::cluster::Cluster;
 use trialog_tests::transactional::Transactional;
 use trialog_tests::wait::until;
+use trialog_wire::wire::ErrorCode;
 
 const SMALL: [(&str, &str); 2] = [
     ("offsets.topic.num.partitions", "1"),

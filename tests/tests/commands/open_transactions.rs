@@ -1,9 +1,9 @@
 //! `trialog consume` beside open and aborted transactions.
 
-use trialog_core::wire::ErrorCode;
 use trialog_tests::broker::{Kind, Setup};
 use trialog_tests::transactional::Transactional;
 use trialog_tests::wait::until;
+use trialog_wire::wire::ErrorCode;
 
 const OK: ErrorCode = ErrorCode::NONE;
 

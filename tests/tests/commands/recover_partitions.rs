@@ -14,12 +14,12 @@ use kafka_protocol::messages::ListOffsetsRequest;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::records::Compression;
 use serde_json::Value;
-use trialog_core::wire::batch::batches;
 use trialog_tests::broker::{Broker, Kind, Setup, run};
 use trialog_tests::cli::{self, Cli};
 use trialog_tests::client::{Client, PLAIN, batch, text};
 use trialog_tests::cluster::Cluster;
 use trialog_tests::wait::{TIMEOUT, until};
+use trialog_wire::wire::batch::batches;
 
 const COMMAND: &str = "trialog recover --partitions";
 const FIRST_SEGMENT: &str = "00000000000000000000.log";

@@ -8,13 +8,13 @@ use kafka_protocol::messages::ApiVersionsRequest;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 use serde_json::{Value, json};
-use trialog_core::wire::ErrorCode;
 use trialog_tests::broker::{Broker, Kind, Setup, binary};
 use trialog_tests::cli::{Cli, Process};
 use trialog_tests::client::{Client, PLAIN, batch_at, now_ms};
 use trialog_tests::metrics::{self, start_monitored_node};
 use trialog_tests::transactional::Transactional;
 use trialog_tests::wait::{until, until_ok};
+use trialog_wire::wire::ErrorCode;
 
 const TOP: &str = "top --interval 200ms --stuck-after 1s";
 

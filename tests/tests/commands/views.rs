@@ -6,10 +6,10 @@ mod proxy;
 mod secured;
 
 use serde_json::json;
-use trialog_core::wire::ApiKey;
 use trialog_tests::broker::{Kind, Setup, free_address};
 use trialog_tests::cli::{Cli, trialog};
 use trialog_tests::wait::until;
+use trialog_wire::wire::ApiKey;
 
 use proxy::{Imitation, Proxy};
 use secured::{User, create_lagging, create_on, secure, start_cluster, words};

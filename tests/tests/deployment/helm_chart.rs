@@ -10,7 +10,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use kafka_protocol::messages::DescribeQuorumRequest;
 use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use serde_json::{Value, json};
-use trialog_core::config::units;
+use trialog_base::config::units;
 use trialog_tests::broker::{binary, free_port, root};
 use trialog_tests::cli::Process;
 use trialog_tests::client::{Client, text};

@@ -1,18 +1,18 @@
 //! Group state on a node with little memory: the client that fills it gets an error, others
 //! continue, and stored state never stops the node.
 
-use trialog_core::wire::join_group_request::JoinGroupRequestProtocol;
-use trialog_core::wire::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use trialog_core::wire::{
-    ConsumerGroupHeartbeatRequest, ErrorCode, JoinGroupRequest, LeaveGroupRequest,
-    OffsetCommitRequest, SyncGroupRequest,
-};
 use trialog_tests::broker::{Broker, Kind, Setup};
 use trialog_tests::client::Client;
 use trialog_tests::transactional::{Transactional, call};
 use trialog_tests::wait::{until, until_some};
+use trialog_wire::wire::join_group_request::JoinGroupRequestProtocol;
+use trialog_wire::wire::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use trialog_wire::wire::{
+    ConsumerGroupHeartbeatRequest, ErrorCode, JoinGroupRequest, LeaveGroupRequest,
+    OffsetCommitRequest, SyncGroupRequest,
+};
 
 const OK: ErrorCode = ErrorCode::NONE;
 const REJECTED: ErrorCode = ErrorCode::POLICY_VIOLATION;

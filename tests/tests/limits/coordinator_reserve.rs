@@ -1,19 +1,19 @@
 //! A client that fills the memory of a coordinator stops alone, and `status` names only that client.
 
-use trialog_core::wire::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
-use trialog_core::wire::join_group_request::JoinGroupRequestProtocol;
-use trialog_core::wire::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use trialog_core::wire::{
-    AddPartitionsToTxnRequest, ConsumerGroupHeartbeatRequest, ErrorCode, InitProducerIdRequest,
-    JoinGroupRequest, LeaveGroupRequest, OffsetCommitRequest, ShareGroupHeartbeatRequest,
-    SyncGroupRequest,
-};
 use trialog_tests::broker::{Broker, Kind, Setup, full_or_smoke};
 use trialog_tests::client::Client;
 use trialog_tests::transactional::{Transactional, call};
 use trialog_tests::wait::until;
+use trialog_wire::wire::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use trialog_wire::wire::join_group_request::JoinGroupRequestProtocol;
+use trialog_wire::wire::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use trialog_wire::wire::{
+    AddPartitionsToTxnRequest, ConsumerGroupHeartbeatRequest, ErrorCode, InitProducerIdRequest,
+    JoinGroupRequest, LeaveGroupRequest, OffsetCommitRequest, ShareGroupHeartbeatRequest,
+    SyncGroupRequest,
+};
 
 const LIMIT: &str = "trialog.max.coordinator.bytes";
 const REJECTED: Outcome = Err(ErrorCode::POLICY_VIOLATION);

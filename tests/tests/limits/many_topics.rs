@@ -1,13 +1,13 @@
 //! `trialog.max.replicas`: a client that keeps creating topics cannot exhaust the nodes' memory.
 
-use trialog_core::wire::metadata_request::MetadataRequestTopic;
-use trialog_core::wire::{ErrorCode, MetadataRequest};
 use trialog_tests::broker::{Broker, Kind, Setup};
 use trialog_tests::cli::Cli;
 use trialog_tests::client::Client;
 use trialog_tests::cluster::Cluster;
 use trialog_tests::transactional::call;
 use trialog_tests::wait::Wait;
+use trialog_wire::wire::metadata_request::MetadataRequestTopic;
+use trialog_wire::wire::{ErrorCode, MetadataRequest};
 
 const LIMIT: &str = "trialog.max.replicas";
 

@@ -8,17 +8,17 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use kafka_protocol::messages::FindCoordinatorRequest;
 use trialog_core::node::api_table::{apis, served_versions};
-use trialog_core::wire::entry_limits::{EntryKind, REPEATED_NAME_BYTES_MAX};
-use trialog_core::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use trialog_core::wire::{
-    ApiKey, EnvelopeRequest, ErrorCode, ListOffsetsRequest, Request, decode_response, request_frame,
-};
 use trialog_tests::broker::{Broker, Kind, Setup, at_full_size};
 use trialog_tests::client::{Client, text};
 use trialog_tests::codec;
 use trialog_tests::codec::model::{self, Field, Message, Type};
 use trialog_tests::codec::random::varint;
 use trialog_tests::wait::until;
+use trialog_wire::wire::entry_limits::{EntryKind, REPEATED_NAME_BYTES_MAX};
+use trialog_wire::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use trialog_wire::wire::{
+    ApiKey, EnvelopeRequest, ErrorCode, ListOffsetsRequest, Request, decode_response, request_frame,
+};
 
 const AUTHORIZER: (&str, &str) = (
     "authorizer.class.name",

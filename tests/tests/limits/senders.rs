@@ -6,15 +6,15 @@ use std::thread;
 use kafka_protocol::records::Compression;
 use rustix::process::Signal;
 use trialog_core::api::memory_report::{self, BudgetReport};
-use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
-use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
-use trialog_core::wire::{FetchRequest, ProduceRequest, Request, request_frame};
 use trialog_tests::broker::{Broker, Kind, Setup};
 use trialog_tests::cli::{Cli, Outcome};
 use trialog_tests::client::{Client, PLAIN, PRODUCE, batch};
 use trialog_tests::cluster::{Cluster, NODES};
 use trialog_tests::transactional::call;
 use trialog_tests::wait::{TIMEOUT, until};
+use trialog_wire::wire::fetch_request::{FetchPartition, FetchTopic};
+use trialog_wire::wire::produce_request::{PartitionProduceData, TopicProduceData};
+use trialog_wire::wire::{FetchRequest, ProduceRequest, Request, request_frame};
 
 const MIB: u64 = 1 << 20;
 const HOUR_MS: &str = "3600000";

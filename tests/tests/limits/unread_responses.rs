@@ -3,15 +3,15 @@
 use std::io::Write;
 
 use kafka_protocol::records::Compression;
-use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
-use trialog_core::wire::metadata_request::MetadataRequestTopic;
-use trialog_core::wire::{
-    FetchRequest, FetchResponse, MetadataRequest, Request, decode_response, request_frame,
-};
 use trialog_tests::broker::{Broker, Kind, Setup};
 use trialog_tests::client::{Client, PLAIN, batch, records_of};
 use trialog_tests::transactional::call;
 use trialog_tests::wait::{TIMEOUT, until_some};
+use trialog_wire::wire::fetch_request::{FetchPartition, FetchTopic};
+use trialog_wire::wire::metadata_request::MetadataRequestTopic;
+use trialog_wire::wire::{
+    FetchRequest, FetchResponse, MetadataRequest, Request, decode_response, request_frame,
+};
 
 const VERSION: i16 = 12;
 /// One response exceeds its budget of 2 MiB, and the buffers of its socket.

@@ -4,8 +4,6 @@ use std::ops::Range;
 
 use kafka_protocol::messages::{AlterConfigsRequest, IncrementalAlterConfigsRequest};
 use kafka_protocol::messages::{alter_configs_request, incremental_alter_configs_request};
-use trialog_core::wire::batch::{self, BatchHeader, BatchOptions, RecordToWrite};
-use trialog_core::wire::{ErrorCode, message_set};
 use trialog_tests::authorization::{FULL, login, secure};
 use trialog_tests::broker::{Broker, Kind, Setup, free_port};
 use trialog_tests::cli::{Cli, replay};
@@ -13,6 +11,8 @@ use trialog_tests::client::{Client, PRODUCE, produce_request, text};
 use trialog_tests::cluster::{Cluster, NODES};
 use trialog_tests::transactional::Transactional;
 use trialog_tests::wait::{TIMEOUT, until};
+use trialog_wire::wire::batch::{self, BatchHeader, BatchOptions, RecordToWrite};
+use trialog_wire::wire::{ErrorCode, message_set};
 
 /// The distance between two records, beyond what 32 bits and two batches can span.
 pub const WIDE: i64 = 5 << 30;

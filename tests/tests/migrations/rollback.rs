@@ -5,13 +5,13 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use trialog_core::ids::{Offset, PartitionIndex};
-use trialog_core::log::format::checkpoint::{CheckpointKind, OffsetsWriter};
+use trialog_log::format::checkpoint::{CheckpointKind, OffsetsWriter};
 use trialog_tests::broker::{Broker, Kind, Setup, previous_release, run};
 use trialog_tests::cli::Cli;
 use trialog_tests::compaction::{EAGER_CLEANER, wait_until_clean};
 use trialog_tests::load::Load;
 use trialog_tests::wait::{TIMEOUT, until};
+use trialog_wire::ids::{Offset, PartitionIndex};
 
 /// One log directory, and the records that were acknowledged in it.
 struct Directory {

@@ -15,9 +15,9 @@ use kafka_protocol::messages::{
     TopicName,
 };
 use serde_json::json;
-use trialog_core::config::authorizer::STANDARD;
-use trialog_core::sasl::Mechanism;
+use trialog_base::config::authorizer::STANDARD;
 use trialog_net::recorder::recordings;
+use trialog_sasl::Mechanism;
 use trialog_tests::broker::{self, Broker, Kind, Setup, free_address};
 use trialog_tests::client::{Client, FETCH, text};
 use trialog_tests::sasl::{self, Issuer, PASSWORD};

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 
 use serde_json::{Value, json};
-use trialog_core::sasl::Mechanism;
+use trialog_sasl::Mechanism;
 use trialog_tests::broker::{Kind, free_address};
 use trialog_tests::cli::Cli;
 use trialog_tests::cluster::Cluster;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use trialog_core::wire::ApiKey;
 use trialog_tests::authorization::{FULL, Listener, NONE, run, uncovered};
 use trialog_tests::broker::target;
+use trialog_wire::wire::ApiKey;
 
 #[test]
 fn every_served_version_has_an_authorization_case() {

@@ -1,10 +1,10 @@
 //! An LZ4 frame may have an empty block before its end mark.
 
 use kafka_protocol::records::Compression;
-use trialog_core::wire::ErrorCode;
-use trialog_core::wire::batch::{BatchHeader, HEADER_LEN, header_and_body};
 use trialog_tests::broker::{Kind, Setup};
 use trialog_tests::client::{PLAIN, batch};
+use trialog_wire::wire::ErrorCode;
+use trialog_wire::wire::batch::{BatchHeader, HEADER_LEN, header_and_body};
 
 /// Its magic number, and the descriptor of independent blocks of 64 KiB without checksums.
 const FRAME_HEADER: [u8; 7] = [0x04, 0x22, 0x4D, 0x18, 0x60, 0x40, 0x82];

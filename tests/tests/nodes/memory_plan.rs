@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
+use trialog_base::config::memory::Budget;
 use trialog_core::api::memory_report;
-use trialog_core::config::memory::Budget;
 use trialog_net::machine;
 use trialog_tests::broker::{Kind, Setup, binary};
 use trialog_tests::cli::start_dev;

@@ -15,11 +15,11 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::records::Compression;
 use serde_json::json;
-use trialog_core::config::authorizer;
-use trialog_core::sasl::jwt::{self, KeySet};
-use trialog_core::sasl::scram::{self, Hash};
-use trialog_core::sasl::{Lookup, Mechanism, Outcome, Secret, Server, Step, jaas};
+use trialog_base::config::authorizer;
 use trialog_net::recorder::recordings;
+use trialog_sasl::jwt::{self, KeySet};
+use trialog_sasl::scram::{self, Hash};
+use trialog_sasl::{Lookup, Mechanism, Outcome, Secret, Server, Step, jaas};
 use trialog_tests::broker::{Kind, Setup, free_address};
 use trialog_tests::cli;
 use trialog_tests::client::{Client, PLAIN, batch, text};

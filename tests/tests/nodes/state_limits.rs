@@ -3,20 +3,20 @@
 use std::path::Path;
 
 use kafka_protocol::records::Compression;
-use trialog_core::config::memory::Budget;
-use trialog_core::wire::batch::crc32c;
-use trialog_core::wire::join_group_request::JoinGroupRequestProtocol;
-use trialog_core::wire::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use trialog_core::wire::{
-    ConsumerGroupHeartbeatRequest, DeleteGroupsRequest, ErrorCode, JoinGroupRequest,
-    OffsetCommitRequest,
-};
+use trialog_base::config::memory::Budget;
 use trialog_tests::broker::{Broker, Kind, Setup};
 use trialog_tests::client::{Client, PLAIN, Producer, batch, now_ms};
 use trialog_tests::transactional::{Transactional, call};
 use trialog_tests::wait::until;
+use trialog_wire::wire::batch::crc32c;
+use trialog_wire::wire::join_group_request::JoinGroupRequestProtocol;
+use trialog_wire::wire::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use trialog_wire::wire::{
+    ConsumerGroupHeartbeatRequest, DeleteGroupsRequest, ErrorCode, JoinGroupRequest,
+    OffsetCommitRequest,
+};
 
 const OK: ErrorCode = ErrorCode::NONE;
 const REJECTED: ErrorCode = ErrorCode::POLICY_VIOLATION;

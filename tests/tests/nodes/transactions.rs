@@ -1,14 +1,14 @@
 //! Transactions on a running node: the commands that find and end them, deleted topics, and an upgrade of `transaction.version`.
 
-use trialog_core::wire::add_partitions_to_txn_request::{
-    AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
-};
-use trialog_core::wire::{
-    AddPartitionsToTxnRequest, ErrorCode, UpdateFeaturesRequest, update_features_request,
-};
 use trialog_tests::broker::{Kind, Setup, target};
 use trialog_tests::cli::Outcome;
 use trialog_tests::transactional::{Transactional, call};
+use trialog_wire::wire::add_partitions_to_txn_request::{
+    AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
+};
+use trialog_wire::wire::{
+    AddPartitionsToTxnRequest, ErrorCode, UpdateFeaturesRequest, update_features_request,
+};
 
 const OK: ErrorCode = ErrorCode::NONE;
 const SMALL: [(&str, &str); 3] = [

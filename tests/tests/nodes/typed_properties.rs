@@ -6,21 +6,21 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use trialog_core::wire::alter_replica_log_dirs_request::{
-    AlterReplicaLogDir, AlterReplicaLogDirTopic,
-};
-use trialog_core::wire::describe_log_dirs_response::DescribeLogDirsResult;
-use trialog_core::wire::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
-use trialog_core::wire::{
-    AlterReplicaLogDirsRequest, DescribeLogDirsRequest, ErrorCode, IncrementalAlterConfigsRequest,
-};
 use trialog_tests::broker::{binary, free_address};
 use trialog_tests::cli::Process;
 use trialog_tests::client::Client;
 use trialog_tests::transactional::call;
 use trialog_tests::wait::until;
+use trialog_wire::wire::alter_replica_log_dirs_request::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic,
+};
+use trialog_wire::wire::describe_log_dirs_response::DescribeLogDirsResult;
+use trialog_wire::wire::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use trialog_wire::wire::{
+    AlterReplicaLogDirsRequest, DescribeLogDirsRequest, ErrorCode, IncrementalAlterConfigsRequest,
+};
 
 /// Writes a `server.properties` that begins with `lines`, and returns the broker's address.
 fn configure(home: &Path, lines: &str) -> String {

@@ -40,11 +40,11 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::Request;
 use kafka_protocol::records::Compression;
-use trialog_core::wire;
 use trialog_tests::broker::{Setup, target};
 use trialog_tests::client::{Client, PLAIN, batch, produce_request, records_of, text};
 use trialog_tests::differential::named;
 use trialog_tests::wait::until;
+use trialog_wire::wire;
 use uuid::Uuid;
 
 /// From this version Fetch and Produce name topics by id.

@@ -1,18 +1,18 @@
 //! A client whose strings are not UTF-8 is served, and its state is loaded again after a restart.
 
-use trialog_core::wire::join_group_request::JoinGroupRequestProtocol;
-use trialog_core::wire::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use trialog_core::wire::{
-    DescribeGroupsRequest, ErrorCode, FindCoordinatorRequest, JoinGroupRequest,
-    OffsetCommitRequest, OffsetFetchRequest, Str, SyncGroupRequest,
-};
 use trialog_tests::broker::{Kind, Setup};
 use trialog_tests::client::Client;
 use trialog_tests::differential::groups::PROPERTIES;
 use trialog_tests::wait::until_some;
 use trialog_tests::windows_1252::{PLACEHOLDER, call, replaced};
+use trialog_wire::wire::join_group_request::JoinGroupRequestProtocol;
+use trialog_wire::wire::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use trialog_wire::wire::{
+    DescribeGroupsRequest, ErrorCode, FindCoordinatorRequest, JoinGroupRequest,
+    OffsetCommitRequest, OffsetFetchRequest, Str, SyncGroupRequest,
+};
 
 /// Joins the group `id` with that client id, and commits an offset with metadata.
 fn consume(client: &mut Client, id: &Str) {

@@ -9,11 +9,11 @@ use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::process::{Command, Stdio};
 
 use bytes::Bytes;
-use trialog_core::wire::header::{request_header_version, response_header_version};
-use trialog_core::wire::{self, ApiKey, DecodeError, ErrorCode};
 use trialog_tests::broker::kafka_jars;
 use trialog_tests::codec::model::{Field, Kind, Message, Type};
 use trialog_tests::codec::{self, AnyMessage, Codec};
+use trialog_wire::wire::header::{request_header_version, response_header_version};
+use trialog_wire::wire::{self, ApiKey, DecodeError, ErrorCode};
 
 const END: u8 = 0;
 const SCHEMA: u8 = 1;

@@ -4,12 +4,6 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::records::Compression;
-use trialog_core::ids::Uuid;
-use trialog_core::wire::create_topics_request::{
-    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
-};
-use trialog_core::wire::write_share_group_state_request::StateBatch;
-use trialog_core::wire::{CreateTopicsRequest, ErrorCode, FindCoordinatorRequest};
 use trialog_tests::broker::{Broker, Kind, Setup, full_or_smoke};
 use trialog_tests::client::{PLAIN, batch};
 use trialog_tests::cluster::Cluster;
@@ -17,6 +11,12 @@ use trialog_tests::codec::random::Random;
 use trialog_tests::share::{self, ACCEPT, REJECT, RELEASE, Session};
 use trialog_tests::transactional::call;
 use trialog_tests::wait::until;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::create_topics_request::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
+};
+use trialog_wire::wire::write_share_group_state_request::StateBatch;
+use trialog_wire::wire::{CreateTopicsRequest, ErrorCode, FindCoordinatorRequest};
 
 /// Makes the topic `t` with batches of 1 to 7 records, and `dlq.t`.
 fn fill(broker: &Broker) {

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::wire::streams_group_describe_response::{Assignment, DescribedGroup, TaskIds};
-use trialog_core::wire::{
-    DeleteGroupsRequest, ErrorCode, Str, StreamsGroupHeartbeatRequest as Heartbeat,
-};
 use trialog_tests::broker::{Kind, Setup};
 use trialog_tests::client::Client;
 use trialog_tests::streams::{describe, heartbeat, join, stabilize, stateful, stateless};
 use trialog_tests::transactional::call;
+use trialog_wire::wire::streams_group_describe_response::{Assignment, DescribedGroup, TaskIds};
+use trialog_wire::wire::{
+    DeleteGroupsRequest, ErrorCode, Str, StreamsGroupHeartbeatRequest as Heartbeat,
+};
 
 #[test]
 #[ignore = "needs kafka"]

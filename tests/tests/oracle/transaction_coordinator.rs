@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use trialog_core::wire::ErrorCode;
 use trialog_tests::broker::{self, Broker, Kind, Setup, java, run};
 use trialog_tests::cli::Cli;
 use trialog_tests::transactional::Transactional;
+use trialog_wire::wire::ErrorCode;
 
 const OK: ErrorCode = ErrorCode::NONE;
 const SMALL: [(&str, &str); 2] = [

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use trialog_core::wire::describe_quorum_request::{PartitionData, TopicData};
-use trialog_core::wire::{DescribeQuorumRequest, ErrorCode, describe_quorum_response};
 use trialog_tests::broker::{Broker, Kind, Setup, finish, java};
 use trialog_tests::wait::{TIMEOUT, until};
+use trialog_wire::wire::describe_quorum_request::{PartitionData, TopicData};
+use trialog_wire::wire::{DescribeQuorumRequest, ErrorCode, describe_quorum_response};
 
 /// Each call picks new ports, so a voter that restarts with it must update its endpoint.
 fn controller(home: &Path, kind: Kind, id: i32) -> Setup {
@@ -59,13 +59,13 @@ fn await_quorum(
 fn call(
     broker: &Broker,
     request: &DescribeQuorumRequest,
-) -> trialog_core::wire::DescribeQuorumResponse {
+) -> trialog_wire::wire::DescribeQuorumResponse {
     use std::io::Write;
     let mut client = broker.client();
-    let frame = trialog_core::wire::request_frame(2, 1, None, request).expect("a frame");
+    let frame = trialog_wire::wire::request_frame(2, 1, None, request).expect("a frame");
     client.stream().write_all(&frame.to_bytes()).expect("sent");
     let response = client.frame().expect("a response");
-    trialog_core::wire::decode_response::<DescribeQuorumRequest>(response, 2)
+    trialog_wire::wire::decode_response::<DescribeQuorumRequest>(response, 2)
         .expect("decoded")
         .1
 }

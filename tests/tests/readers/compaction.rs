@@ -5,11 +5,11 @@
 use std::fs;
 
 use bytes::Bytes;
-use trialog_core::rng::keyed;
-use trialog_core::wire::batch::{BatchOptions, RecordToWrite, batches, encode_batch};
+use trialog_base::rng::keyed;
 use trialog_tests::broker::{Broker, Kind, Setup, previous_release};
 use trialog_tests::client::{PLAIN, Producer, now_ms};
 use trialog_tests::compaction::{EAGER_CLEANER, closed_segments, survivors, wait_until_clean};
+use trialog_wire::wire::batch::{BatchOptions, RecordToWrite, batches, encode_batch};
 
 use super::expected::{Expected, Record};
 use super::programs::Readers;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::ProducerId;
-use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
 use trialog_tests::client::{Client, Producer, now_ms};
+use trialog_wire::ids::ProducerId;
+use trialog_wire::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
 
 /// A topic and an index.
 pub type Partition = (String, i32);

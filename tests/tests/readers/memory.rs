@@ -2,11 +2,11 @@
 
 use std::io::Write;
 
-use trialog_core::wire::request_frame;
 use trialog_tests::broker::{Broker, Kind, Setup};
 use trialog_tests::client::{Client, PLAIN};
 use trialog_tests::metrics;
 use trialog_tests::wait::Wait;
+use trialog_wire::wire::request_frame;
 
 use super::expected::Expected;
 use super::programs::Readers;

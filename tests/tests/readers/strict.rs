@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::wire::batch::batches;
-use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
-use trialog_core::wire::{ErrorCode, FetchRequest};
 use trialog_tests::client::{Client, records_of};
 use trialog_tests::transactional::call;
 use trialog_tests::wait::{TIMEOUT, Wait};
+use trialog_wire::wire::batch::batches;
+use trialog_wire::wire::fetch_request::{FetchPartition, FetchTopic};
+use trialog_wire::wire::{ErrorCode, FetchRequest};
 
 use super::expected::{Expected, Partition, Record};
 

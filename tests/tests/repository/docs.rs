@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use trialog_core::config::Config;
-use trialog_core::config::dynamic::RATES;
+use trialog_base::config::Config;
+use trialog_base::config::dynamic::RATES;
 use trialog_sim::exemptions::Exemption;
 use trialog_sim::faults::Fault;
 use trialog_tests::broker::root;
@@ -113,7 +113,7 @@ fn the_documented_log_events_are_those_of_the_code() {
 #[test]
 fn documented_feature_levels_are_the_supported_ones() {
     let page = read("docs/migration.md");
-    for feature in trialog_core::metadata::features::SUPPORTED {
+    for feature in trialog_metadata::features::SUPPORTED {
         let row = format!("| `{}` | {} to {} ", feature.name, feature.min, feature.max);
         assert!(page.contains(&row), "{row}");
     }

@@ -16,10 +16,10 @@ use kafka_protocol::messages::{
     FindCoordinatorRequest, IncrementalAlterConfigsRequest, OffsetCommitRequest,
 };
 use kafka_protocol::records::Compression;
-use trialog_core::config::Config;
-use trialog_core::io::{DiskDone, Effects, Input};
+use trialog_base::config::Config;
+use trialog_base::io::{DiskDone, Effects, Input};
+use trialog_base::work::JobResult;
 use trialog_core::node::Node;
-use trialog_core::work::JobResult;
 use trialog_net::driver::Witness;
 use trialog_net::recorder::{Origin, Recorder, recordings, replay::replay};
 use trialog_sim::capture::{Incarnation, incarnations};

@@ -5,8 +5,7 @@ use std::future::poll_fn;
 use std::path::Path;
 use std::time::Duration;
 
-use trialog_core::ids::DirId;
-use trialog_core::io::{Component, DiskDone, DiskError, DiskOp, DiskPriority, Token};
+use trialog_base::io::{Component, DiskDone, DiskError, DiskOp, DiskPriority, Token};
 use trialog_net::disk::files::FileDisk;
 use trialog_net::disk::{Backend, Disk, DiskOptions};
 use trialog_sim::disk::conformance::{
@@ -14,6 +13,7 @@ use trialog_sim::disk::conformance::{
 };
 use trialog_tests::crashfs::{CrashFs, Plan};
 use trialog_tests::memory_disk::{MemoryDisk, Volume};
+use trialog_wire::ids::DirId;
 
 const ROOT: DirId = DirId(0);
 /// The suite issues one operation at a time, so the ring must take single ones.

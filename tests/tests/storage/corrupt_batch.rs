@@ -5,9 +5,9 @@ use std::fs;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{FetchRequest, TopicName};
 use kafka_protocol::records::Compression;
-use trialog_core::wire::batch::batches;
 use trialog_tests::broker::{Broker, Kind, Setup};
 use trialog_tests::client::{PLAIN, batch, text};
+use trialog_wire::wire::batch::batches;
 
 use super::journal_damage::{RECORDS, write};
 

@@ -14,14 +14,14 @@ use kafka_protocol::messages::create_topics_request::{
 };
 use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
 use kafka_protocol::records::Compression;
-use trialog_core::log::format::journal_link::is_linked;
-use trialog_core::wire::batch::batches;
+use trialog_log::format::journal_link::is_linked;
 use trialog_sim::damage::{Cell, Edit, Extent, How, Kind, Outcome, Scope, Snapshot};
 use trialog_tests::broker::full_or_smoke;
 use trialog_tests::client::{Client, PLAIN, batch, text};
 use trialog_tests::cluster::{Cluster, NODES};
 use trialog_tests::layout::{Layout, journal_folder};
 use trialog_tests::wait::{until, until_some};
+use trialog_wire::wire::batch::batches;
 
 const VICTIM: usize = 0;
 const RECORDS: usize = 100;

@@ -6,14 +6,14 @@ use std::process::Command;
 use std::time::Duration;
 
 use bytes::Bytes;
-use trialog_core::ids::{DirId, FileId};
-use trialog_core::io::{Component, DiskOp, DiskPriority, Name, Parts, Token};
+use trialog_base::io::{Component, DiskOp, DiskPriority, Name, Parts, Token};
 use trialog_net::disk::files::FileDisk;
 use trialog_net::disk::{Backend, Disk, DiskOptions};
 use trialog_tests::crashfs::CrashFs;
 use trialog_tests::loop_device::{FileSystem, Mount};
 use trialog_tests::process::Process;
 use trialog_tests::wait::{TIMEOUT, until};
+use trialog_wire::ids::{DirId, FileId};
 
 use super::stalled_directory::Stall;
 

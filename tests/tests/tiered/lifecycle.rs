@@ -10,12 +10,12 @@ use std::process::Command;
 
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::{CreatePartitionsRequest, TopicName};
-use trialog_core::wire::ErrorCode;
 use trialog_tests::broker::{self, Kind, Setup, kafka_jars, root, run};
 use trialog_tests::cli::{Cli, replay};
 use trialog_tests::cluster::{Cluster, NODES};
 use trialog_tests::crashfs::{CrashFs, Plan};
 use trialog_tests::wait::{TIMEOUT, until};
+use trialog_wire::wire::ErrorCode;
 
 use store::Store;
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::path::{Component, Path};
 
-use trialog_core::config::properties;
+use trialog_base::config::properties;
 
 use super::text;
 

@@ -48,7 +48,7 @@ pub fn write(properties: &BTreeMap<String, String>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use trialog_core::config::properties;
+    use trialog_base::config::properties;
 
     use super::*;
 

@@ -17,9 +17,9 @@ use reqwest::redirect::Policy;
 use reqwest::{Client, Proxy, RequestBuilder, Response, Url};
 use tokio::sync::Notify;
 use tower::util::MapResponseLayer;
-use trialog_core::sasl::Mechanism;
-use trialog_core::sasl::Properties;
-use trialog_core::sasl::jaas::Entry;
+use trialog_sasl::Mechanism;
+use trialog_sasl::Properties;
+use trialog_sasl::jaas::Entry;
 use trialog_tls::{Context, Failure, FailureKind};
 
 use super::java_options::JavaOptions;

@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use trialog_core::sasl::{Client, Mechanism, Outcome, Properties, Step, jaas};
+use trialog_sasl::{Client, Mechanism, Outcome, Properties, Step, jaas};
 
 use super::http::Http;
 use super::tokens::Tokens;

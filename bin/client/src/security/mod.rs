@@ -8,8 +8,8 @@ mod tokens;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use trialog_core::keyring::JaasFile;
-use trialog_core::sasl::jaas;
+use trialog_base::keyring::JaasFile;
+use trialog_sasl::jaas;
 
 pub use login::Login;
 pub use tokens::Tokens;

@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use trialog_core::sasl::url::shown;
-use trialog_core::sasl::{TokenSource, jwt};
+use trialog_sasl::url::shown;
+use trialog_sasl::{TokenSource, jwt};
 
 use super::http::{Form, Http};
 use super::{lock, now_ms};

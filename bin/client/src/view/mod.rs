@@ -16,8 +16,8 @@ mod names;
 use std::collections::BTreeSet;
 
 use trialog_core::api::hidden_report::{self, HiddenReport};
-use trialog_core::wire::{ApiKey, ErrorCode, Str};
 use trialog_transfer_core::Selection;
+use trialog_wire::wire::{ApiKey, ErrorCode, Str};
 
 use super::cluster::Client;
 use super::connection::Connection;

@@ -6,13 +6,13 @@
 
 use std::collections::BTreeSet;
 
-use trialog_core::acl::{ANY, LITERAL, PREFIXED, ResourceType};
-use trialog_core::config::tiering;
-use trialog_core::metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
-use trialog_core::wire::{
+use trialog_base::acl::{ANY, LITERAL, PREFIXED, ResourceType};
+use trialog_base::config::tiering;
+use trialog_metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
+use trialog_transfer_core::{Names, Selection};
+use trialog_wire::wire::{
     ApiKey, DescribeGroupsRequest, DescribeTransactionsRequest, ErrorCode, OffsetFetchRequest, Str,
 };
-use trialog_transfer_core::{Names, Selection};
 
 use crate::{Client, Result, acls, groups};
 

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use trialog_core::sasl::jaas::Entry;
-use trialog_core::sasl::jwt::KeySet;
-use trialog_core::sasl::scram::{self, Credential, Hash};
-use trialog_core::sasl::{Entropy, Lookup, Mechanism, Outcome, Secret, Server, Step};
-use trialog_core::wire::{self, ApiKey, ErrorCode, FrameDecoder, Message, Reader, RequestHeader};
+use trialog_sasl::jaas::Entry;
+use trialog_sasl::jwt::KeySet;
+use trialog_sasl::scram::{self, Credential, Hash};
+use trialog_sasl::{Entropy, Lookup, Mechanism, Outcome, Secret, Server, Step};
+use trialog_wire::wire::{self, ApiKey, ErrorCode, FrameDecoder, Message, Reader, RequestHeader};
 
 use super::Traffic;
 

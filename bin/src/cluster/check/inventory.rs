@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use trialog_base::config::log::Source;
 use trialog_client::view::{self, Scope};
 use trialog_client::{Client, Error, Software, features, membership};
-use trialog_core::config::log::Source;
-use trialog_core::metadata::Resource;
-use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
-use trialog_core::wire::describe_configs_response::DescribeConfigsResourceResult;
-use trialog_core::wire::metadata_response::MetadataResponsePartition;
-use trialog_core::wire::{DescribeConfigsRequest, ErrorCode, Str};
+use trialog_metadata::Resource;
+use trialog_wire::wire::describe_configs_request::DescribeConfigsResource;
+use trialog_wire::wire::describe_configs_response::DescribeConfigsResourceResult;
+use trialog_wire::wire::metadata_response::MetadataResponsePartition;
+use trialog_wire::wire::{DescribeConfigsRequest, ErrorCode, Str};
 
 use crate::imports::{self, Sources};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::metadata::features::{self, METADATA_VERSION, METADATA_VERSION_MIN};
+use trialog_metadata::features::{self, METADATA_VERSION, METADATA_VERSION_MIN};
 
 use super::inventory::{Inventory, Topic};
 use super::{Finding, Goal, Kind, Report, settings};

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::config::log::{Source, check_topic};
-use trialog_core::config::omissions::{Files, Omission, Remedy};
-use trialog_core::config::table::{self, Kind as ValueKind};
-use trialog_core::config::{Config, ConfigError, LogConfig};
-use trialog_core::group::{consumer, streams};
-use trialog_core::sasl::{self, Mechanism};
+use trialog_base::config::log::{Source, check_topic};
+use trialog_base::config::omissions::{Files, Omission, Remedy};
+use trialog_base::config::table::{self, Kind as ValueKind};
+use trialog_base::config::{Config, ConfigError, LogConfig};
+use trialog_group::{consumer, streams};
+use trialog_sasl::Mechanism;
 
 use super::inventory::{Broker, Inventory, Property};
 use super::{Finding, Kind, Report};
@@ -247,9 +247,9 @@ fn check_java_class(name: &str, value: &str) -> Option<ConfigError> {
     let message = match base.starts_with("ssl.") {
         true if base.contains("store") => return None,
         true => trialog_tls::Context::client(&lookup).err()?.to_string(),
-        false => sasl::Client::check_classes(&lookup)
+        false => trialog_sasl::Client::check_classes(&lookup)
             .and_then(|()| {
-                sasl::Server::new(Mechanism::OAuthBearer, &lookup, &[], &Default::default())
+                trialog_sasl::Server::new(Mechanism::OAuthBearer, &lookup, &[], &Default::default())
             })
             .err()?,
     };
@@ -373,7 +373,7 @@ fn changes_in_behaviour(config: &Config) -> Vec<(String, &'static str)> {
 }
 
 fn relaxes_fsync(config: &Config, topic: &Properties) -> bool {
-    trialog_core::log::LogConfig::from(&LogConfig::resolve(config, topic)).has_relaxed_flush()
+    trialog_log::LogConfig::from(&LogConfig::resolve(config, topic)).has_relaxed_flush()
 }
 
 /// Kafka applies a stored trust store or key store, and Trialog the one in `server.properties`, which may be older.

@@ -1,7 +1,7 @@
 //! The rules and the validation of settings, on inventories that the tests build.
 
-use trialog_core::config::log::Source;
-use trialog_core::wire::metadata_response::MetadataResponsePartition;
+use trialog_base::config::log::Source;
+use trialog_wire::wire::metadata_response::MetadataResponsePartition;
 
 use super::inventory::{Broker, Inventory, Property, Topic};
 use super::{Kind, rules};

@@ -1,11 +1,11 @@
-//! Words the [verdicts](trialog_core::log::verdict) on one log for the report.
+//! Words the [verdicts](trialog_log::verdict) on one log for the report.
 
 use std::collections::BTreeSet;
 
-use trialog_core::ids::Offset;
-use trialog_core::log::format::length_marker::LengthMarker;
-use trialog_core::log::format::names::SWAP;
-use trialog_core::log::verdict::{LastRun, Proof, Verdict};
+use trialog_log::format::length_marker::LengthMarker;
+use trialog_log::format::names::SWAP;
+use trialog_log::verdict::{LastRun, Proof, Verdict};
+use trialog_wire::ids::Offset;
 
 use super::report::Kind;
 use crate::dump::evidence::LogEvidence;

@@ -3,9 +3,9 @@
 use std::io;
 use std::path::PathBuf;
 
-use trialog_core::ids::Offset;
-use trialog_core::log::format::transaction_index::Aborted;
-use trialog_core::wire::batch::{BatchHeader, NO_TIMESTAMP};
+use trialog_log::format::transaction_index::Aborted;
+use trialog_wire::ids::Offset;
+use trialog_wire::wire::batch::{BatchHeader, NO_TIMESTAMP};
 
 use super::report::{Kind, Report};
 use crate::dump::files::Listing;

@@ -10,9 +10,9 @@ mod snapshot;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use trialog_core::log::format::checkpoint::{META_PROPERTIES, decode_meta_properties};
-use trialog_core::log::format::names::{METADATA_LOG, parse_log_name};
-use trialog_core::quorum::checkpoint::BOOTSTRAP_FILE_NAME;
+use trialog_log::format::checkpoint::{META_PROPERTIES, decode_meta_properties};
+use trialog_log::format::names::{METADATA_LOG, parse_log_name};
+use trialog_quorum::checkpoint::BOOTSTRAP_FILE_NAME;
 
 use super::files::{self, Listing, unreadable};
 use super::log_dir::LogDir;

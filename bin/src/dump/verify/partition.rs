@@ -5,21 +5,21 @@ use std::fs;
 use std::path::Path;
 
 use bytes::Bytes;
-use trialog_core::ids::{Offset, ProducerId};
-use trialog_core::log::format::checkpoint::{
+use trialog_base::work::ValidBatch;
+use trialog_log::format::checkpoint::{
     LEADER_EPOCHS, PARTITION_METADATA, decode_epochs, decode_partition_metadata,
 };
-use trialog_core::log::format::gaps;
-use trialog_core::log::format::journal_summary::JournaledLog;
-use trialog_core::log::format::names::{
+use trialog_log::format::gaps;
+use trialog_log::format::journal_summary::JournaledLog;
+use trialog_log::format::names::{
     LOG, OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX, parse_topic_marker,
 };
-use trialog_core::log::format::truncation::{self, TruncationFile};
-use trialog_core::log::verdict::{JournalEvidence, Proof, Verdict};
-use trialog_core::log::{Epochs, decode_producer_snapshot};
-use trialog_core::quorum::{QuorumState, state_file};
-use trialog_core::wire::batch::BatchView;
-use trialog_core::work::ValidBatch;
+use trialog_log::format::truncation::{self, TruncationFile};
+use trialog_log::verdict::{JournalEvidence, Proof, Verdict};
+use trialog_log::{Epochs, decode_producer_snapshot};
+use trialog_quorum::{QuorumState, state_file};
+use trialog_wire::ids::{Offset, ProducerId};
+use trialog_wire::wire::batch::BatchView;
 
 use super::findings::Findings;
 use super::indexes::{Abort, Indexes};

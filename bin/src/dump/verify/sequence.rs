@@ -1,9 +1,9 @@
 //! Words the defects that the [`Walker`] finds in a log's offsets and leader epochs.
 
-use trialog_core::ids::{LeaderEpoch, Offset};
-use trialog_core::log::Epochs;
-use trialog_core::log::verdict::{EpochDefect, Placement, Walker};
-use trialog_core::wire::batch::BatchHeader;
+use trialog_log::Epochs;
+use trialog_log::verdict::{EpochDefect, Placement, Walker};
+use trialog_wire::ids::{LeaderEpoch, Offset};
+use trialog_wire::wire::batch::BatchHeader;
 
 use super::findings::Findings;
 use super::report::Kind;

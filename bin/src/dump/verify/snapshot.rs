@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use trialog_core::ids::Offset;
-use trialog_core::quorum::Control;
+use trialog_quorum::Control;
+use trialog_wire::ids::Offset;
 
 use super::report::{Kind, Report};
 use crate::dump::decode::quorum_controls;

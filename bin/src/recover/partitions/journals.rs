@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use trialog_core::ids::Offset;
-use trialog_core::log::format::LogKey;
-use trialog_core::log::format::journal;
-use trialog_core::log::format::journal_marker::JournalId;
-use trialog_core::wire::batch::{self, BatchView};
+use trialog_log::format::LogKey;
+use trialog_log::format::journal;
+use trialog_log::format::journal_marker::JournalId;
+use trialog_wire::ids::Offset;
+use trialog_wire::wire::batch::{self, BatchView};
 
 use crate::dump::files::{self, unreadable};
 use crate::dump::journal::is_intact;

@@ -6,12 +6,12 @@
 
 use std::path::Path;
 
-use trialog_core::config::Config;
+use trialog_base::config::Config;
 use trialog_core::format::recovery::MetadataCopy;
-use trialog_core::ids::Offset;
-use trialog_core::log::format::names::{LOG, METADATA_LOG};
-use trialog_core::quorum::{Content, Control, QuorumState, VoterSet, records, state_file};
-use trialog_core::wire::MetadataRecord;
+use trialog_log::format::names::{LOG, METADATA_LOG};
+use trialog_quorum::{Content, Control, QuorumState, VoterSet, records, state_file};
+use trialog_wire::ids::Offset;
+use trialog_wire::wire::MetadataRecord;
 
 use crate::dump::files::{self, Listing};
 use crate::dump::segment::{Item, Segment};

@@ -7,11 +7,11 @@ use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
-use trialog_core::config::tiering::METADATA_TOPIC;
-use trialog_core::log::format::LogKey;
-use trialog_core::log::format::names::LOG;
-use trialog_core::metadata::Image;
-use trialog_core::remote::RemoteListing;
+use trialog_base::config::tiering::METADATA_TOPIC;
+use trialog_log::format::LogKey;
+use trialog_log::format::names::LOG;
+use trialog_metadata::Image;
+use trialog_remote::RemoteListing;
 
 use crate::dump::files::{Listing, unreadable};
 use crate::dump::log_dir::LogDir;

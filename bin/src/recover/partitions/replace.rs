@@ -12,16 +12,14 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
-use trialog_core::log::format::checkpoint::{
+use trialog_log::format::checkpoint::{
     CLEAN_SHUTDOWN, LEADER_EPOCHS, PARTITION_METADATA, encode_partition_metadata,
 };
-use trialog_core::log::format::names::{
+use trialog_log::format::names::{
     LOG, METADATA_LOG, PRODUCER_SNAPSHOT, STRAY_SUFFIX, file_name, parse_log_name, tagged_name,
     topic_marker,
 };
-use trialog_core::log::format::{
-    gaps, incarnations, journal_link, journal_marker, manifest, truncation,
-};
+use trialog_log::format::{gaps, incarnations, journal_link, journal_marker, manifest, truncation};
 
 use super::Damaged;
 use super::salvage::{Chunk, NewSegment};

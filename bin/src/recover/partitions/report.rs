@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use trialog_core::ids::Offset;
+use trialog_wire::ids::Offset;
 
 use super::replace::{REPORT, kept_tag};
 use super::{Damaged, Replicas};

@@ -20,16 +20,16 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use trialog_core::ids::{LeaderEpoch, Offset, ProducerId};
-use trialog_core::log::Epochs;
-use trialog_core::log::format::LogKey;
-use trialog_core::log::format::checkpoint::{CheckpointKind, LEADER_EPOCHS};
-use trialog_core::log::format::index::relative;
-use trialog_core::log::format::names::{CLEANED, LOG, SWAP, parse_log_name};
-use trialog_core::log::format::truncation::{Target, TruncationFile};
-use trialog_core::log::verdict::{JournalEvidence, Walker};
-use trialog_core::remote::{RemoteHistory, RemoteListing};
-use trialog_core::wire::batch::{self, BatchHeader, BatchView, NO_SEQUENCE, PREFIX_LEN};
+use trialog_log::Epochs;
+use trialog_log::format::LogKey;
+use trialog_log::format::checkpoint::{CheckpointKind, LEADER_EPOCHS};
+use trialog_log::format::index::relative;
+use trialog_log::format::names::{CLEANED, LOG, SWAP, parse_log_name};
+use trialog_log::format::truncation::{Target, TruncationFile};
+use trialog_log::verdict::{JournalEvidence, Walker};
+use trialog_remote::{RemoteHistory, RemoteListing};
+use trialog_wire::ids::{LeaderEpoch, Offset, ProducerId};
+use trialog_wire::wire::batch::{self, BatchHeader, BatchView, NO_SEQUENCE, PREFIX_LEN};
 
 use super::journals::Journaled;
 use crate::dump::evidence::LogEvidence;

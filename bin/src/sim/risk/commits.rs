@@ -1,8 +1,8 @@
 //! What one incident did to consumer groups, transactions and share groups.
 
 use serde::Serialize;
-use trialog_core::config::replication::{FACTOR, MIN_ISR};
-use trialog_core::config::{Config, broker_key};
+use trialog_base::config::replication::{FACTOR, MIN_ISR};
+use trialog_base::config::{Config, broker_key};
 use trialog_sim::clock::MILLISECOND;
 use trialog_sim::committer::Kind;
 use trialog_sim::faults::Fault;

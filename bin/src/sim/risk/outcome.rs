@@ -1,7 +1,7 @@
 //! What one incident did to one configuration. Every figure comes from the report of a run.
 
 use serde::Serialize;
-use trialog_core::config::broker_key;
+use trialog_base::config::broker_key;
 use trialog_sim::Cause;
 use trialog_sim::clock::MILLISECOND;
 use trialog_sim::committer::Kind;

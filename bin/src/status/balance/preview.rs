@@ -6,14 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use trialog_client::TopicPartition;
-use trialog_client::balance::Settings;
-use trialog_core::balance::{Obstacle, Reason};
-use trialog_core::ids::Uuid;
-use trialog_core::wire::ErrorCode;
-use trialog_core::work::placement::healing::{
+use trialog_base::balance::{Obstacle, Reason};
+use trialog_base::work::placement::healing::{
     self, Broker, Cluster, Conditions, Health, Partition,
 };
+use trialog_client::TopicPartition;
+use trialog_client::balance::Settings;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::ErrorCode;
 
 use super::Observed;
 

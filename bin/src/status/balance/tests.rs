@@ -1,7 +1,7 @@
 //! Tests of the report, on four brokers and one topic. Only broker 4 reports its settings.
 
-use trialog_core::balance::{Reason, State};
-use trialog_core::wire::metadata_response::MetadataResponsePartition;
+use trialog_base::balance::{Reason, State};
+use trialog_wire::wire::metadata_response::MetadataResponsePartition;
 
 use super::*;
 

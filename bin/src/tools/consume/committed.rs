@@ -10,7 +10,7 @@ use trialog_client::fetcher::Fetcher;
 use trialog_client::offsets::Isolation;
 use trialog_client::share_member::Delivery;
 use trialog_client::{Client, Offsets, Result, TopicPartition};
-use trialog_core::wire::batch::{self, BatchView};
+use trialog_wire::wire::batch::{self, BatchView};
 
 pub struct Outcomes {
     fetcher: Fetcher,

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use trialog_client::Client;
 use trialog_client::share_member::{Delivery, ShareMember};
-use trialog_core::wire::{Str, batch};
+use trialog_wire::wire::{Str, batch};
 
-use trialog_core::work::decoded::Batch;
+use trialog_base::work::decoded::Batch;
 
 use super::committed::Outcomes;
 use super::{Args, STOP, check_stdout, is_due};

@@ -6,7 +6,7 @@
 use trialog_client::groups::{self, Generation};
 use trialog_client::offsets::{self, Isolation, Position};
 use trialog_client::{Client, Error, Offsets};
-use trialog_core::wire::{ErrorCode, Str};
+use trialog_wire::wire::{ErrorCode, Str};
 
 use super::Side;
 use crate::exit::{self, Failure};

@@ -3,12 +3,12 @@
 use std::sync::mpsc::{self, Receiver, SyncSender};
 
 use bytes::Bytes;
+use trialog_base::work::decoded::{Batch, Record};
 use trialog_client::fetcher::{FetchedBatch, Fetcher};
 use trialog_client::offsets::{self, Isolation, Position};
 use trialog_client::producer::size_estimate;
 use trialog_client::{Client, Offsets, TopicPartition};
-use trialog_core::wire::batch::{Compression, RecordToWrite};
-use trialog_core::work::decoded::{Batch, Record};
+use trialog_wire::wire::batch::{Compression, RecordToWrite};
 
 use crate::exit::{self, Failure};
 use crate::output::plain;

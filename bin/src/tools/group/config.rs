@@ -3,7 +3,7 @@
 use trialog_client::Client;
 use trialog_client::configs::{self, Changes, Operation};
 use trialog_client::properties::Override;
-use trialog_core::wire::Str;
+use trialog_wire::wire::Str;
 
 use crate::exit::Failure;
 use crate::output::{or_dash, plain, table};

@@ -4,7 +4,7 @@ use serde::Serialize;
 use trialog_client::groups::{self, Generation};
 use trialog_client::offsets::{self, Isolation, Position};
 use trialog_client::{Client, Offsets, TopicPartition, share_groups};
-use trialog_core::wire::Str;
+use trialog_wire::wire::Str;
 
 use super::{distinct, require_no_members};
 use crate::exit::Failure;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use trialog_client::{Client, Offsets, TopicPartition};
-use trialog_core::wire::Str;
+use trialog_wire::wire::Str;
 
 use crate::lag::{self, Backlog, Lookahead, Progress, Readable};
 use crate::output::{plain, some_of};

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use trialog_core::wire::batch::RecordToWrite;
+use trialog_wire::wire::batch::RecordToWrite;
 
 /// Parses one line into a record and its partition. A record without a timestamp gets `now_ms`.
 pub fn parse(line: &[u8], now_ms: i64) -> Result<(RecordToWrite, Option<i32>), String> {

@@ -1,8 +1,8 @@
 //! Reads and writes the ACLs and quotas of a cluster, and reads the names of its SCRAM users.
 
 use trialog_client::{Client, Result, acls, quotas, users};
-use trialog_core::wire::{ApiKey, ErrorCode, Str};
 use trialog_transfer_core::backup::{Access, Acl, Quota};
+use trialog_wire::wire::{ApiKey, ErrorCode, Str};
 
 /// The code that matches every value in an ACL filter.
 const ANY: i8 = 1;

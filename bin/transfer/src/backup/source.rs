@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use trialog_client::offsets::{self, EARLIEST, LATEST};
 use trialog_client::{Client, TopicPartition, view};
 use trialog_core::api::founding_report;
-use trialog_core::ids::Uuid;
 use trialog_transfer_core::backup::{self, Access, Bound, Repairer};
 use trialog_transfer_core::groups::Groups;
 use trialog_transfer_core::import::RESTORE_PREFIX;
 use trialog_transfer_core::io::{self, Error, Response, Result};
 use trialog_transfer_core::topic::Listing;
+use trialog_wire::ids::Uuid;
 
 use super::{RunOptions, Store, access};
 use crate::groups::{self, Denied, Pending};

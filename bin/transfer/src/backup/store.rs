@@ -8,9 +8,9 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use trialog_core::wire::Parts;
 use trialog_net::objects::bucket::{Access, Bucket, BucketError, ErrorKind};
 use trialog_transfer_core::io::{self, Error, Found, Result, Unusable};
+use trialog_wire::wire::Parts;
 
 use crate::Observer;
 use crate::report::{OUTAGE_GRACE, Reporter, Reporting};

@@ -76,14 +76,14 @@ impl Topics {
             let read = |client: &mut Client, offset| match reader::fetch_one(
                 client,
                 &partition,
-                trialog_core::ids::Uuid::ZERO,
+                trialog_wire::ids::Uuid::ZERO,
                 offset,
             )? {
                 Response::Records { block, .. } => Ok::<_, Error>(block),
                 Response::Diverged { .. } | Response::OutOfRange { .. } => Ok(Bytes::new()),
             };
             let original = read(source, start)?;
-            let first = trialog_core::wire::batch::BatchHeader::decode(&original);
+            let first = trialog_wire::wire::batch::BatchHeader::decode(&original);
             let comparison = match first {
                 Ok(header) => {
                     compare_logs(&original, &read(target, header.base_offset.0.max(start))?)

@@ -66,7 +66,7 @@ fn epochs(source: &Listing, name: &str) -> Option<i64> {
     source
         .topics
         .get(name)
-        .filter(|topic| topic.uuid() == trialog_core::ids::Uuid::ZERO)?;
+        .filter(|topic| topic.uuid() == trialog_wire::ids::Uuid::ZERO)?;
     source
         .epochs
         .get(name)?

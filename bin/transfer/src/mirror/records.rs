@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 
+use trialog_base::work::decoded::Batch;
 use trialog_client::fetcher::{FetchedBatch, Fetcher};
 use trialog_client::offsets::{Isolation, Position};
 use trialog_client::{Client, Error, Offsets, Result, TopicPartition};
-use trialog_core::work::decoded::Batch;
 
 use crate::topics;
 

@@ -2,7 +2,7 @@
 
 use trialog_client::configs::{self, Changes, Operation};
 use trialog_client::{Client, Error, Result};
-use trialog_core::metadata::import;
+use trialog_metadata::import;
 use trialog_transfer_core::import::{Import, Imports};
 
 /// The controller rejects a request whose records exceed one batch.

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use trialog_client::configs::{self, Changes, Operation};
 use trialog_client::{Client, Error, Result, admin};
-use trialog_core::wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use trialog_core::wire::{CreateTopicsRequest, DescribeClusterRequest, ErrorCode};
 use trialog_transfer_core::Blueprint;
 use trialog_transfer_core::topic::{Listing, Topic};
+use trialog_wire::wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use trialog_wire::wire::{CreateTopicsRequest, DescribeClusterRequest, ErrorCode};
 
 use crate::report::Reporter;
 use crate::topics;

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use trialog_client::{Client, Connection, Error, Result, TopicPartition, by_topic, transactions};
-use trialog_core::metadata::import;
-use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
-use trialog_core::wire::produce_response::PartitionProduceResponse;
-use trialog_core::wire::{ErrorCode, ProduceRequest};
+use trialog_metadata::import;
 use trialog_transfer_core::{Abort, Run};
+use trialog_wire::wire::produce_request::{PartitionProduceData, TopicProduceData};
+use trialog_wire::wire::produce_response::PartitionProduceResponse;
+use trialog_wire::wire::{ErrorCode, ProduceRequest};
 
 use super::imports;
 use crate::fetch;

@@ -7,8 +7,7 @@
 //! Reading a request and responding to it:
 //!
 //! ```
-//! # extern crate trialog_wire as trialog_core;
-//! use trialog_core::wire::{self, ApiKey, FrameDecoder, Message, Reader, RequestHeader};
+//! use trialog_wire::wire::{self, ApiKey, FrameDecoder, Message, Reader, RequestHeader};
 //! # let request = wire::FetchRequest { max_wait_ms: 500, ..Default::default() };
 //! # let bytes_from_the_peer = wire::request_frame(17, 1, Some("me".into()), &request).unwrap().to_bytes();
 //! let mut frames = FrameDecoder::new(64 * 1024);

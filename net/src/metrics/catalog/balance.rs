@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use trialog_core::balance::{Obstacle, Reason, State};
+use trialog_base::balance::{Obstacle, Reason, State};
 
 use super::{Encoder, Snapshot, Text};
 use crate::clock;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use trialog_core::event::Delivery;
+use trialog_base::event::Delivery;
 
 use super::{Encoder, Labels, Number, OffsetGauges, Snapshot, Text};
 

@@ -9,8 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use object_store::path::Path;
 use tokio::runtime::{Builder, Runtime};
-use trialog_core::object::ObjectOp;
-use trialog_core::wire::Parts;
+use trialog_base::object::ObjectOp;
+use trialog_wire::wire::Parts;
 
 use super::Store;
 use crate::objects::cloud::Cloud;

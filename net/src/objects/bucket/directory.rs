@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use object_store::path::Path as Key;
-use trialog_core::object::ObjectOp;
-use trialog_core::wire::Parts;
+use trialog_base::object::ObjectOp;
+use trialog_wire::wire::Parts;
 
 use super::{Access, Store};
 use crate::objects::directory::{

@@ -16,8 +16,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use object_store::path::Path;
-use trialog_core::object::{ObjectError, ObjectOp};
-use trialog_core::wire::Parts;
+use trialog_base::object::{ObjectError, ObjectOp};
+use trialog_wire::wire::Parts;
 
 use super::failure::Failure;
 use super::{Creation, Page, Service};

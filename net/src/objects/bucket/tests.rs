@@ -7,7 +7,7 @@ use std::thread;
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use trialog_core::wire::Parts;
+use trialog_wire::wire::Parts;
 
 use super::directory::ABANDONED_AFTER;
 use super::{Access, Bucket, BucketError, ErrorKind};

@@ -10,7 +10,7 @@ use object_store::list::PaginatedListOptions;
 use object_store::path::{DELIMITER, Path};
 use object_store::{Error, GetOptions, PutMode};
 use tokio::time::timeout;
-use trialog_core::wire::Parts;
+use trialog_wire::wire::Parts;
 
 use super::responses::Outcome;
 use super::{Cloud, explain, panics, payload, responses, root_cause};

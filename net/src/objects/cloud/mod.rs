@@ -23,9 +23,9 @@ use object_store::list::PaginatedListStore;
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
 use object_store::{GetOptions, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig};
-use trialog_core::config::Config;
-use trialog_core::object::{ObjectDone, ObjectError, ObjectOp};
-use trialog_core::wire::Parts;
+use trialog_base::config::Config;
+use trialog_base::object::{ObjectDone, ObjectError, ObjectOp};
+use trialog_wire::wire::Parts;
 
 use super::failure::Failure;
 use responses::Outcome;

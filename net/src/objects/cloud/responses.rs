@@ -10,7 +10,7 @@ use hyper::header::{CONTENT_LENGTH, ETAG, IF_NONE_MATCH};
 use hyper::http::response::Parts;
 use hyper::{Method, StatusCode, Uri};
 use object_store::client::{HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService};
-use trialog_core::object::ObjectError;
+use trialog_base::object::ObjectError;
 
 use super::Service;
 use super::routing::Router;

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use trialog_core::ids::{DirId, FileId};
-use trialog_core::io::{DiskOp, Parts, Token};
-use trialog_core::log::format::{journal, journal_link};
-use trialog_core::partition::follower::TAIL_FILE_PREFIX;
-use trialog_core::wire::batch::HEADER_LEN;
+use trialog_base::io::{DiskOp, Parts, Token};
+use trialog_log::format::{journal, journal_link};
+use trialog_partition::follower::TAIL_FILE_PREFIX;
+use trialog_wire::ids::{DirId, FileId};
+use trialog_wire::wire::batch::HEADER_LEN;
 
 use super::mask::{Mask, zeros};
 use super::{Fragment, Source, metadata};

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use trialog_core::ids::{ConnId, Uuid};
-use trialog_core::io::{Component, Parts};
-use trialog_core::wire::frame::LENGTH_BYTES;
-use trialog_core::wire::{
+use trialog_base::io::{Component, Parts};
+use trialog_wire::ids::{ConnId, Uuid};
+use trialog_wire::wire::frame::LENGTH_BYTES;
+use trialog_wire::wire::{
     ApiKey, ErrorCode, FetchRequest, FetchSnapshotRequest, SaslAuthenticateRequest,
     SaslHandshakeRequest, ShareFetchRequest, StreamsGroupDescribeRequest, decode_response,
     response_correlation_id,

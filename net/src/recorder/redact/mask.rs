@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use trialog_core::wire::batch::{CRC_COVERS_FROM, HEADER_LEN, LOG_OVERHEAD, MAGIC, PREFIX_LEN};
-use trialog_core::wire::message_set;
+use trialog_wire::wire::batch::{CRC_COVERS_FROM, HEADER_LEN, LOG_OVERHEAD, MAGIC, PREFIX_LEN};
+use trialog_wire::wire::message_set;
 
 /// The checksum field of a batch.
 pub(super) const CRC: Range<usize> = CRC_COVERS_FROM - 4..CRC_COVERS_FROM;
@@ -75,7 +75,7 @@ impl<'a> Mask<'a> {
 
     /// Keeps the header of each batch up to the first damage. The core reads their format versions.
     pub(super) fn keep_intact_headers(&mut self, records: &Bytes) {
-        let batches = trialog_core::wire::batch::stored_batches(records).map_while(Result::ok);
+        let batches = trialog_wire::wire::batch::stored_batches(records).map_while(Result::ok);
         let mut end = 0;
         for batch in batches.take_while(|batch| batch.crc_holds()) {
             self.keep_first_header(&batch.bytes);

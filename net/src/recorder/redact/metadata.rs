@@ -1,12 +1,12 @@
 //! Redacts the metadata log and its snapshots. The core decodes these itself, so everything but the secrets stays, with new checksums.
 
 use bytes::Bytes;
-use trialog_core::config::table::{self, Kind};
-use trialog_core::config::{Config, authorizer, cache};
-use trialog_core::metadata::import;
-use trialog_core::sasl::url;
-use trialog_core::wire::batch::{self, BatchView, Compression, LOG_OVERHEAD, PREFIX_LEN, varlong};
-use trialog_core::wire::{MetadataRecord, Str};
+use trialog_base::config::table::{self, Kind};
+use trialog_base::config::{Config, authorizer, cache};
+use trialog_metadata::import;
+use trialog_sasl::url;
+use trialog_wire::wire::batch::{self, BatchView, Compression, LOG_OVERHEAD, PREFIX_LEN, varlong};
+use trialog_wire::wire::{MetadataRecord, Str};
 
 use super::mask::{CRC, Mask};
 
@@ -35,7 +35,7 @@ pub fn is_secret(property: &str) -> bool {
         return !is_public(property)
             && !RATES.contains(&property)
             && import::topic_of(property).is_none()
-            && !trialog_core::config::replication::is_state(property)
+            && !trialog_base::config::replication::is_state(property)
             && !authorizer::is_property(property)
             && !Config::is_detected(property)
             && property != cache::NAME;

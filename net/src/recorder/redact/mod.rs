@@ -17,15 +17,15 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::Bytes;
-use trialog_core::ids::{ConnId, FileId, LeaderEpoch, Offset, ProducerId};
-use trialog_core::io::{Component, DiskDone, DiskOp, Input, Parts, Token};
-use trialog_core::log::format::journal;
-use trialog_core::log::frontier_without_batch_checksums;
-use trialog_core::object::ObjectDone;
-use trialog_core::sasl::Outcome;
-use trialog_core::wire::batch::BatchHeader;
-use trialog_core::work::clean::{KeyMap, MissingRecords};
-use trialog_core::work::{JobResult, PreparedProduce};
+use trialog_base::io::{Component, DiskDone, DiskOp, Input, Parts, Token};
+use trialog_base::object::ObjectDone;
+use trialog_base::work::clean::{KeyMap, MissingRecords};
+use trialog_base::work::{JobResult, PreparedProduce};
+use trialog_log::format::journal;
+use trialog_log::frontier_without_batch_checksums;
+use trialog_sasl::Outcome;
+use trialog_wire::ids::{ConnId, FileId, LeaderEpoch, Offset, ProducerId};
+use trialog_wire::wire::batch::BatchHeader;
 
 use files::Files;
 use frames::Connections;

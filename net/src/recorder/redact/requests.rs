@@ -1,7 +1,7 @@
 //! Redacts requests. A body is erased unless [`rule`] lists its API, so a newly served API cannot leak by default.
 
 use bytes::Bytes;
-use trialog_core::wire::{self, ApiKey, DecodeError, Message, Reader, RequestHeader};
+use trialog_wire::wire::{self, ApiKey, DecodeError, Message, Reader, RequestHeader};
 
 use super::mask::Mask;
 use super::metadata::erase_if_secret;
@@ -175,7 +175,7 @@ fn produce(body: &mut Body<'_, '_>) -> Result<(), DecodeError> {
             .iter()
             .flat_map(|topic| &topic.partition_data);
         for records in partitions.filter_map(|partition| partition.records.as_ref()) {
-            if request.acks == trialog_core::metadata::import::ACKS {
+            if request.acks == trialog_metadata::import::ACKS {
                 body.mask.keep_intact_headers(records);
             } else {
                 body.mask.keep_first_header(records);

@@ -4,10 +4,10 @@
 //! `--record-payloads` keeps the records of `__consumer_offsets` as they are. The topology then
 //! stays in all three places, or a replay would write other records than the recorded node.
 
-use trialog_core::wire::{
+use trialog_base::work::UnpackedRecord;
+use trialog_wire::wire::{
     GroupRecordKey, GroupRecordValue, StreamsGroupDescribeResponse, StreamsGroupHeartbeatRequest,
 };
-use trialog_core::work::UnpackedRecord;
 
 use super::mask::Mask;
 use super::metadata::erase_if_secret;

@@ -1,12 +1,12 @@
 //! Secrets on unusual paths: malformed requests, corrupt batches, and snapshots that arrive in fragments.
 
 use bytes::Bytes;
-use trialog_core::ids::{ConnId, LeaderEpoch};
-use trialog_core::io::{Component, Input, Token};
+use trialog_base::io::{Component, Input, Token};
 use trialog_core::node::api_table;
-use trialog_core::quorum::checkpoint::Checkpoint;
-use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
-use trialog_core::wire::{self, ApiKey, MetadataRecord, Reader, Request, RequestHeader};
+use trialog_quorum::checkpoint::Checkpoint;
+use trialog_wire::ids::{ConnId, LeaderEpoch};
+use trialog_wire::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+use trialog_wire::wire::{self, ApiKey, MetadataRecord, Reader, Request, RequestHeader};
 
 use super::{Redactor, is_secret, metadata, requests};
 use crate::recorder::codec::{self, Item, Writer};
@@ -141,7 +141,7 @@ fn a_redacted_request_does_not_depend_on_its_secret() {
 
 #[test]
 fn a_topology_loses_its_secrets_in_requests_records_and_responses() {
-    use trialog_core::work::{JobResult, UnpackedBatch, UnpackedRecord};
+    use trialog_base::work::{JobResult, UnpackedBatch, UnpackedRecord};
     macro_rules! subtopologies {
         ($module:ident, $pair:ident, $secret:expr) => {{
             let topics = vec![wire::$module::TopicInfo {
@@ -174,7 +174,7 @@ fn a_topology_loses_its_secrets_in_requests_records_and_responses() {
             ..Default::default()
         });
         let mut result = JobResult::Unpacked(Ok(vec![UnpackedBatch {
-            last: trialog_core::ids::Offset(0),
+            last: trialog_wire::ids::Offset(0),
             producer: None,
             marker: None,
             records: vec![UnpackedRecord {

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use trialog_core::ids::Offset;
-use trialog_core::log::format::checksum_marker::ChecksumMarker;
-use trialog_core::log::format::length_marker::LengthMarker;
-use trialog_core::log::format::names::parse_file_name;
-use trialog_core::log::format::{journal, journal_link};
-use trialog_core::wire::batch::BatchHeader;
+use trialog_log_format::checksum_marker::ChecksumMarker;
+use trialog_log_format::length_marker::LengthMarker;
+use trialog_log_format::names::parse_file_name;
+use trialog_log_format::{journal, journal_link};
+use trialog_wire::ids::Offset;
+use trialog_wire::wire::batch::BatchHeader;
 
 use super::table::matches;
 use super::{Cell, How, Kind, Outcome};

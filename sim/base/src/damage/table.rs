@@ -1,7 +1,7 @@
 //! The rows of the table: each kind of file and folder, its names, and the outcome of damage to it.
 
-use trialog_core::log::format::checksum_marker::ChecksumMarker;
-use trialog_core::log::format::length_marker::LengthMarker;
+use trialog_log_format::checksum_marker::ChecksumMarker;
+use trialog_log_format::length_marker::LengthMarker;
 
 use super::{How, Outcome, Scope};
 

@@ -2,9 +2,9 @@
 //!
 //! Nothing reads the reserve, so the disk keeps only its size.
 
-use trialog_core::ids::FileId;
-use trialog_core::io::{DiskDone, DiskError};
-use trialog_core::log::format::names::RESERVE;
+use trialog_base::io::{DiskDone, DiskError};
+use trialog_log_format::names::RESERVE;
+use trialog_wire::ids::FileId;
 
 use super::Disk;
 

@@ -13,9 +13,8 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::io::{DiskError, DiskOp};
-use trialog_core::log::DiskUsage;
-use trialog_core::log::format::names::{FUTURE_SUFFIX, STRAY_SUFFIX};
+use trialog_base::io::{DiskError, DiskOp};
+use trialog_log_format::names::{FUTURE_SUFFIX, STRAY_SUFFIX};
 
 use super::{Disk, ENTRY_BYTES, InodeId};
 
@@ -59,6 +58,15 @@ impl Usage {
     }
 }
 
+/// The space of the file system that holds a log directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Space {
+    /// Its size.
+    pub total_bytes: u64,
+    /// Its free space.
+    pub usable_bytes: u64,
+}
+
 impl Disk {
     /// Makes the disk finite, or unlimited again. Its live logs fill up to `percent` of it.
     pub fn set_usage_percent(&mut self, percent: Option<u8>) {
@@ -70,10 +78,10 @@ impl Disk {
 
     /// The size and the free space of a log directory; `None` if it has no limit.
     #[must_use]
-    pub fn space(&self, root: usize) -> Option<DiskUsage> {
+    pub fn space(&self, root: usize) -> Option<Space> {
         let usage = self.usage(root);
         let total_bytes = self.total_bytes(root, &usage)?;
-        Some(DiskUsage {
+        Some(Space {
             total_bytes,
             usable_bytes: total_bytes.saturating_sub(usage.live_bytes + usage.surplus_bytes()),
         })

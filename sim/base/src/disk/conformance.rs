@@ -1,11 +1,11 @@
 //! One suite of I/O semantics for every disk: the simulated one, the driver's real files, and its in-memory files.
 //!
-//! Each case starts with one empty log directory, and panics if the disk breaks the contract in [`trialog_core::io`]. [`CASES`] cover the
+//! Each case starts with one empty log directory, and panics if the disk breaks the contract in [`trialog_base::io`]. [`CASES`] cover the
 //! behaviour that one process can observe, [`POWER_CASES`] a power loss, and [`FULL_DISK_CASES`] a full disk.
 
 use bytes::Bytes;
-use trialog_core::ids::{DirId, FileId};
-use trialog_core::io::{DiskDone, DiskError, DiskOp, Entry, Name, Parts};
+use trialog_base::io::{DiskDone, DiskError, DiskOp, Entry, Name, Parts};
+use trialog_wire::ids::{DirId, FileId};
 
 /// A disk under test: runs one operation to its end.
 pub trait Device {

@@ -1,8 +1,8 @@
 //! Checks the node's side of the disk contract: it uses only open ids, lists a file once per sync, and never changes a log directory that it
 //! has reported as failed. Executes no operation.
 
-use trialog_core::ids::{DirId, FileId};
-use trialog_core::io::DiskOp;
+use trialog_base::io::DiskOp;
+use trialog_wire::ids::{DirId, FileId};
 
 use super::{Breach, Disk, InodeId, OpId};
 

@@ -1,6 +1,6 @@
 //! Corruption of synced data: flipped bits and unreadable sectors, either permanent or until an operator repairs them.
 
-use trialog_core::io::Name;
+use trialog_base::io::Name;
 
 use super::{Disk, Inode, SECTOR};
 

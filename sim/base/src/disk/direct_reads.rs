@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use trialog_core::ids::FileId;
+use trialog_wire::ids::FileId;
 
 use super::{Disk, InodeId, formats, index};
 

@@ -1,6 +1,6 @@
 //! Applies the [table of damage](crate::damage) to the disk of a machine whose process has ended.
 
-use trialog_core::io::Name;
+use trialog_base::io::Name;
 
 use super::{Directory, Disk, Inode, InodeId, journal};
 use crate::damage::{Edit, Kind, Snapshot};

@@ -1,6 +1,6 @@
 //! What a sync of an entire file system covers, and when the driver declines it.
 
-use trialog_core::ids::DirId;
+use trialog_wire::ids::DirId;
 
 use super::{Coverage, Disk, Inode, InodeId, OpId};
 

@@ -4,7 +4,7 @@
 use std::ops::RangeInclusive;
 
 use bytes::Buf;
-use trialog_core::ids::Uuid;
+use trialog_wire::ids::Uuid;
 
 pub(super) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 pub(super) const JOURNAL_MARKER_PREFIX: &str = "trialog-unsynced-";

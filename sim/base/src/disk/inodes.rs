@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use trialog_core::io::{DiskError, Name, Parts};
-use trialog_core::time::WallMs;
+use trialog_base::io::{DiskError, Name, Parts};
+use trialog_base::time::WallMs;
 
 use super::{InodeId, OpId, SECTOR, formats, journal, preconditions};
 

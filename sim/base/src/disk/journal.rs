@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::{Buf, Bytes};
-use trialog_core::ids::Uuid;
-use trialog_core::io::{DiskOp, Parts};
+use trialog_base::io::{DiskOp, Parts};
+use trialog_wire::ids::Uuid;
 
 use super::{Breach, Disk, File, Inode, InodeId};
 

@@ -5,12 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::DirId;
-use trialog_core::io::{DiskDone, DiskError, DiskOp, JournalDirBoot, Name};
-use trialog_core::log::format::checkpoint::{
-    CLEAN_SHUTDOWN, META_PROPERTIES, decode_meta_properties,
-};
-use trialog_core::log::format::journal_link;
+use trialog_base::io::{DiskDone, DiskError, DiskOp, JournalDirBoot, Name};
+use trialog_log_format::checkpoint::{CLEAN_SHUTDOWN, META_PROPERTIES, decode_meta_properties};
+use trialog_log_format::journal_link;
+use trialog_wire::ids::DirId;
 
 use super::{Coverage, Directory, Disk, Inode, InodeId};
 use crate::damage::Kind;

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use trialog_core::io::{DiskOp, Name};
+use trialog_base::io::{DiskOp, Name};
 
 use super::{Change, Directory, Disk, File, Inode, InodeId, OpId, SECTOR, index};
 use crate::choice::{Choices, Subsystem};

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use trialog_core::wire::batch::{BatchHeader, checksum};
+use trialog_wire::wire::batch::{BatchHeader, checksum};
 
 use super::{Disk, FilePosition, Inode, SECTOR};
 
@@ -81,7 +81,7 @@ fn is_batch(bytes: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+    use trialog_wire::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
 
     use super::*;
 

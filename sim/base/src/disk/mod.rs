@@ -1,4 +1,4 @@
-//! The disk of one machine: a page cache over a durable image, as [`trialog_core::io`] documents disks.
+//! The disk of one machine: a page cache over a durable image, as [`trialog_base::io`] documents disks.
 //!
 //! Owns inodes, open ids, operations in flight and unsynced changes. It has no clock: the world decides when an operation completes and whether
 //! it fails. An operation takes effect at its completion, except that operations on the entries of one directory keep their order of issue.
@@ -26,11 +26,11 @@ mod synced_write;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::ids::{DirId, FileId};
-use trialog_core::io::{DiskDone, DiskError, DiskOp, Entry, Name, Parts};
-use trialog_core::time::WallMs;
+use trialog_base::io::{DiskDone, DiskError, DiskOp, Entry, Name, Parts};
+use trialog_base::time::WallMs;
+use trialog_wire::ids::{DirId, FileId};
 
-pub use capacity::Usage;
+pub use capacity::{Space, Usage};
 use inodes::{Change, Coverage, Directory, File, Inode, index, overwrite};
 pub use journal_volume::WrongMount;
 pub use loss::{Loss, PowerLoss};

@@ -11,8 +11,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use trialog_core::ids::FileId;
-use trialog_core::io::{DiskOp, Name};
+use trialog_base::io::{DiskOp, Name};
+use trialog_wire::ids::FileId;
 
 use super::{Breach, Change, Disk, Inode, InodeId, OpId, formats};
 

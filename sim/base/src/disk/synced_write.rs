@@ -1,7 +1,7 @@
 //! `WriteSynced`: a write that becomes durable by itself, while the file's other unsynced writes stay at risk.
 
-use trialog_core::ids::FileId;
-use trialog_core::io::{DiskDone, DiskError, DiskOp, Parts};
+use trialog_base::io::{DiskDone, DiskError, DiskOp, Parts};
+use trialog_wire::ids::FileId;
 
 use super::{Change, Disk, File, OpId, SECTOR, index};
 

@@ -1,6 +1,6 @@
 //! Connections between nodes that fail in one direction, so that the opener gives up on a request that still takes effect.
 
-use trialog_core::ids::ConnId;
+use trialog_wire::ids::ConnId;
 
 use super::connection::{Connection, Item};
 use super::{Endpoint, MachineId, Net, NetEvent, Outcome, PORTS, Side, find};

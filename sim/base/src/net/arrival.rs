@@ -1,7 +1,7 @@
 //! Handles the arrival of connects, bytes and closes.
 
-use trialog_core::ids::{ConnId, ListenerId};
-use trialog_core::io::{CloseReason, ConnectError};
+use trialog_base::io::{CloseReason, ConnectError};
+use trialog_wire::ids::{ConnId, ListenerId};
 
 use super::connection::Item;
 use super::{

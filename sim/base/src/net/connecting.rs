@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::ConnId;
+use trialog_wire::ids::ConnId;
 
 use super::{Endpoint, Host, MachineId, Net, Side};
 use crate::clock::SECOND;

@@ -5,9 +5,9 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use trialog_core::ids::ConnId;
-use trialog_core::io::{CloseReason, ConnectError, FRAME_LIMIT_UNTRUSTED, Token};
-use trialog_core::wire::FrameDecoder;
+use trialog_base::io::{CloseReason, ConnectError, FRAME_LIMIT_UNTRUSTED, Token};
+use trialog_wire::ids::ConnId;
+use trialog_wire::wire::FrameDecoder;
 
 use super::{Endpoint, LinkDirection, MachineId, NetEvent, Outcome, Side, ToNode};
 

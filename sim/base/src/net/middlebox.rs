@@ -1,6 +1,6 @@
 //! Firewalls and proxies, which respond to a connect whether or not a process listens behind them.
 
-use trialog_core::ids::ConnId;
+use trialog_wire::ids::ConnId;
 
 use super::{Endpoint, LinkDirection, MachineId, Net};
 

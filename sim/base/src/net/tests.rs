@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::io::Component;
+use trialog_base::io::Component;
 
 use super::*;
 

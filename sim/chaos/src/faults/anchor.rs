@@ -8,8 +8,8 @@ use std::fmt;
 use std::num::{NonZeroU64, NonZeroUsize};
 
 use serde::{Deserialize, Deserializer, Serialize};
-use trialog_core::ids::{ConnId, NodeId};
 use trialog_sim_base::text::{Nanos, scalar};
+use trialog_wire::ids::{ConnId, NodeId};
 
 use super::{Disruption, Kind, Target};
 use crate::history::{Action, ClientNo, Id, Process};

@@ -4,8 +4,8 @@
 //! watches the connection whose request triggered the fault: the application must close it after a
 //! kill or a restart, and send nothing on it during a pause.
 
-use trialog_core::ids::ConnId;
 use trialog_sim_base::clock::SECOND;
+use trialog_wire::ids::ConnId;
 
 use super::{Disruption, Kind};
 

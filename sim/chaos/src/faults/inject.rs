@@ -3,13 +3,13 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use trialog_core::ids::NodeId;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::faults::{Fault, Scope};
 use trialog_sim_env::plan::NodeTarget;
 use trialog_sim_hosted::{Hosted, NodeFault};
 use trialog_sim_trace as trace;
 use trialog_sim_trace::{Event, Injection};
+use trialog_wire::ids::NodeId;
 
 use super::{Anchor, Disruption, Kind, Planned, Target, TimedFault};
 use crate::report::seconds;

@@ -4,8 +4,8 @@
 //! will do. [`MATCH_TIMEOUT`] later, the application evidently sends no such request any longer,
 //! and any request that suits the fault's kind will do.
 
-use trialog_core::ids::ConnId;
 use trialog_sim_base::clock::SECOND;
+use trialog_wire::ids::ConnId;
 
 use super::{Anchor, Condition, Injected, Kind, Moment, Planned, Request, TimedFault};
 

@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use trialog_core::ids::NodeId;
 use trialog_sim_env::plan::NodeTarget;
 use trialog_sim_hosted::View;
+use trialog_wire::ids::NodeId;
 
 /// One or several nodes. Roles are resolved at the time of injection.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use trialog_core::wire::batch::RecordToWrite;
 use trialog_sim_base::clock::SECOND;
+use trialog_wire::wire::batch::RecordToWrite;
 
 use super::positions::Positions;
 use super::records::{batch, numbered, partition_of, shared_key};

@@ -9,12 +9,12 @@ mod records;
 use std::collections::BTreeMap;
 use std::task::Poll;
 
-use trialog_core::ids::ProducerId;
-use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch, increment_sequence};
-use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
-use trialog_core::wire::{ErrorCode, ProduceRequest};
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_hosted::{Call, Hosted};
+use trialog_wire::ids::ProducerId;
+use trialog_wire::wire::batch::{BatchOptions, RecordToWrite, encode_batch, increment_sequence};
+use trialog_wire::wire::produce_request::{PartitionProduceData, TopicProduceData};
+use trialog_wire::wire::{ErrorCode, ProduceRequest};
 
 use crate::history::{History, Id, Partition};
 use crate::rule::{Feed, IdField};

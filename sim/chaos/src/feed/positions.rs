@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_core::wire::batch::RecordToWrite;
+use trialog_wire::wire::batch::RecordToWrite;
 
 use crate::history::Id;
 use crate::rule::IdField;

@@ -4,8 +4,8 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use trialog_core::murmur::murmur2;
-use trialog_core::wire::batch::RecordToWrite;
+use trialog_base::murmur::murmur2;
+use trialog_wire::wire::batch::RecordToWrite;
 
 use super::positions::Positions;
 use crate::rule::{IdField, Source};

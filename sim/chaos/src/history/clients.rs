@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Index;
 
-use trialog_core::wire::{ApiKey, Reader};
 use trialog_sim_base::clock::SECOND;
+use trialog_wire::wire::{ApiKey, Reader};
 
 use super::Exchange;
 use crate::library::{Library, Signs, Software};

@@ -2,8 +2,8 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use trialog_core::wire::batch::BatchView;
-use trialog_core::work::decoded::Batch;
+use trialog_base::work::decoded::Batch;
+use trialog_wire::wire::batch::BatchView;
 
 use crate::rule::IdField;
 

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::wire::batch::BatchView;
-use trialog_core::work::decoded::Batch;
+use trialog_base::work::decoded::Batch;
+use trialog_wire::wire::batch::BatchView;
 
 use super::digest::{Digest, Id, digests};
 use crate::rule::{IdField, Inputs};

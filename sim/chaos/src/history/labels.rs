@@ -1,8 +1,8 @@
 //! What the user's checks must know about a stored record, beyond its hashes.
 
 use regex::bytes::Regex;
-use trialog_core::wire::batch::BatchView;
-use trialog_core::work::decoded::Batch;
+use trialog_base::work::decoded::Batch;
+use trialog_wire::wire::batch::BatchView;
 
 use crate::rule::IdField;
 

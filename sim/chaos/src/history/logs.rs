@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use trialog_core::collect::set_of;
-use trialog_core::config::LogConfig;
-use trialog_core::ids::{LeaderEpoch, ProducerId, Uuid};
-use trialog_core::metadata::Resource;
-use trialog_core::wire::batch::{BatchHeader, BatchView};
-use trialog_core::work::ValidBatch;
+use trialog_base::collect::set_of;
+use trialog_base::config::LogConfig;
+use trialog_base::work::ValidBatch;
+use trialog_metadata::Resource;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_hosted::{LeaderLog, View};
+use trialog_wire::ids::{LeaderEpoch, ProducerId, Uuid};
+use trialog_wire::wire::batch::{BatchHeader, BatchView};
 
 use super::digest::{Digest, digests};
 use super::further_ids::FurtherIds;

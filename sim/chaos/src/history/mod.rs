@@ -18,8 +18,8 @@ mod shares;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use trialog_core::ids::{NodeId, Uuid};
 use trialog_sim_hosted::View;
+use trialog_wire::ids::{NodeId, Uuid};
 
 use crate::rule::IdField;
 pub use clients::{Activity, ClientNo, Clients, Member, Process, Protocol};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::wire::{self, ApiKey, Message, Reader, batch};
+use trialog_wire::wire::{self, ApiKey, Message, Reader, batch};
 
 use super::digest::digests;
 use super::{
@@ -243,7 +243,7 @@ impl History {
         exchange: &Exchange<'_>,
         request: &wire::EndTxnRequest,
     ) -> Pending {
-        let producer = trialog_core::ids::ProducerId(request.producer_id);
+        let producer = trialog_wire::ids::ProducerId(request.producer_id);
         self.sends
             .transaction_ends
             .entry(producer)

@@ -1,8 +1,8 @@
 //! Decodes the responses that the application receives into the history.
 
 use bytes::Bytes;
-use trialog_core::ids::Uuid;
-use trialog_core::wire::{self, ErrorCode, Request, batch};
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::{self, ErrorCode, Request, batch};
 
 use super::{Activity, Exchange, History, Outcome, Partition, Pending, ResetCause};
 

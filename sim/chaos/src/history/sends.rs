@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use trialog_core::ids::{NodeId, ProducerId, Uuid};
-use trialog_core::wire::ErrorCode;
+use trialog_wire::ids::{NodeId, ProducerId, Uuid};
+use trialog_wire::wire::ErrorCode;
 
 use super::digest::Digest;
 use super::{ClientNo, Partition};

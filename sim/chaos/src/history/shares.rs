@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::metadata::Resource;
-use trialog_core::wire::share_fetch_response::AcquiredRecords;
+use trialog_metadata::Resource;
 use trialog_sim_hosted::View;
+use trialog_wire::wire::share_fetch_response::AcquiredRecords;
 
 use super::{ClientNo, Exchange, Partition};
 

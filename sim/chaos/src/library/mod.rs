@@ -5,7 +5,7 @@ mod table;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use trialog_core::wire::{ApiKey, ApiVersionsRequest, Message, Reader};
+use trialog_wire::wire::{ApiKey, ApiVersionsRequest, Message, Reader};
 
 use crate::verdict::Cause;
 pub use table::LIBRARIES;

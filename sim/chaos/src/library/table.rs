@@ -1,7 +1,7 @@
 //! The libraries: how to recognize each, its settings, and its known bugs. No other file names a
 //! client's setting in advice.
 
-use trialog_core::wire::ApiKey::{ApiVersions, Fetch, Metadata, Produce};
+use trialog_wire::wire::ApiKey::{ApiVersions, Fetch, Metadata, Produce};
 
 use super::{KnownBug, Library};
 use crate::verdict::Cause;

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::ConnId;
 use trialog_sim_base::clock::SECOND;
+use trialog_wire::ids::ConnId;
 
 use super::{Phase, Run};
 use crate::faults::{Due, FaultId, Kind, Request};

@@ -1,8 +1,8 @@
 //! Decides at each request and at each tick which fault comes, and injects it.
 
-use trialog_core::ids::ConnId;
 use trialog_sim_base::faults::Scope;
 use trialog_sim_env::plan::NodeTarget;
+use trialog_wire::ids::ConnId;
 
 use super::{ELECTION_TIME, Output, Phase, Run, TICK};
 use crate::faults::{

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_core::ids::{ConnId, NodeId};
-use trialog_core::wire::{ApiKey, Reader, RequestHeader, response_correlation_id};
 use trialog_sim_hosted::Received;
+use trialog_wire::ids::{ConnId, NodeId};
+use trialog_wire::wire::{ApiKey, Reader, RequestHeader, response_correlation_id};
 
 use super::{Output, Run};
 use crate::endpoints::Endpoints;

@@ -1,8 +1,8 @@
 //! Each requested disruption comes early, and a kill meets work in progress.
 
-use trialog_core::ids::NodeId;
-use trialog_core::wire::FetchRequest;
 use trialog_sim_base::clock::SECOND;
+use trialog_wire::ids::NodeId;
+use trialog_wire::wire::FetchRequest;
 
 use super::diagnosis::Client;
 use super::properties::status;

@@ -1,18 +1,18 @@
 //! Replays the wire patterns of real libraries, and checks the culprit and the advice.
 
 use bytes::Bytes;
-use trialog_core::ids::{NodeId, ProducerId};
-use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
-use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
-use trialog_core::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use trialog_core::wire::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use trialog_core::wire::offset_fetch_request::OffsetFetchRequestTopic;
-use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
-use trialog_core::wire::{self, ProduceRequest, Request};
 use trialog_sim_base::clock::{EPOCH_MS, MILLISECOND, SECOND};
 use trialog_sim_hosted::Topic;
+use trialog_wire::ids::{NodeId, ProducerId};
+use trialog_wire::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+use trialog_wire::wire::fetch_request::{FetchPartition, FetchTopic};
+use trialog_wire::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use trialog_wire::wire::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use trialog_wire::wire::offset_fetch_request::OffsetFetchRequestTopic;
+use trialog_wire::wire::produce_request::{PartitionProduceData, TopicProduceData};
+use trialog_wire::wire::{self, ProduceRequest, Request};
 
 use super::causes;
 use crate::faults::{Kind, Selection};

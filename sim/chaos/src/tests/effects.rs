@@ -1,8 +1,8 @@
 //! A fault of an instance counts only if the wire shows its effect.
 
-use trialog_core::ids::NodeId;
-use trialog_core::wire::FetchRequest;
 use trialog_sim_base::clock::SECOND;
+use trialog_wire::ids::NodeId;
+use trialog_wire::wire::FetchRequest;
 
 use super::scope::{process, send, write};
 use super::{Producer, settings};

@@ -1,9 +1,9 @@
 //! An application inside a test, with one record and one armed fault.
 
 use serde_json::json;
-use trialog_core::ids::NodeId;
 use trialog_sim_base::Verdict;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_wire::ids::NodeId;
 
 use super::diagnosis::{self, Client};
 use super::{Producer, causes, settings};

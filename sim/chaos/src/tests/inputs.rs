@@ -1,9 +1,9 @@
 //! Several inputs: what a merge and a join need, what they are fed, and what a lost buffer looks like.
 
 use serde_json::json;
-use trialog_core::wire::batch::RecordToWrite;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_hosted::Topic;
+use trialog_wire::wire::batch::RecordToWrite;
 
 use super::causes;
 use super::diagnosis::Client;

@@ -1,11 +1,11 @@
 //! Each property is held, violated or not exercised, and the user's check is one of them.
 
-use trialog_core::collect::set_of;
-use trialog_core::ids::NodeId;
-use trialog_core::wire;
+use trialog_base::collect::set_of;
 use trialog_sim_base::Verdict;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::faults::Fault;
+use trialog_wire::ids::NodeId;
+use trialog_wire::wire;
 
 use super::diagnosis::Client;
 use super::scope::{assert_lacks, send, write};

@@ -1,8 +1,8 @@
 //! Applications of several topics: who is blamed for a missing or repeated id, and how long it is awaited.
 
-use trialog_core::wire::batch::RecordToWrite;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_hosted::Topic;
+use trialog_wire::wire::batch::RecordToWrite;
 
 use super::causes;
 use super::diagnosis::{Client, detail};

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use trialog_core::ids::{ConnId, NodeId};
-use trialog_core::wire::{self, ErrorCode, Request};
 use trialog_sim_base::clock::{EPOCH_MS, MILLISECOND, SECOND};
 use trialog_sim_base::{Verdict, message};
 use trialog_sim_hosted::Layout;
+use trialog_wire::ids::{ConnId, NodeId};
+use trialog_wire::wire::{self, ErrorCode, Request};
 
 use super::{Producer, causes, settings};
 use crate::faults::{Disruption, Kind};

@@ -1,6 +1,6 @@
 //! Removes the parts of a cause's advice that the client's requests show it to follow already.
 
-use trialog_core::ids::ProducerId;
+use trialog_wire::ids::ProducerId;
 
 use super::Cause;
 use crate::history::{ClientNo, CommitKind, History};

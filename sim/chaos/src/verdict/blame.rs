@@ -5,7 +5,7 @@ mod joins;
 
 use std::collections::BTreeMap;
 
-use trialog_core::collect::set_of;
+use trialog_base::collect::set_of;
 
 use super::cause::Diagnosis;
 use super::drops::dropped_record;

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::collect::set_of;
+use trialog_base::collect::set_of;
 use trialog_sim_base::clock::SECOND;
 
 use super::route::Stage;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use trialog_core::ids::NodeId;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_wire::ids::NodeId;
 
 use super::cause::Diagnosis;
 use super::habits::Habits;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::collect::set_of;
-use trialog_core::ids::{ProducerId, Uuid};
-use trialog_core::wire::ErrorCode;
+use trialog_base::collect::set_of;
+use trialog_wire::ids::{ProducerId, Uuid};
+use trialog_wire::wire::ErrorCode;
 
 use super::cause::Diagnosis;
 use super::finding::{Findings, Occasion};

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::ids::Uuid;
+use trialog_wire::ids::Uuid;
 
 use crate::history::{Digest, History, Id, SendNo};
 use crate::rule::IdField;

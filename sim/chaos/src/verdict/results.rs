@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::collect::set_of;
+use trialog_base::collect::set_of;
 
 use crate::history::{Attempt, History, Id, Outcome};
 use crate::rule::Sink;

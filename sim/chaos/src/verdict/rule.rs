@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::collect::set_of;
+use trialog_base::collect::set_of;
 
 use super::blame::{Blame, Input};
 use super::finding::Findings;

@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::ids::ProducerId;
-use trialog_core::wire::ErrorCode;
+use trialog_wire::ids::ProducerId;
+use trialog_wire::wire::ErrorCode;
 
 use super::cause::{Cause, Diagnosis};
 use crate::history::{Attempt, ClientNo, History, Outcome, Partition, SendNo, Stored};

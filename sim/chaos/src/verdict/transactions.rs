@@ -1,7 +1,7 @@
 //! Finds the transactions that the application left open.
 
-use trialog_core::ids::ProducerId;
 use trialog_sim_base::clock::SECOND;
+use trialog_wire::ids::ProducerId;
 
 use super::finding::{Findings, Occasion};
 use super::{Cause, Ending, Evidence};

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use trialog_core::collect::set_of;
+use trialog_base::collect::set_of;
 
 use super::Evidence;
 use crate::history::{ClientNo, Group, History, Located, Partition, ShareState};

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::collect::set_of;
+use trialog_base::collect::set_of;
 
 use super::drops::has_outlived;
 use super::route::Stage;

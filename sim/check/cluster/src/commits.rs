@@ -6,23 +6,23 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_core::coordinator::TraceEvent;
-use trialog_core::group::Groups;
-use trialog_core::ids::{ConnId, LeaderEpoch, Offset};
-use trialog_core::io::{Effect, Input};
+use trialog_base::io::{Effect, Input};
+use trialog_coordinator::TraceEvent;
 use trialog_core::node::Node;
-use trialog_core::quorum::records::Content;
-use trialog_core::wire::{
-    ApiKey, EnvelopeRequest, MetadataRecord as Record, PartitionChangeRecord, decode_response,
-    response_correlation_id,
-};
+use trialog_group::Groups;
+use trialog_quorum::records::Content;
 use trialog_sim_base::Invariant;
-use trialog_sim_base::machine::node_id;
 use trialog_sim_base::net::{ConnRole, MachineId, conn_role};
+use trialog_sim_machine::node_id;
 use trialog_sim_model::Model;
 use trialog_sim_model::coverage::error_codes;
 use trialog_sim_model::observation::{Check, Step};
 use trialog_sim_model::traffic::{Call, LENGTH};
+use trialog_wire::ids::{ConnId, LeaderEpoch, Offset};
+use trialog_wire::wire::{
+    ApiKey, EnvelopeRequest, MetadataRecord as Record, PartitionChangeRecord, decode_response,
+    response_correlation_id,
+};
 
 /// The checker of the controllers' responses.
 #[derive(Clone, Debug, Default)]

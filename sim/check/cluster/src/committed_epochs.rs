@@ -1,6 +1,6 @@
 //! The leader epoch of each committed offset, kept as ranges: an import can skip 2^35 offsets.
 
-use trialog_core::ids::LeaderEpoch;
+use trialog_wire::ids::LeaderEpoch;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CommittedEpochs {

@@ -7,13 +7,13 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::{LeaderEpoch, LogId};
 use trialog_sim_base::Invariant;
-use trialog_sim_base::machine::node_id;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_machine::node_id;
 use trialog_sim_model::Model;
 use trialog_sim_model::observation::Check;
 use trialog_sim_model::replicas::ReplicaChange;
+use trialog_wire::ids::{LeaderEpoch, LogId};
 
 /// The checker of new leaders. It has the last epoch in which each replica has led.
 #[derive(Clone, Debug, Default)]

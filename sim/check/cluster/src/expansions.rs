@@ -5,18 +5,18 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::{ConnId, NodeId, PartitionIndex, Uuid};
 use trialog_core::node::Node;
-use trialog_core::wire::{
-    AlterPartitionRequest, ApiKey, ErrorCode, Parts, response_correlation_id,
-};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::disk::Disk;
-use trialog_sim_base::machine::machine_of;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_machine::machine_of;
 use trialog_sim_model::Model;
 use trialog_sim_model::observation::{Check, PeerRequest};
 use trialog_sim_model::traffic::{LENGTH, response_body};
+use trialog_wire::ids::{ConnId, NodeId, PartitionIndex, Uuid};
+use trialog_wire::wire::{
+    AlterPartitionRequest, ApiKey, ErrorCode, Parts, response_correlation_id,
+};
 
 /// The checker of accepted ISR changes.
 #[derive(Clone, Debug, Default)]

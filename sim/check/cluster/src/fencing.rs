@@ -7,27 +7,27 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::ids::{ConnId, LeaderEpoch, Offset, PartitionIndex, ProducerId, Uuid};
-use trialog_core::metadata::Image;
 use trialog_core::node::Node;
-use trialog_core::quorum::{QuorumState, state_file};
-use trialog_core::wire::alter_partition_request::BrokerState;
-use trialog_core::wire::{
-    AlterPartitionRequest, ApiKey, ErrorCode, FetchRequest, FetchSnapshotRequest, Message, Parts,
-    Reader, RequestHeader, Str, VoteRequest, WriteTxnMarkersRequest, response_correlation_id,
-};
+use trialog_metadata::Image;
+use trialog_quorum::{QuorumState, state_file};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::disk::Disk;
-use trialog_sim_base::machine::{Machine, machine_of};
 use trialog_sim_base::net::MachineId;
-use trialog_sim_base::voter_set::Replica;
+use trialog_sim_machine::voter_set::Replica;
+use trialog_sim_machine::{Machine, machine_of};
 use trialog_sim_model::Model;
 use trialog_sim_model::image::METADATA_LOG;
 use trialog_sim_model::ledger::Debtor;
 use trialog_sim_model::observation::{Check, PeerRequest};
 use trialog_sim_model::traffic::response_body;
 use trialog_sim_model::voters::State;
+use trialog_wire::ids::{ConnId, LeaderEpoch, Offset, PartitionIndex, ProducerId, Uuid};
+use trialog_wire::wire::alter_partition_request::BrokerState;
+use trialog_wire::wire::{
+    AlterPartitionRequest, ApiKey, ErrorCode, FetchRequest, FetchSnapshotRequest, Message, Parts,
+    Reader, RequestHeader, Str, VoteRequest, WriteTxnMarkersRequest, response_correlation_id,
+};
 
 /// Partitions that a response must reject, each with the reason.
 type Outdated = BTreeMap<(Uuid, i32), String>;

@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use trialog_core::wire::batch::BatchHeader;
 use trialog_sim_base::disk::Disk;
-use trialog_sim_model::medium;
+use trialog_sim_base::medium;
+use trialog_wire::wire::batch::BatchHeader;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LogEnd {

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::config::{broker_key, topic_key};
-use trialog_core::ids::Uuid;
-use trialog_core::metadata::{Image, Resource, features};
-use trialog_sim_base::machine::{Machine, machine_of};
+use trialog_base::config::{broker_key, topic_key};
+use trialog_metadata::{Image, Resource, features};
 use trialog_sim_base::net::MachineId;
+use trialog_sim_machine::{Machine, machine_of};
 use trialog_sim_model::observation::Check;
 use trialog_sim_model::{Log, Model};
+use trialog_wire::ids::Uuid;
 
 /// The checker's view of which replicas are not the only ones with their records.
 #[derive(Clone, Debug, Default)]

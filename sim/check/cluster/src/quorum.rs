@@ -6,24 +6,24 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use trialog_core::ids::{ConnId, Offset, Uuid};
-use trialog_core::io::Parts;
-use trialog_core::quorum::records::{Content, Control, decode};
-use trialog_core::quorum::{Checkpoint, SnapshotId};
-use trialog_core::wire::batch::{self, BatchView};
-use trialog_core::wire::{
-    ApiKey, BeginQuorumEpochRequest, EndQuorumEpochRequest, ErrorCode, FetchRequest,
-    FetchSnapshotRequest, Message, Reader, RequestHeader, VoteRequest,
-};
+use trialog_base::io::Parts;
+use trialog_quorum::records::{Content, Control, decode};
+use trialog_quorum::{Checkpoint, SnapshotId};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::disk::Disk;
-use trialog_sim_base::machine::{Machine, machine_of};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::text::plain;
+use trialog_sim_machine::{Machine, machine_of};
 use trialog_sim_model::Model;
 use trialog_sim_model::image::{METADATA_LOG, segments};
 use trialog_sim_model::observation::{Check, PeerRequest};
 use trialog_sim_model::traffic::response_body;
+use trialog_wire::ids::{ConnId, Offset, Uuid};
+use trialog_wire::wire::batch::{self, BatchView};
+use trialog_wire::wire::{
+    ApiKey, BeginQuorumEpochRequest, EndQuorumEpochRequest, ErrorCode, FetchRequest,
+    FetchSnapshotRequest, Message, Reader, RequestHeader, VoteRequest,
+};
 
 /// The topic of the metadata log, for requests that name topics.
 const METADATA_TOPIC: &str = "__cluster_metadata";

@@ -4,18 +4,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::ids::Uuid;
-use trialog_core::io::Input;
-use trialog_core::metadata::{Image, features};
-use trialog_core::wire::{ApiKey, BrokerRegistrationRequest};
+use trialog_base::io::Input;
+use trialog_metadata::{Image, features};
 use trialog_sim_base::Invariant;
-use trialog_sim_base::machine::{Machine, machine_of, node_id};
 use trialog_sim_base::net::MachineId;
+use trialog_sim_machine::{Machine, machine_of, node_id};
 use trialog_sim_model::Model;
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::{Check, PeerRequest, Step};
 use trialog_sim_model::replicas::ReplicaChange;
 use trialog_sim_model::traffic::body;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::{ApiKey, BrokerRegistrationRequest};
 
 use crate::returned_replicas::ReturnedReplicas;
 use crate::unsynced_tails::UnsyncedTails;

@@ -7,22 +7,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use trialog_core::ids::{LeaderEpoch, Offset, PartitionIndex};
-use trialog_core::log::LogView;
-use trialog_core::metadata::{self, Image, OFFSETS_TOPIC};
 use trialog_core::node::Node;
-use trialog_core::partition::Partition;
-use trialog_core::wire::Str;
+use trialog_log::LogView;
+use trialog_metadata::{Image, OFFSETS_TOPIC};
+use trialog_partition::Partition;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::ids::TopicPartition;
-use trialog_sim_base::machine::{Machine, machine_of};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::{Invariant, Subject};
+use trialog_sim_machine::{Machine, machine_of};
 use trialog_sim_model::ledger::Debtor;
 use trialog_sim_model::observation::Check;
 use trialog_sim_model::replicas::{ReplicaChange, ReplicaId, ReplicaState};
 use trialog_sim_model::rollback::Cause;
 use trialog_sim_model::{Log, Model, Offsets};
+use trialog_wire::ids::{LeaderEpoch, Offset, PartitionIndex};
+use trialog_wire::wire::Str;
 
 use crate::committed_epochs::CommittedEpochs;
 
@@ -472,7 +472,7 @@ pub fn under_replicated(image: &Image, machines: &[Machine], model: &Model) -> O
 #[must_use]
 pub fn is_beyond_repair(
     image: &Image,
-    state: &metadata::Partition,
+    state: &trialog_metadata::Partition,
     tp: TopicPartition,
     model: &Model,
 ) -> bool {

@@ -6,19 +6,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::coordinator::TraceEvent;
-use trialog_core::group::Groups;
-use trialog_core::ids::NodeId;
-use trialog_core::io::Effect;
-use trialog_core::wire::{ApiKey, FetchRequest, VoteRequest};
+use trialog_base::io::Effect;
+use trialog_coordinator::TraceEvent;
+use trialog_group::Groups;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::MILLISECOND;
-use trialog_sim_base::machine::{machine_of, node_id};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::text::plain;
+use trialog_sim_machine::{machine_of, node_id};
 use trialog_sim_model::Model;
 use trialog_sim_model::observation::{Check, PeerRequest, Step};
 use trialog_sim_model::traffic::body;
+use trialog_wire::ids::NodeId;
+use trialog_wire::wire::{ApiKey, FetchRequest, VoteRequest};
 
 use crate::verification_timeout;
 

@@ -7,15 +7,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::ids::PartitionIndex;
-use trialog_core::log::format::checkpoint::CLEAN_SHUTDOWN;
-use trialog_core::log::format::manifest::{self, Manifest};
+use trialog_log::format::checkpoint::CLEAN_SHUTDOWN;
+use trialog_log::format::manifest::{self, Manifest};
 use trialog_sim_base::disk::Disk;
-use trialog_sim_base::machine::Machine;
+use trialog_sim_base::medium;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_machine::Machine;
+use trialog_sim_model::Log;
 use trialog_sim_model::observation::Step;
 use trialog_sim_model::replicas::{Phase, ReplicaHistory};
-use trialog_sim_model::{Log, medium};
+use trialog_wire::ids::PartitionIndex;
 
 /// Remembers which logs each broker could miss at its starts.
 #[derive(Clone, Debug, Default)]

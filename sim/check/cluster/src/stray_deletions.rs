@@ -7,18 +7,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use trialog_core::ids::{DirId, Offset, PartitionIndex, Uuid};
-use trialog_core::io::{DiskOp, Name};
-use trialog_core::log::format::names::{
+use trialog_base::io::{DiskOp, Name};
+use trialog_base::work::{self, Job, JobResult, UnpackedBatch};
+use trialog_log::format::names::{
     DELETE_SUFFIX, LOG, STRAY_SUFFIX, TAIL_FILE_PREFIX, parse_stray_name,
 };
-use trialog_core::wire::batch::{BatchHeader, checksum};
-use trialog_core::work::{self, Job, JobResult, UnpackedBatch};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::disk::Disk;
-use trialog_sim_base::machine::{Machine, node_id};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::{Actor, Env, Hook, Host, Signal, newest};
+use trialog_sim_machine::{Machine, node_id};
+use trialog_wire::ids::{DirId, Offset, PartitionIndex, Uuid};
+use trialog_wire::wire::batch::{BatchHeader, checksum};
 
 /// The last offset and the checksum of a batch.
 type Batch = (i64, u32);
@@ -307,7 +307,7 @@ fn scan<'a>(disk: &Disk, file: &str, mut rest: &'a [u8]) -> Vec<(Batch, Found<'a
 
 #[cfg(test)]
 mod tests {
-    use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+    use trialog_wire::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
 
     use super::*;
 

@@ -6,19 +6,19 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::coordinator::TraceEvent;
-use trialog_core::group::Groups;
-use trialog_core::ids::LogId;
-use trialog_core::io::Effect;
-use trialog_core::log::LogView;
+use trialog_base::io::Effect;
+use trialog_coordinator::TraceEvent;
+use trialog_group::Groups;
+use trialog_log::LogView;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::disk::Disk;
-use trialog_sim_base::machine::node_id;
+use trialog_sim_base::medium::Cursor;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_machine::node_id;
 use trialog_sim_model::Model;
-use trialog_sim_model::medium::Cursor;
 use trialog_sim_model::observation::{Check, Step};
 use trialog_sim_model::replicas::ReplicaChange;
+use trialog_wire::ids::LogId;
 
 /// The checker of synced offsets.
 #[derive(Clone, Debug, Default)]

@@ -1,10 +1,10 @@
 //! Keeps the shared [`VoterHistory`](trialog_sim_model::voters::VoterHistory) current, and reports the nodes that break its rules.
 
-use trialog_core::coordinator::TraceEvent;
-use trialog_core::group::Groups;
-use trialog_core::io::Effect;
+use trialog_base::io::Effect;
+use trialog_coordinator::TraceEvent;
+use trialog_group::Groups;
 use trialog_sim_base::Invariant;
-use trialog_sim_base::machine::Machine;
+use trialog_sim_machine::Machine;
 use trialog_sim_model::Model;
 use trialog_sim_model::observation::{Check, Step};
 

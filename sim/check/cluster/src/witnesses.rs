@@ -10,19 +10,19 @@ mod wait;
 
 use std::collections::BTreeMap;
 
-use trialog_core::coordinator::TraceEvent;
-use trialog_core::group::Groups;
-use trialog_core::ids::{NodeId, Offset, PartitionIndex, Uuid};
-use trialog_core::io::{Effect, Input};
-use trialog_core::metadata::{Image, Partition};
+use trialog_base::io::{Effect, Input};
+use trialog_coordinator::TraceEvent;
 use trialog_core::node::Node;
-use trialog_core::wire::{ElectLeadersRequest, FetchRequest};
+use trialog_group::Groups;
+use trialog_metadata::{Image, Partition};
 use trialog_sim_base::Invariant;
-use trialog_sim_base::machine::{Machine, machine_of, node_id};
 use trialog_sim_base::net::{ConnRole, MachineId, conn_role};
+use trialog_sim_machine::{Machine, machine_of, node_id};
 use trialog_sim_model::observation::{Check, Step};
 use trialog_sim_model::traffic::Call;
 use trialog_sim_model::{Log, Model};
+use trialog_wire::ids::{NodeId, Offset, PartitionIndex, Uuid};
+use trialog_wire::wire::{ElectLeadersRequest, FetchRequest};
 
 use wait::Wait;
 

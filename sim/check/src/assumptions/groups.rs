@@ -1,13 +1,13 @@
 //! What the members and administrators of groups assume. `group-model` checks what a coordinator
 //! decides; these rules check what reaches the client, after ACLs, timeouts and old versions.
 
-use trialog_core::wire::{
+use trialog_sim_base::text::plain;
+use trialog_wire::wire::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResponse, DeleteGroupsRequest, DeleteGroupsResponse,
     DescribeGroupsRequest, DescribeGroupsResponse, ErrorCode, JoinGroupRequest, JoinGroupResponse,
     LeaveGroupRequest, LeaveGroupResponse, Str, SyncGroupRequest, SyncGroupResponse,
 };
-use trialog_sim_base::text::plain;
 
 use super::results::{distinct, one_each};
 use super::{Checked, Context, ensure};

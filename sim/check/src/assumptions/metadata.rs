@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use trialog_core::ids::Uuid;
-use trialog_core::wire::metadata_response::MetadataResponseTopic;
-use trialog_core::wire::{
+use trialog_sim_base::text::plain;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::metadata_response::MetadataResponseTopic;
+use trialog_wire::wire::{
     ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse, MetadataRequest, MetadataResponse,
 };
-use trialog_sim_base::text::plain;
 
 use super::results::{distinct, one_each};
 use super::{Checked, Context, ensure};

@@ -16,18 +16,18 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use trialog_core::coordinator::TraceEvent;
-use trialog_core::group::Groups;
-use trialog_core::ids::Offset;
-use trialog_core::io::{Effect, Input};
-use trialog_core::metadata::Image;
-use trialog_core::wire::{ApiKey, Request};
-use trialog_sim_base::machine::node_id;
+use trialog_base::io::{Effect, Input};
+use trialog_coordinator::TraceEvent;
+use trialog_group::Groups;
+use trialog_metadata::Image;
 use trialog_sim_base::net::{ConnRole, MachineId, conn_role};
 use trialog_sim_base::{Invariant, Subject};
+use trialog_sim_machine::node_id;
 use trialog_sim_model::Model;
 use trialog_sim_model::observation::{Check, Step};
 use trialog_sim_model::traffic::{Packet, Reply, Traffic};
+use trialog_wire::ids::Offset;
+use trialog_wire::wire::{ApiKey, Request};
 
 /// The error says what is wrong with a response.
 type Checked = Result<(), String>;

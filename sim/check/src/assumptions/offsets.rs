@@ -1,10 +1,10 @@
 //! What consumers assume when they look up, validate and commit their positions.
 
-use trialog_core::ids::Uuid;
-use trialog_core::wire::list_offsets_request::ListOffsetsPartition;
-use trialog_core::wire::list_offsets_response::ListOffsetsPartitionResponse;
-use trialog_core::wire::offset_for_leader_epoch_response::EpochEndOffset;
-use trialog_core::wire::{
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::list_offsets_request::ListOffsetsPartition;
+use trialog_wire::wire::list_offsets_response::ListOffsetsPartitionResponse;
+use trialog_wire::wire::offset_for_leader_epoch_response::EpochEndOffset;
+use trialog_wire::wire::{
     ErrorCode, ListOffsetsRequest, ListOffsetsResponse, OffsetCommitRequest, OffsetCommitResponse,
     OffsetFetchRequest, OffsetFetchResponse, OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,

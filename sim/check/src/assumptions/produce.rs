@@ -1,8 +1,8 @@
 //! What producers assume.
 
-use trialog_core::wire::produce_response::PartitionProduceResponse;
-use trialog_core::wire::{ErrorCode, ProduceRequest, ProduceResponse};
 use trialog_sim_base::text::plain;
+use trialog_wire::wire::produce_response::PartitionProduceResponse;
+use trialog_wire::wire::{ErrorCode, ProduceRequest, ProduceResponse};
 
 use super::metadata::address;
 use super::results::{Topic, distinct, one_per_partition};

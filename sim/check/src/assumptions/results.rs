@@ -1,9 +1,9 @@
 //! The rule that most APIs share: a response has one result for each entry of its request.
 
-use trialog_core::decision::{ToValue, Value};
-use trialog_core::ids::Uuid;
-use trialog_core::wire::Str;
+use trialog_base::decision::{ToValue, Value};
 use trialog_sim_base::text::plain;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::Str;
 
 use super::{Checked, ensure};
 

@@ -1,23 +1,23 @@
 //! Each test breaks a correct response in the ways that the rules must notice.
 
-use trialog_core::ids::Uuid;
-use trialog_core::metadata::Image;
-use trialog_core::wire::join_group_request::JoinGroupRequestProtocol;
-use trialog_core::wire::join_group_response::JoinGroupResponseMember;
-use trialog_core::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use trialog_core::wire::list_offsets_response::{
+use trialog_metadata::Image;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::join_group_request::JoinGroupRequestProtocol;
+use trialog_wire::wire::join_group_response::JoinGroupResponseMember;
+use trialog_wire::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use trialog_wire::wire::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
-use trialog_core::wire::metadata_response::{
+use trialog_wire::wire::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
-use trialog_core::wire::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
-use trialog_core::wire::offset_fetch_response::{
+use trialog_wire::wire::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use trialog_wire::wire::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
 };
-use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
-use trialog_core::wire::produce_response::{PartitionProduceResponse, TopicProduceResponse};
-use trialog_core::wire::{
+use trialog_wire::wire::produce_request::{PartitionProduceData, TopicProduceData};
+use trialog_wire::wire::produce_response::{PartitionProduceResponse, TopicProduceResponse};
+use trialog_wire::wire::{
     ErrorCode, JoinGroupRequest, JoinGroupResponse, ListOffsetsRequest, ListOffsetsResponse,
     MetadataRequest, MetadataResponse, OffsetFetchRequest, OffsetFetchResponse, ProduceRequest,
     ProduceResponse,

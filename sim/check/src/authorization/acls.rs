@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use trialog_core::acl::Acl;
-use trialog_core::collect::set_of;
-use trialog_core::wire::ApiKey;
+use trialog_base::acl::Acl;
+use trialog_base::collect::set_of;
+use trialog_wire::wire::ApiKey;
 
 use super::response::succeeded;
 use super::{Case, covers};

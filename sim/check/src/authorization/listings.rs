@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use trialog_core::acl::CLUSTER_NAME;
-use trialog_core::acl::Operation::{Describe, DescribeConfigs};
-use trialog_core::acl::ResourceType::{self, Cluster, Group, Topic, TransactionalId};
-use trialog_core::wire::{ApiKey, ErrorCode};
+use trialog_base::acl::CLUSTER_NAME;
+use trialog_base::acl::Operation::{Describe, DescribeConfigs};
+use trialog_base::acl::ResourceType::{self, Cluster, Group, Topic, TransactionalId};
+use trialog_wire::wire::{ApiKey, ErrorCode};
 
 use super::Case;
 use super::response::{errors, succeeded};

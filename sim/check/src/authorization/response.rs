@@ -1,7 +1,7 @@
 //! Compares a response of any API with the verdicts of its row in the table.
 
-use trialog_core::ids::Uuid;
-use trialog_core::wire::ErrorCode;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::ErrorCode;
 
 use crate::message::Value;
 

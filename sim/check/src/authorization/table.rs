@@ -1,13 +1,13 @@
 //! The rights that each API requires, as Kafka's `KafkaApis` and `ControllerApis` check them. It is independent of the node's API table.
 
-use trialog_core::acl::CLUSTER_NAME;
-use trialog_core::acl::Operation::{
+use trialog_base::acl::CLUSTER_NAME;
+use trialog_base::acl::Operation::{
     self, Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs,
     IdempotentWrite, Read, Write,
 };
-use trialog_core::acl::ResourceType::{self, Cluster, Group, Topic, TransactionalId};
-use trialog_core::ids::Uuid;
-use trialog_core::wire::{ApiKey, ErrorCode};
+use trialog_base::acl::ResourceType::{self, Cluster, Group, Topic, TransactionalId};
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::{ApiKey, ErrorCode};
 
 use super::Case;
 use super::response::Verdict::{self, Allowed, Denied, Fails, Unchecked};

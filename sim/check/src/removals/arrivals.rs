@@ -4,14 +4,15 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use trialog_core::ids::Offset;
 use trialog_core::node::Node;
-use trialog_core::wire::batch::BatchHeader;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{EPOCH_MS, MILLISECOND};
-use trialog_sim_base::machine::node_id;
+use trialog_sim_base::medium;
+use trialog_sim_machine::node_id;
 use trialog_sim_model::observation::Step;
-use trialog_sim_model::{Model, NodeView, medium};
+use trialog_sim_model::{Model, NodeView};
+use trialog_wire::ids::Offset;
+use trialog_wire::wire::batch::BatchHeader;
 
 use super::Key;
 

@@ -10,10 +10,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use trialog_core::ids::Offset;
-use trialog_core::wire::batch::BatchHeader;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::records::{self, Stored};
+use trialog_wire::ids::Offset;
+use trialog_wire::wire::batch::BatchHeader;
 
 use super::replicated::Laggard;
 use super::{Replica, Unexplained};
@@ -253,8 +253,8 @@ fn describe(record: &Stored) -> String {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use trialog_core::ids::NodeId;
-    use trialog_core::wire::batch::{
+    use trialog_wire::ids::NodeId;
+    use trialog_wire::wire::batch::{
         ATTRIBUTE_CONTROL, ATTRIBUTE_DELETE_HORIZON, ATTRIBUTE_TRANSACTIONAL, BatchOptions,
         RecordToWrite, encode_batch,
     };

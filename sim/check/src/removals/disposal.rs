@@ -3,8 +3,8 @@
 //! a replica that the newest metadata has in the ISR.
 
 use trialog_core::node::Node;
-use trialog_sim_base::machine::node_id;
 use trialog_sim_base::{Invariant, Subject};
+use trialog_sim_machine::node_id;
 use trialog_sim_model::Model;
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::Step;

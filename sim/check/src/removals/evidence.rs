@@ -3,13 +3,14 @@
 //! The start of a tiered log does not follow from its segments, and the metadata log needs a
 //! snapshot in place of its first records. Without those files, either log has a hole.
 
-use trialog_core::log::{Extent, LogView};
-use trialog_core::quorum::SnapshotId;
+use trialog_log::{Extent, LogView};
+use trialog_quorum::SnapshotId;
 use trialog_sim_base::Invariant;
-use trialog_sim_base::machine::node_id;
+use trialog_sim_base::medium;
+use trialog_sim_machine::node_id;
+use trialog_sim_model::Model;
 use trialog_sim_model::image::METADATA_LOG;
 use trialog_sim_model::observation::Step;
-use trialog_sim_model::{Model, medium};
 
 use super::{Replica, Unexplained, describe_offsets};
 

@@ -11,9 +11,9 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::NodeId;
-use trialog_sim_base::machine::node_id;
+use trialog_sim_machine::node_id;
 use trialog_sim_model::replicas::ReplicaChange;
+use trialog_wire::ids::NodeId;
 
 use super::{Key, Replica, newest_image};
 

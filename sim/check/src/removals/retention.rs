@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use trialog_core::log::LogConfig;
+use trialog_log::LogConfig;
 use trialog_sim_base::text::plain;
 
 use super::Replica;
@@ -116,7 +116,7 @@ impl Limits {
 
 #[cfg(test)]
 mod tests {
-    use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+    use trialog_wire::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
 
     use super::*;
 

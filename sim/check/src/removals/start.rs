@@ -8,9 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use trialog_core::ids::ConnId;
-use trialog_core::metadata::SHARE_STATE_TOPIC;
-use trialog_core::wire::{ApiKey, DeleteRecordsRequest};
+use trialog_metadata::SHARE_STATE_TOPIC;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::net::{ConnRole, MachineId, conn_role};
 use trialog_sim_base::records;
@@ -19,6 +17,8 @@ use trialog_sim_model::Model;
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::Step;
 use trialog_sim_model::traffic::Call;
+use trialog_wire::ids::ConnId;
+use trialog_wire::wire::{ApiKey, DeleteRecordsRequest};
 
 use super::arrivals::Arrivals;
 use super::retention::{self, Policy};

@@ -4,11 +4,11 @@
 //! epoch, it gains no record that a follower had first. So a record that it has at the end of a
 //! truncation was no reason for it.
 
-use trialog_core::ids::{LeaderEpoch, NodeId, Offset};
-use trialog_core::log::{Epochs, Extent};
+use trialog_log::{Epochs, Extent};
 use trialog_sim_base::Invariant;
-use trialog_sim_base::machine::machine_of;
+use trialog_sim_machine::machine_of;
 use trialog_sim_model::Model;
+use trialog_wire::ids::{LeaderEpoch, NodeId, Offset};
 
 use super::{LogState, Replica, Unexplained, describe_offsets};
 

@@ -1,9 +1,9 @@
 //! Checks that a client always learns of a broker. librdkafka may never connect again otherwise.
 
-use trialog_core::wire::{ApiKey, DescribeClusterRequest, ErrorCode, MetadataRequest, Parts};
 use trialog_sim_base::Invariant;
 use trialog_sim_model::traffic::response_body;
 use trialog_sim_model::{Model, NodeView};
+use trialog_wire::wire::{ApiKey, DescribeClusterRequest, ErrorCode, MetadataRequest, Parts};
 
 use super::InFlight;
 

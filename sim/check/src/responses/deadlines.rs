@@ -15,14 +15,14 @@
 //! A wait for memory restarts the deadline of a request that only reads, such as Metadata. For a
 //! fetch it excuses a late wake-up, but does not extend the deadline.
 
-use trialog_core::config::broker_key;
-use trialog_core::config::memory::Budget;
-use trialog_core::wire::ApiKey;
+use trialog_base::config::broker_key;
+use trialog_base::config::memory::Budget;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_model::admin::FORWARDED;
 use trialog_sim_model::ledger::{Debtor, Obligation, Overdue};
 use trialog_sim_model::{Model, NodeView};
+use trialog_wire::wire::ApiKey;
 
 use super::{InFlight, RequestKind, Responses};
 

@@ -6,12 +6,12 @@ mod memory;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::ids::NodeId;
-use trialog_core::wire::{ErrorCode, FetchRequest, FetchResponse, Parts, Str, batch};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_model::ledger::Debtor;
 use trialog_sim_model::{Model, NodeView};
+use trialog_wire::ids::NodeId;
+use trialog_wire::wire::{ErrorCode, FetchRequest, FetchResponse, Parts, Str, batch};
 
 use super::followers::Fetched;
 use super::{InFlight, Log, Responses, TopicRef};
@@ -455,7 +455,7 @@ impl Responses {
     ) -> Option<u64> {
         let (since, offset) = (
             self.readable_since(request, params, log, partition, node_view, model)?,
-            trialog_core::ids::Offset(partition.offset),
+            trialog_wire::ids::Offset(partition.offset),
         );
         match node_view.node().zip(node_view.replica(log)) {
             Some((node, replica)) if node.store().is_remote(replica.log, offset) => {

@@ -5,15 +5,15 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::config::broker_key;
-use trialog_core::ids::{ConnId, NodeId, Uuid};
-use trialog_core::metadata::Image;
-use trialog_core::partition::Partition;
+use trialog_base::config::broker_key;
+use trialog_metadata::Image;
+use trialog_partition::Partition;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_model::ledger::Debtor;
 use trialog_sim_model::{Model, NodeView};
+use trialog_wire::ids::{ConnId, NodeId, Uuid};
 
 use super::{InFlight, Log, Responses};
 

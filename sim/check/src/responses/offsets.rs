@@ -1,13 +1,14 @@
 //! Checks ListOffsets and DeleteRecords responses against earlier acknowledgements, the disk, and the fetches of followers.
 
-use trialog_core::ids::{NodeId, Uuid};
-use trialog_core::wire::{
+use trialog_sim_base::Invariant;
+use trialog_sim_base::medium;
+use trialog_sim_machine::machine_of;
+use trialog_sim_model::exemptions::Exemption;
+use trialog_sim_model::{Model, NodeView};
+use trialog_wire::ids::{NodeId, Uuid};
+use trialog_wire::wire::{
     DeleteRecordsRequest, DeleteRecordsResponse, ErrorCode, ListOffsetsRequest, ListOffsetsResponse,
 };
-use trialog_sim_base::Invariant;
-use trialog_sim_base::machine::machine_of;
-use trialog_sim_model::exemptions::Exemption;
-use trialog_sim_model::{Model, NodeView, medium};
 
 use super::timeline::Timeline;
 use super::{InFlight, Log, Responses};

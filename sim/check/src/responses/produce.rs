@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_core::ids::Uuid;
-use trialog_core::metadata::{Image, import};
-use trialog_core::wire::batch;
-use trialog_core::wire::{ErrorCode, ProduceRequest, ProduceResponse, Str};
-use trialog_sim_base::machine::node_id;
+use trialog_metadata::{Image, import};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::{Invariant, records};
+use trialog_sim_machine::node_id;
 use trialog_sim_model::ledger::Debtor;
 use trialog_sim_model::{Model, NodeView};
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::batch;
+use trialog_wire::wire::{ErrorCode, ProduceRequest, ProduceResponse, Str};
 
 use super::deadlines::nanos;
 use super::timeline::Timeline;

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use trialog_core::ids::ConnId;
-use trialog_core::metadata::Image;
-use trialog_core::wire::Str;
+use trialog_metadata::Image;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_model::Model;
 use trialog_sim_model::ledger::Obligation;
+use trialog_wire::ids::ConnId;
+use trialog_wire::wire::Str;
 
 use super::{InFlight, Responses};
 

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::{ConnId, NodeId};
-use trialog_core::metadata::Image;
-use trialog_core::partition::Partition;
+use trialog_metadata::Image;
+use trialog_partition::Partition;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_model::ledger::Debtor;
 use trialog_sim_model::moves::{LEADER, ThrottleConfig};
 use trialog_sim_model::{Model, NodeView};
+use trialog_wire::ids::{ConnId, NodeId};
 
 use super::{InFlight, Log, Responses};
 

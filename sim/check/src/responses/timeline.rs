@@ -5,13 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::LeaderEpoch;
-use trialog_core::metadata::Image;
 use trialog_core::node::Node;
-use trialog_core::partition::Partition;
+use trialog_metadata::Image;
+use trialog_partition::Partition;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_model::{Model, NodeView};
+use trialog_wire::ids::LeaderEpoch;
 
 use super::followers::Follower;
 use super::{InFlight, Log, Responses};

@@ -9,10 +9,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, Bytes};
-use trialog_core::wire::fetch_response::PartitionData;
-use trialog_core::wire::{Str, batch};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::records::uncompressed;
+use trialog_wire::wire::fetch_response::PartitionData;
+use trialog_wire::wire::{Str, batch};
 
 use super::ShareRules;
 use super::partition::{Record, SharePartition};

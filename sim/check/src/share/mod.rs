@@ -10,26 +10,26 @@ mod stale_states;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use trialog_core::coordinator::TraceEvent;
-use trialog_core::group::Groups;
-use trialog_core::ids::{ConnId, PartitionIndex, Uuid};
-use trialog_core::io::{Effect, Input};
-use trialog_core::metadata::Resource;
+use trialog_base::io::{Effect, Input};
+use trialog_base::time::Instant;
+use trialog_coordinator::TraceEvent;
 use trialog_core::node::Node;
-use trialog_core::share::ShareKey;
-use trialog_core::share::state::State;
-use trialog_core::time::Instant;
-use trialog_core::wire::share_fetch_response::PartitionData;
-use trialog_core::wire::{
-    ApiKey, ErrorCode, Parts, Reader, RequestHeader, ShareAcknowledgeRequest, ShareFetchRequest,
-    ShareGroupHeartbeatRequest, Str,
-};
+use trialog_group::Groups;
+use trialog_metadata::Resource;
+use trialog_share::ShareKey;
+use trialog_share::state::State;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::net::{ConnRole, MachineId, conn_role};
 use trialog_sim_model::Model;
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::{Check, Step};
 use trialog_sim_model::traffic::{body, response_body};
+use trialog_wire::ids::{ConnId, PartitionIndex, Uuid};
+use trialog_wire::wire::share_fetch_response::PartitionData;
+use trialog_wire::wire::{
+    ApiKey, ErrorCode, Parts, Reader, RequestHeader, ShareAcknowledgeRequest, ShareFetchRequest,
+    ShareGroupHeartbeatRequest, Str,
+};
 
 pub use audit::LogContents;
 use partition::{Attempt, Leader, RaisedLimits, SharePartition};

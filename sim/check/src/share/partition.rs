@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use trialog_core::config::{BrokerKey, Config, broker_key};
-use trialog_core::share::state::State;
-use trialog_core::time::Instant;
-use trialog_core::wire::share_fetch_response::PartitionData;
-use trialog_core::wire::{ErrorCode, Str, batch};
+use trialog_base::config::{BrokerKey, Config, broker_key};
+use trialog_base::time::Instant;
+use trialog_share::state::State;
 use trialog_sim_base::net::MachineId;
+use trialog_wire::wire::share_fetch_response::PartitionData;
+use trialog_wire::wire::{ErrorCode, Str, batch};
 
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;

@@ -7,14 +7,14 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::metadata::SHARE_STATE_TOPIC;
 use trialog_core::node::Node;
-use trialog_core::share::ShareKey;
-use trialog_core::wire::Str;
+use trialog_metadata::SHARE_STATE_TOPIC;
+use trialog_share::ShareKey;
 use trialog_sim_base::clock::SECOND;
-use trialog_sim_base::machine::node_id;
+use trialog_sim_machine::node_id;
 use trialog_sim_model::Model;
 use trialog_sim_model::observation::Step;
+use trialog_wire::wire::Str;
 
 use super::stored;
 

@@ -1,31 +1,31 @@
 //! Tests of the checks that run when a node sends a response.
 
 use bytes::Bytes;
-use trialog_core::ids::{ConnId, DirId, FileId, Uuid};
-use trialog_core::io::{DiskOp, Name};
-use trialog_core::metadata::{Delta, Image, Resource};
-use trialog_core::wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use trialog_core::wire::create_topics_response::CreatableTopicResult;
-use trialog_core::wire::delete_records_response::{
+use trialog_base::io::{DiskOp, Name};
+use trialog_metadata::{Delta, Image, Resource};
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::disk::Disk;
+use trialog_sim_base::records::{Outgoing, batch};
+use trialog_sim_model::ledger::Delay;
+use trialog_wire::ids::{ConnId, DirId, FileId, Uuid};
+use trialog_wire::wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use trialog_wire::wire::create_topics_response::CreatableTopicResult;
+use trialog_wire::wire::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
-use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
-use trialog_core::wire::fetch_response::{FetchableTopicResponse, PartitionData};
-use trialog_core::wire::incremental_alter_configs_request::{
+use trialog_wire::wire::fetch_request::{FetchPartition, FetchTopic};
+use trialog_wire::wire::fetch_response::{FetchableTopicResponse, PartitionData};
+use trialog_wire::wire::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
-use trialog_core::wire::produce_response::{PartitionProduceResponse, TopicProduceResponse};
-use trialog_core::wire::{
+use trialog_wire::wire::produce_request::{PartitionProduceData, TopicProduceData};
+use trialog_wire::wire::produce_response::{PartitionProduceResponse, TopicProduceResponse};
+use trialog_wire::wire::{
     CreateTopicsRequest, CreateTopicsResponse, DeleteRecordsRequest, DeleteRecordsResponse,
     FetchRequest, FetchResponse, HeartbeatRequest, HeartbeatResponse,
     IncrementalAlterConfigsRequest, MetadataRecord, PartitionRecord, ProduceRequest,
     ProduceResponse, Request, TopicRecord, request_frame, response_frame,
 };
-use trialog_sim_base::clock::{MILLISECOND, SECOND};
-use trialog_sim_base::disk::Disk;
-use trialog_sim_base::records::{Outgoing, batch};
-use trialog_sim_model::ledger::Delay;
 
 use super::*;
 
@@ -425,7 +425,7 @@ fn retention_alarm(
     let name = |name: &str| Name::new(name).expect("a name");
     // The files are new, and their records old.
     node.disk
-        .set_time(trialog_core::time::WallMs(CHECKS.wall_ms));
+        .set_time(trialog_base::time::WallMs(CHECKS.wall_ms));
     for base in [0, 2] {
         let file = name(&format!("{base:020}.log"));
         node.disk

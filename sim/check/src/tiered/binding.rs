@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use trialog_core::ids::Uuid;
-use trialog_core::object::{ObjectOp, ObjectRequest};
+use trialog_base::object::{ObjectOp, ObjectRequest};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::objects::{Location, ObjectStore};
+use trialog_wire::ids::Uuid;
 
 use super::Process;
 

@@ -7,12 +7,12 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::config::tiering;
-use trialog_core::ids::Offset;
-use trialog_core::metadata::Resource;
-use trialog_sim_base::machine::Machine;
+use trialog_base::config::tiering;
+use trialog_metadata::Resource;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_machine::Machine;
 use trialog_sim_model::Model;
+use trialog_wire::ids::Offset;
 
 use super::{Key, TieredModel, key_of};
 

@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::config::tiering::METADATA_TOPIC;
-use trialog_core::ids::{LeaderEpoch, Uuid};
+use trialog_base::config::tiering::METADATA_TOPIC;
+use trialog_base::time::Instant;
 use trialog_core::node::Node;
-use trialog_core::time::Instant;
+use trialog_wire::ids::{LeaderEpoch, Uuid};
 
 use super::Process;
 

@@ -8,11 +8,12 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use trialog_core::log::LogView;
-use trialog_core::wire::batch::BatchHeader;
-use trialog_sim_base::machine::Machine;
+use trialog_log::LogView;
+use trialog_sim_base::medium;
 use trialog_sim_base::objects::ObjectStore;
-use trialog_sim_model::{Log, Model, medium};
+use trialog_sim_machine::Machine;
+use trialog_sim_model::{Log, Model};
+use trialog_wire::wire::batch::BatchHeader;
 
 use super::{
     COPY_FINISHED, DELETE_STARTED, Segment, TieredModel, has_epoch, key_of, objects_of, replicas,

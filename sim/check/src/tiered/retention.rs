@@ -3,16 +3,17 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use trialog_core::ids::{LogId, Offset, PartitionIndex};
-use trialog_core::log::LogView;
-use trialog_core::wire::batch::BatchHeader;
+use trialog_log::LogView;
 use trialog_sim_base::Subject;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::clock::{EPOCH_MS, is_days_ahead};
-use trialog_sim_base::machine::Machine;
+use trialog_sim_base::medium;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_machine::Machine;
 use trialog_sim_model::ledger::Debtor;
-use trialog_sim_model::{Model, NodeView, medium};
+use trialog_sim_model::{Model, NodeView};
+use trialog_wire::ids::{LogId, Offset, PartitionIndex};
+use trialog_wire::wire::batch::BatchHeader;
 
 use super::repairs::Condition;
 use super::{

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use trialog_core::ids::{LogId, Offset};
-use trialog_core::log::LogView;
+use trialog_base::object::ObjectDone;
 use trialog_core::node::Node;
-use trialog_core::object::ObjectDone;
-use trialog_core::wire::batch::BatchHeader;
+use trialog_log::LogView;
+use trialog_wire::ids::{LogId, Offset};
+use trialog_wire::wire::batch::BatchHeader;
 
 use super::{
     COPY_STARTED, Process, Segment, TieredModel, covered_end, has_epoch, key_of, objects_of,

@@ -6,14 +6,14 @@
 //! that would fit if its node had a fetch quota for that client meanwhile.
 
 use serde::{Deserialize, Serialize};
-use trialog_core::wire::{
-    AlterClientQuotasRequest, DescribeClientQuotasRequest, ErrorCode, F64Bits,
-    alter_client_quotas_request as alter,
-};
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::net::ClientId;
 use trialog_sim_base::text::Nanos;
 use trialog_sim_base::{Invariant, message};
+use trialog_wire::wire::{
+    AlterClientQuotasRequest, DescribeClientQuotasRequest, ErrorCode, F64Bits,
+    alter_client_quotas_request as alter,
+};
 
 use super::{Sender, Workload};
 use crate::session::Session;
@@ -180,7 +180,7 @@ impl Workload for Quotas {
 }
 
 fn removal(
-    entry: trialog_core::wire::describe_client_quotas_response::EntryData,
+    entry: trialog_wire::wire::describe_client_quotas_response::EntryData,
 ) -> alter::EntryData {
     let entity = entry.entity.into_iter().map(|part| {
         message!(alter_client_quotas_request::EntityData {

@@ -6,14 +6,14 @@
 //! After five such seconds, the throttles are removed.
 
 use serde::{Deserialize, Serialize};
-use trialog_core::metadata::Resource;
-use trialog_core::wire::incremental_alter_configs_request::AlterConfigsResource;
-use trialog_core::wire::{ErrorCode, IncrementalAlterConfigsRequest};
+use trialog_metadata::Resource;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::net::ClientId;
 use trialog_sim_base::text::Nanos;
 use trialog_sim_base::text::plain;
 use trialog_sim_base::{Invariant, message};
+use trialog_wire::wire::incremental_alter_configs_request::AlterConfigsResource;
+use trialog_wire::wire::{ErrorCode, IncrementalAlterConfigsRequest};
 
 use super::{Sender, Workload};
 use crate::session::Session;

@@ -1,8 +1,8 @@
 //! Probes of the ACL APIs. They change no ACL, so they are valid with and without an authorizer.
 
-use trialog_core::acl::{ALLOW, Operation, ResourceType};
-use trialog_core::wire::delete_acls_request::DeleteAclsFilter;
-use trialog_core::wire::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, ErrorCode};
+use trialog_base::acl::{ALLOW, Operation, ResourceType};
+use trialog_wire::wire::delete_acls_request::DeleteAclsFilter;
+use trialog_wire::wire::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, ErrorCode};
 
 use super::{Builder, Probe, Target, UNKNOWN_TOPIC};
 

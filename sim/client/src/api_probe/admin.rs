@@ -1,11 +1,11 @@
 //! Admin requests to the active controller. Only preferred elections and reassignments change anything.
 
-use trialog_core::config::topic_key;
-use trialog_core::ids::PartitionIndex;
-use trialog_core::metadata::{Image, Partition, Resource, Topic, features};
-use trialog_core::wire::{AlterPartitionReassignmentsRequest, ErrorCode};
+use trialog_base::config::topic_key;
+use trialog_metadata::{Image, Partition, Resource, Topic, features};
 use trialog_sim_base::message;
 use trialog_sim_model::moves::is_fully_cordoned;
+use trialog_wire::ids::PartitionIndex;
+use trialog_wire::wire::{AlterPartitionReassignmentsRequest, ErrorCode};
 
 use super::quorum::METADATA_TOPIC;
 use super::{Builder, Probe, TIMEOUT_MS, Target, UNKNOWN_NODE, UNKNOWN_PARTITION, UNKNOWN_TOPIC};

@@ -1,8 +1,8 @@
 //! Requests of brokers that a controller must reject (KIP-497, KIP-631, KIP-841, KIP-858, KIP-903).
 
-use trialog_core::ids::Uuid;
-use trialog_core::wire::ErrorCode;
 use trialog_sim_base::message;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::ErrorCode;
 
 use super::{Builder, OTHER_CLUSTER, Probe, Target, UNKNOWN_NODE, UNKNOWN_PARTITION};
 

@@ -1,12 +1,12 @@
 //! Requests that describe the cluster, compared with the broker's metadata and logs.
 
-use trialog_core::collect::set_of;
-use trialog_core::ids::{LogId, PartitionIndex};
-use trialog_core::log::LogView;
-use trialog_core::metadata::{Image, Partition, Resource, Topic};
-use trialog_core::wire::{ErrorCode, RegisterBrokerRecord};
-use trialog_sim_base::machine::root_at;
+use trialog_base::collect::set_of;
+use trialog_log::LogView;
+use trialog_metadata::{Image, Partition, Resource, Topic};
 use trialog_sim_base::message;
+use trialog_sim_machine::root_at;
+use trialog_wire::ids::{LogId, PartitionIndex};
+use trialog_wire::wire::{ErrorCode, RegisterBrokerRecord};
 
 use super::{Builder, Probe, Target, UNKNOWN_TOPIC};
 

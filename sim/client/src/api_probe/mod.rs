@@ -17,12 +17,12 @@ mod voters;
 use std::fmt;
 
 use bytes::Bytes;
-use trialog_core::metadata::{Image, Partition, Topic};
 use trialog_core::node::Node;
-use trialog_core::wire::{ApiKey, ErrorCode, Request, decode_response, request_frame};
+use trialog_metadata::{Image, Partition, Topic};
 use trialog_sim_base::choice::{Choices, Subsystem};
 use trialog_sim_base::difference::first_difference;
 use trialog_sim_model::coverage::error_codes;
+use trialog_wire::wire::{ApiKey, ErrorCode, Request, decode_response, request_frame};
 
 /// Set in the id of a probe's connection, and in the subject of its random choices.
 pub const TAG: u64 = trialog_sim_base::net::PROBE_TAG;

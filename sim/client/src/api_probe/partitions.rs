@@ -1,14 +1,14 @@
 //! Reads and writes that a broker must reject (KIP-227, KIP-320, KIP-903).
 
 use bytes::Bytes;
-use trialog_core::config::tiering;
-use trialog_core::ids::PartitionIndex;
-use trialog_core::metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, Topic};
-use trialog_core::partition::Partition;
-use trialog_core::wire::ErrorCode;
-use trialog_core::wire::batch::Compression;
+use trialog_base::config::tiering;
+use trialog_metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, Topic};
+use trialog_partition::Partition;
 use trialog_sim_base::message;
 use trialog_sim_base::records::{self, Outgoing, RecordId};
+use trialog_wire::ids::PartitionIndex;
+use trialog_wire::wire::ErrorCode;
+use trialog_wire::wire::batch::Compression;
 
 use super::{Builder, Probe, TIMEOUT_MS, Target, UNKNOWN_NODE, UNKNOWN_PARTITION};
 

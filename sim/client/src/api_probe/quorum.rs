@@ -1,8 +1,8 @@
 //! Quorum requests that every voter must reject (KIP-595).
 
-use trialog_core::ids::Uuid;
-use trialog_core::wire::{ErrorCode, Str};
 use trialog_sim_base::message;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::{ErrorCode, Str};
 
 use super::{Builder, OTHER_CLUSTER, Probe, Target, UNKNOWN_NODE};
 

@@ -1,10 +1,10 @@
 //! Voter changes that an idle leader must reject (KIP-853), and the unregistration of an unknown controller.
 
-use trialog_core::ids::Uuid;
-use trialog_core::wire::{ErrorCode, Str};
-use trialog_sim_base::machine::{CLUSTER_ID, CONTROLLER_LISTENER};
 use trialog_sim_base::message;
 use trialog_sim_base::net::PORTS;
+use trialog_sim_machine::{CLUSTER_ID, CONTROLLER_LISTENER};
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::{ErrorCode, Str};
 
 use super::{Builder, OTHER_CLUSTER, Probe, TIMEOUT_MS, Target, UNKNOWN_NODE};
 

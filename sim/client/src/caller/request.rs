@@ -1,35 +1,37 @@
 //! Builds the requests for a scenario's calls.
 
-use trialog_core::ids::{ProducerId, Uuid};
-use trialog_core::metadata::Resource;
-use trialog_core::wire::alter_partition_reassignments_request::{
+use trialog_metadata::Resource;
+use trialog_sim_base::message;
+use trialog_sim_check::ShareRules;
+use trialog_wire::ids::{ProducerId, Uuid};
+use trialog_wire::wire::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
-use trialog_core::wire::create_partitions_request::CreatePartitionsTopic;
-use trialog_core::wire::create_topics_request::{
+use trialog_wire::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+use trialog_wire::wire::create_partitions_request::CreatePartitionsTopic;
+use trialog_wire::wire::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
-use trialog_core::wire::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use trialog_core::wire::delete_topics_request::DeleteTopicState;
-use trialog_core::wire::describe_quorum_request::{PartitionData, TopicData};
-use trialog_core::wire::describe_topic_partitions_request::TopicRequest;
-use trialog_core::wire::elect_leaders_request::TopicPartitions;
-use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
-use trialog_core::wire::incremental_alter_configs_request::{
+use trialog_wire::wire::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use trialog_wire::wire::delete_topics_request::DeleteTopicState;
+use trialog_wire::wire::describe_quorum_request::{PartitionData, TopicData};
+use trialog_wire::wire::describe_topic_partitions_request::TopicRequest;
+use trialog_wire::wire::elect_leaders_request::TopicPartitions;
+use trialog_wire::wire::fetch_request::{FetchPartition, FetchTopic};
+use trialog_wire::wire::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use trialog_core::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use trialog_core::wire::offset_commit_request::{
+use trialog_wire::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use trialog_wire::wire::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use trialog_core::wire::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
-use trialog_core::wire::offset_for_leader_epoch_request::{
+use trialog_wire::wire::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use trialog_wire::wire::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
-use trialog_core::wire::update_features_request::FeatureUpdateKey;
-use trialog_core::wire::{
+use trialog_wire::wire::produce_request::{PartitionProduceData, TopicProduceData};
+use trialog_wire::wire::update_features_request::FeatureUpdateKey;
+use trialog_wire::wire::{
     AlterPartitionReassignmentsRequest, CreatePartitionsRequest, CreateTopicsRequest,
     DeleteRecordsRequest, DeleteTopicsRequest, DescribeQuorumRequest,
     DescribeTopicPartitionsRequest, ElectLeadersRequest, FetchRequest, FindCoordinatorRequest,
@@ -37,8 +39,6 @@ use trialog_core::wire::{
     OffsetCommitRequest, OffsetFetchRequest, OffsetForLeaderEpochRequest, ProduceRequest, Str,
     UpdateFeaturesRequest,
 };
-use trialog_sim_base::message;
-use trialog_sim_check::ShareRules;
 
 use super::{Call, Caller, Placement};
 use crate::Cx;

@@ -1,10 +1,12 @@
 //! Formats the responses to a scenario's calls as text.
 
 use bytes::Bytes;
-use trialog_core::share::ShareKey;
-use trialog_core::wire::batch;
-use trialog_core::wire::describe_topic_partitions_response::DescribeTopicPartitionsResponsePartition;
-use trialog_core::wire::{
+use trialog_share::ShareKey;
+use trialog_sim_base::records;
+use trialog_sim_base::text::plain;
+use trialog_wire::wire::batch;
+use trialog_wire::wire::describe_topic_partitions_response::DescribeTopicPartitionsResponsePartition;
+use trialog_wire::wire::{
     AlterClientQuotasRequest, AlterPartitionReassignmentsRequest, CreatePartitionsRequest,
     CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest, DescribeQuorumRequest,
     DescribeTopicPartitionsRequest, ElectLeadersRequest, ErrorCode, FetchRequest,
@@ -13,8 +15,6 @@ use trialog_core::wire::{
     OffsetForLeaderEpochRequest, ProduceRequest, ShareFetchRequest, ShareGroupHeartbeatRequest,
     UpdateFeaturesRequest,
 };
-use trialog_sim_base::records;
-use trialog_sim_base::text::plain;
 
 use super::{Call, Caller};
 use crate::Cx;
@@ -152,7 +152,7 @@ impl Caller {
                 or(result.error_code, lines.collect::<Vec<_>>().join("\n"))
             }
             Call::Relocate(..) => {
-                let response = S::decode::<trialog_core::wire::AlterReplicaLogDirsRequest>(
+                let response = S::decode::<trialog_wire::wire::AlterReplicaLogDirsRequest>(
                     cx, version, frame,
                 )?;
                 or(

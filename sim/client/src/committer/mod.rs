@@ -11,12 +11,12 @@ mod requests;
 mod routing;
 
 use serde::{Deserialize, Serialize};
-use trialog_core::wire::Str;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::net::{ClientId, ToClient};
 use trialog_sim_base::text::Nanos;
 use trialog_sim_check::Checker;
+use trialog_wire::wire::Str;
 
 use crate::{Client, Cx, Profile};
 use routing::Link;

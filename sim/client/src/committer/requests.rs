@@ -1,17 +1,17 @@
 //! The request and the response of each step of a committer.
 
 use bytes::Bytes;
-use trialog_core::ids::{ProducerId, Uuid};
-use trialog_core::wire::batch::{
+use trialog_sim_base::message;
+use trialog_sim_base::names::topic_name;
+use trialog_wire::ids::{ProducerId, Uuid};
+use trialog_wire::wire::batch::{
     ATTRIBUTE_TRANSACTIONAL, BatchOptions, RecordToWrite, encode_batch,
 };
-use trialog_core::wire::{
+use trialog_wire::wire::{
     EndTxnRequest, ErrorCode, FindCoordinatorRequest, InitProducerIdRequest,
     InitializeShareGroupStateRequest, OffsetCommitRequest, OffsetFetchRequest, ProduceRequest,
     ReadShareGroupStateSummaryRequest, Str,
 };
-use trialog_sim_base::message;
-use trialog_sim_base::names::topic_name;
 
 use super::routing::FIND_VERSION;
 use super::{Committer, Kind, State, Step};
@@ -141,7 +141,7 @@ impl Committer {
                 self.link.send(cx, &request);
             }
             Kind::ShareGroup => {
-                use trialog_core::wire::read_share_group_state_summary_request as request;
+                use trialog_wire::wire::read_share_group_state_summary_request as request;
                 let topic = request::ReadStateSummaryData {
                     topic_id: self.topic_id(),
                     partitions: vec![request::PartitionData {
@@ -241,7 +241,7 @@ impl Committer {
             }
             // With a new state epoch, this writes whether or not the coordinator knows the group.
             Kind::ShareGroup => {
-                use trialog_core::wire::initialize_share_group_state_request as request;
+                use trialog_wire::wire::initialize_share_group_state_request as request;
                 let topic = request::InitializeStateData {
                     topic_id: self.topic_id(),
                     partitions: vec![request::PartitionData {

@@ -1,9 +1,9 @@
 //! Takes a committer to a leader or a coordinator. It trusts both until a request fails.
 
-use trialog_core::wire::metadata_response::MetadataResponseTopic;
-use trialog_core::wire::{ErrorCode, Str};
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::message;
+use trialog_wire::wire::metadata_response::MetadataResponseTopic;
+use trialog_wire::wire::{ErrorCode, Str};
 
 use crate::lookup::{self, Coordinator, Routing};
 use crate::{Cx, Line, Profile};

@@ -1,11 +1,6 @@
 //! The consumer's response handlers, and its reports to the checker.
 
 use bytes::Bytes;
-use trialog_core::wire::fetch_response::PartitionData;
-use trialog_core::wire::{
-    ErrorCode, FetchRequest, FetchResponse, ListOffsetsRequest, MetadataRequest,
-    OffsetForLeaderEpochRequest,
-};
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::ids::{Bounds, TopicPartition};
 use trialog_sim_base::names::topic_named;
@@ -15,6 +10,11 @@ use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::lookup::Lookup;
 use trialog_sim_model::observation::Poll;
 use trialog_sim_model::topics::TopicState;
+use trialog_wire::wire::fetch_response::PartitionData;
+use trialog_wire::wire::{
+    ErrorCode, FetchRequest, FetchResponse, ListOffsetsRequest, MetadataRequest,
+    OffsetForLeaderEpochRequest,
+};
 
 use super::{Consumer, FetchOffset, FetchSession, OffsetQuery, Tag};
 use crate::session::Session;

@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use trialog_core::wire::consumer_protocol_assignment::TopicPartition as Assigned;
-use trialog_core::wire::consumer_protocol_subscription::TopicPartition as Owned;
-use trialog_core::wire::{
-    ConsumerProtocolAssignment, ConsumerProtocolSubscription, Message, Reader, Str, Writer,
-};
 use trialog_sim_base::ids::{TopicNo, TopicPartition};
 use trialog_sim_base::names::{topic_name, topic_number};
+use trialog_wire::wire::consumer_protocol_assignment::TopicPartition as Assigned;
+use trialog_wire::wire::consumer_protocol_subscription::TopicPartition as Owned;
+use trialog_wire::wire::{
+    ConsumerProtocolAssignment, ConsumerProtocolSubscription, Message, Reader, Str, Writer,
+};
 
 /// The group leader's assignment strategy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_core::collect::set_of;
-use trialog_core::wire::join_group_request::JoinGroupRequestProtocol;
-use trialog_core::wire::leave_group_request::MemberIdentity;
-use trialog_core::wire::sync_group_request::SyncGroupRequestAssignment;
-use trialog_core::wire::{
+use trialog_base::collect::set_of;
+use trialog_wire::wire::join_group_request::JoinGroupRequestProtocol;
+use trialog_wire::wire::leave_group_request::MemberIdentity;
+use trialog_wire::wire::sync_group_request::SyncGroupRequestAssignment;
+use trialog_wire::wire::{
     ApiKey, ErrorCode, HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
     SyncGroupRequest,
 };

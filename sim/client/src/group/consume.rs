@@ -3,25 +3,25 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_core::ids::Uuid;
-use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
-use trialog_core::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use trialog_core::wire::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use trialog_core::wire::offset_fetch_request::{
-    OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
-};
-use trialog_core::wire::{
-    ApiKey, ErrorCode, FetchRequest, ListOffsetsRequest, OffsetCommitRequest, OffsetFetchRequest,
-    Str,
-};
 use trialog_sim_base::ids::{Bounds, TopicNo, TopicPartition};
 use trialog_sim_base::names::{topic_name, topic_number};
 use trialog_sim_base::records;
 use trialog_sim_check::{CommitEnd, CommitNo};
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::Poll;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::fetch_request::{FetchPartition, FetchTopic};
+use trialog_wire::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use trialog_wire::wire::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use trialog_wire::wire::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
+};
+use trialog_wire::wire::{
+    ApiKey, ErrorCode, FetchRequest, ListOffsetsRequest, OffsetCommitRequest, OffsetFetchRequest,
+    Str,
+};
 
 use super::{
     Cx, GroupConsumer, Invariant, MILLISECOND, Protocol, RequestKind, SECOND, SentRequest, Session,

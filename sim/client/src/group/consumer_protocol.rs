@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use trialog_core::ids::Uuid;
-use trialog_core::wire::consumer_group_heartbeat_request::TopicPartitions;
-use trialog_core::wire::{ConsumerGroupHeartbeatRequest, ErrorCode, Str};
 use trialog_sim_base::names::topic_name;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::consumer_group_heartbeat_request::TopicPartitions;
+use trialog_wire::wire::{ConsumerGroupHeartbeatRequest, ErrorCode, Str};
 
 use super::{Cx, GroupConsumer, Phase, RequestKind, SentRequest, Session, TopicPartition};
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_core::wire::{ApiKey, ErrorCode, FindCoordinatorRequest, MetadataRequest};
 use trialog_sim_base::names::topic_number;
+use trialog_wire::wire::{ApiKey, ErrorCode, FindCoordinatorRequest, MetadataRequest};
 
 use super::{Cx, GroupConsumer, MILLISECOND, Phase, RequestKind, SentRequest, Session};
 use crate::lookup::{self, Coordinator};

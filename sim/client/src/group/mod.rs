@@ -13,8 +13,6 @@ mod metadata;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use trialog_core::ids::Uuid;
-use trialog_core::wire::{ErrorCode, Str};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::Subject;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
@@ -23,6 +21,8 @@ use trialog_sim_base::names::group_name;
 use trialog_sim_base::net::ToClient;
 use trialog_sim_check::{Checker, CommitNo, Member};
 use trialog_sim_model::exemptions::Exemption;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::{ErrorCode, Str};
 
 use crate::lookup::Leaders;
 use crate::session::{Profile, Session, SessionEvent};
@@ -401,7 +401,7 @@ impl GroupConsumer {
         }
     }
 
-    fn request<R: trialog_core::wire::Request>(
+    fn request<R: trialog_wire::wire::Request>(
         &mut self,
         cx: &mut Cx<'_>,
         body: &R,
@@ -411,7 +411,7 @@ impl GroupConsumer {
         self.session.request(cx, body, sent)
     }
 
-    fn request_to_read<R: trialog_core::wire::Request>(
+    fn request_to_read<R: trialog_wire::wire::Request>(
         &mut self,
         cx: &mut Cx<'_>,
         body: &R,

@@ -2,17 +2,17 @@
 //!
 //! Each request changes one *hot* ACL, which decides about the guests' fetches and forwarded requests, and several on any resource.
 
-use trialog_core::acl::Operation::{
+use trialog_base::acl::Operation::{
     self, All, Alter, ClusterAction, Create, Describe, Read, Write,
 };
-use trialog_core::acl::ResourceType::{self, Cluster, Group, Topic, TransactionalId};
-use trialog_core::acl::{ALLOW, Acl, CLUSTER_NAME, DENY, LITERAL, PREFIXED};
-use trialog_core::metadata::Image;
-use trialog_core::wire::Str;
+use trialog_base::acl::ResourceType::{self, Cluster, Group, Topic, TransactionalId};
+use trialog_base::acl::{ALLOW, Acl, CLUSTER_NAME, DENY, LITERAL, PREFIXED};
+use trialog_metadata::Image;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::message;
 use trialog_sim_base::users::WORKLOAD_USER;
 use trialog_sim_check::authorization::{Condition, operations_of};
+use trialog_wire::wire::Str;
 
 use super::{Call, ID, NEW_TOPIC, PREFIX, Route, TOPIC, USERS};
 use crate::generator::Entities;

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::Uuid;
-use trialog_core::wire::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::ids::{TopicNo, TopicPartition};
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 
 use crate::Cx;
 use crate::session::Session;

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_core::ids::Uuid;
-use trialog_core::wire::metadata_response::MetadataResponseTopic;
-use trialog_core::wire::{
+use trialog_sim_base::net::ToClient;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::metadata_response::MetadataResponseTopic;
+use trialog_wire::wire::{
     ApiKey, CreateTopicsRequest, FindCoordinatorRequest, MetadataRequest, Request, Str,
 };
-use trialog_sim_base::net::ToClient;
 
 use super::{Coordinator, Leaders, coordinator_node, metadata_request};
 use crate::session::{Session, SessionEvent};

@@ -7,12 +7,12 @@
 mod leaders;
 mod link;
 
-use trialog_core::wire::{
-    ApiKey, ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse, MetadataRequest, Str,
-};
 use trialog_sim_base::ids::TopicNo;
 use trialog_sim_base::message;
 use trialog_sim_base::names::topic_name;
+use trialog_wire::wire::{
+    ApiKey, ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse, MetadataRequest, Str,
+};
 
 use crate::session::Session;
 pub use leaders::Leaders;

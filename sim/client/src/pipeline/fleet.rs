@@ -15,12 +15,12 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use trialog_core::ids::ProducerId;
-use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
-use trialog_core::wire::{ErrorCode, ProduceRequest};
 use trialog_sim_base::net::ToClient;
 use trialog_sim_base::{Invariant, message};
 use trialog_sim_check::{Checker, Stream};
+use trialog_wire::ids::ProducerId;
+use trialog_wire::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+use trialog_wire::wire::{ErrorCode, ProduceRequest};
 
 use super::routing::{Link, Target, decode, is_retriable};
 use super::{Member, Pipeline};

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use trialog_core::ids::ProducerId;
-use trialog_core::wire::batch::{
-    self, ATTRIBUTE_TRANSACTIONAL, BatchOptions, RecordToWrite, encode_batch,
-};
-use trialog_core::wire::fetch_response::PartitionData;
-use trialog_core::wire::{ErrorCode, FetchRequest};
 use trialog_sim_base::{Invariant, message, records};
 use trialog_sim_check::{Stream, TxnRecord};
+use trialog_wire::ids::ProducerId;
+use trialog_wire::wire::batch::{
+    self, ATTRIBUTE_TRANSACTIONAL, BatchOptions, RecordToWrite, encode_batch,
+};
+use trialog_wire::wire::fetch_response::PartitionData;
+use trialog_wire::wire::{ErrorCode, FetchRequest};
 
 use super::routing::{decode, is_retriable};
 use crate::Cx;

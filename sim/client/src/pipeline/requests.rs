@@ -1,12 +1,12 @@
 //! The requests of a transactional producer, each in a random version of its protocol.
 
 use bytes::Bytes;
-use trialog_core::wire::{
+use trialog_sim_base::message;
+use trialog_sim_check::{Stream, TxnNo, TxnRecord};
+use trialog_wire::wire::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, ErrorCode, OffsetCommitRequest, Request,
     Str, TxnOffsetCommitRequest, request_frame,
 };
-use trialog_sim_base::message;
-use trialog_sim_check::{Stream, TxnNo, TxnRecord};
 
 use super::routing::{Link, Target, decode};
 use super::{Pipeline, records};

@@ -2,12 +2,12 @@
 //! topics, and trusts its leaders and coordinators until a request fails.
 
 use bytes::Bytes;
-use trialog_core::ids::Uuid;
-use trialog_core::wire::metadata_response::MetadataResponseTopic;
-use trialog_core::wire::{ErrorCode, Request, Str};
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::message;
 use trialog_sim_check::Stream;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::metadata_response::MetadataResponseTopic;
+use trialog_wire::wire::{ErrorCode, Request, Str};
 
 use super::Pipeline;
 use crate::lookup::{self, Coordinator, Routing};

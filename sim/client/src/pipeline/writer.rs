@@ -12,15 +12,15 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use trialog_core::wire::{
-    DescribeTransactionsRequest, EndTxnRequest, ErrorCode, InitProducerIdRequest,
-    OffsetFetchRequest, ProduceRequest,
-};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::net::ToClient;
 use trialog_sim_base::text::plain;
 use trialog_sim_check::{Checker, Consumed, Stream, TxnNo, TxnRecord};
+use trialog_wire::wire::{
+    DescribeTransactionsRequest, EndTxnRequest, ErrorCode, InitProducerIdRequest,
+    OffsetFetchRequest, ProduceRequest,
+};
 
 use super::requests::{Sender, Step, error_of};
 use super::routing::{Link, decode, is_retriable};

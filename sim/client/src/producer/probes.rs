@@ -1,10 +1,10 @@
 //! Requests that a producer sends right after an `acks=1` acknowledgement, while the broker is still syncing the write.
 
-use trialog_core::wire::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use trialog_core::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use trialog_core::wire::{DeleteRecordsRequest, ListOffsetsRequest};
 use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::names::topic_name;
+use trialog_wire::wire::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use trialog_wire::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use trialog_wire::wire::{DeleteRecordsRequest, ListOffsetsRequest};
 
 use super::{Producer, Tag};
 use crate::Cx;

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::Uuid;
-use trialog_core::wire::produce_response::PartitionProduceResponse;
-use trialog_core::wire::{ErrorCode, InitProducerIdRequest, MetadataRequest, ProduceRequest};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::ids::{TopicNo, TopicPartition};
 use trialog_sim_base::names::topic_named;
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::topics::TopicState;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::produce_response::PartitionProduceResponse;
+use trialog_wire::wire::{ErrorCode, InitProducerIdRequest, MetadataRequest, ProduceRequest};
 
 use super::{PartitionState, Producer, Tag};
 use crate::session::Session;

@@ -2,7 +2,7 @@
 //! again. After the faults it creates that topic, and whichever broker leads by then must complete
 //! the record.
 
-use trialog_core::wire::{
+use trialog_wire::wire::{
     AlterShareGroupOffsetsRequest, CreateTopicsRequest, DescribeShareGroupOffsetsRequest,
     ErrorCode, IncrementalAlterConfigsRequest, ShareAcknowledgeRequest, ShareFetchRequest, Str,
 };

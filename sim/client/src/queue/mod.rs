@@ -9,10 +9,10 @@ mod state_fuzzer;
 mod worker;
 
 use serde::{Deserialize, Serialize};
-use trialog_core::wire::Str;
 use trialog_sim_base::net::{ClientId, ToClient};
 use trialog_sim_base::text::Nanos;
 use trialog_sim_check::{Checker, ShareRules, Stream};
+use trialog_wire::wire::Str;
 
 use crate::lookup::Reply;
 use crate::{Client, Cx, Line, Profile};

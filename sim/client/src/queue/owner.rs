@@ -6,13 +6,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
-use trialog_core::wire::{
+use trialog_sim_base::{Invariant, message};
+use trialog_sim_check::LogContents;
+use trialog_wire::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+use trialog_wire::wire::{
     CreateTopicsRequest, DescribeShareGroupOffsetsRequest, ErrorCode, FetchRequest,
     IncrementalAlterConfigsRequest, ProduceRequest, Str,
 };
-use trialog_sim_base::{Invariant, message};
-use trialog_sim_check::LogContents;
 
 use super::routing::{Link, Target, ok};
 use super::{Common, Queue};

@@ -4,12 +4,12 @@
 //! Sometimes it deletes the group first, and afterwards accepts a record that the deleted group had
 //! acquired. That must not move the new group's offset.
 
-use trialog_core::wire::{
+use trialog_sim_base::clock::SECOND;
+use trialog_sim_base::{Invariant, message};
+use trialog_wire::wire::{
     AlterShareGroupOffsetsRequest, DeleteGroupsRequest, DeleteShareGroupOffsetsRequest,
     DescribeShareGroupOffsetsRequest, ErrorCode, ShareFetchRequest, ShareGroupDescribeRequest, Str,
 };
-use trialog_sim_base::clock::SECOND;
-use trialog_sim_base::{Invariant, message};
 
 use super::Common;
 use super::owner::describe_offsets;

@@ -1,9 +1,9 @@
 //! Takes a queue's client to the broker that its next request needs. The client requests the
 //! metadata from every broker that it connects to, and remembers one coordinator.
 
-use trialog_core::wire::metadata_response::MetadataResponseTopic;
-use trialog_core::wire::{ApiKey, ErrorCode, Str};
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_wire::wire::metadata_response::MetadataResponseTopic;
+use trialog_wire::wire::{ApiKey, ErrorCode, Str};
 
 use super::Queue;
 use crate::lookup::{self, Coordinator, Partition, Routing};

@@ -5,13 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::share::state::messages::StateRequest;
-use trialog_core::share::state::ranges::StateRange;
-use trialog_core::share::state::{NO_START, Operation, Outcome, State};
-use trialog_core::wire::{self, ErrorCode, Str};
+use trialog_share::state::messages::StateRequest;
+use trialog_share::state::ranges::StateRange;
+use trialog_share::state::{NO_START, Operation, Outcome, State};
 use trialog_sim_base::Invariant;
 use trialog_sim_model::Model;
 use trialog_sim_model::exemptions::Exemption;
+use trialog_wire::wire::{self, ErrorCode, Str};
 
 use super::Common;
 use super::routing::{Link, Target};
@@ -265,9 +265,9 @@ fn expand(ranges: &[StateRange]) -> impl Iterator<Item = (i64, (i16, i8))> {
 
 #[cfg(test)]
 mod tests {
-    use trialog_core::ids::Uuid;
-    use trialog_core::metadata::{Delta, Image, SHARE_STATE_TOPIC};
+    use trialog_metadata::{Delta, Image, SHARE_STATE_TOPIC};
     use trialog_sim_base::message;
+    use trialog_wire::ids::Uuid;
 
     use super::*;
 

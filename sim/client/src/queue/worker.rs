@@ -6,13 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::collect::set_of;
-use trialog_core::share::ShareKey;
-use trialog_core::wire::{
-    ApiKey, ErrorCode, ShareAcknowledgeRequest, ShareFetchRequest, ShareGroupHeartbeatRequest, Str,
-};
+use trialog_base::collect::set_of;
+use trialog_share::ShareKey;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::message;
+use trialog_wire::wire::{
+    ApiKey, ErrorCode, ShareAcknowledgeRequest, ShareFetchRequest, ShareGroupHeartbeatRequest, Str,
+};
 
 use super::Common;
 use super::routing::{Link, Target, ok};

@@ -1,18 +1,18 @@
 //! One process of an application. Its threads share a connection to the coordinator, which has one request in flight.
 
 use bytes::Bytes;
-use trialog_core::group::streams::StatusCode::{
+use trialog_group::streams::StatusCode::{
     IncorrectlyPartitionedTopics, MissingSourceTopics, ShutdownApplication,
-};
-use trialog_core::wire::streams_group_describe_response::DescribedGroup;
-use trialog_core::wire::{
-    ErrorCode, FindCoordinatorRequest, StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest,
 };
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::message;
 use trialog_sim_base::net::ToClient;
 use trialog_sim_base::text::plain;
 use trialog_sim_check::Checker;
+use trialog_wire::wire::streams_group_describe_response::DescribedGroup;
+use trialog_wire::wire::{
+    ErrorCode, FindCoordinatorRequest, StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest,
+};
 
 use super::thread::Thread;
 use super::{Application, Settings, one_in, operator};

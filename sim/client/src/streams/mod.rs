@@ -8,14 +8,14 @@ mod operator;
 mod thread;
 
 use serde::{Deserialize, Serialize};
-use trialog_core::metadata::OFFSETS_TOPIC;
-use trialog_core::wire::Str;
-use trialog_core::wire::streams_group_heartbeat_request::{TopicInfo, Topology};
+use trialog_metadata::OFFSETS_TOPIC;
 use trialog_sim_base::ids::TopicNo;
 use trialog_sim_base::message;
 use trialog_sim_base::names::topic_name;
 use trialog_sim_base::net::ClientId;
 use trialog_sim_base::text::Nanos;
+use trialog_wire::wire::Str;
+use trialog_wire::wire::streams_group_heartbeat_request::{TopicInfo, Topology};
 
 pub use instance::Instance;
 

@@ -1,7 +1,7 @@
 //! What an operator does to a stopped application. The coordinator rejects most of it while the group has members.
 
-use trialog_core::wire::OffsetCommitRequest;
 use trialog_sim_base::message;
+use trialog_wire::wire::OffsetCommitRequest;
 
 use super::{Application, STATEFUL};
 use crate::Cx;

@@ -1,14 +1,14 @@
 //! A stream thread: one member of the group. Like the Java client, it reports its tasks only after a change or a failure.
 
-use trialog_core::group::streams::StatusCode;
-use trialog_core::wire::streams_group_describe_response::Member;
-use trialog_core::wire::streams_group_heartbeat_request::{TaskIds, Topology};
-use trialog_core::wire::{
+use trialog_group::streams::StatusCode;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::message;
+use trialog_wire::wire::streams_group_describe_response::Member;
+use trialog_wire::wire::streams_group_heartbeat_request::{TaskIds, Topology};
+use trialog_wire::wire::{
     ErrorCode, OffsetCommitRequest, Str, StreamsGroupHeartbeatRequest,
     StreamsGroupHeartbeatResponse,
 };
-use trialog_sim_base::clock::{MILLISECOND, SECOND};
-use trialog_sim_base::message;
 
 use super::{Application, one_in, operator};
 use crate::Cx;

@@ -1,8 +1,8 @@
 //! Faults of a disk's operations: slow, failing, or out of space.
 
-use trialog_core::io::DiskError;
+use trialog_base::io::DiskError;
 use trialog_sim_base::disk::KINDS;
-use trialog_sim_base::machine::{Failing, Target};
+use trialog_sim_machine::{Failing, Target};
 use trialog_sim_trace::Injection;
 
 use super::{Active, FaultHost};

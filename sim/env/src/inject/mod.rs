@@ -12,9 +12,9 @@ use trialog_sim_base::choice::Draws;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::ids::TopicPartition;
-use trialog_sim_base::machine::machine_of;
 use trialog_sim_base::names::topic_name;
 use trialog_sim_base::net::{MachineId, Outcome};
+use trialog_sim_machine::machine_of;
 
 use crate::plan::{NodeTarget, PlannedFault, When};
 use crate::{Actor, Env, Host, Stage, newest};

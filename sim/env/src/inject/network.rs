@@ -2,8 +2,8 @@
 
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::faults::Fault;
-use trialog_sim_base::machine::node_id;
 use trialog_sim_base::net::{Endpoint, LinkDirection, MachineId, Outcome};
+use trialog_sim_machine::node_id;
 use trialog_sim_trace::{Direction, Injection};
 
 use super::{Active, FaultHost, inject, resolve};

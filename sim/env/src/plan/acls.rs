@@ -1,7 +1,7 @@
 //! The authorizer of a simulated cluster.
 
 use serde::{Deserialize, Serialize};
-use trialog_core::config::authorizer::STANDARD;
+use trialog_base::config::authorizer::STANDARD;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::users::{NODE_USER, WORKLOAD_USER};
 

@@ -1,14 +1,14 @@
 //! The shape of a planned cluster, and the configuration of each node.
 
 use serde::{Deserialize, Serialize};
-use trialog_core::config::Config;
-use trialog_core::config::omissions::Remedy;
-use trialog_core::log::Sizes;
+use trialog_base::config::Config;
+use trialog_base::config::omissions::Remedy;
 use trialog_core::mutant::Mutant;
+use trialog_log::Sizes;
 use trialog_sim_base::choice::Choices;
 use trialog_sim_base::hardware::Hardware;
-use trialog_sim_base::machine::{self, DynamicQuorum, Features, Identity, Machine};
 use trialog_sim_base::net::MachineId;
+use trialog_sim_machine::{DynamicQuorum, Features, Identity, Machine};
 
 use super::acls::Acls;
 use super::names::rack_name;
@@ -122,7 +122,7 @@ pub fn is_node_specific(name: &str) -> bool {
 impl Cluster {
     /// The configuration of the first broker.
     pub fn config(&self, properties: &Properties) -> Result<Config, PlanError> {
-        let names = machine::names(self.machines.len());
+        let names = trialog_sim_machine::names(self.machines.len());
         let parse = |index| {
             self.identity(index, &names)
                 .config(properties, self.log_dirs)
@@ -145,7 +145,7 @@ impl Cluster {
         properties: &Properties,
         mutant: Option<Mutant>,
     ) -> Vec<Machine> {
-        let names = machine::names(self.machines.len());
+        let names = trialog_sim_machine::names(self.machines.len());
         let features: Features = match self.metadata_version {
             MetadataVersion::Kafka36 => &[("metadata.version", 14), ("group.version", 1)],
             MetadataVersion::Kafka39 => &[("metadata.version", 21), ("group.version", 1)],

@@ -9,7 +9,7 @@ use jsonc_parser::{CollectOptions, ParseOptions, ast, parse_to_ast};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use trialog_core::escape;
+use trialog_base::escape;
 use trialog_sim_base::text::printable;
 
 /// The longest list of topics or clients.

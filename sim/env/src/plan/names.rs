@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use trialog_core::collect::set_of;
+use trialog_base::collect::set_of;
 use trialog_sim_base::ids::TopicNo;
 use trialog_sim_base::names::{topic_name, topic_number};
 

@@ -6,17 +6,17 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use trialog_core::ids::{LeaderEpoch, NodeId, Offset, Uuid};
-use trialog_core::io::Name;
-use trialog_core::metadata::{Resource, features};
-use trialog_core::quorum::checkpoint::BOOTSTRAP_FILE_NAME;
-use trialog_core::quorum::{Checkpoint, QuorumState, SnapshotId, state_file};
-use trialog_core::wire::MetadataRecord;
+use trialog_base::io::Name;
+use trialog_metadata::{Resource, features};
+use trialog_quorum::checkpoint::BOOTSTRAP_FILE_NAME;
+use trialog_quorum::{Checkpoint, QuorumState, SnapshotId, state_file};
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::clock::EPOCH_MS;
-use trialog_sim_base::machine::Machine;
 use trialog_sim_base::message;
 use trialog_sim_base::old_offsets::draw_first_offset;
+use trialog_sim_machine::Machine;
+use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, Uuid};
+use trialog_wire::wire::MetadataRecord;
 
 const METADATA_LOG: &str = "__cluster_metadata-0";
 

@@ -1,8 +1,8 @@
 //! SASL on the controller listener, where all nodes log in.
 
 use serde::{Deserialize, Serialize};
-use trialog_core::sasl::Mechanism;
-use trialog_core::sasl::scram::Hash;
+use trialog_sasl::Mechanism;
+use trialog_sasl::scram::Hash;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::users::{NODE_USER, OTHER_USER, PASSWORD};
 

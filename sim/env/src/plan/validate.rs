@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use trialog_core::config::{BrokerKey, Config, broker_key, unknown};
+use trialog_base::config::{BrokerKey, Config, broker_key, unknown};
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::clock::SKEW_MS_MAX;
 use trialog_sim_base::hardware::DRIFT_PPM_MAX;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use trialog_core::coordinator::{Machine, Record};
-use trialog_core::ids::{LeaderEpoch, Offset, ProducerId};
+use trialog_coordinator::{Machine, Record};
 use trialog_sim_base::choice::Draws;
+use trialog_wire::ids::{LeaderEpoch, Offset, ProducerId};
 
 #[derive(Clone, Debug)]
 pub enum Batch {

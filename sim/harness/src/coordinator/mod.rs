@@ -7,16 +7,16 @@ mod log;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use trialog_core::config::Config;
-use trialog_core::coordinator::{
+use trialog_base::config::Config;
+use trialog_base::time::{Instant, Now};
+use trialog_coordinator::{
     Cause, ContextOf, CoordinatorContext, LogStart, LogStarts, Machine, Record, TraceEvent, Waiter,
 };
-use trialog_core::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, ProducerId, RequestId, Uuid};
-use trialog_core::metadata::{Delta, Image};
-use trialog_core::time::{Instant, Now};
-use trialog_core::wire::{MetadataRecord, Str};
+use trialog_metadata::{Delta, Image};
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::message;
+use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, ProducerId, RequestId, Uuid};
+use trialog_wire::wire::{MetadataRecord, Str};
 
 use crate::{Checked, Report, Runtime, require};
 pub use brief::Brief;

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use trialog_sim_base::clock::SECOND;
-use trialog_sim_base::machine::Machine;
+use trialog_sim_machine::Machine;
 
 /// A chain of operations takes at most this many typical latencies. One operation in 64 takes up to
 /// 45 of them.

@@ -60,8 +60,8 @@ mod obligation;
 use std::fmt;
 
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
-use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_machine::Machine;
 
 pub use backlog::Backlog;
 pub use delays::Delay;

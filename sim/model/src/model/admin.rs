@@ -6,16 +6,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::config::replication::has_lowered_min_isr;
-use trialog_core::config::topic_key;
-use trialog_core::ids::Uuid;
-use trialog_core::metadata::{Image, Resource};
-use trialog_core::wire::{
+use trialog_base::config::replication::has_lowered_min_isr;
+use trialog_base::config::topic_key;
+use trialog_metadata::{Image, Resource};
+use trialog_sim_base::clock::SECOND;
+use trialog_sim_base::text::plain;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::{
     AlterConfigsRequest, ApiKey, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest,
     ErrorCode, IncrementalAlterConfigsRequest, Parts, Reader, Str,
 };
-use trialog_sim_base::clock::SECOND;
-use trialog_sim_base::text::plain;
 
 use crate::NodeView;
 use crate::ledger::{Ledger, Obligation};

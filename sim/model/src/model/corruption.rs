@@ -1,13 +1,13 @@
 //! What corrupt and damaged replicas mean for the guarantees. Only such a replica is exempt from
 //! checks, unless no intact one can lead. The [history](crate::replicas) knows which they are.
 
-use trialog_core::ids::PartitionIndex;
 use trialog_sim_base::Subject;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::damage::{Damage, Outcome, Scope};
 use trialog_sim_base::ids::TopicPartition;
-use trialog_sim_base::machine::{Machine, machine_of};
 use trialog_sim_base::net::MachineId;
+use trialog_sim_machine::{Machine, machine_of};
+use trialog_wire::ids::PartitionIndex;
 
 use super::exemptions::Exemption;
 use crate::{Log, Model};

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::coordinator::partition_for;
-use trialog_core::ids::Uuid;
-use trialog_core::metadata::{Image, OFFSETS_TOPIC, SHARE_STATE_TOPIC};
+use trialog_coordinator::partition_for;
+use trialog_metadata::{Image, OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use trialog_sim_base::ids::{Bounds, GroupNo, TopicPartition};
+use trialog_wire::ids::Uuid;
 
 use super::exemptions::Exemption;
 use crate::Model;

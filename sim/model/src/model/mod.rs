@@ -22,12 +22,12 @@ mod violations;
 
 use std::collections::BTreeMap;
 
-use trialog_core::metadata::Image;
+use trialog_metadata::Image;
 use trialog_sim_base::Violation;
 use trialog_sim_base::ids::{GroupNo, TopicPartition, name_of};
-use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::records::RecordId;
+use trialog_sim_machine::Machine;
 
 use crate::Names;
 use crate::ledger::{Ledger, Obligation, Overdue};

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use trialog_core::wire::batch::Compression;
 use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::records::RecordId;
+use trialog_wire::wire::batch::Compression;
 
 /// The outcome of a send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use trialog_core::metadata::OFFSETS_TOPIC;
+use trialog_metadata::OFFSETS_TOPIC;
 use trialog_sim_base::ids::{GroupNo, TopicNo, TopicPartition};
 use trialog_sim_base::{Invariant, Subject};
 

@@ -5,13 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::collect::set_of;
-use trialog_core::config::{Config, log, table};
-use trialog_core::ids::{Offset, Uuid};
-use trialog_core::metadata::{Image, Resource};
-use trialog_core::wire::batch::Compression;
+use trialog_base::collect::set_of;
+use trialog_base::config::{Config, log, table};
+use trialog_metadata::{Image, Resource};
 use trialog_sim_base::ids::{TopicNo, TopicPartition, name_of};
 use trialog_sim_base::{Invariant, Subject};
+use trialog_wire::ids::{Offset, Uuid};
+use trialog_wire::wire::batch::Compression;
 
 use super::admin;
 use crate::{Model, Names};

@@ -1,11 +1,11 @@
 //! Follows the replicas on the nodes, and finds those that a step has changed, so that no checker
 //! needs to scan all of them.
 
-use trialog_core::ids::{LeaderEpoch, Offset, Uuid};
 use trialog_core::node::Node;
-use trialog_core::partition::Partition;
-use trialog_sim_base::machine::Machine;
+use trialog_partition::Partition;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_machine::Machine;
+use trialog_wire::ids::{LeaderEpoch, Offset, Uuid};
 
 use super::discards::Discards;
 use super::partition::Files;

@@ -7,10 +7,10 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::Offset;
-use trialog_core::metadata::Image;
-use trialog_sim_base::machine::node_id;
+use trialog_metadata::Image;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_machine::node_id;
+use trialog_wire::ids::Offset;
 
 use super::ReplicaState;
 use crate::Log;

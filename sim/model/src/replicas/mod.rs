@@ -22,10 +22,10 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::ids::{Offset, Uuid};
-use trialog_core::metadata::Image;
+use trialog_metadata::Image;
 use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::net::MachineId;
+use trialog_wire::ids::{Offset, Uuid};
 
 use crate::Log;
 use crate::topics::Topics;

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use trialog_core::ids::LeaderEpoch;
-use trialog_core::metadata;
 use trialog_sim_base::ids::TopicPartition;
-use trialog_sim_base::machine::{machine_of, node_id};
 use trialog_sim_base::net::MachineId;
+use trialog_sim_machine::{machine_of, node_id};
+use trialog_wire::ids::LeaderEpoch;
 
 use super::faults::Faults;
 use super::{Phase, Replica, ReplicaId};
@@ -69,7 +68,7 @@ impl PartitionHistory {
     /// that adds the replica again. Its broker still deletes the log. If the replica was being added
     /// before too, other changes look the same. It then gets a new incarnation, whose synced records
     /// are unknown, but nothing else is excused.
-    pub fn follow(&mut self, state: &metadata::Partition, now: u64) {
+    pub fn follow(&mut self, state: &trialog_metadata::Partition, now: u64) {
         self.is_deleted = false;
         let previous = self.partition_epoch.replace(state.partition_epoch);
         let may_hide_removal = previous.is_some_and(|epoch| state.partition_epoch - 1 > epoch)

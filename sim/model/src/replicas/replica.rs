@@ -1,7 +1,7 @@
 //! One incarnation of a replica: its identity, its lifecycle, and what is known about it.
 
-use trialog_core::ids::LeaderEpoch;
 use trialog_sim_base::net::MachineId;
+use trialog_wire::ids::LeaderEpoch;
 
 use super::faults::Faults;
 use crate::Log;

@@ -1,10 +1,10 @@
 //! Each test is a confusion of two incarnations that has caused a false alarm, or could hide a bug.
 
-use trialog_core::ids::{LeaderEpoch, Offset, Uuid};
-use trialog_core::metadata::{Delta, Image};
-use trialog_core::wire::{MetadataRecord, PartitionRecord, TopicRecord};
+use trialog_metadata::{Delta, Image};
 use trialog_sim_base::ids::{TopicPartition, next_of_name};
 use trialog_sim_base::net::MachineId;
+use trialog_wire::ids::{LeaderEpoch, Offset, Uuid};
+use trialog_wire::wire::{MetadataRecord, PartitionRecord, TopicRecord};
 
 use super::changes::Sighting;
 use super::partition::Files;

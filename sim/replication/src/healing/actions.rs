@@ -1,14 +1,14 @@
 //! The actions that cause, forbid and disturb the controller's moves.
 
-use trialog_core::balance::Move;
-use trialog_core::config::broker_key;
-use trialog_core::metadata::Resource;
+use trialog_base::balance::Move;
+use trialog_base::config::broker_key;
+use trialog_metadata::Resource;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{EPOCH_MS, MILLISECOND, SECOND};
 use trialog_sim_base::faults::Fault;
-use trialog_sim_base::machine::{machine_of, node_id};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::text::plain;
+use trialog_sim_machine::{machine_of, node_id};
 use trialog_sim_model::moves::{FOLLOWER, LEADER};
 
 use crate::actions::{Action, FAULT_MAX};

@@ -1,10 +1,10 @@
 //! What self-healing must have achieved after the faults.
 
-use trialog_core::balance::{Reason, State};
-use trialog_core::metadata::{Image, Partition};
+use trialog_base::balance::{Reason, State};
+use trialog_metadata::{Image, Partition};
 use trialog_sim_base::clock::SECOND;
-use trialog_sim_base::machine::node_id;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_machine::node_id;
 use trialog_sim_model::moves::{controller_throttle, count_racks, is_outage};
 
 use crate::world::World;

@@ -5,16 +5,16 @@ mod goals;
 
 use std::collections::BTreeSet;
 
-use trialog_core::balance::Reason;
-use trialog_core::config::broker_key;
-use trialog_core::ids::{NodeId, Uuid};
-use trialog_core::io::Input;
-use trialog_core::metadata::{Image, Resource};
+use trialog_base::balance::Reason;
+use trialog_base::config::broker_key;
+use trialog_base::io::Input;
+use trialog_metadata::{Image, Resource};
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::faults::Fault;
-use trialog_sim_base::machine::{machine_of, node_id};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::newest;
+use trialog_sim_machine::{machine_of, node_id};
+use trialog_wire::ids::{NodeId, Uuid};
 
 use crate::actions::FAULT_MAX;
 use crate::world::World;

@@ -3,14 +3,14 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use trialog_core::ids::ConnId;
-use trialog_core::metadata::import::ACKS;
-use trialog_core::wire::{ErrorCode, FetchRequest, ProduceRequest};
+use trialog_metadata::import::ACKS;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::{Invariant, records};
 use trialog_sim_model::traffic::Reply;
 use trialog_transfer_core::{Cursor, Removals, Stop};
+use trialog_wire::ids::ConnId;
+use trialog_wire::wire::{ErrorCode, FetchRequest, ProduceRequest};
 
 use super::check::{fetched, report};
 use super::source::Source;

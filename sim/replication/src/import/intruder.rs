@@ -1,13 +1,13 @@
 //! The requests that must not take an offset in an imported topic.
 
 use bytes::Bytes;
-use trialog_core::ids::{ListenerId, Offset};
-use trialog_core::metadata::import::{ACKS, PRODUCER_ID_MIN};
-use trialog_core::wire::batch::{BatchHeader, Compression, HEADER_LEN, header_and_body};
+use trialog_metadata::import::{ACKS, PRODUCER_ID_MIN};
 use trialog_sim_base::clock::EPOCH_MS;
 use trialog_sim_base::message;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::records::{self, Outgoing, ProducerSequence, RecordId};
+use trialog_wire::ids::{ListenerId, Offset};
+use trialog_wire::wire::batch::{BatchHeader, Compression, HEADER_LEN, header_and_body};
 
 use crate::world::World;
 

@@ -32,7 +32,7 @@ mod intruder;
 mod late;
 mod source;
 
-use trialog_core::metadata::{Resource, import};
+use trialog_metadata::{Resource, import};
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::newest;

@@ -3,14 +3,14 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use trialog_core::ids::{LeaderEpoch, Offset, ProducerId};
-use trialog_core::wire::batch::{
-    ATTRIBUTE_CONTROL, ATTRIBUTE_TRANSACTIONAL, BatchHeader, BatchOptions, Compression, HEADER_LEN,
-    NO_SEQUENCE, RecordToWrite, encode_batch, header_and_body,
-};
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::clock::EPOCH_MS;
 use trialog_sim_base::records::{self, Outgoing, ProducerSequence, RecordId};
+use trialog_wire::ids::{LeaderEpoch, Offset, ProducerId};
+use trialog_wire::wire::batch::{
+    ATTRIBUTE_CONTROL, ATTRIBUTE_TRANSACTIONAL, BatchHeader, BatchOptions, Compression, HEADER_LEN,
+    NO_SEQUENCE, RecordToWrite, encode_batch, header_and_body,
+};
 
 /// The producer ids count from 0, as those of the ordinary writes do. Odd ones are transactional.
 const PRODUCERS: usize = 4;
@@ -230,8 +230,8 @@ impl Source {
 
 #[cfg(test)]
 mod tests {
-    use trialog_core::wire::batch::batches;
-    use trialog_core::work::decoded;
+    use trialog_base::work::decoded;
+    use trialog_wire::wire::batch::batches;
 
     use super::*;
 

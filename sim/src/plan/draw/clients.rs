@@ -1,8 +1,7 @@
 //! Draws the clients. A plan that has a `clients` field gets only the clients that it lists.
 
-use trialog_core::collect::set_of;
-use trialog_core::config::{Config, broker_key, topic_key};
-use trialog_core::wire::batch::Compression;
+use trialog_base::collect::set_of;
+use trialog_base::config::{Config, broker_key, topic_key};
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::ids::{TopicNo, TopicPartition};
@@ -12,6 +11,7 @@ use trialog_sim_client::job::Role;
 use trialog_sim_client::{committer, consumer, producer};
 use trialog_sim_env::plan::MetadataVersion;
 use trialog_sim_env::plan::document::Field;
+use trialog_wire::wire::batch::Compression;
 
 use super::properties::{
     DELIVERY_TIMEOUT_MS, DISORDER_MS_MAX, expires_remote_by_timestamps, producers_expire,

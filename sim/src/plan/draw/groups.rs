@@ -1,6 +1,6 @@
 //! Draws consumer groups that fit the coordinator's configuration, and group fuzzers.
 
-use trialog_core::config::Config;
+use trialog_base::config::Config;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::ids::{GroupNo, TopicNo};
 use trialog_sim_base::text::Nanos;

@@ -1,6 +1,6 @@
 //! Draws the clients that import a topic.
 
-use trialog_core::config::Config;
+use trialog_base::config::Config;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::text::Nanos;
 use trialog_sim_client::importer::Settings;

@@ -17,17 +17,17 @@ mod themes;
 mod topics;
 mod workloads;
 
-use trialog_core::log::Sizes;
+use trialog_log::Sizes;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::clock::SKEW_MS_MAX;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::hardware::Hardware;
-use trialog_sim_base::machine::DynamicQuorum;
 use trialog_sim_client::Profile;
 use trialog_sim_env::plan::acls::Acls;
 use trialog_sim_env::plan::document::Field;
 use trialog_sim_env::plan::sasl::Sasl;
 use trialog_sim_env::plan::{Cluster, MetadataVersion};
+use trialog_sim_machine::DynamicQuorum;
 
 use super::{Plan, PlanError, Properties};
 pub(super) use clients::clients;

@@ -3,7 +3,7 @@
 //!
 //! The epochs of transactional ids belong to the cluster's sizes, in `producer_epochs`.
 
-use trialog_core::config::Config;
+use trialog_base::config::Config;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::text::Nanos;

@@ -1,6 +1,6 @@
 //! Draws transactional pipelines.
 
-use trialog_core::config::{Config, broker_key};
+use trialog_base::config::{Config, broker_key};
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::text::Nanos;
 use trialog_sim_client::pipeline::{Member, Pipeline, Role};

@@ -1,6 +1,6 @@
 //! Draws broker properties. Each is keyed by its name, and none replaces a setting of the user.
 
-use trialog_core::config::table;
+use trialog_base::config::table;
 use trialog_sim_base::limits;
 use trialog_sim_client::group::fuzzer::METADATA_MAX_BYTES;
 use trialog_sim_env::plan::{TIERED_STORAGE, is_tiered};

@@ -1,6 +1,6 @@
 //! Draws queues: share groups and their clients.
 
-use trialog_core::config::Config;
+use trialog_base::config::Config;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::text::Nanos;
 use trialog_sim_client::queue::{Member, Queue, Role};

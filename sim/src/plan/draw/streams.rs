@@ -1,6 +1,6 @@
 //! Draws Kafka Streams applications.
 
-use trialog_core::config::Config;
+use trialog_base::config::Config;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::ids::TopicNo;
 use trialog_sim_base::text::Nanos;

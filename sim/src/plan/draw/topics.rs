@@ -1,6 +1,6 @@
 //! Draws topics. Those that a seed draws by itself have fixed roles.
 
-use trialog_core::config::{BrokerKey, Config, broker_key};
+use trialog_base::config::{BrokerKey, Config, broker_key};
 use trialog_sim_base::ids::TopicNo;
 use trialog_sim_base::limits;
 use trialog_sim_client::admin::NewTopic;
@@ -157,7 +157,7 @@ fn tier(cx: &Context<'_>, topic: &mut NewTopic, config: &Config) {
     if topic.id == DELETED {
         configs.insert("segment.ms".to_owned(), "1000".to_owned());
     }
-    if trialog_core::config::log::check_topic(config, &configs).is_ok() {
+    if trialog_base::config::log::check_topic(config, &configs).is_ok() {
         topic.configs = configs;
     }
 }

@@ -1,7 +1,7 @@
 //! The drawn clients that only some configurations can serve. A run with the user's properties
 //! keeps those with which its plan is valid.
 
-use trialog_core::config::Config;
+use trialog_base::config::Config;
 
 use super::{Context, is_set_in, producers_expire};
 use crate::plan::{Plan, PlanError};

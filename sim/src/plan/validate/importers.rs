@@ -1,7 +1,7 @@
 //! Checks the importers of a plan.
 
-use trialog_core::config::Config;
-use trialog_core::config::log::check_topic;
+use trialog_base::config::Config;
+use trialog_base::config::log::check_topic;
 use trialog_sim_client::importer::Settings;
 
 use super::{Checked, Field, Plan, millis};

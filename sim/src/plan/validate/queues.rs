@@ -1,6 +1,6 @@
 //! Checks the queues of a plan.
 
-use trialog_core::config::{Config, broker_key};
+use trialog_base::config::{Config, broker_key};
 use trialog_sim_client::queue::Queue;
 
 use super::{Checked, Field, MetadataVersion, PARTITIONS_MAX, Plan, client, millis, top};

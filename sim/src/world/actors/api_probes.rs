@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::{ConnId, ListenerId};
-use trialog_core::io::{CloseReason, Effect, Input};
+use trialog_base::io::{CloseReason, Effect, Input};
 use trialog_core::node::MemoryUse;
-use trialog_core::wire::{Request, request_frame};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::choice::Subsystem;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_client::api_probe::{Probe, TAG, Target};
 use trialog_sim_env::{Actor, Hook, Signal, Stage};
+use trialog_wire::ids::{ConnId, ListenerId};
+use trialog_wire::wire::{Request, request_frame};
 
 use crate::plan::Plan;
 use crate::world::host::{Env, Simulation};

@@ -1,16 +1,17 @@
 //! The periodic audit: compares the history with the disks, and each node's state with the replay of its logs.
 
-use trialog_core::config::broker_key;
-use trialog_core::ids::{PartitionIndex, Uuid};
+use trialog_base::config::broker_key;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::derived;
 use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::names::topic_name;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_check::offsets_log;
 use trialog_sim_env::{Actor, Hook, Signal, Stage, newest};
 use trialog_sim_model::observation::Checks;
-use trialog_sim_model::{derived, image, stored};
+use trialog_sim_model::{image, stored};
+use trialog_wire::ids::{PartitionIndex, Uuid};
 
 use super::compaction::audit_compacted;
 use super::transactions::audit_marked_producers;

@@ -1,14 +1,14 @@
 //! Shows the compacted replicas of a machine to the checker: before a swap, after a cleaning pass, and in each audit.
 
-use trialog_core::event::{CleanerEvent, Event as NodeEvent};
-use trialog_core::ids::PartitionIndex;
-use trialog_core::io::DiskOp;
+use trialog_base::event::{CleanerEvent, Event as NodeEvent};
+use trialog_base::io::DiskOp;
 use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::names::topic_number;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_check::Checker;
 use trialog_sim_check::compaction::Replica;
 use trialog_sim_env::{Actor, Hook, Signal, newest};
+use trialog_wire::ids::PartitionIndex;
 
 use crate::world::host::{Env, Simulation};
 

@@ -1,7 +1,6 @@
 //! The end of a run: the faults are over, clients finish what they began, a fresh consumer reads everything.
 
-use trialog_core::config::broker_key;
-use trialog_core::ids::{NodeId, PartitionIndex};
+use trialog_base::config::broker_key;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::names::topic_name;
@@ -15,6 +14,7 @@ use trialog_sim_env::inject::inject;
 use trialog_sim_env::{Actor, Stage, newest};
 use trialog_sim_model::ledger::{Backlog, Debtor, Obligation, Overdue};
 use trialog_sim_trace::Phase;
+use trialog_wire::ids::{NodeId, PartitionIndex};
 
 use super::audit::audit;
 use super::finite_disks::FiniteDisks;

@@ -6,16 +6,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::ids::NodeId;
-use trialog_core::io::Input;
-use trialog_core::log::format::names::DELETE_SUFFIX;
-use trialog_core::log::{DiskUsage, StrayKind};
+use trialog_base::io::Input;
+use trialog_log::StrayKind;
+use trialog_log::format::names::DELETE_SUFFIX;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
-use trialog_sim_base::disk::Usage;
-use trialog_sim_base::machine::node_id;
+use trialog_sim_base::disk::{Space, Usage};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::{Actor, Hook, Signal};
+use trialog_sim_machine::node_id;
+use trialog_wire::ids::NodeId;
 
 use crate::plan::Plan;
 use crate::world::host::{Env, Simulation};
@@ -29,7 +29,7 @@ const OPERATOR_DELAY: u64 = 10 * SECOND;
 const DELETION_TIME_MAX: u64 = SECOND;
 /// The live logs and the other files take this much of a disk together.
 const OTHER_FILES_UP_TO_PERCENT: u8 = 88;
-const ENLARGED: DiskUsage = DiskUsage {
+const ENLARGED: Space = Space {
     total_bytes: 1 << 40,
     usable_bytes: 1 << 39,
 };
@@ -39,7 +39,7 @@ pub struct FiniteDisks {
     /// `None`: the disks have no limit, and nothing is checked.
     usage_percent: Option<u8>,
     /// What each running node knows of its log directories.
-    reported: BTreeMap<(MachineId, usize), DiskUsage>,
+    reported: BTreeMap<(MachineId, usize), Space>,
     blocked_since: BTreeMap<MachineId, u64>,
     enlarged: BTreeSet<MachineId>,
     /// The machines that have had other files during their current repairs, and if they still do.

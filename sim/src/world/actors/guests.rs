@@ -5,20 +5,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use trialog_core::ids::{ConnId, ListenerId, Offset, Uuid};
-use trialog_core::io::{CloseReason, Effect, Input};
-use trialog_core::wire::{ApiKey, ErrorCode, FetchRequest, decode_response};
+use trialog_base::io::{CloseReason, Effect, Input};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
-use trialog_sim_base::machine::{Machine, machine_of};
 use trialog_sim_base::net::{ConnRole, MachineId, conn_role};
 use trialog_sim_base::users::WORKLOAD_USER;
 use trialog_sim_check::authorization::{Condition, User};
 use trialog_sim_client::api_probe;
 use trialog_sim_client::guest::{self, Call, Cursor, Route, TOPIC, USERS};
 use trialog_sim_env::{Actor, Hook, Signal, Stage, newest};
+use trialog_sim_machine::{Machine, machine_of};
 use trialog_sim_model::coverage::error_codes;
+use trialog_wire::ids::{ConnId, ListenerId, Offset, Uuid};
+use trialog_wire::wire::{ApiKey, ErrorCode, FetchRequest, decode_response};
 
 use super::generated::GeneratedRequests;
 use crate::plan::Plan;

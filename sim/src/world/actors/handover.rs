@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::config::broker_key;
+use trialog_base::config::broker_key;
 use trialog_core::mark::Mark;
 use trialog_core::node::Node;
 use trialog_sim_base::Invariant;
@@ -131,7 +131,7 @@ impl Handovers {
 
 fn fetch_timeouts(env: &Env) -> u64 {
     env.marks
-        .get(&Mark::from(trialog_core::quorum::Mark::LeaderLost))
+        .get(&Mark::from(trialog_quorum::Mark::LeaderLost))
         .copied()
         .unwrap_or(0)
 }

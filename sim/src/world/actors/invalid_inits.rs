@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use trialog_core::ids::{ConnId, ListenerId};
-use trialog_core::io::{CloseReason, Effect, Input};
-use trialog_core::wire::{ErrorCode, InitProducerIdRequest, decode_response, request_frame};
+use trialog_base::io::{CloseReason, Effect, Input};
 use trialog_sim_base::Invariant;
-use trialog_sim_base::machine::node_id;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_client::api_probe;
 use trialog_sim_env::{Actor, Hook, Signal, Stage};
+use trialog_sim_machine::node_id;
+use trialog_wire::ids::{ConnId, ListenerId};
+use trialog_wire::wire::{ErrorCode, InitProducerIdRequest, decode_response, request_frame};
 
 use crate::plan::Plan;
 use crate::world::host::{Env, Simulation};

@@ -17,11 +17,8 @@ mod timeouts;
 
 use std::collections::VecDeque;
 
-use trialog_core::ids::{LeaderEpoch, Offset};
-use trialog_core::wire::batch::Compression;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::faults::Fault;
-use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::text::plain;
 use trialog_sim_base::{Invariant, Subject};
@@ -29,7 +26,10 @@ use trialog_sim_client::admin::Admin;
 use trialog_sim_client::admin::replication::Replication;
 use trialog_sim_client::probe::{Probe, Targets};
 use trialog_sim_env::{Actor, Stage, newest};
+use trialog_sim_machine::Machine;
 use trialog_sim_trace::Phase;
+use trialog_wire::ids::{LeaderEpoch, Offset};
+use trialog_wire::wire::batch::Compression;
 
 use super::ending::Ending;
 use super::inject::end_timed_faults;
@@ -346,7 +346,7 @@ fn all_partitions(env: &Env) -> Targets {
             let dir = format!("{}-{index}", topic.name);
             if let Subject::Partition(tp, _) = env.host.checker.topics.subject_of_dir(&dir, None) {
                 all.insert((topic.id, *index), Some(tp));
-            } else if topic.name.as_str() == trialog_core::metadata::OFFSETS_TOPIC {
+            } else if topic.name.as_str() == trialog_metadata::OFFSETS_TOPIC {
                 all.insert((topic.id, *index), None);
             }
         }

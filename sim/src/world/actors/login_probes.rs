@@ -3,19 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use trialog_core::ids::{ConnId, ListenerId};
-use trialog_core::io::{CloseReason, Effect, Input};
-use trialog_core::metadata::Resource;
-use trialog_core::sasl::{Client, Outcome, Secret, Step, jaas};
-use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
-use trialog_core::wire::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
-use trialog_core::wire::{
-    ApiKey, DescribeClusterRequest, DescribeConfigsRequest, ErrorCode,
-    IncrementalAlterConfigsRequest, Request, SaslAuthenticateRequest, SaslHandshakeRequest,
-    decode_response, request_frame,
-};
+use trialog_base::io::{CloseReason, Effect, Input};
+use trialog_metadata::Resource;
+use trialog_sasl::{Client, Outcome, Secret, Step, jaas};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::choice::Subsystem;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
@@ -24,6 +14,16 @@ use trialog_sim_base::users::{NODE_USER, OTHER_USER, PASSWORD};
 use trialog_sim_client::api_probe;
 use trialog_sim_env::plan::sasl::Sasl;
 use trialog_sim_env::{Actor, Hook, Signal, Stage};
+use trialog_wire::ids::{ConnId, ListenerId};
+use trialog_wire::wire::describe_configs_request::DescribeConfigsResource;
+use trialog_wire::wire::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use trialog_wire::wire::{
+    ApiKey, DescribeClusterRequest, DescribeConfigsRequest, ErrorCode,
+    IncrementalAlterConfigsRequest, Request, SaslAuthenticateRequest, SaslHandshakeRequest,
+    decode_response, request_frame,
+};
 
 use crate::plan::Plan;
 use crate::world::host::{Env, Simulation};

@@ -2,10 +2,10 @@
 //! fault is injected, and only the clients that create those topics run.
 
 use trialog_sim_base::clock::MILLISECOND;
-use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::ClientId;
 use trialog_sim_client::gap_importer::GapImporter;
 use trialog_sim_env::Actor;
+use trialog_sim_machine::Machine;
 
 use crate::plan::Plan;
 use crate::world::host::clients::{self, GAP_IMPORTER};

@@ -5,22 +5,22 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use trialog_core::ids::{ConnId, ListenerId};
-use trialog_core::io::{CloseReason, Effect, Input};
-use trialog_core::wire::{ApiKey, ErrorCode};
+use trialog_base::io::{CloseReason, Effect, Input};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::faults::Fault;
-use trialog_sim_base::machine::{controller_host, machine_of};
 use trialog_sim_base::net::MachineId;
-use trialog_sim_base::voter_set::{Replica, VoterSet};
 use trialog_sim_client::{api_probe, voters};
 use trialog_sim_env::{Actor, Hook, Signal};
+use trialog_sim_machine::voter_set::{Replica, VoterSet};
+use trialog_sim_machine::{controller_host, machine_of};
 use trialog_sim_model::coverage::error_codes;
 use trialog_sim_model::ledger::Debtor;
 use trialog_sim_model::voters::{Change, Record, VoterHistory};
 use trialog_sim_trace::Injection;
+use trialog_wire::ids::{ConnId, ListenerId};
+use trialog_wire::wire::{ApiKey, ErrorCode};
 
 use crate::plan::Plan;
 use crate::world::host::{Env, Simulation};

@@ -5,12 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::config::{Config, table};
-use trialog_core::ids::{Offset, Uuid};
-use trialog_core::metadata::{Image, Resource};
+use trialog_base::config::{Config, table};
+use trialog_metadata::{Image, Resource};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_client::admin::properties::Owner;
 use trialog_sim_env::{Actor, Hook, Signal};
+use trialog_wire::ids::{Offset, Uuid};
 
 use crate::world::host::{Env, Simulation};
 

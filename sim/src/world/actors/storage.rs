@@ -1,11 +1,11 @@
 //! Follows repairs and moves between log directories, and checks each completed move.
 
-use trialog_core::event::{Event as NodeEvent, StorageEvent};
-use trialog_core::ids::{NodeId, PartitionIndex, Uuid};
+use trialog_base::event::{Event as NodeEvent, StorageEvent};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_check::moved;
 use trialog_sim_env::{Actor, Hook, Signal};
+use trialog_wire::ids::{NodeId, PartitionIndex, Uuid};
 
 use crate::world::host::{Env, Simulation};
 

@@ -7,10 +7,10 @@ mod toggles;
 
 use std::collections::BTreeMap;
 
-use trialog_core::event::Event as NodeEvent;
-use trialog_core::io::Effect;
-use trialog_core::object::{ObjectOp, ObjectRequest};
-use trialog_core::remote::Mark;
+use trialog_base::event::Event as NodeEvent;
+use trialog_base::io::Effect;
+use trialog_base::object::{ObjectOp, ObjectRequest};
+use trialog_remote::Mark;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::faults::Fault;

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::config::broker_key;
-use trialog_core::ids::{Offset, PartitionIndex, ProducerId};
-use trialog_core::metadata::{Image, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, Topic};
+use trialog_base::config::broker_key;
 use trialog_core::node::Node;
-use trialog_core::partition::Partition;
+use trialog_metadata::{Image, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, Topic};
+use trialog_partition::Partition;
 use trialog_sim_base::Invariant;
-use trialog_sim_base::machine::machine_of;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_client::probe::PartitionId;
 use trialog_sim_env::newest;
+use trialog_sim_machine::machine_of;
+use trialog_wire::ids::{Offset, PartitionIndex, ProducerId};
 
 use crate::world::host::Env;
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::ops::{Index, IndexMut};
 
-use trialog_core::ids::ConnId;
 use trialog_sim_base::Subject;
 use trialog_sim_base::choice::{Choices, Subsystem};
 use trialog_sim_base::clock::{EPOCH_MS, MILLISECOND};
@@ -12,6 +11,7 @@ use trialog_sim_client::committer::Committer;
 use trialog_sim_client::group::GroupConsumer;
 use trialog_sim_client::{Client, Cx, Line, NetAction};
 use trialog_sim_env::Event;
+use trialog_wire::ids::ConnId;
 
 use super::Env;
 use crate::plan::{CLIENT_IDS, NODES_MAX};
@@ -122,7 +122,7 @@ impl Slot {
         choices: &mut Choices,
     ) -> MachineId {
         let named = node
-            .and_then(trialog_sim_base::machine::machine_of)
+            .and_then(trialog_sim_machine::machine_of)
             .filter(|machine| *machine < brokers);
         self.broker = named.unwrap_or_else(|| {
             let skipped = choices.below(

@@ -6,15 +6,15 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::config::tiering::METADATA_TOPIC;
-use trialog_core::ids::{PartitionIndex, Uuid};
-use trialog_core::metadata::Resource;
+use trialog_base::config::tiering::METADATA_TOPIC;
+use trialog_metadata::Resource;
 use trialog_sim_base::clock::SECOND;
-use trialog_sim_base::machine::{Machine, machine_of};
 use trialog_sim_base::net::Net;
 use trialog_sim_env::newest;
+use trialog_sim_machine::{Machine, machine_of};
 use trialog_sim_model::Model;
 use trialog_sim_model::ledger::{Backlog, Obligation};
+use trialog_wire::ids::{PartitionIndex, Uuid};
 
 const INTERVAL: u64 = SECOND;
 /// With a trailing follower in this many samples, the load may exceed what it can fetch.

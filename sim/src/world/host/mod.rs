@@ -7,20 +7,20 @@ mod view;
 
 use std::time::Duration;
 
-use trialog_core::coordinator::TraceEvent;
-use trialog_core::group::Groups;
-use trialog_core::ids::{ConnId, Offset, Uuid};
-use trialog_core::io::{Effect, Input, Parts};
-use trialog_core::metadata::Image;
-use trialog_core::wire::ApiKey;
+use trialog_base::io::{Effect, Input, Parts};
+use trialog_coordinator::TraceEvent;
+use trialog_group::Groups;
+use trialog_metadata::Image;
 use trialog_sim_base::Invariant;
-use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::{ClientId, ConnRole, MachineId, ToClient, conn_role, is_probe};
 use trialog_sim_check::{Checker, healing};
 use trialog_sim_env::{Host, Speed};
+use trialog_sim_machine::Machine;
 use trialog_sim_model::ledger::Delay;
 use trialog_sim_model::observation::Step;
 use trialog_sim_model::voters::VoterHistory;
+use trialog_wire::ids::{ConnId, Offset, Uuid};
+use trialog_wire::wire::ApiKey;
 
 use crate::plan::Plan;
 use clients::Clients;

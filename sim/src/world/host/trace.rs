@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::collect::map_of;
+use trialog_base::collect::map_of;
 use trialog_sim_base::Subject;
 use trialog_sim_base::names::client_id;
 use trialog_sim_base::net::ClientId;

@@ -1,14 +1,14 @@
 //! The state of a node as the checkers see it.
 
-use trialog_core::ids::PartitionIndex;
 use trialog_core::node::Node;
 use trialog_sim_base::ids::TopicPartition;
-use trialog_sim_base::machine::Machine;
 use trialog_sim_base::names::topic_number;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::newest;
+use trialog_sim_machine::Machine;
 use trialog_sim_model::NodeView;
 use trialog_sim_model::topics::TopicState;
+use trialog_wire::ids::PartitionIndex;
 
 use super::Env;
 

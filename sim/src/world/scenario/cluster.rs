@@ -3,23 +3,23 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use trialog_core::config::broker_key;
-use trialog_core::ids::PartitionIndex;
+use trialog_base::config::broker_key;
 use trialog_core::mark::Mark;
-use trialog_core::metadata::{Image, Partition};
 use trialog_core::mutant::Mutant;
-use trialog_core::partition::Watch;
-use trialog_core::partition::follower::TAIL_FILE_PREFIX;
+use trialog_metadata::{Image, Partition};
+use trialog_partition::Watch;
+use trialog_partition::follower::TAIL_FILE_PREFIX;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::disk::PowerLoss;
 use trialog_sim_base::faults::Fault;
-use trialog_sim_base::machine::{self, Identity, Machine};
 use trialog_sim_base::net::{ClientId, MachineId, Outcome};
 use trialog_sim_client::caller::{Call, values};
 use trialog_sim_env::inject::middlebox;
 use trialog_sim_env::inject::network::{clog, way};
 use trialog_sim_env::newest;
+use trialog_sim_machine::{Identity, Machine};
 use trialog_sim_trace::Direction;
+use trialog_wire::ids::PartitionIndex;
 
 use super::{Runner, caller};
 use crate::plan::DynamicQuorum;
@@ -50,7 +50,7 @@ impl Runner {
         properties: &BTreeMap<String, String>,
         off: bool,
     ) -> Result<(Runner, String), String> {
-        let names = machine::names(nodes);
+        let names = trialog_sim_machine::names(nodes);
         let identity = Identity {
             is_broker: true,
             index: 0,

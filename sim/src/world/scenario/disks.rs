@@ -1,12 +1,12 @@
 //! The scenario commands that list, back up, damage and destroy the disks of a machine.
 
-use trialog_core::io::Input;
-use trialog_core::log::DiskUsage;
-use trialog_core::log::format::names::{LOG, STRAY_SUFFIX};
+use trialog_base::io::Input;
+use trialog_log::DiskUsage;
+use trialog_log::format::names::{LOG, STRAY_SUFFIX};
 use trialog_sim_base::damage::{Cell, Extent, How};
 use trialog_sim_base::faults::Fault;
-use trialog_sim_base::machine::path;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_machine::path;
 use trialog_sim_model::image::METADATA_LOG;
 
 use super::Runner;

@@ -1,11 +1,11 @@
 //! The scenario commands that change and show the voters of a dynamic quorum.
 
-use trialog_core::ids::ConnId;
-use trialog_core::wire::ErrorCode;
-use trialog_sim_base::machine::node_id;
 use trialog_sim_base::net::MachineId;
-use trialog_sim_base::voter_set::Replica;
+use trialog_sim_machine::node_id;
+use trialog_sim_machine::voter_set::Replica;
 use trialog_sim_model::voters::Change;
+use trialog_wire::ids::ConnId;
+use trialog_wire::wire::ErrorCode;
 
 use super::Runner;
 use crate::world::actors::operator::Operator;

@@ -1,6 +1,6 @@
 //! What the ledger excuses, and what it does not.
 
-use trialog_core::config::tiering::METADATA_TOPIC;
+use trialog_base::config::tiering::METADATA_TOPIC;
 use trialog_sim_base::disk::PowerLoss;
 use trialog_sim_client::{Line, NetAction};
 use trialog_sim_env::plan::document::{Document, parse_object};

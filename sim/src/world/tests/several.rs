@@ -1,9 +1,9 @@
 //! Worlds of several machines.
 
-use trialog_sim_base::machine::Identity;
 use trialog_sim_base::net::{Endpoint, LinkDirection};
 use trialog_sim_client::caller::{Caller, Placement};
 use trialog_sim_client::{Line, NetAction};
+use trialog_sim_machine::Identity;
 
 use super::*;
 use crate::world::host::clients;
@@ -17,7 +17,7 @@ fn runs_until(world: &mut Runner, mut done: impl FnMut(&Runner) -> bool) {
 
 #[test]
 fn each_node_is_configured_with_its_id_and_the_voters() {
-    let names = machine::names(3);
+    let names = trialog_sim_machine::names(3);
     let identity = Identity {
         index: 1,
         names: &names,
@@ -75,7 +75,7 @@ fn responses_of_former_controller(mutant: Option<Mutant>) -> Vec<String> {
         let (first, _) = world.env.active_controller().expect("the nodes serve");
         let others = [1, 2].map(|nth| (first + nth) % 3);
         for (client, machine) in [(0, others[0]), (1, first)] {
-            let node = trialog_sim_base::machine::node_id(machine);
+            let node = trialog_sim_machine::node_id(machine);
             let ((), acts) = clients::with(&mut world.env, client, |client, cx| {
                 client.downcast_mut::<Caller>().unwrap().pin_to(cx, node);
             });

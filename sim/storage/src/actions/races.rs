@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use trialog_core::ids::LogId;
-use trialog_core::io::Name;
-use trialog_core::log::LogStore;
+use trialog_base::io::Name;
+use trialog_log::LogStore;
 use trialog_sim_base::disk::PowerLoss;
+use trialog_wire::ids::LogId;
 
 use crate::Checked;
 use crate::model::Content;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde_json::{Value, json};
-use trialog_core::escape::is_invisible;
+use trialog_base::escape::is_invisible;
 use trialog_sim_base::Violation;
 
 use crate::event::{Event, Kind, Rank};

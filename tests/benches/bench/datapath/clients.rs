@@ -67,7 +67,7 @@ fn sample(bytes: f64, seconds: f64) -> Sample {
 
 /// A virtual disk may compress, so the records are random.
 fn random_lines() -> Vec<u8> {
-    let byte = |index: usize| match trialog_core::rng::keyed(0, 0, [index as u64]) as u8 {
+    let byte = |index: usize| match trialog_base::rng::keyed(0, 0, [index as u64]) as u8 {
         _ if (index + 1).is_multiple_of(RECORD_BYTES) => b'\n',
         b'\n' => b' ',
         random => random,

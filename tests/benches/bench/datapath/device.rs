@@ -7,7 +7,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use rustix::fs::{OFlags, major, minor};
-use trialog_core::io::DIRECT_ALIGNMENT;
+use trialog_base::io::DIRECT_ALIGNMENT;
 
 use crate::generator::quantile;
 

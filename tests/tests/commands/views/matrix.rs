@@ -3,11 +3,11 @@
 
 use std::thread;
 
-use trialog_core::wire::{ApiKey, ErrorCode};
 use trialog_tests::broker::{Kind, Setup};
 use trialog_tests::cli::{Cli, Outcome};
 use trialog_tests::transactional::Transactional;
 use trialog_tests::wait::{Wait, until};
+use trialog_wire::wire::{ApiKey, ErrorCode};
 
 use super::proxy::{Imitation, Proxy};
 use super::secured::{USERS, User, create_lagging, create_on, start_cluster, words};

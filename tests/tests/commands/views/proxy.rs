@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 use bytes::Bytes;
-use trialog_core::metadata::Resource;
-use trialog_core::wire::api_versions_response::ApiVersion;
-use trialog_core::wire::{self, ApiKey, Request};
+use trialog_metadata::Resource;
+use trialog_wire::wire::api_versions_response::ApiVersion;
+use trialog_wire::wire::{self, ApiKey, Request};
 
 /// Only a broker of Kafka with ZooKeeper serves it.
 const LEADER_AND_ISR: i16 = 4;

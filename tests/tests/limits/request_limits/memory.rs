@@ -6,16 +6,16 @@ use std::io::{ErrorKind, Write};
 use std::time::Duration;
 
 use kafka_protocol::records::Compression;
-use trialog_core::ids::Uuid;
+use trialog_base::work::codec::compress;
 use trialog_core::node::api_table::apis;
-use trialog_core::wire::batch::{self, BatchHeader, BatchOptions, RecordToWrite};
-use trialog_core::wire::{self, ApiKey, ErrorCode, Str};
-use trialog_core::work::codec::compress;
 use trialog_tests::broker::{Broker, full_or_smoke};
 use trialog_tests::client::{self, Client, PLAIN};
 use trialog_tests::transactional::call;
 use trialog_tests::wait::until;
 use trialog_tests::{codec, share, streams};
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::batch::{self, BatchHeader, BatchOptions, RecordToWrite};
+use trialog_wire::wire::{self, ApiKey, ErrorCode, Str};
 
 use super::{Case, MIB, cases, exchange, node};
 

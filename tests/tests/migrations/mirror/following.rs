@@ -1,8 +1,8 @@
 //! What a running mirror follows.
 
 use serde_json::{Value, json};
-use trialog_core::sasl::Mechanism;
-use trialog_core::sasl::scram::Hash;
+use trialog_sasl::Mechanism;
+use trialog_sasl::scram::Hash;
 use trialog_tests::broker::{free_address, full_or_smoke};
 use trialog_tests::client::{PLAIN, batch_at, now_ms};
 use trialog_tests::cluster::Cluster;

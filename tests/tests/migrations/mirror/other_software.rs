@@ -4,10 +4,10 @@ use std::process::Command;
 
 use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use trialog_core::wire::ErrorCode;
 use trialog_tests::broker::{Broker, Kind, Setup, previous_release};
 use trialog_tests::cli::Process;
 use trialog_tests::wait::Wait;
+use trialog_wire::wire::ErrorCode;
 
 use super::pair::Pair;
 use super::site::{await_markers, begin_transaction, committed, consume, offsets, produce};

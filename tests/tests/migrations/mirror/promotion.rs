@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
-use trialog_core::wire::ErrorCode;
 use trialog_tests::cli::{Outcome, Process};
 use trialog_tests::wait::{Wait, until};
+use trialog_wire::wire::ErrorCode;
 
 use super::pair::Pair;
 use super::site::{await_markers, begin_transaction, committed, consume, offsets, produce};

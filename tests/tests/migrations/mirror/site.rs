@@ -3,11 +3,11 @@
 use std::ops::Range;
 
 use serde_json::{Value, json};
-use trialog_core::wire::ErrorCode;
 use trialog_tests::broker::{Broker, Kind, Setup};
 use trialog_tests::cli::Cli;
 use trialog_tests::transactional::Transactional;
 use trialog_tests::wait::Wait;
+use trialog_wire::wire::ErrorCode;
 
 pub const PROPERTIES: [(&str, &str); 5] = [
     ("auto.create.topics.enable", "false"),

@@ -1,8 +1,8 @@
 //! The ACL APIs on a node without an authorizer.
 
-use trialog_core::wire::create_acls_request::AclCreation;
-use trialog_core::wire::delete_acls_request::DeleteAclsFilter;
-use trialog_core::wire::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, ErrorCode};
+use trialog_wire::wire::create_acls_request::AclCreation;
+use trialog_wire::wire::delete_acls_request::DeleteAclsFilter;
+use trialog_wire::wire::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, ErrorCode};
 
 use super::Caller;
 

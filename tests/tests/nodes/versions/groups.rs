@@ -5,8 +5,8 @@ use std::io::Write;
 use trialog_tests::wait::until_some;
 
 use bytes::Bytes;
-use trialog_core::ids::Uuid;
-use trialog_core::wire::{
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::{
     AlterConfigsRequest, ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest,
     DeleteGroupsRequest, DescribeGroupsRequest, ErrorCode, FindCoordinatorRequest,
     HeartbeatRequest, IncrementalAlterConfigsRequest, JoinGroupRequest, JoinGroupResponse,
@@ -57,7 +57,7 @@ pub fn classic(caller: &mut Caller) {
         .collect();
     let id = |version: i16| {
         let id = members[(version - first) as usize].clone();
-        trialog_core::wire::Str::from_utf8(id).expect("text")
+        trialog_wire::wire::Str::from_utf8(id).expect("text")
     };
     caller.each_of_ours(
         |version| SyncGroupRequest {

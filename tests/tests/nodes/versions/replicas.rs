@@ -1,10 +1,10 @@
 //! The admin APIs for a partition's replicas, on a single node: there is nothing to move, and each response says so.
 
-use trialog_core::ids::Uuid;
-use trialog_core::wire::alter_replica_log_dirs_request::{
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic,
 };
-use trialog_core::wire::{
+use trialog_wire::wire::{
     AddRaftVoterRequest, AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest,
     DescribeLogDirsRequest, DescribeTopicPartitionsRequest, ElectLeadersRequest, ErrorCode,
     ListConfigResourcesRequest, ListPartitionReassignmentsRequest, RemoveRaftVoterRequest,
@@ -65,7 +65,7 @@ pub fn moved(caller: &mut Caller) {
             )
         },
     );
-    let log_dir = std::cell::RefCell::new(trialog_core::wire::Str::EMPTY);
+    let log_dir = std::cell::RefCell::new(trialog_wire::wire::Str::EMPTY);
     caller.each_of_ours(
         |version| DescribeLogDirsRequest {
             topics: (version > 1).then(|| {

@@ -1,7 +1,7 @@
 //! The APIs of share groups and of the share coordinator.
 
-use trialog_core::wire::{ErrorCode, ShareFetchRequest, ShareGroupDescribeRequest};
 use trialog_tests::share::{self, RELEASE};
+use trialog_wire::wire::{ErrorCode, ShareFetchRequest, ShareGroupDescribeRequest};
 
 use super::Caller;
 

@@ -1,9 +1,9 @@
 //! The streams group APIs.
 
-use trialog_core::wire::{
+use trialog_tests::streams::{describe, join, stateless};
+use trialog_wire::wire::{
     ErrorCode, StreamsGroupDescribeRequest, StreamsGroupTopologyDescriptionUpdateRequest,
 };
-use trialog_tests::streams::{describe, join, stateless};
 
 use super::Caller;
 

@@ -1,10 +1,10 @@
 //! Transactions in every version, and what tools request about them.
 
-use trialog_core::wire::{
+use trialog_tests::transactional::Transactional;
+use trialog_wire::wire::{
     ApiKey, DescribeProducersRequest, ErrorCode, ListTransactionsRequest, WriteTxnMarkersRequest,
     describe_producers_request, write_txn_markers_request,
 };
-use trialog_tests::transactional::Transactional;
 
 use super::{Caller, made};
 

@@ -12,11 +12,11 @@ use kafka_protocol::messages::{
     TopicName,
 };
 use kafka_protocol::records::Compression;
-use trialog_core::wire::ErrorCode;
 use trialog_tests::cli::Cli;
 use trialog_tests::client::{Client, PLAIN, batch, text};
 use trialog_tests::cluster::{Cluster, NODES};
 use trialog_tests::wait::until;
+use trialog_wire::wire::ErrorCode;
 
 use super::{EXTENT, RECORDS, Site, VICTIM, apply, cell, properties, snapshot, value};
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use kafka_protocol::records::Compression;
-use trialog_core::log::format::incarnations;
+use trialog_log::format::incarnations;
 use trialog_sim::damage::{Cell, Extent, Snapshot};
 use trialog_tests::broker::run;
 use trialog_tests::cli::Cli;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_core::wire::Parts;
 use trialog_net::objects::bucket::{Access, Bucket, BucketError, ErrorKind};
 use trialog_tests::broker::free_address;
+use trialog_wire::wire::Parts;
 
 use super::azurite::{Azurite, KEY, SAS, assert_no_secret};
 use crate::tiered::s3::mock::{Mock, Response, list};

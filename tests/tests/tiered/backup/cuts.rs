@@ -3,10 +3,10 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use serde_json::{Value, json};
-use trialog_core::wire::ErrorCode;
 use trialog_tests::broker::Broker;
 use trialog_tests::transactional::Transactional;
 use trialog_tests::wait::until_some;
+use trialog_wire::wire::ErrorCode;
 
 use super::harness::proxy::{Proxy, Quirks};
 use super::harness::reader::{self, COMMITTED};

@@ -1,9 +1,9 @@
 //! The offsets of consumer groups and share groups.
 
 use serde_json::json;
-use trialog_core::wire::ErrorCode;
 use trialog_tests::transactional::Transactional;
 use trialog_tests::wait::until;
+use trialog_wire::wire::ErrorCode;
 
 use super::harness::{Backup, Service, Topics, start_node};
 

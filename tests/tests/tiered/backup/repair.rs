@@ -3,8 +3,8 @@
 use std::fs;
 
 use serde_json::json;
-use trialog_core::wire::ErrorCode;
 use trialog_tests::transactional::Transactional;
+use trialog_wire::wire::ErrorCode;
 
 use super::harness::{Backup, Topics, result, start_node};
 use crate::tiered::s3::mock::{Mock, Response};

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::Serialize;
+use trialog_base::config::broker_key;
 use trialog_client::properties::Override;
-use trialog_core::config::broker_key;
 use trialog_sim::NODES_MAX;
 use trialog_sim::plan::{Incident, Load};
 

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::Serialize;
-use trialog_core::config::replication::FACTOR;
-use trialog_core::coordinator::partition_for;
-use trialog_core::metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
+use trialog_base::config::replication::FACTOR;
+use trialog_coordinator::partition_for;
+use trialog_metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 
 use super::inventory::{Inventory, Partition, Properties, Software};
 use super::remedy::{self, Remedy};

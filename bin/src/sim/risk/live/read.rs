@@ -6,20 +6,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 
+use trialog_base::config::log::Source;
+use trialog_base::config::topic_key;
 use trialog_client::{Client, Error, Result, address, membership, reassignments, view};
-use trialog_core::config::log::Source;
-use trialog_core::config::topic_key;
-use trialog_core::metadata::{Resource, TRANSACTIONS_TOPIC};
-use trialog_core::wire::describe_cluster_response::DescribeClusterBroker;
-use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
-use trialog_core::wire::describe_configs_response::DescribeConfigsResult;
-use trialog_core::wire::describe_topic_partitions_request::{Cursor, TopicRequest};
-use trialog_core::wire::metadata_response::MetadataResponseTopic;
-use trialog_core::wire::{
+use trialog_metadata::{Resource, TRANSACTIONS_TOPIC};
+use trialog_transfer::Selection;
+use trialog_wire::wire::describe_cluster_response::DescribeClusterBroker;
+use trialog_wire::wire::describe_configs_request::DescribeConfigsResource;
+use trialog_wire::wire::describe_configs_response::DescribeConfigsResult;
+use trialog_wire::wire::describe_topic_partitions_request::{Cursor, TopicRequest};
+use trialog_wire::wire::metadata_response::MetadataResponseTopic;
+use trialog_wire::wire::{
     ApiKey, DescribeConfigsRequest, DescribeTopicPartitionsRequest, ErrorCode, ListGroupsRequest,
     ListTransactionsRequest, Str,
 };
-use trialog_transfer::Selection;
 
 use super::inventory::{Broker, Inventory, Partition, Properties, Software, Topic, Voter};
 use crate::output::{counted, some_of};

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use trialog_core::config::replication::{FACTOR, MIN_ISR};
+use trialog_base::config::replication::{FACTOR, MIN_ISR};
 
 use super::impact::{self, Impact, Quorum, Target};
 use super::inventory::{Inventory, Topic};

@@ -1,6 +1,6 @@
 //! A directory in all the states that a power loss can leave now.
 
-use trialog_core::io::{DiskOp, Name};
+use trialog_base::io::{DiskOp, Name};
 
 use crate::damage::Kind;
 use crate::disk::formats::{self, Batch, TRUNCATION, Truncation, is_log, split_name};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use trialog_core::io::{DiskOp, Parts};
+use trialog_base::io::{DiskOp, Parts};
 
 use super::folder::Folder;
 use super::{Checked, checkpoints, log_directories};

@@ -1,6 +1,6 @@
 //! The clean shutdown marker of a log directory, and the renames and removals of its folders.
 
-use trialog_core::io::Name;
+use trialog_base::io::Name;
 
 use super::folder::Folder;
 use super::{Checked, checkpoints, journal_files};

@@ -51,8 +51,8 @@ mod side_files;
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::FileId;
-use trialog_core::io::{DiskOp, Name, Parts};
+use trialog_base::io::{DiskOp, Name, Parts};
+use trialog_wire::ids::FileId;
 
 use super::{Breach, Disk, InodeId, formats};
 use crate::damage::Kind;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::LeaderEpoch;
+use trialog_wire::ids::LeaderEpoch;
 
 use super::{Log, Logs, Origin, Stored};
 use crate::history::{Attempt, Sends};

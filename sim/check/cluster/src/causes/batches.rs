@@ -1,11 +1,11 @@
 //! The causes that follow from the batch of a Produce and its topic's properties.
 
 use bytes::Bytes;
-use trialog_core::config::limits::Limit;
-use trialog_core::config::{CompressionType, LogConfig, TimestampType};
-use trialog_core::wire::ProduceRequest;
-use trialog_core::wire::batch::{BatchHeader, Compression, HEADER_LEN};
+use trialog_base::config::limits::Limit;
+use trialog_base::config::{CompressionType, LogConfig, TimestampType};
 use trialog_sim_base::records;
+use trialog_wire::wire::ProduceRequest;
+use trialog_wire::wire::batch::{BatchHeader, Compression, HEADER_LEN};
 
 use super::case::Case;
 use super::imports::is_import;

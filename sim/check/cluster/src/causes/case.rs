@@ -2,18 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use trialog_core::config::LogConfig;
-use trialog_core::ids::Uuid;
-use trialog_core::metadata::{Image, Partition, Resource};
+use trialog_base::config::LogConfig;
 use trialog_core::node::Node;
-use trialog_core::wire::{ApiKey, Request};
+use trialog_metadata::{Image, Partition, Resource};
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
-use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::{MachineId, is_probe};
 use trialog_sim_base::text::plain;
+use trialog_sim_machine::Machine;
 use trialog_sim_model::Model;
 use trialog_sim_model::ledger::Debtor;
 use trialog_sim_model::traffic::Call;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::{ApiKey, Request};
 
 use super::connection::{Connection, Pending};
 use super::history::{Condition, ReplicaCondition};

@@ -1,12 +1,12 @@
 //! The cause that each reason to close a connection needs.
 
-use trialog_core::ids::ConnId;
-use trialog_core::io::CloseWhy;
+use trialog_base::io::CloseWhy;
 use trialog_core::node::api_table;
-use trialog_core::wire::{ApiKey, ProduceRequest};
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::net::{ConnRole, conn_role, is_probe};
 use trialog_sim_model::coverage::is_decodable;
+use trialog_wire::ids::ConnId;
+use trialog_wire::wire::{ApiKey, ProduceRequest};
 
 use super::case::{Case, Context};
 use super::connection::Connection;

@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use trialog_core::ids::ListenerId;
-use trialog_core::sasl::Outcome;
-use trialog_core::wire::{ApiKey, SaslAuthenticateRequest, response_correlation_id};
-use trialog_sim_base::machine::{CONTROLLER_LISTENER, Machine};
+use trialog_sasl::Outcome;
+use trialog_sim_machine::{CONTROLLER_LISTENER, Machine};
 use trialog_sim_model::traffic::{Call, Reply};
+use trialog_wire::ids::ListenerId;
+use trialog_wire::wire::{ApiKey, SaslAuthenticateRequest, response_correlation_id};
 
 use super::fetches::Fetch;
 

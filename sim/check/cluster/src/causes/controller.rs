@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::{ConnId, NodeId, Uuid};
-use trialog_core::metadata::{Image, Partition};
-use trialog_core::wire::alter_partition_request::PartitionData;
-use trialog_core::wire::{
+use trialog_metadata::{Image, Partition};
+use trialog_sim_base::clock::MILLISECOND;
+use trialog_sim_model::traffic::{Call, Reply};
+use trialog_wire::ids::{ConnId, NodeId, Uuid};
+use trialog_wire::wire::alter_partition_request::PartitionData;
+use trialog_wire::wire::{
     AllocateProducerIdsRequest, AlterPartitionRequest, ApiKey, AssignReplicasToDirsRequest,
     BrokerHeartbeatRequest, BrokerRegistrationRequest, ErrorCode, RegisterBrokerRecord,
 };
-use trialog_sim_base::clock::MILLISECOND;
-use trialog_sim_model::traffic::{Call, Reply};
 
 use super::case::{Case, Context};
 use super::history::Condition;

@@ -1,10 +1,10 @@
 //! Maps a request to the partitions of its coordinators, whose state explains their unavailability.
 
-use trialog_core::coordinator::partition_for;
-use trialog_core::ids::Uuid;
-use trialog_core::metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
-use trialog_core::wire::{self, ApiKey, Str};
+use trialog_coordinator::partition_for;
+use trialog_metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use trialog_sim_model::traffic::Call;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::{self, ApiKey, Str};
 
 use super::case::{Case, is_disk_full};
 use super::history::ReplicaCondition;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::{LeaderEpoch, NodeId};
 use trialog_core::node::Node;
-use trialog_core::wire::FetchRequest;
 use trialog_sim_base::text::plain;
 use trialog_sim_model::traffic::{Call, Reply};
+use trialog_wire::ids::{LeaderEpoch, NodeId};
+use trialog_wire::wire::FetchRequest;
 
 use super::case::Case;
 use super::history::ReplicaCondition;

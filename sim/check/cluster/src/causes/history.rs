@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::config::Config;
-use trialog_core::coordinator::{Coordinator, Machine};
-use trialog_core::ids::{Offset, Uuid};
-use trialog_core::io::{DiskError, Input, Wake};
-use trialog_core::metadata::{Image, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
+use trialog_base::config::Config;
+use trialog_base::io::{DiskError, Input, Wake};
+use trialog_coordinator::{Coordinator, Machine};
 use trialog_core::node::Node;
-use trialog_core::wire::FetchSnapshotRequest;
+use trialog_metadata::{Image, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use trialog_sim_model::traffic::Call;
+use trialog_wire::ids::{Offset, Uuid};
+use trialog_wire::wire::FetchSnapshotRequest;
 
 use super::case::Context;
 

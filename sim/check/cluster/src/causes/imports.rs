@@ -1,9 +1,9 @@
 //! The causes that follow from an import's batches, and from whether their topic is being imported.
 
 use bytes::Bytes;
-use trialog_core::metadata::import::{ACKS, PRODUCER_ID_MIN};
-use trialog_core::wire::ProduceRequest;
-use trialog_core::wire::batch::{self, BatchHeader};
+use trialog_metadata::import::{ACKS, PRODUCER_ID_MIN};
+use trialog_wire::wire::ProduceRequest;
+use trialog_wire::wire::batch::{self, BatchHeader};
 
 use super::batches;
 use super::case::Case;

@@ -51,18 +51,18 @@ mod targets;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::coordinator::TraceEvent;
-use trialog_core::group::Groups;
-use trialog_core::ids::ConnId;
-use trialog_core::io::{Effect, Input};
+use trialog_base::io::{Effect, Input};
+use trialog_coordinator::TraceEvent;
 use trialog_core::node::Node;
-use trialog_core::wire::{ApiKey, EnvelopeRequest, Parts};
-use trialog_sim_base::machine::{Machine, node_id};
+use trialog_group::Groups;
 use trialog_sim_base::net::{ConnRole, MachineId, conn_role, is_probe};
 use trialog_sim_base::{Invariant, Subject};
+use trialog_sim_machine::{Machine, node_id};
 use trialog_sim_model::Model;
 use trialog_sim_model::observation::{Check, Step};
 use trialog_sim_model::traffic::{Call, LENGTH, Reply};
+use trialog_wire::ids::ConnId;
+use trialog_wire::wire::{ApiKey, EnvelopeRequest, Parts};
 
 use case::{Case, Context};
 use connection::{Connection, Pending};

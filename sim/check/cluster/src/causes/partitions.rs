@@ -1,11 +1,11 @@
 //! The causes that follow from a partition's metadata, its local replica, and the faults of the disk.
 
-use trialog_core::ids::{NodeId, Uuid};
-use trialog_core::wire::list_offsets_request::ListOffsetsPartition;
-use trialog_core::wire::{
+use trialog_sim_model::Log;
+use trialog_wire::ids::{NodeId, Uuid};
+use trialog_wire::wire::list_offsets_request::ListOffsetsPartition;
+use trialog_wire::wire::{
     ApiKey, DeleteRecordsRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest, ProduceRequest,
 };
-use trialog_sim_model::Log;
 
 use super::case::Case;
 use super::history::ReplicaCondition;

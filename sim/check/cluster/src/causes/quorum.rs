@@ -1,10 +1,10 @@
 //! The causes for which a node rejects a request of the metadata quorum (KIP-595, KIP-630, KIP-853).
 
-use trialog_core::ids::Uuid;
-use trialog_core::wire::{self, ApiKey, FetchRequest, FetchSnapshotRequest, Str};
-use trialog_sim_base::machine::CLUSTER_ID;
+use trialog_sim_machine::CLUSTER_ID;
 use trialog_sim_model::image::METADATA_LOG;
 use trialog_sim_model::traffic::Call;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::{self, ApiKey, FetchRequest, FetchSnapshotRequest, Str};
 
 use super::case::{Case, is_disk_full, is_stopping};
 use super::history::Condition;

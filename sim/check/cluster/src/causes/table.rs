@@ -1,7 +1,7 @@
 //! The causes of each API's error codes. A rejection is explained if one of its rows holds.
 
-use trialog_core::wire::ApiKey::{self, *};
-use trialog_core::wire::ErrorCode;
+use trialog_wire::wire::ApiKey::{self, *};
+use trialog_wire::wire::ErrorCode;
 
 use super::case::{self, Case};
 use super::{batches, controller, coordinators, fetches, imports, partitions, quorum};

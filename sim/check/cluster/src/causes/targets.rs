@@ -1,12 +1,12 @@
 //! Finds the error codes in a response, and the partition that each concerns.
 
-use trialog_core::ids::{LogId, PartitionIndex, Uuid};
-use trialog_core::log::LogView;
-use trialog_core::metadata::{Image, Partition, Topic};
 use trialog_core::node::Node;
-use trialog_core::wire::{self, ErrorCode, Str};
+use trialog_log::LogView;
+use trialog_metadata::{Image, Partition, Topic};
 use trialog_sim_model::coverage::error_codes;
 use trialog_sim_model::traffic::Reply;
+use trialog_wire::ids::{LogId, PartitionIndex, Uuid};
+use trialog_wire::wire::{self, ErrorCode, Str};
 
 use super::case::Case;
 use super::coordinators;

@@ -2,18 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::config::broker_key;
-use trialog_core::ids::{ConnId, NodeId};
-use trialog_core::metadata::{Partition, Resource};
-use trialog_core::wire::{
-    AlterConfigsRequest, AlterPartitionReassignmentsRequest, ApiKey, CreatePartitionsRequest,
-    CreateTopicsRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest, RegisterBrokerRecord,
-    Request, Str, StreamsGroupHeartbeatRequest,
-};
+use trialog_base::config::broker_key;
+use trialog_metadata::{Partition, Resource};
 use trialog_sim_base::text::plain;
 use trialog_sim_model::describe;
 use trialog_sim_model::moves::is_fully_cordoned;
 use trialog_sim_model::traffic::Call;
+use trialog_wire::ids::{ConnId, NodeId};
+use trialog_wire::wire::{
+    AlterConfigsRequest, AlterPartitionReassignmentsRequest, ApiKey, CreatePartitionsRequest,
+    CreateTopicsRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest, RegisterBrokerRecord,
+    Request, Str, StreamsGroupHeartbeatRequest,
+};
 
 use super::metadata::{Metadata, is_same_set, is_subset, minus};
 use super::{Checked, Context, PartitionId, defaults, ensure};

@@ -5,21 +5,21 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::config::{broker_key, topic_key};
-use trialog_core::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex};
-use trialog_core::io::Input;
-use trialog_core::metadata::Partition;
-use trialog_core::quorum::records::Content;
-use trialog_core::wire::{
-    BrokerHeartbeatRequest, BrokerRegistrationRequest, ErrorCode, MetadataRecord,
-    PartitionChangeRecord,
-};
+use trialog_base::config::{broker_key, topic_key};
+use trialog_base::io::Input;
+use trialog_metadata::Partition;
+use trialog_quorum::records::Content;
 use trialog_sim_base::clock::SECOND;
-use trialog_sim_base::machine::machine_of;
 use trialog_sim_base::text::plain;
+use trialog_sim_machine::machine_of;
 use trialog_sim_model::describe;
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::traffic::{Call, Reply};
+use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex};
+use trialog_wire::wire::{
+    BrokerHeartbeatRequest, BrokerRegistrationRequest, ErrorCode, MetadataRecord,
+    PartitionChangeRecord,
+};
 
 use super::assignments::{AdminRequests, PREFERRED, UNCLEAN, check_reassignment};
 use super::healing::HealingModel;

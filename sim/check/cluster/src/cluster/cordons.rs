@@ -1,12 +1,12 @@
 //! Cordoned log directories (KIP-1066): brokers report them, the controller records them, and no new replica is placed in one.
 
-use trialog_core::config::broker_key;
-use trialog_core::ids::{NodeId, Uuid};
-use trialog_core::metadata::{Partition, Resource};
-use trialog_core::wire::BrokerHeartbeatRequest;
-use trialog_sim_base::machine::root_at;
+use trialog_base::config::broker_key;
+use trialog_metadata::{Partition, Resource};
 use trialog_sim_base::text::plain;
+use trialog_sim_machine::root_at;
 use trialog_sim_model::moves::is_fully_cordoned;
+use trialog_wire::ids::{NodeId, Uuid};
+use trialog_wire::wire::BrokerHeartbeatRequest;
 
 use super::metadata::Metadata;
 use super::{Checked, Context, ensure};

@@ -1,14 +1,12 @@
 //! The defaults of replication: what a controller may decide where no property does.
 
-use trialog_core::config::replication::{LOWERED_MIN_ISR, growth_property};
-use trialog_core::config::{BrokerKey, broker_key, tiering};
-use trialog_core::ids::Uuid;
-use trialog_core::metadata::{
-    OFFSETS_TOPIC, Partition, Resource, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC,
-};
-use trialog_core::wire::ConfigRecord;
+use trialog_base::config::replication::{LOWERED_MIN_ISR, growth_property};
+use trialog_base::config::{BrokerKey, broker_key, tiering};
+use trialog_metadata::{OFFSETS_TOPIC, Partition, Resource, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use trialog_sim_base::text::plain;
 use trialog_sim_model::moves::is_fully_cordoned;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::ConfigRecord;
 
 use super::assignments::{is_reassigning, target_replicas};
 use super::metadata::{Metadata, is_subset, minus};

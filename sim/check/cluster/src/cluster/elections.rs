@@ -2,23 +2,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::config::{BrokerKey, broker_key};
-use trialog_core::ids::{ConnId, NodeId, Offset, Uuid};
-use trialog_core::io::{Component, ConnectError, Effect, Input, Token};
-use trialog_core::quorum::state_file;
-use trialog_core::wire::fetch_request::FetchPartition;
-use trialog_core::wire::fetch_response::PartitionData;
-use trialog_core::wire::{
-    ApiKey, BeginQuorumEpochRequest, ErrorCode, FetchRequest, FetchSnapshotRequest, VoteRequest,
-    vote_request,
-};
+use trialog_base::config::{BrokerKey, broker_key};
+use trialog_base::io::{Component, ConnectError, Effect, Input, Token};
+use trialog_quorum::state_file;
 use trialog_sim_base::disk::Disk;
-use trialog_sim_base::machine::machine_of;
-use trialog_sim_base::voter_set::{Replica, VoterSet};
+use trialog_sim_machine::machine_of;
+use trialog_sim_machine::voter_set::{Replica, VoterSet};
 use trialog_sim_model::coverage::error_codes;
 use trialog_sim_model::image::METADATA_LOG;
 use trialog_sim_model::traffic::{Call, Reply};
 use trialog_sim_model::voters::{State, VoterHistory};
+use trialog_wire::ids::{ConnId, NodeId, Offset, Uuid};
+use trialog_wire::wire::fetch_request::FetchPartition;
+use trialog_wire::wire::fetch_response::PartitionData;
+use trialog_wire::wire::{
+    ApiKey, BeginQuorumEpochRequest, ErrorCode, FetchRequest, FetchSnapshotRequest, VoteRequest,
+    vote_request,
+};
 
 use super::{Checked, Context, ensure};
 

@@ -1,10 +1,10 @@
 //! The broker's side of its session: heartbeats are on time and truthful (KIP-631).
 
-use trialog_core::config::broker_key;
-use trialog_core::ids::{ConnId, NodeId};
-use trialog_core::wire::{BrokerHeartbeatRequest, ErrorCode};
+use trialog_base::config::broker_key;
 use trialog_sim_base::text::plain;
 use trialog_sim_model::traffic::{Call, Reply, Traffic};
+use trialog_wire::ids::{ConnId, NodeId};
+use trialog_wire::wire::{BrokerHeartbeatRequest, ErrorCode};
 
 use super::{Checked, Context, ensure, ensure_in_time};
 

@@ -5,13 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::config::{BrokerKey, broker_key};
-use trialog_core::ids::{ConnId, LeaderEpoch, NodeId, Offset, PartitionIndex, Uuid};
-use trialog_core::metadata::import;
-use trialog_core::partition::Partition;
-use trialog_core::wire::{ErrorCode, FetchRequest, Parts, ProduceRequest, Str, batch};
+use trialog_base::config::{BrokerKey, broker_key};
+use trialog_metadata::import;
+use trialog_partition::Partition;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_model::traffic::{Call, Reply};
+use trialog_wire::ids::{ConnId, LeaderEpoch, NodeId, Offset, PartitionIndex, Uuid};
+use trialog_wire::wire::{ErrorCode, FetchRequest, Parts, ProduceRequest, Str, batch};
 
 use super::joining::NewPosition;
 use super::metadata::{min_isr, minus};

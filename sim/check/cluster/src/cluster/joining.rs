@@ -3,8 +3,8 @@
 //! Otherwise a follower that is slower than the ISR never joins it under steady writes. Few runs
 //! have both, but the leader's decision shows in the step that records a fetch from its log end.
 
-use trialog_core::ids::{NodeId, Offset, PartitionIndex, Uuid};
-use trialog_core::partition::Partition;
+use trialog_partition::Partition;
+use trialog_wire::ids::{NodeId, Offset, PartitionIndex, Uuid};
 
 use super::{Checked, Context, PartitionId, ensure};
 

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::config::topic_key;
-use trialog_core::ids::{LeaderEpoch, NodeId, Uuid};
-use trialog_core::metadata::{Image, Partition, Resource, features};
-use trialog_core::wire::{
+use trialog_base::config::topic_key;
+use trialog_metadata::{Image, Partition, Resource, features};
+use trialog_sim_model::describe;
+use trialog_wire::ids::{LeaderEpoch, NodeId, Uuid};
+use trialog_wire::wire::{
     BrokerRegistrationChangeRecord, MetadataRecord, PartitionChangeRecord, PartitionRecord,
     RegisterBrokerRecord, Str,
 };
-use trialog_sim_model::describe;
 
 use super::{Alarm, Checked, Context, PartitionId, ensure};
 

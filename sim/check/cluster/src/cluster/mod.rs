@@ -22,23 +22,23 @@ mod throttles;
 
 use std::collections::BTreeMap;
 
-use trialog_core::config::BrokerKey;
-use trialog_core::coordinator::TraceEvent;
-use trialog_core::group::Groups;
-use trialog_core::ids::Uuid;
-use trialog_core::io::{DiskError, Effect, Input};
+use trialog_base::config::BrokerKey;
+use trialog_base::io::{DiskError, Effect, Input};
+use trialog_coordinator::TraceEvent;
 use trialog_core::node::Node;
-use trialog_core::wire::{RegisterBrokerRecord, Str};
+use trialog_group::Groups;
 use trialog_sim_base::clock::MILLISECOND;
-use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::{MachineId, is_probe};
 use trialog_sim_base::{Invariant, Subject};
+use trialog_sim_machine::Machine;
 use trialog_sim_model::Model;
 use trialog_sim_model::coverage::Coverage;
 use trialog_sim_model::ledger::{Debtor, Ledger, Obligation};
 use trialog_sim_model::observation::{Check, Step};
 use trialog_sim_model::traffic::{Packet, Reply, Traffic};
 use trialog_sim_model::voters::VoterHistory;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::{RegisterBrokerRecord, Str};
 
 /// A topic id and a partition index.
 type PartitionId = (Uuid, i32);

@@ -1,9 +1,9 @@
 //! Rules for the leader, ISR and ELR of one partition in the controller's records (KIP-497, KIP-841, KIP-966).
 
-use trialog_core::ids::NodeId;
-use trialog_core::metadata::Partition;
+use trialog_metadata::Partition;
 use trialog_sim_base::text::plain;
 use trialog_sim_model::describe;
+use trialog_wire::ids::NodeId;
 
 use super::assignments::is_reassigning;
 use super::metadata::{Metadata, is_same_set, is_subset, minus};

@@ -6,11 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::config::{broker_key, topic_key};
-use trialog_core::ids::ConnId;
-use trialog_core::io::{Component, ConnectError, Effect, Input, Token};
-use trialog_core::wire::BrokerHeartbeatRequest;
+use trialog_base::config::{broker_key, topic_key};
+use trialog_base::io::{Component, ConnectError, Effect, Input, Token};
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_wire::ids::ConnId;
+use trialog_wire::wire::BrokerHeartbeatRequest;
 
 use super::metadata::{Metadata, topic_config};
 use super::{Checked, Context, ensure, ensure_in_time};

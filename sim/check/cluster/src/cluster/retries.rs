@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::ConnId;
-use trialog_core::wire::{ApiKey, BrokerHeartbeatRequest, ErrorCode};
-use trialog_sim_base::machine::machine_of;
+use trialog_sim_machine::machine_of;
 use trialog_sim_model::traffic::Reply;
+use trialog_wire::ids::ConnId;
+use trialog_wire::wire::{ApiKey, BrokerHeartbeatRequest, ErrorCode};
 
 use super::{Checked, Context, PartitionId, ensure_in_time};
 

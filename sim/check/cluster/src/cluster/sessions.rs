@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::config::broker_key;
-use trialog_core::ids::Uuid;
-use trialog_core::time::Instant;
-use trialog_core::wire::{
+use trialog_base::config::broker_key;
+use trialog_base::time::Instant;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::{
     BrokerHeartbeatRequest, BrokerRegistrationChangeRecord, BrokerRegistrationRequest,
     RegisterBrokerRecord,
 };

@@ -1,8 +1,8 @@
 //! The rules for single records, each with a change that passes and one that does not.
 
-use trialog_core::ids::{NodeId, Uuid};
-use trialog_core::metadata::Partition;
-use trialog_core::wire::{BrokerRegistrationChangeRecord, PartitionRecord, RegisterBrokerRecord};
+use trialog_metadata::Partition;
+use trialog_wire::ids::{NodeId, Uuid};
+use trialog_wire::wire::{BrokerRegistrationChangeRecord, PartitionRecord, RegisterBrokerRecord};
 
 use super::assignments::check_reassignment;
 use super::metadata::{Metadata, created};

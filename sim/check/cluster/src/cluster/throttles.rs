@@ -6,15 +6,15 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::config::{BrokerKey, broker_key};
-use trialog_core::ids::{LeaderEpoch, LogId, NodeId, Offset, PartitionIndex};
-use trialog_core::partition::Partition;
-use trialog_core::wire::fetch_response::PartitionData;
-use trialog_core::wire::{ErrorCode, FetchRequest, FetchResponse, batch};
+use trialog_base::config::{BrokerKey, broker_key};
+use trialog_partition::Partition;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
-use trialog_sim_base::machine::machine_of;
+use trialog_sim_machine::machine_of;
 use trialog_sim_model::moves::{FOLLOWER, LEADER, ThrottleConfig};
 use trialog_sim_model::traffic::Reply;
+use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset, PartitionIndex};
+use trialog_wire::wire::fetch_response::PartitionData;
+use trialog_wire::wire::{ErrorCode, FetchRequest, FetchResponse, batch};
 
 use super::{Checked, Context, PartitionId, ensure};
 

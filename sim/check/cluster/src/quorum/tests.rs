@@ -1,14 +1,14 @@
 //! Tests of the quorum checker, with constructed messages and logs of three nodes.
 
-use trialog_core::io::Name;
-use trialog_core::quorum::records::{encode_control, encode_records};
-use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
-use trialog_core::wire::fetch_response::{FetchableTopicResponse, LeaderIdAndEpoch, PartitionData};
-use trialog_core::wire::{
+use trialog_base::io::Name;
+use trialog_quorum::records::{encode_control, encode_records};
+use trialog_sim_model::traffic::LENGTH;
+use trialog_wire::wire::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
+use trialog_wire::wire::fetch_response::{FetchableTopicResponse, LeaderIdAndEpoch, PartitionData};
+use trialog_wire::wire::{
     FetchResponse, LeaderChangeMessage, MetadataRecord, NoOpRecord, begin_quorum_epoch_request,
     request_frame, response_frame,
 };
-use trialog_sim_model::traffic::LENGTH;
 
 use super::*;
 

@@ -6,18 +6,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::balance::Reason;
-use trialog_core::config::topic_key;
-use trialog_core::ids::{LeaderEpoch, NodeId, Offset, Uuid};
-use trialog_core::metadata::{self, Image, Resource};
+use trialog_base::balance::Reason;
+use trialog_base::config::topic_key;
 use trialog_core::node::Node;
-use trialog_core::partition::Partition;
-use trialog_core::wire::fetch_request::{FetchPartition, ReplicaState};
+use trialog_metadata::{Image, Resource};
+use trialog_partition::Partition;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
-use trialog_sim_base::machine::{machine_of, node_id};
 use trialog_sim_base::text::plain;
+use trialog_sim_machine::{machine_of, node_id};
 use trialog_sim_model::observation::Step;
 use trialog_sim_model::{Log, NodeView};
+use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, Uuid};
+use trialog_wire::wire::fetch_request::{FetchPartition, ReplicaState};
 
 use crate::log_ends::LogEnd;
 use crate::verification_timeout;
@@ -89,8 +89,8 @@ impl Wait {
     /// broker may never see the state in between.
     pub fn elected(
         mut self,
-        previous: &metadata::Partition,
-        state: &metadata::Partition,
+        previous: &trialog_metadata::Partition,
+        state: &trialog_metadata::Partition,
         image: &Image,
     ) -> Wait {
         let leader = state.leader.0;
@@ -111,8 +111,8 @@ impl Wait {
     pub fn on_metadata(
         &mut self,
         elected: i32,
-        previous: &metadata::Partition,
-        state: &metadata::Partition,
+        previous: &trialog_metadata::Partition,
+        state: &trialog_metadata::Partition,
         image: &Image,
     ) {
         self.is_deposed |= state.leader != NodeId(elected);
@@ -324,7 +324,7 @@ impl Leader<'_> {
     }
 }
 
-fn is_lost(state: &metadata::Partition, id: i32) -> bool {
+fn is_lost(state: &trialog_metadata::Partition, id: i32) -> bool {
     state.directory(NodeId(id)) == Some(Uuid::LOST)
 }
 

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::ids::Uuid;
-use trialog_core::wire::Str;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::Str;
 
 use super::outcome::Partitions;
 

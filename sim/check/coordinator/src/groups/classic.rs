@@ -4,12 +4,12 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use trialog_core::config::broker_key;
-use trialog_core::coordinator::Waiter;
-use trialog_core::group::RequestContext;
-use trialog_core::time::Instant;
-use trialog_core::wire::leave_group_request::MemberIdentity;
-use trialog_core::wire::{
+use trialog_base::config::broker_key;
+use trialog_base::time::Instant;
+use trialog_coordinator::Waiter;
+use trialog_group::RequestContext;
+use trialog_wire::wire::leave_group_request::MemberIdentity;
+use trialog_wire::wire::{
     ErrorCode, HeartbeatRequest, JoinGroupRequest, OffsetCommitRequest, Str, SyncGroupRequest,
 };
 

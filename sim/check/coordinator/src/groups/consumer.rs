@@ -3,12 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::config::broker_key;
-use trialog_core::group::RequestContext;
-use trialog_core::ids::Uuid;
-use trialog_core::time::Instant;
-use trialog_core::wire::{ConsumerGroupHeartbeatRequest, ErrorCode, OffsetCommitRequest, Str};
+use trialog_base::config::broker_key;
+use trialog_base::time::Instant;
+use trialog_group::RequestContext;
 use trialog_sim_model::exemptions::Exemption;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::{ConsumerGroupHeartbeatRequest, ErrorCode, OffsetCommitRequest, Str};
 
 use super::assignment::{self, Subscriber};
 use super::context::{Context, require};

@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use trialog_core::config::{BrokerKey, Config};
-use trialog_core::coordinator::{LogStarts, Record, Waiter};
-use trialog_core::group::Response;
-use trialog_core::metadata::{Image, Resource};
-use trialog_core::time::{ExpiryTime, Instant, Now};
-use trialog_core::wire::{ErrorCode, GroupRecordKey, GroupRecordValue, Str};
+use trialog_base::config::{BrokerKey, Config};
+use trialog_base::time::{ExpiryTime, Instant, Now};
+use trialog_coordinator::{LogStarts, Record, Waiter};
+use trialog_group::Response;
+use trialog_metadata::{Image, Resource};
 use trialog_sim_model::exemptions::Exemption;
+use trialog_wire::wire::{ErrorCode, GroupRecordKey, GroupRecordValue, Str};
 
 use super::outcome::{Outcome, Partitions, described_partitions};
 

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use bytes::Bytes;
-use trialog_core::wire::{ErrorCode, Str};
 use trialog_sim_base::difference::first_difference;
 use trialog_sim_base::members::{assigned_partitions, short_id};
+use trialog_wire::wire::{ErrorCode, Str};
 
 use super::outcome::{MemberDescription, Outcome, Partitions};
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use trialog_core::metadata::Image;
-use trialog_core::wire::consumer_protocol_assignment::TopicPartition;
-use trialog_core::wire::{
+use trialog_metadata::Image;
+use trialog_wire::wire::consumer_protocol_assignment::TopicPartition;
+use trialog_wire::wire::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, JoinGroupRequest, Message, Reader,
     Str, Writer,
 };

@@ -1,10 +1,10 @@
 //! The model of one group id: routes each request to the rules of the group's current type.
 
-use trialog_core::group::{Request, RequestContext};
-use trialog_core::ids::{ProducerId, Uuid};
-use trialog_core::time::Instant;
-use trialog_core::wire::leave_group_request::MemberIdentity;
-use trialog_core::wire::{
+use trialog_base::time::Instant;
+use trialog_group::{Request, RequestContext};
+use trialog_wire::ids::{ProducerId, Uuid};
+use trialog_wire::wire::leave_group_request::MemberIdentity;
+use trialog_wire::wire::{
     ConsumerGroupHeartbeatRequest, ErrorCode, JoinGroupRequest, LeaveGroupRequest, Str,
 };
 

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::{LeaderEpoch, Offset, ProducerId};
-use trialog_core::wire::Str;
+use trialog_wire::ids::{LeaderEpoch, Offset, ProducerId};
+use trialog_wire::wire::Str;
 
 use super::group::Group;
 

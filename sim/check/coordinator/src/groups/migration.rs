@@ -1,8 +1,8 @@
 //! The model of online migration: upgrades, downgrades, and classic members of a consumer group.
 
-use trialog_core::config::broker_key;
-use trialog_core::group::RequestContext;
-use trialog_core::wire::{ErrorCode, HeartbeatRequest, JoinGroupRequest, Str, SyncGroupRequest};
+use trialog_base::config::broker_key;
+use trialog_group::RequestContext;
+use trialog_wire::wire::{ErrorCode, HeartbeatRequest, JoinGroupRequest, Str, SyncGroupRequest};
 
 use super::classic::{self, Classic, State};
 use super::consumer::{Consumer, Member, MemberState, Position};

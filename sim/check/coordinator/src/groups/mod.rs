@@ -26,22 +26,22 @@ mod translation;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::config::Config;
-use trialog_core::config::limits::Limit;
-use trialog_core::coordinator::{Cause, LogStarts, TraceEvent, Waiter};
-use trialog_core::group::{Groups, Request, RequestContext, Response};
-use trialog_core::ids::{LeaderEpoch, LogId, Offset, PartitionIndex};
-use trialog_core::io::{Effect, Input};
-use trialog_core::metadata::{Image, OFFSETS_TOPIC};
+use trialog_base::config::Config;
+use trialog_base::config::limits::Limit;
+use trialog_base::io::{Effect, Input};
+use trialog_base::time::{ExpiryTime, Instant, Now};
+use trialog_coordinator::{Cause, LogStarts, TraceEvent, Waiter};
 use trialog_core::node::Node;
-use trialog_core::time::{ExpiryTime, Instant, Now};
-use trialog_core::wire::{ApiKey, ErrorCode, Str};
+use trialog_group::{Groups, Request, RequestContext, Response};
+use trialog_metadata::{Image, OFFSETS_TOPIC};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::text::plain;
 use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_model::Model;
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::{self, Check};
+use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex};
+use trialog_wire::wire::{ApiKey, ErrorCode, Str};
 
 use context::{Context, Decision};
 use history::History;

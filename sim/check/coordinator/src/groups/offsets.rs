@@ -1,10 +1,10 @@
 //! The model of a group's committed offsets: commits, fetches, deletion and expiry. KIP-211, KIP-496.
 
-use trialog_core::config::{LogConfig, broker_key};
-use trialog_core::ids::{ProducerId, Uuid};
-use trialog_core::metadata::{Resource, Topic};
-use trialog_core::wire::offset_fetch_request::OffsetFetchRequestGroup;
-use trialog_core::wire::{ErrorCode, OffsetCommitRequest, OffsetDeleteRequest, Str};
+use trialog_base::config::{LogConfig, broker_key};
+use trialog_metadata::{Resource, Topic};
+use trialog_wire::ids::{ProducerId, Uuid};
+use trialog_wire::wire::offset_fetch_request::OffsetFetchRequestGroup;
+use trialog_wire::wire::{ErrorCode, OffsetCommitRequest, OffsetDeleteRequest, Str};
 
 use super::classic::{Classic, State};
 use super::context::{Context, require};

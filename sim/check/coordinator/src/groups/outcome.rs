@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use trialog_core::group::{RequestContext, Response};
-use trialog_core::ids::Uuid;
-use trialog_core::wire::consumer_group_describe_response::{
+use trialog_group::{RequestContext, Response};
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::consumer_group_describe_response::{
     Assignment, DescribedGroup as DescribedConsumerGroup,
 };
-use trialog_core::wire::describe_groups_response::DescribedGroup;
-use trialog_core::wire::{ErrorCode, Str};
+use trialog_wire::wire::describe_groups_response::DescribedGroup;
+use trialog_wire::wire::{ErrorCode, Str};
 
 use super::streams;
 

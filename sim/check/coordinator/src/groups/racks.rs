@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::collect::set_of;
-use trialog_core::ids::Uuid;
-use trialog_core::metadata::Image;
-use trialog_core::wire::Str;
+use trialog_base::collect::set_of;
+use trialog_metadata::Image;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::Str;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Racks {

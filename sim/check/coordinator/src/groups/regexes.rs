@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::time::Instant;
-use trialog_core::wire::Str;
+use trialog_base::time::Instant;
 use trialog_sim_base::text::plain;
+use trialog_wire::wire::Str;
 
 use super::context::Context;
 

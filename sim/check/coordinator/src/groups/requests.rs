@@ -1,9 +1,9 @@
 //! The requests that a coordinator has not responded to yet: when each response may be sent, when it must be, and when it may fail.
 
-use trialog_core::group::Request;
-use trialog_core::ids::{Offset, PartitionIndex};
-use trialog_core::time::Instant;
-use trialog_core::wire::{ApiKey, ErrorCode, Str};
+use trialog_base::time::Instant;
+use trialog_group::Request;
+use trialog_wire::ids::{Offset, PartitionIndex};
+use trialog_wire::wire::{ApiKey, ErrorCode, Str};
 
 use super::outcome::Outcome;
 

@@ -3,15 +3,15 @@
 
 use std::collections::BTreeSet;
 
-use trialog_core::config::broker_key;
-use trialog_core::config::limits::Limit;
-use trialog_core::coordinator::Cause;
-use trialog_core::group::{Request, RequestContext, Response};
-use trialog_core::ids::{LeaderEpoch, LogId, Offset, ProducerId};
-use trialog_core::metadata::OFFSETS_TOPIC;
-use trialog_core::time::Instant;
-use trialog_core::wire::{ErrorCode, Str};
+use trialog_base::config::broker_key;
+use trialog_base::config::limits::Limit;
+use trialog_base::time::Instant;
+use trialog_coordinator::Cause;
+use trialog_group::{Request, RequestContext, Response};
+use trialog_metadata::OFFSETS_TOPIC;
 use trialog_sim_model::exemptions::Exemption;
+use trialog_wire::ids::{LeaderEpoch, LogId, Offset, ProducerId};
+use trialog_wire::wire::{ErrorCode, Str};
 
 use super::classic::Classic;
 use super::context::{Context, described_group, require};

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use trialog_core::config::Config;
-use trialog_core::coordinator::TraceEvent;
-use trialog_core::group::Groups;
-use trialog_core::ids::{LeaderEpoch, Offset, PartitionIndex};
-use trialog_core::time::{ExpiryTime, Instant, Now};
-use trialog_core::wire::Str;
+use trialog_base::config::Config;
+use trialog_base::time::{ExpiryTime, Instant, Now};
+use trialog_coordinator::TraceEvent;
+use trialog_group::Groups;
 use trialog_sim_base::Invariant;
+use trialog_wire::ids::{LeaderEpoch, Offset, PartitionIndex};
+use trialog_wire::wire::Str;
 
 use super::classic::Classic;
 use super::consumer::Consumer;

@@ -7,17 +7,17 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Debug;
 
 use bytes::Bytes;
-use trialog_core::coordinator::Waiter;
-use trialog_core::group::{Request, RequestContext, Response};
-use trialog_core::ids::{ConnId, ProducerId};
-use trialog_core::io::{Effect, Input};
-use trialog_core::wire::{
-    self, ApiKey, DeleteGroupsRequest, ErrorCode, ListGroupsRequest, OffsetFetchRequest, Reader,
-    RequestHeader, Str, TxnOffsetCommitRequest, decode_response, response_correlation_id,
-};
+use trialog_base::io::{Effect, Input};
+use trialog_coordinator::Waiter;
+use trialog_group::{Request, RequestContext, Response};
 use trialog_sim_base::difference::first_difference;
 use trialog_sim_base::net::is_probe;
 use trialog_sim_model::traffic::LENGTH;
+use trialog_wire::ids::{ConnId, ProducerId};
+use trialog_wire::wire::{
+    self, ApiKey, DeleteGroupsRequest, ErrorCode, ListGroupsRequest, OffsetFetchRequest, Reader,
+    RequestHeader, Str, TxnOffsetCommitRequest, decode_response, response_correlation_id,
+};
 
 use super::requests::classify;
 

@@ -3,16 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::config::Config;
-use trialog_core::metadata::TRANSACTIONS_TOPIC;
+use trialog_base::config::Config;
+use trialog_base::work::{self, Job, JobResult};
 use trialog_core::node::Node;
-use trialog_core::wire::Str;
-use trialog_core::work::{self, Job, JobResult};
+use trialog_metadata::TRANSACTIONS_TOPIC;
 use trialog_sim_base::clock::MILLISECOND;
-use trialog_sim_base::machine::{Machine, machine_of};
 use trialog_sim_base::net::MachineId;
+use trialog_sim_machine::{Machine, machine_of};
 use trialog_sim_model::Model;
 use trialog_sim_model::ledger::{Debtor, Overdue};
+use trialog_wire::wire::Str;
 
 use super::history::{Histories, PartitionName};
 use super::replay::{Batch, Marker, Producer};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::wire::Str;
 use trialog_sim_base::Invariant;
+use trialog_wire::wire::Str;
 
 use super::replay::{Batch, Marker, Producer, Replay};
 

@@ -16,24 +16,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
-use trialog_core::coordinator::TraceEvent;
-use trialog_core::group::Groups;
-use trialog_core::ids::{ConnId, LogId};
-use trialog_core::io::{Effect, Input};
-use trialog_core::metadata::{Image, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use trialog_base::io::{Effect, Input};
+use trialog_coordinator::TraceEvent;
 use trialog_core::node::Node;
-use trialog_core::partition::Partition;
-use trialog_core::wire::{
-    ApiKey, DeleteRecordsRequest, Parts, Reader, RequestHeader, Str, batch, response_correlation_id,
-};
+use trialog_group::Groups;
+use trialog_metadata::{Image, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use trialog_partition::Partition;
 use trialog_sim_base::Invariant;
-use trialog_sim_base::machine::{Machine, node_id};
 use trialog_sim_base::net::{ConnRole, MachineId, conn_role, is_probe};
+use trialog_sim_machine::{Machine, node_id};
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::{Check, NodeAudit, Step};
 use trialog_sim_model::replicas::ReplicaChange;
 use trialog_sim_model::traffic::{LENGTH, body};
 use trialog_sim_model::{Log, Model};
+use trialog_wire::ids::{ConnId, LogId};
+use trialog_wire::wire::{
+    ApiKey, DeleteRecordsRequest, Parts, Reader, RequestHeader, Str, batch, response_correlation_id,
+};
 
 use coordinator::{Append, Context, Coordinator};
 use history::{Histories, PartitionName};

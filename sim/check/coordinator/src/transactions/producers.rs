@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::ProducerId;
+use trialog_wire::ids::ProducerId;
 
 use super::replay::Batch;
 use super::replica::{Difference, OpenReplica, ReplicaLog};

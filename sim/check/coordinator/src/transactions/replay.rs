@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use trialog_core::wire::batch::{BatchHeader, BatchView};
+use trialog_wire::wire::batch::{BatchHeader, BatchView};
 
 /// A producer id and its epoch.
 pub(super) type Producer = (i64, i16);
@@ -163,8 +163,8 @@ impl Replay {
 
 #[cfg(test)]
 mod tests {
-    use trialog_core::ids::{Offset, ProducerId};
-    use trialog_core::wire::batch::{
+    use trialog_wire::ids::{Offset, ProducerId};
+    use trialog_wire::wire::batch::{
         ATTRIBUTE_CONTROL, ATTRIBUTE_TRANSACTIONAL, BatchOptions, RecordToWrite, batches,
         encode_batch,
     };

@@ -1,13 +1,13 @@
 //! Compares the last stable offset and the aborted transactions of one replica with a replay of the batches on its disk.
 
 use bytes::Bytes;
-use trialog_core::ids::Offset;
-use trialog_core::log::LogView;
 use trialog_core::node::Node;
-use trialog_core::partition::Partition;
-use trialog_core::wire::batch;
+use trialog_log::LogView;
+use trialog_partition::Partition;
 use trialog_sim_base::disk::Disk;
 use trialog_sim_model::exemptions::Exemption;
+use trialog_wire::ids::Offset;
+use trialog_wire::wire::batch;
 
 use super::replay::{Batch, Replay, Span};
 

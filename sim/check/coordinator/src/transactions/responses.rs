@@ -4,20 +4,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use trialog_core::collect::set_of;
-use trialog_core::coordinator::partition_for;
-use trialog_core::ids::PartitionIndex;
-use trialog_core::metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use trialog_base::collect::set_of;
+use trialog_coordinator::partition_for;
 use trialog_core::node::Node;
-use trialog_core::partition::Partition;
-use trialog_core::wire::add_partitions_to_txn_response::AddPartitionsToTxnTopicResult;
-use trialog_core::wire::{
+use trialog_metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use trialog_partition::Partition;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_base::text::plain;
+use trialog_wire::ids::PartitionIndex;
+use trialog_wire::wire::add_partitions_to_txn_response::AddPartitionsToTxnTopicResult;
+use trialog_wire::wire::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, ApiKey, DescribeTransactionsRequest,
     EndTxnRequest, ErrorCode, InitProducerIdRequest, ListTransactionsRequest, Reader, Request, Str,
     WriteTxnMarkersRequest, decode_response,
 };
-use trialog_sim_base::net::MachineId;
-use trialog_sim_base::text::plain;
 
 use super::coordinator::{Coordinator, Entry};
 use super::history::{Histories, PartitionName};

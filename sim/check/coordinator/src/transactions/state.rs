@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use bytes::Bytes;
-use trialog_core::config::Config;
-use trialog_core::wire::{Str, TransactionRecordKey, TransactionRecordValue};
+use trialog_base::config::Config;
+use trialog_wire::wire::{Str, TransactionRecordKey, TransactionRecordValue};
 
 use super::history::PartitionName;
 use super::replay::Producer;

@@ -15,12 +15,12 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use trialog_core::ids::Offset;
-use trialog_core::wire::fetch_response::PartitionData;
-use trialog_core::wire::{ErrorCode, FetchResponse, Parts, batch};
 use trialog_sim_base::Invariant;
 use trialog_sim_model::Model;
 use trialog_sim_model::exemptions::Exemption;
+use trialog_wire::ids::Offset;
+use trialog_wire::wire::fetch_response::PartitionData;
+use trialog_wire::wire::{ErrorCode, FetchResponse, Parts, batch};
 
 use super::FetchParams;
 use super::memory::Exchange;

@@ -2,7 +2,7 @@
 //!
 //! A client does not notice a needless entry, but sessions exist to save them.
 
-use trialog_core::wire::fetch_response::PartitionData;
+use trialog_wire::wire::fetch_response::PartitionData;
 
 use super::PartitionParams;
 

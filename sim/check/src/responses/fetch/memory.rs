@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_core::config::memory::Budget;
-use trialog_core::ids::ConnId;
-use trialog_core::log::format::names::LOG;
-use trialog_core::wire::batch::BatchHeader;
-use trialog_core::wire::{Parts, batch};
+use trialog_base::config::memory::Budget;
+use trialog_log::format::names::LOG;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::ledger::Debtor;
 use trialog_sim_model::{Log, Model, NodeView};
+use trialog_wire::ids::ConnId;
+use trialog_wire::wire::batch::BatchHeader;
+use trialog_wire::wire::{Parts, batch};
 
 use super::{BATCH_MAX, FetchParams, PartitionParams};
 use crate::responses::memory::{Content, Limit, violate};

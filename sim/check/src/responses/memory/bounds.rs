@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::config::memory::Budget;
-use trialog_core::ids::ConnId;
+use trialog_base::config::memory::Budget;
 use trialog_core::node::{MemoryUse, Node};
 use trialog_sim_base::Invariant;
 use trialog_sim_model::{Log, Model};
+use trialog_wire::ids::ConnId;
 
 use super::{NodeMemory, violate};
 

@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 
-use trialog_core::config::memory::Budget;
+use trialog_base::config::memory::Budget;
 use trialog_core::node::MemoryUse;
-use trialog_core::wire::Parts;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_wire::wire::Parts;
 
 use super::Content;
 use crate::responses::correlation_of;

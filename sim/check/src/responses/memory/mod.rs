@@ -23,15 +23,15 @@ mod waits;
 
 use std::collections::BTreeMap;
 
-use trialog_core::config::Config;
-use trialog_core::config::memory::Budget;
-use trialog_core::ids::ConnId;
-use trialog_core::io::{Effect, Input};
+use trialog_base::config::Config;
+use trialog_base::config::memory::Budget;
+use trialog_base::io::{Effect, Input};
 use trialog_core::node::{MemoryUse, Node};
 use trialog_sim_base::net::{ConnRole, MachineId, conn_role};
 use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_model::Model;
 use trialog_sim_model::ledger::Debtor;
+use trialog_wire::ids::ConnId;
 
 use super::deadlines::nanos;
 pub(super) use bounds::{Content, Limit};

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::config::memory::Budget;
-use trialog_core::ids::ConnId;
-use trialog_core::io::{CloseWhy, Effect};
+use trialog_base::config::memory::Budget;
+use trialog_base::io::{CloseWhy, Effect};
 use trialog_core::node::{MemoryUse, Node};
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::net::{ConnRole, conn_role};
 use trialog_sim_model::Model;
 use trialog_sim_model::ledger::Debtor;
+use trialog_wire::ids::ConnId;
 
 use super::{NodeMemory, violate};
 

@@ -23,16 +23,16 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use trialog_core::config::Config;
-use trialog_core::metadata::Resource;
-use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
-use trialog_core::wire::{
-    CreateTopicsRequest, DeleteTopicsRequest, ErrorCode, IncrementalAlterConfigsRequest,
-    ProduceRequest, Str,
-};
+use trialog_base::config::Config;
+use trialog_metadata::Resource;
 use trialog_sim_base::net::ClientId;
 use trialog_sim_base::text::Nanos;
 use trialog_sim_base::{Invariant, message};
+use trialog_wire::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+use trialog_wire::wire::{
+    CreateTopicsRequest, DeleteTopicsRequest, ErrorCode, IncrementalAlterConfigsRequest,
+    ProduceRequest, Str,
+};
 
 use super::{Sender, Workload};
 use crate::session::Session;

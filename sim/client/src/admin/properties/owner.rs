@@ -1,7 +1,7 @@
 //! The kinds of resource that have dynamic properties.
 
-use trialog_core::config::table::{self, Property, Value};
-use trialog_core::config::{Config, log};
+use trialog_base::config::table::{self, Property, Value};
+use trialog_base::config::{Config, log};
 
 /// What a property belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,9 +3,9 @@
 //! Its own topic and group take any valid value. The other clients and their checkers rely on the
 //! brokers and on their groups, so those get values that weaken no guarantee.
 
-use trialog_core::config::Config;
-use trialog_core::config::effective::{is_effective, is_effective_dynamically};
-use trialog_core::config::table::{Kind, Property, Update, Value};
+use trialog_base::config::Config;
+use trialog_base::config::effective::{is_effective, is_effective_dynamically};
+use trialog_base::config::table::{Kind, Property, Update, Value};
 use trialog_sim_base::limits;
 
 use super::Owner;

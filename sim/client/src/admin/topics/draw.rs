@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::metadata::OFFSETS_TOPIC;
+use trialog_metadata::OFFSETS_TOPIC;
 use trialog_sim_base::ids::{TopicNo, TopicPartition};
 use trialog_sim_base::limits;
 use trialog_sim_model::topics::TopicState;

@@ -11,11 +11,11 @@ mod settings;
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use trialog_core::wire::Str;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::ids::{TopicNo, TopicPartition, next_of_name};
 use trialog_sim_base::text::plain;
 use trialog_sim_model::admin::FORWARDED;
+use trialog_wire::wire::Str;
 
 use super::{Admin, Sender, Workload};
 use crate::Cx;

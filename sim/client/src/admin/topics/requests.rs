@@ -1,23 +1,23 @@
 //! Builds the request of each admin task, and reports to the checker what it may change.
 
-use trialog_core::metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
-use trialog_core::wire::alter_partition_reassignments_request::{
+use trialog_metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use trialog_sim_base::names::topic_name;
+use trialog_sim_model::topics::TopicRules;
+use trialog_wire::wire::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use trialog_core::wire::create_partitions_request::CreatePartitionsTopic;
-use trialog_core::wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use trialog_core::wire::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use trialog_core::wire::delete_topics_request::DeleteTopicState;
-use trialog_core::wire::elect_leaders_request::TopicPartitions;
-use trialog_core::wire::incremental_alter_configs_request::{
+use trialog_wire::wire::create_partitions_request::CreatePartitionsTopic;
+use trialog_wire::wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use trialog_wire::wire::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use trialog_wire::wire::delete_topics_request::DeleteTopicState;
+use trialog_wire::wire::elect_leaders_request::TopicPartitions;
+use trialog_wire::wire::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use trialog_core::wire::{
+use trialog_wire::wire::{
     AlterPartitionReassignmentsRequest, ApiKey, CreatePartitionsRequest, CreateTopicsRequest,
     DeleteRecordsRequest, DeleteTopicsRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest,
 };
-use trialog_sim_base::names::topic_name;
-use trialog_sim_model::topics::TopicRules;
 
 use super::{SentTask, Task, Topics};
 use crate::admin::Sender;

@@ -1,16 +1,16 @@
 //! Checks the response to each admin task, and completes or retries the task.
 
 use bytes::Bytes;
-use trialog_core::wire::{
-    AlterPartitionReassignmentsRequest, CreatePartitionsRequest, CreateTopicsRequest,
-    DeleteRecordsRequest, DeleteTopicsRequest, ElectLeadersRequest, ErrorCode,
-    IncrementalAlterConfigsRequest, MetadataRequest,
-};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::ids::{TopicNo, TopicPartition};
 use trialog_sim_base::names::topic_number;
 use trialog_sim_model::exemptions::Exemption;
+use trialog_wire::wire::{
+    AlterPartitionReassignmentsRequest, CreatePartitionsRequest, CreateTopicsRequest,
+    DeleteRecordsRequest, DeleteTopicsRequest, ElectLeadersRequest, ErrorCode,
+    IncrementalAlterConfigsRequest, MetadataRequest,
+};
 
 use super::{NewTopic, SentTask, Task, Topics};
 use crate::Cx;

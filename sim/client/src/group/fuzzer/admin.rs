@@ -1,16 +1,16 @@
 //! The fuzzer as an operator: it describes, lists, configures and deletes groups, and removes members.
 
 use bytes::Bytes;
-use trialog_core::metadata::Resource;
-use trialog_core::wire::incremental_alter_configs_request::{
+use trialog_metadata::Resource;
+use trialog_sim_base::Invariant;
+use trialog_sim_base::names::group_name;
+use trialog_wire::wire::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use trialog_core::wire::{
+use trialog_wire::wire::{
     ApiKey, ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, ErrorCode,
     IncrementalAlterConfigsRequest, ListGroupsRequest, Str,
 };
-use trialog_sim_base::Invariant;
-use trialog_sim_base::names::group_name;
 
 use super::{GROUP, GroupFuzzer, Identity, decode, one_in, pick, pick_instance, pick_version};
 use crate::Cx;

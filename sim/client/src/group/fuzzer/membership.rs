@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_core::ids::Uuid;
-use trialog_core::wire::consumer_group_heartbeat_request::TopicPartitions;
-use trialog_core::wire::join_group_request::JoinGroupRequestProtocol;
-use trialog_core::wire::leave_group_request::MemberIdentity;
-use trialog_core::wire::sync_group_request::SyncGroupRequestAssignment;
-use trialog_core::wire::{
-    ApiKey, ConsumerGroupHeartbeatRequest, ErrorCode, HeartbeatRequest, JoinGroupRequest,
-    JoinGroupResponse, LeaveGroupRequest, Str, SyncGroupRequest,
-};
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::ids::{TopicNo, TopicPartition};
 use trialog_sim_base::names::topic_name;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::consumer_group_heartbeat_request::TopicPartitions;
+use trialog_wire::wire::join_group_request::JoinGroupRequestProtocol;
+use trialog_wire::wire::leave_group_request::MemberIdentity;
+use trialog_wire::wire::sync_group_request::SyncGroupRequestAssignment;
+use trialog_wire::wire::{
+    ApiKey, ConsumerGroupHeartbeatRequest, ErrorCode, HeartbeatRequest, JoinGroupRequest,
+    JoinGroupResponse, LeaveGroupRequest, Str, SyncGroupRequest,
+};
 
 use super::{GroupFuzzer, Identity, decode, one_in, pick, pick_instance, pick_version};
 use crate::Cx;

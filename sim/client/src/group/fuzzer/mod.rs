@@ -13,16 +13,16 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use trialog_core::ids::Uuid;
-use trialog_core::wire::{
-    ApiKey, ErrorCode, FindCoordinatorRequest, MetadataRequest, Request, Str,
-};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::ids::{GroupNo, TopicNo};
 use trialog_sim_base::names::{group_name, topic_number};
 use trialog_sim_base::net::ToClient;
 use trialog_sim_base::text::plain;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::{
+    ApiKey, ErrorCode, FindCoordinatorRequest, MetadataRequest, Request, Str,
+};
 
 use crate::lookup::{Coordinator, coordinator_node};
 use crate::session::{Profile, Session, SessionEvent};

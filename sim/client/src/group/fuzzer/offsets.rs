@@ -1,20 +1,20 @@
 //! The fuzzer's requests about offsets: commits, fetches and deletions.
 
-use trialog_core::ids::Uuid;
-use trialog_core::wire::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use trialog_core::wire::offset_delete_request::{
-    OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
-};
-use trialog_core::wire::offset_fetch_request::{
-    OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
-};
-use trialog_core::wire::{
-    ApiKey, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, Str,
-};
 use trialog_sim_base::ids::TopicNo;
 use trialog_sim_base::names::{group_name, topic_name};
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use trialog_wire::wire::offset_delete_request::{
+    OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
+};
+use trialog_wire::wire::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
+};
+use trialog_wire::wire::{
+    ApiKey, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, Str,
+};
 
 use super::{GROUP, GroupFuzzer, Identity, one_in, pick, pick_version};
 use crate::Cx;

@@ -4,10 +4,10 @@
 //! a new epoch, which aborts it.
 
 use bytes::Bytes;
-use trialog_core::wire::txn_offset_commit_request::{
+use trialog_wire::wire::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use trialog_core::wire::{
+use trialog_wire::wire::{
     AddOffsetsToTxnRequest, ApiKey, EndTxnRequest, ErrorCode, FindCoordinatorRequest,
     InitProducerIdRequest, OffsetCommitRequest, Str, TxnOffsetCommitRequest,
 };

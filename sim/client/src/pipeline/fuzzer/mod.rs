@@ -8,9 +8,9 @@ mod responses;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::wire::ErrorCode;
 use trialog_sim_base::net::ToClient;
 use trialog_sim_check::{Checker, Stream};
+use trialog_wire::wire::ErrorCode;
 
 use super::routing::{Link, Target, is_retriable};
 use super::{Member, Pipeline};

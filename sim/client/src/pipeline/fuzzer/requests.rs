@@ -1,9 +1,9 @@
 //! The request for each action of the fuzzer.
 
 use bytes::Bytes;
-use trialog_core::wire::{Request, Str};
 use trialog_sim_base::message;
 use trialog_sim_check::{Stream, TxnRecord};
+use trialog_wire::wire::{Request, Str};
 
 use super::{Action, Call, Committer, Fuzzer, ID_WEIGHTS, Protocol, one_in, pick};
 use crate::Cx;

@@ -1,14 +1,14 @@
 //! What the fuzzer learns from each response.
 
 use bytes::Bytes;
-use trialog_core::wire::{
+use trialog_sim_base::Invariant;
+use trialog_sim_check::Stream;
+use trialog_wire::wire::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, ConsumerGroupHeartbeatRequest,
     DeleteRecordsRequest, EndTxnRequest, ErrorCode, FetchRequest, InitProducerIdRequest,
     JoinGroupRequest, ListOffsetsRequest, OffsetFetchRequest, ProduceRequest,
     TxnOffsetCommitRequest, batch,
 };
-use trialog_sim_base::Invariant;
-use trialog_sim_check::Stream;
 
 use super::{Action, Call, Committer, Fuzzer, Identity, Producer, Protocol, draw_commit, one_in};
 use crate::Cx;

@@ -1,8 +1,8 @@
 //! Checks DeleteRecords with offsets around the high watermark, which stands still in a fork.
 
-use trialog_core::wire::{ApiKey, ErrorCode};
 use trialog_sim_base::Invariant;
 use trialog_sim_check::message::{Schema, Value};
+use trialog_wire::wire::{ApiKey, ErrorCode};
 
 use super::fork::SUPER_USER;
 use super::series::{Call, Path, Series, Stop};

@@ -7,18 +7,18 @@ use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
-use trialog_core::ids::{ConnId, ListenerId, Offset, Uuid};
-use trialog_core::io::{CloseReason, DiskOp, Effect, Effects, Input, Wake};
+use trialog_base::io::{CloseReason, DiskOp, Effect, Effects, Input, Wake};
+use trialog_base::time::Now;
+use trialog_base::work;
 use trialog_core::node::Node;
-use trialog_core::time::Now;
-use trialog_core::work;
 use trialog_sim_base::disk::Disk;
-use trialog_sim_base::machine::Machine;
 use trialog_sim_base::message;
 use trialog_sim_base::users::NODE_USER;
-use trialog_sim_base::voter_set::Replica;
 use trialog_sim_check::authorization::User;
 use trialog_sim_client::guest::{USERS, frame_of};
+use trialog_sim_machine::Machine;
+use trialog_sim_machine::voter_set::Replica;
+use trialog_wire::ids::{ConnId, ListenerId, Offset, Uuid};
 
 pub(super) const SUPER_USER: User = User {
     name: NODE_USER,

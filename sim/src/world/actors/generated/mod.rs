@@ -20,9 +20,9 @@ use std::collections::BTreeSet;
 use trialog_core::mutant::{self, Mutant};
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::clock::SECOND;
-use trialog_sim_base::machine::node_id;
 use trialog_sim_client::generator::Entities;
 use trialog_sim_env::{Actor, Stage};
+use trialog_sim_machine::node_id;
 
 use crate::plan::Plan;
 use crate::world::host::{Env, Simulation};

@@ -1,10 +1,9 @@
 //! The requests that one fork receives.
 
 use bytes::Bytes;
-use trialog_core::coordinator::TraceEvent;
-use trialog_core::metadata::Image;
+use trialog_coordinator::TraceEvent;
 use trialog_core::node::api_table;
-use trialog_core::wire::{ApiKey, ConsumerGroupRegularExpressionValue, Message, Reader, Str};
+use trialog_metadata::Image;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::users::NODE_USER;
@@ -12,6 +11,7 @@ use trialog_sim_check::authorization::{self, Case, Rights, User};
 use trialog_sim_check::message::{Schema, Value};
 use trialog_sim_client::generator::{Entities, generate};
 use trialog_sim_client::guest::{ID, USERS};
+use trialog_wire::wire::{ApiKey, ConsumerGroupRegularExpressionValue, Message, Reader, Str};
 
 use super::fork::{End, Fork, SUPER_USER};
 

@@ -4,14 +4,14 @@
 //! Only its request is simulated. The controller must not replace a broker whose session is alive (Kafka's
 //! `ClusterControlManager.registerBroker`).
 
-use trialog_core::ids::{ConnId, ListenerId};
-use trialog_core::io::{CloseReason, Input, Wake};
-use trialog_core::wire::broker_registration_request::{Feature, Listener};
-use trialog_core::wire::{ApiKey, BrokerRegistrationRequest, RegisterBrokerRecord, request_frame};
+use trialog_base::io::{CloseReason, Input, Wake};
 use trialog_sim_base::faults::Fault;
-use trialog_sim_base::machine::machine_of;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_machine::machine_of;
 use trialog_sim_trace::Injection;
+use trialog_wire::ids::{ConnId, ListenerId};
+use trialog_wire::wire::broker_registration_request::{Feature, Listener};
+use trialog_wire::wire::{ApiKey, BrokerRegistrationRequest, RegisterBrokerRecord, request_frame};
 
 use crate::world::host::{CLONE, Env};
 

@@ -20,8 +20,8 @@
 
 use std::collections::BTreeSet;
 
-use trialog_core::collect::set_of;
-use trialog_core::event::Event as NodeEvent;
+use trialog_base::collect::set_of;
+use trialog_base::event::Event as NodeEvent;
 use trialog_core::node::Node;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::Subject;
@@ -29,12 +29,12 @@ use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::damage::{Cell, Damage, Edit, Extent, How, Kind, Outcome, Scope, Snapshot};
 use trialog_sim_base::disk::WrongMount;
 use trialog_sim_base::faults::{self, Fault};
-use trialog_sim_base::machine::{Machine, node_id};
 use trialog_sim_base::names::topic_number;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::text::Nanos;
 use trialog_sim_env::inject::{Active, inject, repair};
 use trialog_sim_env::{Actor, Hook, Signal, Stage};
+use trialog_sim_machine::{Machine, node_id};
 use trialog_sim_model::image::METADATA_LOG;
 use trialog_sim_trace::Injection;
 

@@ -1,10 +1,10 @@
 //! An operator moves replicas between the log directories of a broker.
 
-use trialog_core::metadata::Resource;
-use trialog_sim_base::machine::path;
+use trialog_metadata::Resource;
 use trialog_sim_base::message;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::inject::Active;
+use trialog_sim_machine::path;
 use trialog_sim_trace::Injection;
 
 use crate::world::actors::api_probes::ApiProbes;

@@ -8,14 +8,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::collect::set_of;
-use trialog_core::event::Event as NodeEvent;
-use trialog_core::ids::{NodeId, Uuid};
-use trialog_core::wire::Str;
-use trialog_sim_base::machine::node_id;
+use trialog_base::collect::set_of;
+use trialog_base::event::Event as NodeEvent;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_client::admin::{Admin, Topics};
 use trialog_sim_env::{Actor, Hook, Signal, newest};
+use trialog_sim_machine::node_id;
+use trialog_wire::ids::{NodeId, Uuid};
+use trialog_wire::wire::Str;
 
 use crate::plan::ADMIN;
 use crate::world::host::{Env, Simulation, clients};

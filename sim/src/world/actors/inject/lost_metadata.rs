@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use trialog_sim_base::Invariant;
-use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_check_cluster::quorum;
 use trialog_sim_env::{Actor, Hook, Signal};
+use trialog_sim_machine::Machine;
 
 use crate::world::host::{Env, Simulation};
 

@@ -3,13 +3,13 @@
 //! The original is down, so the object store does not reveal the copy. Its tiered records then
 //! expire, and it must delete no object.
 
-use trialog_core::config::broker_key;
-use trialog_core::metadata::Resource;
+use trialog_base::config::broker_key;
+use trialog_metadata::Resource;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::faults::Fault;
-use trialog_sim_base::machine::Machine;
 use trialog_sim_env::{Stage, newest};
+use trialog_sim_machine::Machine;
 
 use super::disasters::{committed_if_healthy, run_nodes_until};
 use crate::world::actors::tiering::{StoreOperator, Tiering, configure};

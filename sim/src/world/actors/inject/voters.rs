@@ -1,16 +1,16 @@
 //! Faults that change the voters of a dynamic quorum. The operator sends their requests.
 
-use trialog_core::ids::LeaderEpoch;
-use trialog_core::quorum::{QuorumState, state_file};
+use trialog_quorum::{QuorumState, state_file};
 use trialog_sim_base::faults::Fault;
-use trialog_sim_base::machine::{Machine, machine_of};
 use trialog_sim_base::net::MachineId;
-use trialog_sim_base::voter_set::Replica;
 use trialog_sim_env::inject::network::isolate;
 use trialog_sim_env::inject::{Active, inject};
+use trialog_sim_machine::voter_set::Replica;
+use trialog_sim_machine::{Machine, machine_of};
 use trialog_sim_model::image::METADATA_LOG;
 use trialog_sim_model::voters::Change;
 use trialog_sim_trace::Injection;
+use trialog_wire::ids::LeaderEpoch;
 
 use super::LatePartitions;
 use crate::world::actors::operator::{Operator, Task};

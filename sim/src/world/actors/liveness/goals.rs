@@ -1,17 +1,17 @@
 //! The conditions of each goal, for the nodes and for each partition.
 
-use trialog_core::config::{broker_key, topic_key};
-use trialog_core::ids::PartitionIndex;
-use trialog_core::metadata::{Image, Partition, Resource};
+use trialog_base::config::{broker_key, topic_key};
+use trialog_metadata::{Image, Partition, Resource};
 use trialog_sim_base::Subject;
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::ids::TopicPartition;
-use trialog_sim_base::machine::machine_of;
 use trialog_sim_check_cluster::replicas::is_beyond_repair;
 use trialog_sim_client::probe::{PartitionId, Probe};
 use trialog_sim_env::newest;
+use trialog_sim_machine::machine_of;
 use trialog_sim_model::moves::is_fully_cordoned;
 use trialog_sim_model::topics::TopicState;
+use trialog_wire::ids::PartitionIndex;
 
 use super::outage::removes_node;
 use super::{Goal, PhaseState, all_partitions};

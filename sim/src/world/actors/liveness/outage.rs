@@ -3,11 +3,11 @@
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::disk::stall::Stall;
 use trialog_sim_base::faults::Fault;
-use trialog_sim_base::machine::node_id;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::Event;
 use trialog_sim_env::inject::network::{add_latency, isolate, mark_unreachable};
 use trialog_sim_env::inject::{draws_of, repair, resolve};
+use trialog_sim_machine::node_id;
 use trialog_sim_trace::Injection;
 
 use super::PhaseState;

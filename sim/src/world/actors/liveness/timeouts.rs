@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use trialog_core::config::{BrokerKey, broker_key};
+use trialog_base::config::{BrokerKey, broker_key};
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::net::MachineId;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::object::{ObjectOp, ObjectRequest};
+use trialog_base::object::{ObjectOp, ObjectRequest};
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::net::MachineId;

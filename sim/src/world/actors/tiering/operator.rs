@@ -14,15 +14,15 @@
 
 use std::collections::BTreeSet;
 
-use trialog_core::config::tiering::REBIND;
-use trialog_core::metadata::Resource;
-use trialog_core::remote::{RebindMode, RebindRequest};
+use trialog_base::config::tiering::REBIND;
+use trialog_metadata::Resource;
+use trialog_remote::{RebindMode, RebindRequest};
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
-use trialog_sim_base::machine::node_id;
 use trialog_sim_base::message;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::{Actor, Stage, newest};
+use trialog_sim_machine::node_id;
 
 use super::Tiering;
 use crate::plan::Plan;

@@ -3,8 +3,8 @@
 //! The first deletes records, so it needs a topic that the plan lets the admin trim. A topic stays
 //! as the end of the first phase leaves it.
 
-use trialog_core::config::tiering;
-use trialog_core::metadata::Resource;
+use trialog_base::config::tiering;
+use trialog_metadata::Resource;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::names::topic_name;

@@ -5,12 +5,12 @@ use std::path::Path;
 
 use kafka_protocol::records::Compression;
 use serde_json::json;
-use trialog_core::wire::batch;
 use trialog_tests::broker::{Broker, full_or_smoke};
 use trialog_tests::cli::{Cli, Process};
 use trialog_tests::client::{self, Client, Producer};
 use trialog_tests::cluster::{Cluster, NODES};
 use trialog_tests::wait::{Wait, until};
+use trialog_wire::wire::batch;
 
 use super::readers::{self, COMMITTED, Record, UNCOMMITTED};
 use super::{java_client, start_kafka};

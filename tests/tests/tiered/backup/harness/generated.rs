@@ -8,8 +8,6 @@ use std::ops::Range;
 use std::path::Path;
 
 use bytes::Bytes;
-use trialog_core::ids::Uuid;
-use trialog_core::wire::Parts;
 use trialog_tests::broker::CLUSTER_ID;
 use trialog_tests::client::{PLAIN, batch_at};
 use trialog_transfer_core::backup::{Access, Bound, Role, Settings, Sizes, Source, Writer};
@@ -19,6 +17,8 @@ use trialog_transfer_core::io::{
     Unusable,
 };
 use trialog_transfer_core::topic::{Listing, Topic};
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::Parts;
 
 pub const TOPIC: &str = "generated";
 pub const INTERVAL_MS: i64 = 30_000;

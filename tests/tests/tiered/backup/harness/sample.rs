@@ -1,9 +1,9 @@
 //! A few records of every shape, for Trialog or Kafka, and a text by which to compare two nodes.
 
-use trialog_core::wire::ErrorCode;
 use trialog_tests::broker::Broker;
 use trialog_tests::transactional::Transactional;
 use trialog_tests::wait::until;
+use trialog_wire::wire::ErrorCode;
 
 use super::reader::{self, COMMITTED, Record, UNCOMMITTED};
 use super::{Backup, Topics};

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_core::wire::Parts;
 use trialog_net::objects::bucket::{Access, Bucket, ErrorKind};
+use trialog_wire::wire::Parts;
 
 use super::{Mock, Operation, Response, list};
 

@@ -22,12 +22,12 @@ mod throttles;
 
 use std::collections::BTreeMap;
 
-use trialog_core::balance::{Move, Reason, State};
-use trialog_core::config::{Dynamic, broker_key};
-use trialog_core::metadata::{Partition, Resource};
-use trialog_core::wire::{ConfigRecord, MetadataRecord};
+use trialog_base::balance::{Move, Reason, State};
+use trialog_base::config::{Dynamic, broker_key};
+use trialog_metadata::{Partition, Resource};
 use trialog_sim_base::text::plain;
 use trialog_sim_model::moves::is_throttle;
+use trialog_wire::wire::{ConfigRecord, MetadataRecord};
 
 use super::assignments::{AdminRequests, is_reassigning, original_replicas, target_replicas};
 use super::metadata::{Metadata, is_same_set};

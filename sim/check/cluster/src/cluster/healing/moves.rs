@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use trialog_core::balance::{Move, Reason};
-use trialog_core::ids::{NodeId, Uuid};
-use trialog_core::metadata::Partition;
-use trialog_core::time::Instant;
+use trialog_base::balance::{Move, Reason};
+use trialog_base::time::Instant;
+use trialog_metadata::Partition;
 use trialog_sim_base::text::plain;
 use trialog_sim_model::moves::{count_racks, is_fully_cordoned, is_outage};
+use trialog_wire::ids::{NodeId, Uuid};
 
 use crate::cluster::assignments::is_reassigning;
 use crate::cluster::metadata::{Metadata, minus};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use trialog_core::ids::Uuid;
-use trialog_core::time::Instant;
+use trialog_base::time::Instant;
+use trialog_wire::ids::Uuid;
 
 use super::*;
 use crate::cluster::tests::{cluster, partition};

@@ -1,7 +1,7 @@
 //! The controller throttles its moves, removes those throttles, and changes no others.
 
-use trialog_core::balance::Move;
-use trialog_core::metadata::Resource;
+use trialog_base::balance::Move;
+use trialog_metadata::Resource;
 use trialog_sim_base::text::plain;
 use trialog_sim_model::moves::{
     FOLLOWER, controller_throttle, is_throttle, lists, operator_entries,

@@ -1,11 +1,11 @@
 //! The model's StreamsGroupHeartbeat: who may join or continue, and what the response must contain.
 
-use trialog_core::config::broker_key;
-use trialog_core::group::Response;
-use trialog_core::group::streams::StatusCode;
-use trialog_core::metadata::Image;
-use trialog_core::wire::streams_group_heartbeat_request::Topology;
-use trialog_core::wire::{ErrorCode, Str, StreamsGroupHeartbeatRequest};
+use trialog_base::config::broker_key;
+use trialog_group::Response;
+use trialog_group::streams::StatusCode;
+use trialog_metadata::Image;
+use trialog_wire::wire::streams_group_heartbeat_request::Topology;
+use trialog_wire::wire::{ErrorCode, Str, StreamsGroupHeartbeatRequest};
 
 use super::messages::{Endpoints, Reply, Tasks, described_tasks, reported_tasks};
 use super::topology::{self, Needs};

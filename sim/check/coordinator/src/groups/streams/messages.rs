@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use trialog_core::group::streams::HeartbeatResult;
-use trialog_core::wire::streams_group_describe_response::{Assignment, DescribedGroup};
-use trialog_core::wire::{Str, StreamsGroupHeartbeatRequest};
+use trialog_group::streams::HeartbeatResult;
 use trialog_sim_base::members::task_name;
 use trialog_sim_base::text::plain;
+use trialog_wire::wire::streams_group_describe_response::{Assignment, DescribedGroup};
+use trialog_wire::wire::{Str, StreamsGroupHeartbeatRequest};
 
 use super::STREAMS;
 use crate::groups::outcome::{Description, MemberDescription};

@@ -11,11 +11,11 @@ mod topology;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::config::broker_key;
-use trialog_core::coordinator::Record;
-use trialog_core::time::Instant;
-use trialog_core::wire::streams_group_heartbeat_request::Topology;
-use trialog_core::wire::{ErrorCode, GroupRecordKey, OffsetCommitRequest, Str};
+use trialog_base::config::broker_key;
+use trialog_base::time::Instant;
+use trialog_coordinator::Record;
+use trialog_wire::wire::streams_group_heartbeat_request::Topology;
+use trialog_wire::wire::{ErrorCode, GroupRecordKey, OffsetCommitRequest, Str};
 
 pub(super) use messages::{DescribedMember, Reply, described};
 

@@ -2,7 +2,7 @@
 //!
 //! An active task has one owner, and a task has one owner in each process. A member gets a task of its target as soon as that allows it.
 
-use trialog_core::wire::Str;
+use trialog_wire::wire::Str;
 
 use super::messages::{Task, Tasks};
 use super::{Member, Streams};

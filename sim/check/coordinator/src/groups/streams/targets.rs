@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::collect::{map_of, set_of};
-use trialog_core::config::broker_key;
-use trialog_core::wire::Str;
-use trialog_core::wire::streams_group_describe_response::DescribedGroup;
+use trialog_base::collect::{map_of, set_of};
+use trialog_base::config::broker_key;
+use trialog_wire::wire::Str;
+use trialog_wire::wire::streams_group_describe_response::DescribedGroup;
 
 use super::Streams;
 use super::messages::described_tasks;

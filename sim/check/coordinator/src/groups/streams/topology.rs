@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::group::streams::StatusCode;
-use trialog_core::metadata::{Image, Resource};
-use trialog_core::wire::Str;
-use trialog_core::wire::streams_group_heartbeat_request::{Subtopology, TopicInfo, Topology};
+use trialog_group::streams::StatusCode;
+use trialog_metadata::{Image, Resource};
+use trialog_wire::wire::Str;
+use trialog_wire::wire::streams_group_heartbeat_request::{Subtopology, TopicInfo, Topology};
 
 #[derive(Default)]
 pub struct Needs {

@@ -9,13 +9,13 @@ mod words;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use trialog_core::config::limits::Limit;
-use trialog_core::config::{Config, broker_key};
-use trialog_core::coordinator::{Cause, Record, TraceEvent, Waiter};
-use trialog_core::time::{Instant, Now};
-use trialog_core::txn::{Ending, Reply, Request, Response, Transactions};
-use trialog_core::wire::{ErrorCode, Str};
+use trialog_base::config::limits::Limit;
+use trialog_base::config::{Config, broker_key};
+use trialog_base::time::{Instant, Now};
+use trialog_coordinator::{Cause, Record, TraceEvent, Waiter};
 use trialog_sim_base::Invariant;
+use trialog_txn::{Ending, Reply, Request, Response, Transactions};
+use trialog_wire::wire::{ErrorCode, Str};
 
 use super::state::{self, Shown, State, Status};
 use request::{OpenRequest, describes, is_fence, is_list_of, pair};

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::time::Instant;
-use trialog_core::txn::{self, Filter, Reply, Request, Response, Write};
-use trialog_core::wire::list_transactions_response::TransactionState;
-use trialog_core::wire::{ErrorCode, Str};
+use trialog_base::time::Instant;
+use trialog_txn::{Filter, Reply, Request, Response, Write};
+use trialog_wire::wire::list_transactions_response::TransactionState;
+use trialog_wire::wire::{ErrorCode, Str};
 
 use crate::transactions::replay::Producer;
 use crate::transactions::responses::{
@@ -18,7 +18,7 @@ use crate::transactions::state::{LAST_EPOCH, State, Status};
 pub(super) struct OpenRequest {
     pub request: Request,
     /// The unused producer id that came with it.
-    pub spare: Option<txn::Producer>,
+    pub spare: Option<trialog_txn::Producer>,
     /// Until then it waits for the markers of its transactional id.
     pub deadline: Instant,
 }
@@ -143,7 +143,7 @@ impl OpenRequest {
     }
 }
 
-pub(super) fn pair(producer: txn::Producer) -> Producer {
+pub(super) fn pair(producer: trialog_txn::Producer) -> Producer {
     (producer.id.0, producer.epoch)
 }
 

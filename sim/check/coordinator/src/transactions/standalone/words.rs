@@ -1,7 +1,7 @@
 //! Describes typed requests, responses and markers in violation messages.
 
-use trialog_core::txn::{Ending, Producer, Reply, Request, Response, TopicPartition, Write};
 use trialog_sim_base::text::plain;
+use trialog_txn::{Ending, Producer, Reply, Request, Response, TopicPartition, Write};
 
 use crate::transactions::state::shown_producer;
 

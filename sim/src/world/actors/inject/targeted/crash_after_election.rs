@@ -3,14 +3,14 @@
 //! Producers then retry batches that the old leader, the new one or neither has appended. The
 //! leader after the restart must recognize the duplicates by the state that it has recovered.
 
-use trialog_core::ids::Uuid;
-use trialog_core::metadata::Image;
+use trialog_metadata::Image;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::faults::Fault::{CleanRestart, ProcessCrash};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_client::admin::{Admin, Topics};
 use trialog_sim_env::inject::{inject, inject_after};
 use trialog_sim_env::{Signal, newest};
+use trialog_wire::ids::Uuid;
 
 use super::{Active, Done, Targeted};
 use crate::plan::ADMIN;

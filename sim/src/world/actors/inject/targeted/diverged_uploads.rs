@@ -4,20 +4,20 @@
 //! The fault writes to a topic of its own, so the checkers of clients need no exemption for the lost records.
 
 use bytes::Bytes;
-use trialog_core::ids::{Offset, PartitionIndex, Uuid};
-use trialog_core::log::LogView;
-use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
-use trialog_core::wire::{Request, Str};
+use trialog_log::LogView;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::faults::Fault;
-use trialog_sim_base::machine::{machine_of, node_id};
 use trialog_sim_base::message;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::text::Nanos;
 use trialog_sim_env::inject::inject_after;
 use trialog_sim_env::inject::network::block;
 use trialog_sim_env::{Signal, newest};
+use trialog_sim_machine::{machine_of, node_id};
 use trialog_sim_trace::{Direction, Injection};
+use trialog_wire::ids::{Offset, PartitionIndex, Uuid};
+use trialog_wire::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+use trialog_wire::wire::{Request, Str};
 
 use super::{Active, Done, Targeted};
 use crate::plan::PlannedFault;

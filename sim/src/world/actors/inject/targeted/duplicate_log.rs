@@ -1,13 +1,13 @@
 //! `duplicate-log`: a node crashes, and finds an outdated copy of a log in its other log directory.
 
-use trialog_core::ids::NodeId;
-use trialog_core::io::Name;
+use trialog_base::io::Name;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::inject::inject_after;
 use trialog_sim_env::{Signal, newest};
 use trialog_sim_trace::Injection;
+use trialog_wire::ids::NodeId;
 
 use super::{Active, Done, Targeted};
 use crate::world::actors::inject::corruption::has_future;

@@ -3,12 +3,12 @@
 //! Most disk operations are on segments and the journal, so `disk-error` rarely hits a checkpoint,
 //! a snapshot or a marker. Here every kind that the run has seen is equally likely.
 
-use trialog_core::io::DiskError;
+use trialog_base::io::DiskError;
 use trialog_sim_base::disk::KINDS;
-use trialog_sim_base::machine::{Failing, Target};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::Signal;
 use trialog_sim_env::inject::disk::{exhaust, schedule_repair};
+use trialog_sim_machine::{Failing, Target};
 use trialog_sim_trace::Injection;
 
 use super::trigger::FileChanges;

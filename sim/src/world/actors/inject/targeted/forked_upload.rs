@@ -5,13 +5,13 @@
 //! Unlike [`diverged_uploads`](super::diverged_uploads), each stage ends as soon as it has had its
 //! effect, so that the fault fits into a tiny seed. It too has a topic without clients.
 
-use trialog_core::ids::{Offset, PartitionIndex};
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
-use trialog_sim_base::machine::{machine_of, node_id};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::inject::network::block;
 use trialog_sim_env::{Signal, newest};
+use trialog_sim_machine::{machine_of, node_id};
 use trialog_sim_trace::{Direction, Injection};
+use trialog_wire::ids::{Offset, PartitionIndex};
 
 use super::diverged_uploads::{DIVERGING, create_topic, produce, stop, view};
 use super::{Active, Done, Targeted};

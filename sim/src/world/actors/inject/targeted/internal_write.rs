@@ -4,12 +4,12 @@
 //! disk space, the next appends are rejected. In isolation, the write times out, and a new leader
 //! may truncate it.
 
-use trialog_core::ids::Uuid;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::inject::disk::exhaust;
 use trialog_sim_env::inject::network::isolate;
 use trialog_sim_env::{Signal, newest};
 use trialog_sim_trace::Injection;
+use trialog_wire::ids::Uuid;
 
 use super::{Active, Done, Targeted};
 use crate::world::host::Env;

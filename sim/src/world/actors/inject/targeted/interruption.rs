@@ -4,21 +4,21 @@
 //! so that timers, cleaning passes and other requests overtake the operation. Mostly it also causes
 //! an election, a power loss, or an admin's change of the same partition.
 
-use trialog_core::coordinator::{Coordinator, Machine};
-use trialog_core::io::DiskOp;
-use trialog_core::metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
+use trialog_base::io::DiskOp;
+use trialog_coordinator::{Coordinator, Machine};
 use trialog_core::node::Node;
-use trialog_core::partition::Partition;
+use trialog_metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
+use trialog_partition::Partition;
 use trialog_sim_base::Subject;
 use trialog_sim_base::faults::Fault::{
     CleanRestart, Isolation, PowerCut, ProcessCrash, SlowDisk, SlowWork,
 };
-use trialog_sim_base::machine::machine_of;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::text::Nanos;
 use trialog_sim_client::admin::{Admin, Aim, Topics};
 use trialog_sim_env::inject::inject_after;
 use trialog_sim_env::{Signal, newest};
+use trialog_sim_machine::machine_of;
 use trialog_sim_trace::Injection;
 
 use super::{Active, Done, Targeted};

@@ -1,10 +1,10 @@
 //! `late-copy-finish`: repeats the COPY_SEGMENT_FINISHED of a segment that is being deleted. Nothing fences the retries of a former leader.
 
-use trialog_core::config::tiering::METADATA_TOPIC;
+use trialog_base::config::tiering::METADATA_TOPIC;
 use trialog_sim_base::clock::SECOND;
-use trialog_sim_base::machine::machine_of;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::{Signal, newest};
+use trialog_sim_machine::machine_of;
 use trialog_sim_trace::Injection;
 
 use super::diverged_uploads::produce;

@@ -1,13 +1,13 @@
 //! `late-expansion`: a request to expand an ISR reaches the controller late, and the joining broker restarts meanwhile.
 
-use trialog_core::wire::{AlterPartitionRequest, ApiKey, Message, Parts, Reader, RequestHeader};
 use trialog_sim_base::faults::Fault;
-use trialog_sim_base::machine::{machine_of, node_id};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::Signal;
 use trialog_sim_env::inject::inject_after;
 use trialog_sim_env::inject::network::clog;
+use trialog_sim_machine::{machine_of, node_id};
 use trialog_sim_trace::Injection;
+use trialog_wire::wire::{AlterPartitionRequest, ApiKey, Message, Parts, Reader, RequestHeader};
 
 use super::{Active, Done, Targeted};
 use crate::world::host::Env;

@@ -7,16 +7,16 @@
 //! AddPartitionsToTxn and WriteTxnMarkers, and with tiered storage from the brokers' own Produce
 //! requests. It never picks a forwarded admin request or a voter change.
 
-use trialog_core::ids::ConnId;
-use trialog_core::wire::{ApiKey, Message, Parts, Reader, RequestHeader, WriteTxnMarkersRequest};
 use trialog_sim_base::faults::Fault;
-use trialog_sim_base::machine::node_id;
 use trialog_sim_base::net::{MachineId, Outcome};
 use trialog_sim_check_cluster::fencing::late_markers;
 use trialog_sim_env::Signal;
 use trialog_sim_env::inject::inject_after;
 use trialog_sim_env::inject::network::mark_unreachable;
+use trialog_sim_machine::node_id;
 use trialog_sim_trace::Injection;
+use trialog_wire::ids::ConnId;
+use trialog_wire::wire::{ApiKey, Message, Parts, Reader, RequestHeader, WriteTxnMarkersRequest};
 
 use super::{Active, Done, Targeted};
 use crate::world::host::Env;

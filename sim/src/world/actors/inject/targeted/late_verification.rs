@@ -1,11 +1,11 @@
 //! `late-verification`: the transaction coordinator's responses to verifications are delayed. Some producers give up on their write
 //! and abort, so the marker overtakes the response (KAFKA-14884).
 
-use trialog_core::wire::{AddPartitionsToTxnRequest, ApiKey, Message, Reader, RequestHeader};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_client::pipeline::writer::Writer;
 use trialog_sim_env::Signal;
 use trialog_sim_trace::Injection;
+use trialog_wire::wire::{AddPartitionsToTxnRequest, ApiKey, Message, Reader, RequestHeader};
 
 use super::{Active, Done, Targeted};
 use crate::world::host::{Env, clients};

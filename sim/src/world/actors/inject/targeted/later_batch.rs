@@ -1,12 +1,12 @@
 //! `later-batch`: the next batch that a leader sends to a follower carries the epoch after the leader's (KAFKA-18723).
 
 use bytes::Bytes;
-use trialog_core::ids::PartitionIndex;
-use trialog_core::wire::batch::{HEADER_LEN, PREFIX_LEN};
-use trialog_core::wire::{ApiKey, FetchRequest, decode_response};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::Signal;
 use trialog_sim_trace::Injection;
+use trialog_wire::ids::PartitionIndex;
+use trialog_wire::wire::batch::{HEADER_LEN, PREFIX_LEN};
+use trialog_wire::wire::{ApiKey, FetchRequest, decode_response};
 
 use super::{Active, Done, Targeted};
 use crate::world::host::Env;

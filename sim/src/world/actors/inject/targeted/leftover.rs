@@ -1,13 +1,13 @@
 //! `unreadable-leftover`: a node crashes as it starts to delete a log of a deleted topic, and that log becomes unreadable.
 
-use trialog_core::ids::Uuid;
-use trialog_core::io::DiskOp;
+use trialog_base::io::DiskOp;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::Signal;
 use trialog_sim_env::inject::inject_after;
 use trialog_sim_trace::Injection;
+use trialog_wire::ids::Uuid;
 
 use super::{Active, Done, Targeted};
 use crate::world::host::Env;

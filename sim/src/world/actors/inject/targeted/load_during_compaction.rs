@@ -8,20 +8,20 @@
 //! its restart. The next coordinator is slowed down until the pass has overtaken its load. The log of
 //! the share coordinator is never compacted.
 
-use trialog_core::coordinator::{Coordinator, Machine};
-use trialog_core::ids::{LogId, PartitionIndex};
-use trialog_core::io::DiskOp;
-use trialog_core::metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use trialog_base::io::DiskOp;
+use trialog_coordinator::{Coordinator, Machine};
 use trialog_core::node::Node;
-use trialog_core::partition::Partition;
+use trialog_metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use trialog_partition::Partition;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::faults::Fault::{CleanRestart, ProcessCrash, SlowWork};
-use trialog_sim_base::machine::machine_of;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::text::Nanos;
 use trialog_sim_env::Signal;
 use trialog_sim_env::inject::inject_after;
+use trialog_sim_machine::machine_of;
 use trialog_sim_trace::Injection;
+use trialog_wire::ids::{LogId, PartitionIndex};
 
 use super::{Active, Done, Targeted};
 use crate::plan::PlannedFault;

@@ -6,15 +6,15 @@
 //! the voters must still have their disks, and none may be running in an earlier quorum epoch than
 //! the lost one. Otherwise the node keeps its disks.
 
-use trialog_core::config::broker_key;
-use trialog_core::wire::Str;
+use trialog_base::config::broker_key;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::faults::Fault;
-use trialog_sim_base::machine::{machine_of, node_id};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::inject::inject;
 use trialog_sim_env::{Signal, newest};
+use trialog_sim_machine::{machine_of, node_id};
 use trialog_sim_trace::Injection;
+use trialog_wire::wire::Str;
 
 use super::{Active, Done, Targeted, TargetedFaults};
 use crate::world::actors::inject::late_partitions::elect_uncleanly;

@@ -4,12 +4,12 @@
 //! The topic has no clients, and keeps its local segments. Their deletion would soon move the local
 //! start past an overlap, and hide what a replica makes of it.
 
-use trialog_core::ids::Offset;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
-use trialog_sim_base::machine::machine_of;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::{Signal, newest};
+use trialog_sim_machine::machine_of;
 use trialog_sim_trace::Injection;
+use trialog_wire::ids::Offset;
 
 use super::diverged_uploads::{Property, create_topic, produce, view};
 use super::preferred_leader::{is_reassigning, request_leader};

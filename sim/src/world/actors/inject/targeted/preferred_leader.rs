@@ -1,6 +1,6 @@
 //! Moves the leadership of a partition as an operator does, without stopping a broker.
 
-use trialog_core::metadata::Partition;
+use trialog_metadata::Partition;
 use trialog_sim_base::message;
 use trialog_sim_base::net::MachineId;
 

@@ -1,6 +1,6 @@
 //! `death-in-rename`: a node crashes, or its disk fails, right after it begins to replace a log with its copy or to set a corrupt one aside.
 
-use trialog_core::io::DiskOp;
+use trialog_base::io::DiskOp;
 use trialog_sim_base::faults::Fault::{DiskError, PowerCut, ProcessCrash};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::Signal;

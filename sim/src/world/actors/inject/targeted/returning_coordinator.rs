@@ -5,15 +5,15 @@
 //! The responses to all markers are delayed meanwhile. Otherwise the interim coordinator would
 //! complete those transactions, and the load would find nothing to resume.
 
-use trialog_core::ids::ConnId;
-use trialog_core::metadata::{OFFSETS_TOPIC, Partition, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
-use trialog_core::wire::{ApiKey, Parts, Reader, RequestHeader};
+use trialog_metadata::{OFFSETS_TOPIC, Partition, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use trialog_sim_base::clock::MILLISECOND;
-use trialog_sim_base::machine::node_id;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::inject::network::mark_unreachable;
 use trialog_sim_env::{Signal, newest};
+use trialog_sim_machine::node_id;
 use trialog_sim_trace::Injection;
+use trialog_wire::ids::ConnId;
+use trialog_wire::wire::{ApiKey, Parts, Reader, RequestHeader};
 
 use super::preferred_leader::{is_reassigning, request_leader};
 use super::{Active, Done, Targeted};

@@ -1,6 +1,6 @@
 //! `quorum-state-deleted`: nodes crash, and from then on a start script deletes each controller's `quorum-state`.
 
-use trialog_core::quorum::state_file;
+use trialog_quorum::state_file;
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::Signal;

@@ -1,16 +1,16 @@
 //! `two-elections`: a leader's successor falls behind, and the leader dies. The successor is isolated as soon as it leads, before its
 //! followers have truncated. It accepts writes until a third replica is elected (KIP-279).
 
-use trialog_core::config::broker_key;
-use trialog_core::ids::{PartitionIndex, Uuid};
+use trialog_base::config::broker_key;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::faults::Fault;
-use trialog_sim_base::machine::machine_of;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::inject::inject_after;
 use trialog_sim_env::inject::network::{block, isolate};
 use trialog_sim_env::{Signal, newest};
+use trialog_sim_machine::machine_of;
 use trialog_sim_trace::Direction;
+use trialog_wire::ids::{PartitionIndex, Uuid};
 
 use super::{Active, Done, Targeted};
 use crate::world::host::Env;

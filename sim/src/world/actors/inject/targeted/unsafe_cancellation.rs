@@ -1,18 +1,18 @@
 //! `unsafe-cancellation`: a partition with one replica gets two more. Its leader stops when only one of them has caught up, and an operator
 //! cancels the reassignment. The controller must reject that, because no original replica is in sync (KIP-455).
 
-use trialog_core::metadata::Partition;
-use trialog_core::wire::Str;
+use trialog_metadata::Partition;
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::ids::TopicPartition;
-use trialog_sim_base::machine::{machine_of, node_id};
 use trialog_sim_base::message;
 use trialog_sim_base::names::topic_number;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::Signal;
 use trialog_sim_env::inject::inject_after;
 use trialog_sim_env::inject::network::block;
+use trialog_sim_machine::{machine_of, node_id};
 use trialog_sim_trace::{Direction, Injection};
+use trialog_wire::wire::Str;
 
 use super::{Active, Done, Targeted};
 use crate::world::actors::api_probes::ApiProbes;

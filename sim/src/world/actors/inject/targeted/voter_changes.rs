@@ -1,17 +1,17 @@
 //! `early-voter-change` and `overlapping-voter-changes`: a leader receives a request at a time when it must reject it, and cannot commit
 //! for a moment. Accepting it could create two disjoint majorities (Ongaro's correction of 2015; Redpanda b1e1e0298b).
 
-use trialog_core::ids::LeaderEpoch;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::faults::Fault;
-use trialog_sim_base::machine::machine_of;
 use trialog_sim_base::net::MachineId;
-use trialog_sim_base::voter_set::Replica;
 use trialog_sim_env::Signal;
 use trialog_sim_env::inject::network::{clog, isolate};
 use trialog_sim_env::inject::{inject, inject_after};
+use trialog_sim_machine::machine_of;
+use trialog_sim_machine::voter_set::Replica;
 use trialog_sim_model::voters::Change;
 use trialog_sim_trace::Injection;
+use trialog_wire::ids::LeaderEpoch;
 
 use super::{Active, Done, Targeted};
 use crate::world::actors::inject::voters::{begin, spare_replicas, voting_replicas};

@@ -2,11 +2,11 @@
 
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::faults::Fault;
-use trialog_sim_base::machine::{Target, node_id};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::Signal;
 use trialog_sim_env::inject::inject_after;
 use trialog_sim_env::inject::network::clog;
+use trialog_sim_machine::{Target, node_id};
 use trialog_sim_trace::Injection;
 
 use super::{Active, Done, Targeted};

@@ -3,11 +3,11 @@
 
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::faults::Fault;
-use trialog_sim_base::machine::node_id;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::Signal;
 use trialog_sim_env::inject::inject_after;
 use trialog_sim_env::inject::middlebox::reject;
+use trialog_sim_machine::node_id;
 use trialog_sim_trace::Direction;
 
 use super::{Active, Done, Targeted};

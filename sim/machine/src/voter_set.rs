@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use trialog_core::ids::Uuid;
-use trialog_core::quorum::ReplicaKey;
-use trialog_core::wire::VotersRecord;
+use trialog_quorum::ReplicaKey;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::VotersRecord;
 
 /// One replica of the metadata log. A node with a new disk is another replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

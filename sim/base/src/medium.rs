@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::wire::batch::{BatchHeader, PREFIX_LEN};
-use trialog_sim_base::disk::Disk;
+use crate::disk::Disk;
+use trialog_wire::wire::batch::{BatchHeader, PREFIX_LEN};
 
 /// A position in a log. Everything before it is synced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,11 +1,11 @@
 //! Describes the raw inputs, effects and events of a node, without payload bytes.
 
-use trialog_core::event::{BalanceEvent, CleanerEvent, Event as NodeEvent, GroupEvent, Level};
-use trialog_core::io::{DiskDone, DiskOp, Effect, Input, Token};
+use trialog_base::event::{BalanceEvent, CleanerEvent, Event as NodeEvent, GroupEvent, Level};
+use trialog_base::io::{DiskDone, DiskOp, Effect, Input, Token};
 use trialog_sim_base::members::short_id;
 
-use crate::cleaning::Cleaning;
-use crate::event::{Event, Kind, Status};
+use trialog_sim_trace::Cleaning;
+use trialog_sim_trace::{Event, Kind, Status};
 
 fn name(token: Token) -> String {
     format!("{:?} {}.{}", token.component, token.slot, token.generation)

@@ -6,9 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::wire::batch::{BatchHeader, crc32c};
-use trialog_sim_base::disk::Disk;
-use trialog_sim_base::text::plain;
+use crate::disk::Disk;
+use crate::text::plain;
+use trialog_wire::wire::batch::{BatchHeader, crc32c};
 
 use crate::medium;
 
@@ -323,8 +323,8 @@ fn producers_agree(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use trialog_core::wire::batch::Compression;
-    use trialog_sim_base::records::{self, Outgoing, ProducerSequence, RecordId};
+    use crate::records::{self, Outgoing, ProducerSequence, RecordId};
+    use trialog_wire::wire::batch::Compression;
 
     /// Two batches of producer 7, each with one record, with the timestamps 100 and 200.
     fn two_batches() -> Vec<Batch> {

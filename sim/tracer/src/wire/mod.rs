@@ -9,13 +9,13 @@ mod transactions;
 
 use bytes::Bytes;
 use serde_json::Value;
-use trialog_core::ids::Uuid;
-use trialog_core::wire::{
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::{
     ApiKey, ErrorCode, Message, Reader, Request, RequestHeader, decode_response,
 };
 
-use crate::event::{Body, Rank};
 use crate::metadata::Metadata;
+use trialog_sim_trace::{Body, Rank};
 
 /// A request, and its response if that is the message to decode.
 pub struct Exchange<'a> {
@@ -90,16 +90,16 @@ impl Exchange<'_> {
             ApiKey::ShareGroupHeartbeat => share::heartbeat(self),
             ApiKey::AlterShareGroupOffsets => share::reset(self),
             ApiKey::InitializeShareGroupState => {
-                share::state::<trialog_core::wire::InitializeShareGroupStateRequest>(self)
+                share::state::<trialog_wire::wire::InitializeShareGroupStateRequest>(self)
             }
             ApiKey::ReadShareGroupState => {
-                share::state::<trialog_core::wire::ReadShareGroupStateRequest>(self)
+                share::state::<trialog_wire::wire::ReadShareGroupStateRequest>(self)
             }
             ApiKey::WriteShareGroupState => {
-                share::state::<trialog_core::wire::WriteShareGroupStateRequest>(self)
+                share::state::<trialog_wire::wire::WriteShareGroupStateRequest>(self)
             }
             ApiKey::DeleteShareGroupState => {
-                share::state::<trialog_core::wire::DeleteShareGroupStateRequest>(self)
+                share::state::<trialog_wire::wire::DeleteShareGroupStateRequest>(self)
             }
             _ => None,
         };

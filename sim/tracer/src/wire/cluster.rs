@@ -1,12 +1,12 @@
 //! Messages of the metadata quorum, and between brokers and the controller.
 
-use trialog_core::ids::Uuid;
-use trialog_core::wire::{
+use trialog_sim_machine::voter_set::Replica;
+use trialog_wire::ids::Uuid;
+use trialog_wire::wire::{
     AddRaftVoterRequest, AlterPartitionRequest, BeginQuorumEpochRequest, BrokerHeartbeatRequest,
     BrokerRegistrationRequest, EndQuorumEpochRequest, ErrorCode, FetchSnapshotRequest,
     RemoveRaftVoterRequest, UpdateRaftVoterRequest, VoteRequest,
 };
-use trialog_sim_base::voter_set::Replica;
 
 use super::{Exchange, Part, Parts, each, echo};
 

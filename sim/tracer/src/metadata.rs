@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::ids::Uuid;
-use trialog_core::metadata::{self, Image, Resource};
 use trialog_core::node::Node;
+use trialog_metadata::{Image, Resource};
+use trialog_wire::ids::Uuid;
 
-use crate::event::{Change, Event, Kind, METADATA_LOG, Partition, topic_of};
+use trialog_sim_trace::{Change, Event, Kind, METADATA_LOG, Partition, topic_of};
 
 #[derive(Clone, Debug, Default)]
 pub struct Metadata {
@@ -159,7 +159,7 @@ fn broker(image: &Image, id: i32) -> (&'static str, i64) {
     )
 }
 
-fn partition(state: &metadata::Partition) -> Partition {
+fn partition(state: &trialog_metadata::Partition) -> Partition {
     Partition {
         leader: Some(state.leader.0).filter(|id| *id >= 0),
         epoch: state.leader_epoch.0,

@@ -1,6 +1,6 @@
 //! Messages of transactions.
 
-use trialog_core::wire::{
+use trialog_wire::wire::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, ErrorCode,
     InitProducerIdRequest, TxnOffsetCommitRequest, WriteTxnMarkersRequest,
     add_partitions_to_txn_request::AddPartitionsToTxnTopic,

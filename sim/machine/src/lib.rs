@@ -1,6 +1,10 @@
 //! One machine: its disk, its clocks, and the process of the node on it, if there is one.
 //!
 //! Each start of the process is a new incarnation, and events for an earlier one are dropped. This module never decides when a fault occurs.
+#![forbid(unsafe_code)]
+
+pub mod voter_set;
+mod wakeup_check;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,28 +12,28 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use serde::{Deserialize, Serialize};
-use trialog_core::collect::map_of;
-use trialog_core::config::{BrokerKey, Config, ConfigErrors, Roles};
-use trialog_core::coordinator::Trace;
+use trialog_base::collect::map_of;
+use trialog_base::config::{BrokerKey, Config, ConfigErrors, Roles};
+use trialog_base::io::{Boot, DiskError, Effect, Effects, Input, ListenerBoot, LogDirBoot, Wake};
+use trialog_base::keyring::Keyring;
+use trialog_base::time::{ExpiryTime, Instant, Now};
+use trialog_coordinator::Trace;
 use trialog_core::format::{Format, InitialController, InitialVoters};
-use trialog_core::group::Groups;
-use trialog_core::ids::{NodeId, Uuid};
-use trialog_core::io::{Boot, DiskError, Effect, Effects, Input, ListenerBoot, LogDirBoot, Wake};
-use trialog_core::keyring::Keyring;
-use trialog_core::log::Sizes;
 use trialog_core::mutant::{Mutant, Mutants};
 use trialog_core::node::Node;
-use trialog_core::time::{ExpiryTime, Instant, Now};
+use trialog_group::Groups;
+use trialog_log::Sizes;
+use trialog_wire::ids::{NodeId, Uuid};
 
-use crate::choice::{Choices, Subsystem};
-use crate::clock::{Clock, EPOCH_MS};
-use crate::disk::Disk;
-use crate::disk::stall::Stall;
-use crate::hardware::{Hardware, Pace};
-use crate::net::{MachineId, PORTS};
-use crate::users::scram_credentials;
 use crate::voter_set::{Replica, VoterSet};
 use crate::wakeup_check::{InputKind, WakeupCheck};
+use trialog_sim_base::choice::{Choices, Subsystem};
+use trialog_sim_base::clock::{Clock, EPOCH_MS};
+use trialog_sim_base::disk::Disk;
+use trialog_sim_base::disk::stall::Stall;
+use trialog_sim_base::hardware::{Hardware, Pace};
+use trialog_sim_base::net::{MachineId, PORTS};
+use trialog_sim_base::users::scram_credentials;
 
 /// The id of every simulated cluster.
 pub const CLUSTER_ID: &str = "c2ltdWxhdGlvbi1jbHVzdA";
@@ -49,7 +53,7 @@ pub const CHUNK: &str = "piece";
 /// Selects the operations that a fault applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// Their kind, as in [`OpSubject`](crate::disk::OpSubject), or the file that they create, as `<directory>/<name>`.
+    /// Their kind, as in [`OpSubject`](trialog_sim_base::disk::OpSubject), or the file that they create, as `<directory>/<name>`.
     pub what: String,
     /// The log directory that they are in; `None`: any.
     pub root: Option<usize>,

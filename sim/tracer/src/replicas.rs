@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::{LogId, NodeId, Offset, Uuid};
 use trialog_core::node::Node;
-use trialog_core::partition::Partition;
-use trialog_core::quorum::ReplicaKey;
-use trialog_sim_base::voter_set;
+use trialog_partition::Partition;
+use trialog_quorum::ReplicaKey;
+use trialog_sim_machine::voter_set;
+use trialog_wire::ids::{LogId, NodeId, Offset, Uuid};
 
-use crate::event::{Change, Event, Kind, METADATA_LOG, Replica, Role};
+use trialog_sim_trace::{Change, Event, Kind, METADATA_LOG, Replica, Role};
 
 /// The last reported state of each replica, by topic id and partition index.
 #[derive(Clone, Debug, Default)]

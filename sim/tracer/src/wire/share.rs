@@ -1,8 +1,8 @@
 //! Messages of share groups. Each range of offsets is a part of its own, so that a report can follow one record.
 
-use trialog_core::share::state::messages::StateRequest;
-use trialog_core::share::state::{Operation, State};
-use trialog_core::wire::{
+use trialog_share::state::messages::StateRequest;
+use trialog_share::state::{Operation, State};
+use trialog_wire::wire::{
     AlterShareGroupOffsetsRequest, ErrorCode, ShareAcknowledgeRequest, ShareFetchRequest,
     ShareGroupHeartbeatRequest,
 };

@@ -4,21 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde_json::Value;
-use trialog_core::collect::set_of;
-use trialog_core::io::DiskOp;
-use trialog_core::log::format::names::{LOG, parse_log_name};
-use trialog_core::metadata::TRANSACTIONS_TOPIC;
+use trialog_base::collect::set_of;
+use trialog_base::io::DiskOp;
+use trialog_base::work::{self, Job, JobResult, UnpackedBatch, UnpackedRecord};
 use trialog_core::node::Node;
-use trialog_core::txn::State;
-use trialog_core::wire::batch::{self, BatchView};
-use trialog_core::wire::{TransactionRecordKey, TransactionRecordValue};
-use trialog_core::work::{self, Job, JobResult, UnpackedBatch, UnpackedRecord};
+use trialog_log::format::names::{LOG, parse_log_name};
+use trialog_metadata::TRANSACTIONS_TOPIC;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::disk::journal;
+use trialog_txn::State;
+use trialog_wire::wire::batch::{self, BatchView};
+use trialog_wire::wire::{TransactionRecordKey, TransactionRecordValue};
 
-use crate::event::{Event, Kind, topic_of};
 use crate::files::Files;
-use crate::transaction_event::{Batch, Step, Transaction};
+use trialog_sim_trace::{Batch, Step, Transaction};
+use trialog_sim_trace::{Event, Kind, topic_of};
 
 #[derive(Clone, Debug, Default)]
 pub struct Transactions {

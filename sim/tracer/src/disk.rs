@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::collect::map_of;
-use trialog_core::wire::batch::BatchHeader;
+use trialog_base::collect::map_of;
 use trialog_sim_base::disk::Disk;
+use trialog_wire::wire::batch::BatchHeader;
 
-use crate::event::{Event, Kind};
+use trialog_sim_trace::{Event, Kind};
 
 #[derive(Clone, Debug)]
 pub struct WatchedLog {

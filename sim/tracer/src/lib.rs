@@ -1,29 +1,43 @@
 //! Collects events from the inputs, effects and state of nodes.
+//!
+//! A [`Tracer`] observes nodes from outside, so it never changes a run. An untraced run has no
+//! tracer and builds no event.
+#![forbid(unsafe_code)]
+
+mod cleaning;
+mod disk;
+mod files;
+mod groups;
+mod io;
+mod messages;
+mod metadata;
+mod recovery;
+mod replicas;
+mod transactions;
+mod wire;
 
 use std::collections::BTreeMap;
 
-use trialog_core::collect::map_of;
-use trialog_core::config::{BrokerKey, broker_key};
-use trialog_core::coordinator::TraceEvent;
-use trialog_core::group;
-use trialog_core::io::{DiskDone, DiskOp, Effect, Effects, Input, Token};
+use trialog_base::collect::map_of;
+use trialog_base::config::{BrokerKey, broker_key};
+use trialog_base::io::{DiskDone, DiskOp, Effect, Effects, Input, Token};
+use trialog_base::time::Now;
+use trialog_coordinator::TraceEvent;
 use trialog_core::node::Node;
-use trialog_core::time::Now;
 use trialog_sim_base::disk::Disk;
 
 use crate::cleaning::Cleaner;
-use crate::decision::Decision;
 use crate::disk::WatchedLog;
-use crate::event::{Event, Kind, Rank, Status};
 use crate::files::Files;
 use crate::groups::Groups;
-use crate::io;
 use crate::messages::{Connections, Frame, InTransit};
 use crate::metadata::{Elections, Metadata};
 use crate::recovery::Recoveries;
 use crate::replicas::Replicas;
-use crate::text::SLOW;
 use crate::transactions::Transactions;
+use trialog_sim_trace::Decision;
+use trialog_sim_trace::SLOW;
+use trialog_sim_trace::{Event, Kind, Rank, Status};
 
 /// The properties that a reader needs to understand the timing of failovers and evictions.
 const SETTINGS: [BrokerKey<i64>; 7] = [
@@ -219,7 +233,12 @@ impl Tracer {
     }
 
     /// Call after a step, with the events of the node's group coordinator.
-    pub fn coordinator(&mut self, at: u64, node: i32, events: &[TraceEvent<group::Groups>]) {
+    pub fn coordinator(
+        &mut self,
+        at: u64,
+        node: i32,
+        events: &[TraceEvent<trialog_group::Groups>],
+    ) {
         let groups = &mut self.processes.entry(node).or_default().groups;
         for event in events {
             if let TraceEvent::Metadata(image) = event {

@@ -1,11 +1,11 @@
 //! Messages of consumer groups.
 
-use trialog_core::wire::{
+use trialog_sim_base::members::{assigned_partitions, short_id};
+use trialog_wire::wire::{
     ConsumerGroupHeartbeatRequest, DeleteGroupsRequest, ErrorCode, HeartbeatRequest,
     JoinGroupRequest, LeaveGroupRequest, OffsetCommitRequest, OffsetDeleteRequest,
     OffsetFetchRequest, StreamsGroupHeartbeatRequest, SyncGroupRequest,
 };
-use trialog_sim_base::members::{assigned_partitions, short_id};
 
 use super::{Exchange, Part, Parts, each, echo, outcome};
 

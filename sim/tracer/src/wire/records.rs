@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use serde_json::Value;
-use trialog_core::wire::fetch_response::PartitionData;
-use trialog_core::wire::{
+use trialog_sim_base::records;
+use trialog_wire::wire::fetch_response::PartitionData;
+use trialog_wire::wire::{
     DeleteRecordsRequest, ErrorCode, FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest,
     ProduceRequest, batch,
 };
-use trialog_sim_base::records;
 
 use super::{Exchange, Part, Parts, each, echo, outcome};
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::{DirId, FileId};
-use trialog_core::io::{DiskOp, Name, Token};
-use trialog_core::log::format::names::{parse_file_name, parse_log_name};
+use trialog_base::io::{DiskOp, Name, Token};
+use trialog_log::format::names::{parse_file_name, parse_log_name};
+use trialog_wire::ids::{DirId, FileId};
 
 #[derive(Clone, Debug, Default)]
 pub struct Files {

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::io::Input;
+use trialog_base::io::Input;
+use trialog_base::time::Now;
 use trialog_core::node::{Comparison, Node};
-use trialog_core::time::Now;
 
 /// A combination is rare until it has occurred this often. From then on, one step in this many is checked.
 const RARE: u32 = 16;

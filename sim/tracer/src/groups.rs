@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::collect::map_of;
-use trialog_core::coordinator::{Cause, TraceEvent};
-use trialog_core::group::{self, Response};
-use trialog_core::ids::PartitionIndex;
-use trialog_core::metadata::OFFSETS_TOPIC;
-use trialog_core::wire::Str;
-use trialog_core::wire::consumer_group_describe_response::Assignment;
-use trialog_core::wire::offset_fetch_response::OffsetFetchResponseGroup;
+use trialog_base::collect::map_of;
+use trialog_coordinator::{Cause, TraceEvent};
+use trialog_group::Response;
+use trialog_metadata::OFFSETS_TOPIC;
 use trialog_sim_base::members::{assigned_partitions, task_names};
+use trialog_wire::ids::PartitionIndex;
+use trialog_wire::wire::Str;
+use trialog_wire::wire::consumer_group_describe_response::Assignment;
+use trialog_wire::wire::offset_fetch_response::OffsetFetchResponseGroup;
 
-use crate::event::{Change, Event, Group, Kind, Member};
 use crate::metadata::Metadata;
+use trialog_sim_trace::{Change, Event, Group, Kind, Member};
 
 #[derive(Clone, Debug, Default)]
 pub struct Groups {
@@ -32,7 +32,7 @@ impl Groups {
     pub fn observe(
         &mut self,
         (at, node): (u64, i32),
-        event: &TraceEvent<group::Groups>,
+        event: &TraceEvent<trialog_group::Groups>,
         names: &Metadata,
         out: &mut Vec<Event>,
     ) {

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
-use trialog_core::ids::ConnId;
-use trialog_core::io::Token;
+use trialog_base::io::Token;
 use trialog_core::node::Node;
-use trialog_core::wire::{Reader, RequestHeader};
+use trialog_wire::ids::ConnId;
+use trialog_wire::wire::{Reader, RequestHeader};
 
-use crate::event::{Body, Event, Kind, Message, Rank};
 use crate::metadata::Metadata;
-use crate::text::SLOW;
 use crate::wire::{Exchange, Subject};
+use trialog_sim_trace::SLOW;
+use trialog_sim_trace::{Body, Event, Kind, Message, Rank};
 
 /// Requests with `acks=0` get no response, so a connection forgets the oldest beyond this number.
 const PENDING_MAX: usize = 1024;

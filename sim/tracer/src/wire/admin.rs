@@ -1,7 +1,7 @@
 //! Messages that change topics and their replicas.
 
-use trialog_core::metadata::Resource;
-use trialog_core::wire::{
+use trialog_metadata::Resource;
+use trialog_wire::wire::{
     AlterPartitionReassignmentsRequest, CreatePartitionsRequest, CreateTopicsRequest,
     DeleteTopicsRequest, ElectLeadersRequest, ErrorCode, IncrementalAlterConfigsRequest,
 };
