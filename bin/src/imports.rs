@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use trialog_client::{Client, Error};
-use trialog_metadata::{Resource, import};
+use trialog_extension::{ClusterEntry, import};
+use trialog_metadata::Resource;
 use trialog_wire::wire::describe_configs_request::DescribeConfigsResource;
 use trialog_wire::wire::{DescribeConfigsRequest, DescribeConfigsResponse};
 
@@ -63,7 +64,9 @@ pub fn parse(response: &DescribeConfigsResponse) -> Result<Sources, Error> {
     let action = "describe the cluster's properties";
     Error::check(result.error_code, result.error_message.as_ref(), action)?;
     let sources = result.configs.iter().filter_map(|config| {
-        let topic = import::topic_of(&config.name)?;
+        let ClusterEntry::Import(topic) = ClusterEntry::parse(&config.name)? else {
+            return None;
+        };
         let source = config.value.as_deref().map(import::source_of);
         Some((topic.to_owned(), source.map(str::to_owned)))
     });

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use trialog_base::config::topic_key::MIN_INSYNC_REPLICAS;
 use trialog_client::{Client, admin};
-use trialog_core::api::unstarted_report;
+use trialog_extension::Report;
+use trialog_extension::report::unstarted::UnstartedReport;
 use trialog_wire::wire::metadata_response::MetadataResponseTopic;
 
 use crate::exit;
@@ -73,9 +74,9 @@ pub fn warn_of_new_topic(client: &mut Client, topic: &MetadataResponseTopic) {
 /// Whether `broker` has exactly so many `replicas`, and the controller drops them all when it
 /// unregisters the broker, because they have never been in the ISR.
 pub fn has_only_unstarted(client: &mut Client, broker: i32, replicas: usize) -> bool {
-    let response = client.retry(|client| client.call_any(&unstarted_report::request()));
+    let response = client.retry(|client| client.call_any(&UnstartedReport::request("")));
     let counts = response
         .ok()
-        .and_then(|response| unstarted_report::read(&response, broker));
+        .and_then(|response| UnstartedReport::read(&response)?.0.remove(&broker));
     counts.is_some_and(|counts| counts.assigned == replicas && counts.unstarted == replicas)
 }

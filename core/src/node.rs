@@ -83,6 +83,7 @@ mod pipeline;
 mod quotas;
 mod replica_limit;
 mod replication;
+pub mod reports;
 mod scheduler;
 mod share;
 mod tasks;

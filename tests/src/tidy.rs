@@ -5,6 +5,7 @@
 
 mod closed_enums;
 mod code;
+mod extensions;
 mod finished;
 mod imports;
 mod log_layers;
@@ -15,6 +16,7 @@ mod restrictions;
 mod violations;
 
 pub use closed_enums::closed_enums;
+pub use extensions::extensions_in_one_package;
 pub use finished::{finished, used};
 pub use imports::import_direction;
 pub use log_layers::log_layers;

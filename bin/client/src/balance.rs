@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use trialog_base::balance::{Move, Reason, State, is_controller_throttle};
 use trialog_base::config::broker_key;
+use trialog_extension::Owner;
+use trialog_extension::balance::{Move, Reason, State};
 use trialog_wire::ids::Uuid;
 use trialog_wire::wire::describe_configs_request::DescribeConfigsResource;
 use trialog_wire::wire::metadata_response::MetadataResponsePartition;
@@ -104,7 +105,7 @@ pub fn read(response: &DescribeConfigsResponse) -> Result<Settings> {
             EXCLUDE => settings.excluded = items.filter_map(|id| id.parse().ok()).collect(),
             PAUSE_UNTIL => settings.pause_until_ms = text.trim().parse().unwrap_or(0),
             FOLLOWER_RATE => {
-                settings.has_operator_rate = !is_controller_throttle(text);
+                settings.has_operator_rate = Owner::of_throttle(text) != Owner::Controller;
                 settings.follower_rate = text.trim().parse().ok();
             }
             _ => {}

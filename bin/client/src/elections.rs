@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_partition::UNKNOWN_EPOCH_END;
+use trialog_extension::message::UNKNOWN_EPOCH_END;
 use trialog_wire::wire::describe_topic_partitions_request::{Cursor, TopicRequest};
 use trialog_wire::wire::elect_leaders_request::TopicPartitions;
 use trialog_wire::wire::offset_for_leader_epoch_request::{

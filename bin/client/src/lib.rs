@@ -33,7 +33,6 @@ pub mod security;
 pub mod share_groups;
 pub mod share_member;
 mod software;
-pub mod store_report;
 pub mod streams_groups;
 mod topic_partition;
 pub mod transactions;

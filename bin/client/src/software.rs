@@ -1,7 +1,8 @@
 //! Recognizes the software of a broker, which the protocol does not name.
 
 use serde::Serialize;
-use trialog_core::api::software_report;
+use trialog_extension::Report;
+use trialog_extension::report::software::SoftwareReport;
 use trialog_wire::wire::ApiKey;
 
 use super::connection::Connection;
@@ -36,7 +37,7 @@ impl Connection {
         if self.version(ApiKey::DescribeConfigs).is_none() {
             return Ok(Software::Unknown);
         }
-        if software_report::is_trialog(&self.call(&software_report::request(broker))?) {
+        if SoftwareReport::read(&self.call(&SoftwareReport::request(broker))?).is_some() {
             return Ok(Software::Trialog);
         }
         // Trialog before 0.8.0 lacks the APIs for delegation tokens. The releases of Kafka that

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use trialog_client::{Client, Error};
-use trialog_remote::{CheckReport, RebindMode};
+use trialog_extension::command::RebindMode;
+use trialog_extension::report::store::CheckReport;
 
 use super::store_request::Target;
 use crate::exit::{self, Failure};

@@ -7,15 +7,15 @@ use indicatif::DecimalBytes;
 use serde::Serialize;
 use trialog_client::configs::{self, Changes, Operation};
 use trialog_client::{Client, Error};
-use trialog_core::api::stray_report::{self, Class, ListedStray};
+use trialog_extension::Report;
+use trialog_extension::command::{STRAY_DELETE, encode_stray_ids};
+use trialog_extension::report::stray::{Class, ListedStray, StrayReport};
 
 use super::log_dirs::brokers;
 use crate::exit::{self, Failure};
 use crate::output::plain;
 use crate::tools::confirm::confirm;
 use crate::tools::options::Options;
-
-const PROPERTY: &str = "trialog.stray.delete";
 
 /// The arguments of `trialog cluster delete-strays`.
 #[derive(clap::Args)]
@@ -72,8 +72,8 @@ pub fn run(args: &Args, options: &Options) -> Result<(), Failure> {
 }
 
 fn selected(client: &mut Client, address: &str, args: &Args) -> Result<Vec<ListedStray>, Error> {
-    let response = client.call(address, &stray_report::request(args.broker))?;
-    let mut strays = stray_report::read(&response)
+    let response = client.call(address, &StrayReport::request(args.broker))?;
+    let mut strays = StrayReport::read(&response)
         .ok_or_else(|| Error::fatal("that broker reports no strays. It must run Trialog, and you need DescribeConfigs on the cluster"))?
         .strays;
     strays
@@ -88,11 +88,11 @@ fn delete(
     strays: &[ListedStray],
 ) -> Result<(), Error> {
     let change = |client: &mut Client, operation| {
-        let changes = Changes::from([(PROPERTY.to_owned(), operation)]);
+        let changes = Changes::from([(STRAY_DELETE.to_owned(), operation)]);
         configs::alter_broker(client, None, &changes).map(drop)
     };
     let ids = Vec::from_iter(strays.iter().map(|stray| stray.id.as_str()));
-    change(client, Operation::Set(ids.join(",")))?;
+    change(client, Operation::Set(encode_stray_ids(&ids)))?;
     let outcome = client.retry(|client| {
         let remaining = selected(client, address, args)?;
         let is_requested = |stray: &ListedStray| strays.iter().any(|old| old.path == stray.path);

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use indicatif::DecimalBytes;
 use serde::Serialize;
 use trialog_client::{Client, Error, address, log_dirs, membership};
-use trialog_core::api::stray_report::{self, StrayReport};
+use trialog_extension::Report;
+use trialog_extension::report::stray::StrayReport;
 use trialog_wire::wire::describe_log_dirs_response::DescribeLogDirsResult;
 use trialog_wire::wire::{ErrorCode, Str};
 
@@ -69,8 +70,8 @@ pub fn run(args: &Args, options: &Options) -> Result<(), Failure> {
         });
         match described {
             Ok(results) => {
-                let response = client.call(&address, &stray_report::request(id)).ok();
-                let strays = response.as_ref().and_then(stray_report::read);
+                let response = client.call(&address, &StrayReport::request(id)).ok();
+                let strays = response.as_ref().and_then(StrayReport::read);
                 dirs.extend(
                     results
                         .iter()

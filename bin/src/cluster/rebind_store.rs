@@ -5,7 +5,8 @@
 //! brokers upload to the previous store until the rebind.
 
 use trialog_client::Client;
-use trialog_remote::{RebindMode, Sample};
+use trialog_extension::command::RebindMode;
+use trialog_extension::report::store::Sample;
 
 use super::check_store::{Findings, check};
 use super::store_request::Target;

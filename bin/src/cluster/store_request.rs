@@ -6,11 +6,12 @@
 
 use std::time::SystemTime;
 
-use trialog_base::config::tiering::REBIND;
 use trialog_client::configs::{self, Changes, Operation};
 use trialog_client::offsets::epoch_ms;
-use trialog_client::{Client, Error, store_report};
-use trialog_remote::{CheckReport, RebindMode, RebindRequest, Sample, StoreReport};
+use trialog_client::{Client, Error};
+use trialog_extension::Report;
+use trialog_extension::command::{REBIND, RebindMode, RebindRequest};
+use trialog_extension::report::store::{CheckReport, Sample, StoreReport};
 
 use crate::exit::{self, Failure};
 use crate::output::plain;
@@ -52,8 +53,8 @@ impl Target {
     }
 
     pub fn report(&self, client: &mut Client) -> Result<Option<StoreReport>, Error> {
-        let response = client.call(&self.address, &store_report::request(self.broker))?;
-        Ok(store_report::read(&response))
+        let response = client.call(&self.address, &StoreReport::request(self.broker))?;
+        Ok(StoreReport::read(&response))
     }
 
     /// Keeps a request in the property until the broker's report has its result.

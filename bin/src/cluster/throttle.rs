@@ -1,17 +1,16 @@
 //! Sets and removes the replication throttles (KIP-73) of a plan, and never changes one that an operator or another tool set.
 //!
-//! A run may be interrupted and continued from another machine, so the cluster itself records which throttles are ours: we write their
-//! numbers with a leading zero, which brokers ignore. `03:1` throttles partition 3 on broker 1, and `05000` is a rate of 5,000 bytes a second.
-//! The throttles of self-healing have two zeros. Our rate may replace its rate, which the controller sets again once ours is gone.
+//! A run may be interrupted and continued from another machine, so the cluster itself records which throttles are ours: each number
+//! shows its [`Owner`]. Our rate may replace that of self-healing, which the controller sets again once ours is gone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use trialog_base::balance::is_controller_throttle;
 use trialog_client::admin::Configs;
 use trialog_client::balance::RATES;
 use trialog_client::configs::{self, Changes, Operation};
 use trialog_client::{Client, Error, TopicPartition, reassignments};
+use trialog_extension::Owner;
 use trialog_wire::wire::Str;
 
 use super::plan::Move;
@@ -44,8 +43,8 @@ impl Scope {
     /// The value of a number whose mark is in this scope.
     fn marked_number(self, text: &str) -> Option<u64> {
         match self {
-            Scope::Ours if is_controller_throttle(text) => None,
-            Scope::Ours | Scope::WithLeftovers => text.strip_prefix('0')?.parse().ok(),
+            Scope::Ours if Owner::of_throttle(text) == Owner::Controller => None,
+            Scope::Ours | Scope::WithLeftovers => Owner::marked_number(text),
         }
     }
 
@@ -120,7 +119,7 @@ impl Throttle {
             }
         }
         for (id, sides) in brokers {
-            let changes = rate_changes(&sides, &Operation::Set(format!("0{rate}")));
+            let changes = rate_changes(&sides, &Operation::Set(Owner::Command.rate(rate)));
             if configs::alter_broker(client, Some(id), &changes)? {
                 self.ours.extend(sides.into_iter().map(|side| (id, side)));
             }
@@ -145,7 +144,7 @@ impl Throttle {
                     continue;
                 }
                 for id in throttled(step, side) {
-                    let entry = format!("0{index}:{id}");
+                    let entry = Owner::Command.entry(*index, id);
                     entries.entry((topic, name)).or_default().push(entry);
                 }
             }
@@ -180,7 +179,10 @@ impl Throttle {
             .values()
             .flat_map(|lists| lists.values().flatten());
         !self.of_controller.is_empty()
-            || lists.any(|list| list.split(',').any(is_controller_throttle))
+            || lists.any(|list| {
+                list.split(',')
+                    .any(|entry| Owner::of_throttle(entry) == Owner::Controller)
+            })
     }
 
     /// Removes our list entries except those of `spared`. Then removes our rates, unless an entry is left.
@@ -264,10 +266,7 @@ fn list_cleanup(
     let entries = list.split(',').map(str::trim);
     let entries = entries.filter(|entry| !entry.is_empty());
     let (removed, kept): (Vec<&str>, Vec<&str>) = entries.partition(|entry| {
-        let index = entry
-            .split(':')
-            .next()
-            .and_then(|text| scope.marked_number(text));
+        let index = scope.marked_number(entry);
         let index = index.and_then(|index| i32::try_from(index).ok());
         index.is_some_and(|index| !is_spared(index))
     });

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use trialog_client::offsets::{self, EARLIEST, epoch_ms};
 use trialog_client::{Client, Offsets, TopicPartition, fetcher};
-use trialog_core::api::activity_report::PartitionCounters;
+use trialog_extension::report::activity::PartitionCounters;
 use trialog_wire::wire::Str;
 
 use super::Progress;

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use trialog_client::{Client, Software, TopicPartition};
-use trialog_core::api::progress_report;
+use trialog_extension::Report;
+use trialog_extension::report::progress::ProgressReport;
 use trialog_wire::wire::Str;
 
 use super::Progress;
@@ -43,10 +44,11 @@ pub fn stalled(
     if client.software(&coordinator).ok()? != Software::Trialog {
         return None;
     }
-    let response = client.call(&coordinator, &progress_report::request(id));
-    let report = progress_report::read(&response.ok()?)?;
+    let response = client.call(&coordinator, &ProgressReport::request(id));
+    let report = ProgressReport::read(&response.ok()?)?;
+    let assigned_for = report.assigned_for?;
     let assigned = group.assigned.iter();
-    let mut times = BTreeMap::from_iter(assigned.map(|key| (key.clone(), report.assigned_for)));
+    let mut times = BTreeMap::from_iter(assigned.map(|key| (key.clone(), assigned_for)));
     for offset in &report.offsets {
         let key = TopicPartition::new(&offset.topic, offset.partition);
         if let Some(time) = times.get_mut(&key) {

@@ -12,8 +12,8 @@ mod text;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Serialize, Serializer};
-use trialog_base::balance::{Obstacle, Running, Waiting};
 use trialog_client::balance::{Settings, is_in_move};
+use trialog_extension::balance::{Obstacle, Running, Waiting};
 use trialog_wire::ids::Uuid;
 use trialog_wire::wire::describe_cluster_response::DescribeClusterBroker;
 use trialog_wire::wire::metadata_response::MetadataResponseTopic;
@@ -165,7 +165,7 @@ impl Observed<'_> {
         let replicas = &partitions
             .find(|each| each.partition_index == step.index)?
             .replica_nodes;
-        let age_ms = self.now_ms.saturating_sub(running.since.0).max(0);
+        let age_ms = self.now_ms.saturating_sub(running.since_ms).max(0);
         let is_moving = is_in_move(replicas, step);
         let has_just_started = *replicas == step.from && age_ms < JUST_STARTED_MS;
         let name = topic.name.as_ref()?;

@@ -8,7 +8,7 @@ use serde::Serialize;
 use trialog_base::config::tiering::METADATA_TOPIC;
 use trialog_client::balance::target_of;
 use trialog_client::{Software, TopicPartition};
-use trialog_core::api::hidden_report::HiddenReport;
+use trialog_extension::report::hidden::HiddenReport;
 use trialog_wire::wire::ErrorCode;
 use trialog_wire::wire::describe_cluster_response::DescribeClusterBroker;
 use trialog_wire::wire::metadata_response::MetadataResponsePartition;
@@ -538,7 +538,7 @@ pub fn bring_back(
 
 #[cfg(test)]
 mod tests {
-    use trialog_base::balance;
+    use trialog_extension::balance;
     use trialog_wire::ids::Uuid;
 
     use super::*;

@@ -1,8 +1,7 @@
 //! Names the disks that limit their broker. That is only a note, since producers just slow down.
 //! A full journal volume is a problem, since the broker may not start again.
 
-use trialog_core::api::disk_report::DiskReport;
-use trialog_log::DiskWaits;
+use trialog_extension::report::disk::{Disk, LONG_WAIT};
 
 use super::Probes;
 use super::cluster::{Cluster, Problem};
@@ -24,7 +23,7 @@ pub fn check(cluster: &mut Cluster, probes: &Probes) {
     }
 }
 
-fn full_journal(broker: i32, disk: &DiskReport) -> Problem {
+fn full_journal(broker: i32, disk: &Disk) -> Problem {
     Problem {
         what: format!(
             "The journal volume of broker {broker}, with {}, is full. Commits can be slower, and its next start may wait for space.",
@@ -34,7 +33,7 @@ fn full_journal(broker: i32, disk: &DiskReport) -> Problem {
     }
 }
 
-fn note(broker: i32, disk: &DiskReport) -> Problem {
+fn note(broker: i32, disk: &Disk) -> Problem {
     let (paths, second_volume) = if disk.journal_path == disk.path {
         (
             disk.path.clone(),
@@ -48,7 +47,7 @@ fn note(broker: i32, disk: &DiskReport) -> Problem {
             "Warning: the disk of {} limits broker {broker}. For {} % of the last seconds, writes waited {} ms or longer for it.",
             plain(&paths),
             disk.saturated_percent,
-            DiskWaits::LONG.as_millis()
+            LONG_WAIT.as_millis()
         ),
         to_do: format!(
             "Unless the broker is short of CPU, raise the volume's throughput or IOPS,{second_volume} or add brokers."

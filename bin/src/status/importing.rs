@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use trialog_client::Connection;
-use trialog_transfer::restore::Suspension;
+use trialog_extension::entry::{ClusterEntry, Suspension};
 use trialog_wire::wire::describe_configs_request::DescribeConfigsResource;
 use trialog_wire::wire::{DescribeConfigsRequest, DescribeConfigsResponse};
 
@@ -19,8 +19,11 @@ pub fn suspensions(
     properties: &DescribeConfigsResponse,
 ) -> Option<Vec<Suspension>> {
     let names = properties.results.first()?.configs.iter();
-    let mut suspensions =
-        Vec::from_iter(names.filter_map(|config| Suspension::parse(&config.name)));
+    let suspensions = names.filter_map(|config| match ClusterEntry::parse(&config.name)? {
+        ClusterEntry::Suspended(limit) => Some(limit),
+        _ => None,
+    });
+    let mut suspensions = Vec::from_iter(suspensions);
     let topics = BTreeSet::from_iter(
         suspensions
             .iter()
@@ -77,7 +80,7 @@ pub fn check(cluster: &mut Cluster, responses: &Responses, probes: &Probes) {
             what: format!("A restore has suspended {}, so nothing limits that growth.", some_of(&limits)),
             to_do: format!(
                 "When the restored records may go, set each with `trialog topic alter`. To keep them, remove each note: `trialog cluster config --delete-config {}`.",
-                quoted(&first.name())
+                quoted(&ClusterEntry::Suspended(first.clone()).to_string())
             ),
         });
     }

@@ -4,7 +4,7 @@ use serde::Serialize;
 use trialog_base::config::limits::Limit;
 use trialog_base::config::memory::Budget;
 use trialog_base::config::replica_limit;
-use trialog_core::api::memory_report::{BudgetReport, LimitReport};
+use trialog_extension::report::memory::{BudgetReport, LimitReport};
 
 use super::Probes;
 use super::cluster::{Cluster, Problem};

@@ -27,17 +27,18 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, SystemTime};
 
-use trialog_base::balance::State;
 use trialog_client::balance::Settings;
 use trialog_client::offsets::epoch_ms;
 use trialog_client::{Client, Connection, Connector, Error, Software, membership};
-use trialog_core::api::clock_report::{self, ClockReport};
-use trialog_core::api::disk_report::{self, DiskReport};
-use trialog_core::api::hidden_report::HiddenReport;
-use trialog_core::api::memory_report::{self, BudgetReport, LimitReport};
-use trialog_core::api::omission_report;
-use trialog_core::api::replica_report::{self, ConcernReport};
-use trialog_core::api::stray_report::{self, StrayReport};
+use trialog_extension::Report;
+use trialog_extension::balance::State;
+use trialog_extension::report::clock::ClockReport;
+use trialog_extension::report::disk::{Disk, DiskReport};
+use trialog_extension::report::hidden::HiddenReport;
+use trialog_extension::report::memory::{BudgetReport, LimitReport, MemoryReport};
+use trialog_extension::report::omission::OmissionReport;
+use trialog_extension::report::replica::{ConcernReport, ReplicaReport};
+use trialog_extension::report::stray::StrayReport;
 use trialog_wire::wire::describe_configs_request::DescribeConfigsResource;
 use trialog_wire::wire::describe_log_dirs_response::DescribeLogDirsResult;
 use trialog_wire::wire::metadata_response::MetadataResponseTopic;
@@ -144,7 +145,7 @@ pub struct Probe {
     limits: Vec<LimitReport>,
     /// What counts towards `trialog.max.replicas`, and its value.
     replica_usage: Option<(usize, usize)>,
-    disks: Vec<DiskReport>,
+    disks: Vec<Disk>,
     clock: Option<ClockReport>,
     concerns: Vec<ConcernReport>,
     strays: StrayReport,
@@ -153,7 +154,7 @@ pub struct Probe {
     state_topics: state_topics::Settings,
     balance: Option<Settings>,
     imports: Option<Sources>,
-    suspensions: Vec<trialog_transfer::restore::Suspension>,
+    suspensions: Vec<trialog_extension::entry::Suspension>,
 }
 
 /// One broker's description of its cluster.
@@ -234,6 +235,10 @@ fn probe_brokers(responses: &Responses) -> Probes {
     })
 }
 
+fn report<R: Report>(broker: &mut Connection, id: Option<i32>) -> Option<R> {
+    R::read(&broker.call(&R::request(id?)).ok()?)
+}
+
 /// Reads the reports only if the `id` of the broker is known.
 fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<Probe, String> {
     let opened = Connection::open(address, connector, PROBE_TIMEOUT);
@@ -249,17 +254,21 @@ fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<P
     let state_topics = id.map(|id| state_topics::Settings::read(&mut broker, id));
     let id = id.filter(|_| software != Some(Software::Kafka));
     let hidden = id.and_then(|id| trialog_client::view::totals(&mut broker, id).ok()?);
-    let [clock, disks, memory, replicas] = [
-        clock_report::request,
-        disk_report::request,
-        memory_report::request,
-        replica_report::request,
-    ]
-    .map(|request| broker.call(&request(id?)).ok());
-    let strays = id.and_then(|id| broker.call(&stray_report::request(id)).ok());
-    let omissions = id.and_then(|id| broker.call(&omission_report::request(id)).ok());
+    let clock = report(&mut broker, id);
+    let DiskReport(disks) = report(&mut broker, id).unwrap_or_default();
+    let memory = id.and_then(|id| broker.call(&MemoryReport::request(id)).ok());
+    let ReplicaReport(concerns) = report(&mut broker, id).unwrap_or_default();
+    let strays = report(&mut broker, id).unwrap_or_default();
+    let OmissionReport(omissions) = report(&mut broker, id).unwrap_or_default();
     let min_isr = id.and_then(|id| broker.call(&OverriddenMinIsr::request(id)).ok());
-    let budgets = Vec::from_iter(memory.iter().flat_map(memory_report::read));
+    let MemoryReport {
+        budgets,
+        limits,
+        replicas: replica_usage,
+    } = memory
+        .as_ref()
+        .and_then(MemoryReport::read)
+        .unwrap_or_default();
     let is_denied_reports = (memory.iter().flat_map(|response| &response.results))
         .any(|result| result.error_code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
     // The budgets show that the broker runs Trialog, and that the user may
@@ -286,16 +295,13 @@ fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<P
         hidden,
         is_denied_reports,
         budgets,
-        limits: memory.iter().flat_map(memory_report::read_limits).collect(),
-        replica_usage: memory.as_ref().and_then(memory_report::read_replicas),
-        disks: disks.iter().flat_map(disk_report::read).collect(),
-        clock: clock.as_ref().and_then(clock_report::read),
-        concerns: replicas.iter().flat_map(replica_report::read).collect(),
-        strays: strays
-            .as_ref()
-            .and_then(stray_report::read)
-            .unwrap_or_default(),
-        omissions: omissions.iter().flat_map(omission_report::read).collect(),
+        limits,
+        replica_usage,
+        disks,
+        clock,
+        concerns,
+        strays,
+        omissions,
         min_isr: min_isr.as_ref().and_then(OverriddenMinIsr::read),
         state_topics: state_topics.unwrap_or_default(),
         balance,

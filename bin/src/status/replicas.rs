@@ -1,6 +1,6 @@
 //! Names the replicas that serve, and yet need attention.
 
-use trialog_core::api::replica_report::{Concern, ConcernReport};
+use trialog_extension::report::replica::{Concern, ConcernReport};
 
 use super::Probes;
 use super::cluster::{Cluster, Problem};

@@ -1,7 +1,7 @@
 //! Names the space that strays take, and the repairs that wait for space.
 
 use indicatif::DecimalBytes;
-use trialog_core::api::stray_report::{Class, StrayReport, WaitingRepair};
+use trialog_extension::report::stray::{Class, StrayReport, WaitingRepair};
 
 use super::Probes;
 use super::cluster::{Cluster, Problem};

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use trialog_base::config::tiering::{METADATA_TOPIC, REBIND};
-use trialog_client::{Connection, Software, store_report};
-use trialog_remote::{Obstacle, StoreProblem, StoreReport};
+use trialog_base::config::tiering::METADATA_TOPIC;
+use trialog_client::{Connection, Software};
+use trialog_extension::Report;
+use trialog_extension::command::REBIND;
+use trialog_extension::report::store::{Obstacle, StoreProblem, StoreReport};
 use trialog_wire::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use trialog_wire::wire::{ErrorCode, ListOffsetsRequest};
 
@@ -34,10 +36,10 @@ pub fn check(cluster: &mut Cluster, responses: &Responses, probes: &Probes) {
         let id = broker.broker_id;
         let opened = Connection::open(&address(broker), &responses.connector, PROBE_TIMEOUT);
         let Ok(mut connection) = opened else { continue };
-        let Ok(response) = connection.call(&store_report::request(id)) else {
+        let Ok(response) = connection.call(&StoreReport::request(id)) else {
             continue;
         };
-        if let Some(report) = store_report::read(&response) {
+        if let Some(report) = StoreReport::read(&response) {
             reports.insert(id, report);
         } else if is_failing(responses, id, &mut connection) == Some(true) {
             problems.push(StoreProblem::failing(id, None));

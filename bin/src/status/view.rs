@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use trialog_client::view::{self, Scope};
 use trialog_client::{Error, Software};
-use trialog_core::api::hidden_report::HiddenReport;
+use trialog_extension::report::hidden::HiddenReport;
 use trialog_wire::wire::{ApiKey, ErrorCode};
 
 use super::cluster::{self, Cluster, Node, Problem};

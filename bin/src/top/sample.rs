@@ -6,7 +6,8 @@ use std::time::Instant;
 
 use trialog_client::offsets::{self, LATEST};
 use trialog_client::{Client, Error, Offsets, Result, address, groups, partitions_of};
-use trialog_core::api::activity_report::{self, ActivityReport};
+use trialog_extension::Report;
+use trialog_extension::report::activity::ActivityReport;
 use trialog_wire::wire::list_groups_response::ListedGroup;
 use trialog_wire::wire::{ApiKey, ErrorCode, Str};
 
@@ -102,7 +103,7 @@ fn read_reports(
 ) -> BTreeMap<i32, ActivityReport> {
     let requests = brokers.iter();
     let requests = BTreeMap::from_iter(
-        requests.map(|(broker, id)| (broker.clone(), activity_report::request(*id))),
+        requests.map(|(broker, id)| (broker.clone(), ActivityReport::request(*id))),
     );
     let is_unserved = matches!(client.serves(ApiKey::DescribeConfigs), Ok(false));
     let (mut reports, mut without, mut is_denied) = (BTreeMap::new(), Vec::new(), false);
@@ -121,7 +122,7 @@ fn read_reports(
             }
         };
         let mut codes = response.results.iter().map(|result| result.error_code);
-        match activity_report::read(&response) {
+        match ActivityReport::read(&response) {
             Some(report) => drop(reports.insert(id, report)),
             None if codes.any(|code| code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
                 is_denied = true;

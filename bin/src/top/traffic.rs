@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use trialog_client::TopicPartition;
-use trialog_core::api::activity_report::{
+use trialog_extension::report::activity::{
     ActivityReport, ClientCounters, ClientName, PartitionCounters,
 };
 

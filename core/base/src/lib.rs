@@ -4,7 +4,6 @@
 #![forbid(unsafe_code)]
 
 pub mod acl;
-pub mod balance;
 pub mod chunk;
 pub mod collect;
 pub mod config;

@@ -11,6 +11,7 @@ use trialog_base::collect::set_of;
 use trialog_base::invariant;
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
+use trialog_extension::message::requests_new_epoch;
 use trialog_metadata::Partition;
 use trialog_wire::alter_partition_request::{BrokerState, PartitionData};
 use trialog_wire::ids::{NodeId, Uuid};
@@ -192,10 +193,6 @@ impl Controller {
         mutate!(mutants, Mutant::AdmitFenced => let is_eligible = is_same);
         is_eligible
     }
-}
-
-fn requests_new_epoch(proposal: &PartitionData) -> bool {
-    proposal.leader_recovery_state == RECOVERING && new_isr(proposal).next().is_none()
 }
 
 /// The proposed ISR. Before version 3 it has no broker epochs.

@@ -6,6 +6,7 @@
 //! that it has space for the replicas of self-healing again.
 
 use trialog_base::collect::set_of;
+use trialog_extension::message::reports_free_space;
 use trialog_metadata::Partition;
 use trialog_wire::assign_replicas_to_dirs_response::{DirectoryData, PartitionData, TopicData};
 use trialog_wire::ids::{NodeId, Uuid};
@@ -31,7 +32,7 @@ impl Controller {
         let (mut records, mut directories) = (Vec::new(), Vec::new());
         let requested = request.directories.iter();
         for directory in requested.filter(|_| error_code == ErrorCode::NONE) {
-            if directory.topics.is_empty() {
+            if reports_free_space(directory) {
                 self.with_free_space.insert(sender.0);
             }
             let topics = directory.topics.iter().map(|topic| {

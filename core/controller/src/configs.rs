@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 
 use trialog_base::config::replication;
 use trialog_base::config::table::Kind;
-use trialog_base::config::{Value, broker_key, units};
+use trialog_base::config::{Value, units};
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
-use trialog_metadata::{Resource, features, import};
+use trialog_extension::ClusterEntry;
+use trialog_metadata::{Resource, features};
 use trialog_wire::{ConfigRecord, ErrorCode, MetadataRecord, Str};
 
 use super::changes::{MIN_INSYNC_REPLICAS, UNCLEAN_ELECTION};
@@ -228,7 +229,9 @@ impl Controller {
         } else if *resource == Resource::all_brokers() {
             keep_controller_state(alteration, before, &mut changed)?;
             // A client of AlterConfigs may send back an import that has ended since.
-            changed.retain(|name, _| !alteration.replaces || import::topic_of(name).is_none());
+            let is_import =
+                |name: &str| matches!(ClusterEntry::parse(name), Some(ClusterEntry::Import(_)));
+            changed.retain(|name, _| !alteration.replaces || !is_import(name));
         }
         let mut after = before.clone();
         for (name, value) in &changed {
@@ -337,8 +340,12 @@ fn keep_controller_state(
     before: &BTreeMap<String, String>,
     changed: &mut Changed,
 ) -> Result<(), ApiError> {
-    let is_state =
-        |name: &str| name == broker_key::TRIALOG_BALANCE_STATE.name || replication::is_state(name);
+    let is_state = |name: &str| {
+        matches!(
+            ClusterEntry::parse(name),
+            Some(ClusterEntry::Balance | ClusterEntry::Hidden(_))
+        )
+    };
     for (name, value) in changed.iter().filter(|(name, _)| is_state(name)) {
         if !alteration.replaces && value.as_ref() != before.get(name) {
             let why = format!("Only the active controller writes {name}.");

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use trialog_base::config::limits::Limit;
 use trialog_base::config::{replica_limit, tiering};
+use trialog_extension::feature;
 use trialog_metadata::Resource;
 use trialog_wire::ids::Uuid;
 use trialog_wire::{ErrorCode, RegisterBrokerRecord};
@@ -79,7 +80,7 @@ impl Controller {
             let features = controller.features.iter().map(|feature| &feature.name);
             add(
                 controller.controller_id,
-                replica_limit::reported(features),
+                feature::replica_limit(features),
                 0,
             );
         }
@@ -87,7 +88,7 @@ impl Controller {
             let features = broker.features.iter().map(|feature| &feature.name);
             add(
                 *id,
-                replica_limit::reported(features),
+                feature::replica_limit(features),
                 self.replicas_on(broker),
             );
         }

@@ -4,7 +4,8 @@
 
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
-use trialog_metadata::{Image, Resource, import};
+use trialog_extension::{ClusterEntry, import};
+use trialog_metadata::{Image, Resource};
 use trialog_wire::{ConfigRecord, ErrorCode, MetadataRecord};
 
 use super::ApiError;
@@ -21,7 +22,7 @@ pub(super) fn check_property(
     value: &str,
     mutants: &mut Mutants,
 ) -> Result<(), ApiError> {
-    let Some(topic) = import::topic_of(name) else {
+    let Some(ClusterEntry::Import(topic)) = ClusterEntry::parse(name) else {
         return Ok(());
     };
     let source = image

@@ -65,7 +65,7 @@ pub use instrumentation::Mutant;
 pub use names::{check_topic_name, is_internal_topic};
 pub use producer_ids::{PRODUCER_ID_BLOCK, ProducerIdBlock};
 pub use reassignments::list_partition_reassignments;
-pub use replication::{ReplicaCounts, replicas_of_inactive_brokers};
+pub use replication::replicas_of_inactive_brokers;
 pub use scram::describe_scram_credentials;
 use startup::Job;
 pub use startup::{Registration, STARTUP_RECORDS_MAX};

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use trialog_base::collect::map_of;
 use trialog_base::config::log::{self, describe_topic};
-use trialog_base::config::replication::LOWERED_MIN_ISR;
 use trialog_base::config::tiering;
 use trialog_base::rng::{Purpose, Rng};
+use trialog_extension::Owner;
 use trialog_metadata::{Partition, Resource, features};
 use trialog_quota::MutationBudget;
 use trialog_wire::create_topics_request::CreatableTopic;
@@ -221,7 +221,7 @@ impl Controller {
         let factor = placed.first().map_or(0, |placed| placed.replicas.len());
         if self.needs_lowered_min_isr(factor) {
             let min_isr = configs.entry(MIN_INSYNC_REPLICAS.to_owned());
-            min_isr.or_insert_with(|| LOWERED_MIN_ISR.to_owned());
+            min_isr.or_insert_with(|| Owner::LOWERED_MIN_ISR.to_owned());
         }
         let id = self.next_topic_id(rng);
         // Nothing that outlives the request may hold its frame.
@@ -243,7 +243,7 @@ impl Controller {
             record.into()
         }));
         let growth = self.growth_of_new_topic(topic, factor);
-        head.extend(growth.map(|growth| growth.record(id)));
+        head.extend(growth.map(|growth| crate::replication::growth_record(id, growth)));
         let partitions = NewPartitions {
             id,
             head,

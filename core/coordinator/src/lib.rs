@@ -51,7 +51,7 @@ use writes::Held;
 
 pub use applicant::{Applicant, Owner};
 pub use instrumentation::{Mark, Mutant};
-pub use rejections::{Blame, LimitReport, Rejections};
+pub use rejections::{Blame, Rejections};
 pub use trace::{Cause, Trace, TraceEvent};
 pub use trialog_machine::{
     ContextOf, CoordinatorContext, Footprint, Growth, GrowthKind, IdMap, LimitDecision, LogStart,

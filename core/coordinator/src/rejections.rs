@@ -10,6 +10,7 @@ use trialog_base::config::limits::Limit;
 use trialog_base::event::{Event, Requester};
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
+use trialog_extension::report::memory::LimitReport;
 use trialog_wire::Str;
 
 /// A limit is reported for this long after its last rejection.
@@ -30,24 +31,6 @@ pub enum Blame {
     Growth(usize),
     /// Its application has spent its part of the reserve on new ids.
     NewIds,
-}
-
-/// A limit that has recently rejected requests, and the client that has filled it. A text is empty
-/// if it is unknown.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LimitReport {
-    /// The property of the limit.
-    pub property: String,
-    /// The time since the rejection.
-    pub age_ms: u64,
-    /// The client's principal.
-    pub user: String,
-    /// The client's address.
-    pub address: String,
-    /// The client's id.
-    pub client_id: String,
-    /// The partition, the transactional id or the group id.
-    pub resource: String,
 }
 
 /// The rejection with the most blame at each limit, by its property.

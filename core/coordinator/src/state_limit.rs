@@ -12,14 +12,13 @@ use trialog_base::event::Requester;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_base::time::Instant;
+use trialog_extension::report::memory::LimitReport;
 use trialog_metadata::Image;
 use trialog_partition::LocalLogs;
 use trialog_wire::ids::PartitionIndex;
 
 use super::reserve::{Id, Loan, Reserve};
-use super::{
-    Applicant, Blame, Coordinator, Footprint, LimitReport, Machine, Mutant, Shard, Usage, oversized,
-};
+use super::{Applicant, Blame, Coordinator, Footprint, Machine, Mutant, Shard, Usage, oversized};
 
 /// Each request beyond the limit measures so many loans of other ids.
 const LOANS_PER_REQUEST: usize = 4;

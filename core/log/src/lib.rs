@@ -77,7 +77,7 @@ pub use format::frontier::without_batch_checksums as frontier_without_batch_chec
 pub use format::names::StrayKind;
 pub use instrumentation::{Mark, Mutant};
 pub use partition::{
-    Ages, ClosedSegment, Extent, HoleCause, Integrity, LogHealth, LogStatus, LogView, RestorePoint,
+    ClosedSegment, Extent, HoleCause, Integrity, LogHealth, LogStatus, LogView, RestorePoint,
     SegmentSummary, decode_producer_snapshot,
 };
 pub use store::{Excerpt, Stray, StrayEvent, StrayId, StraySize};

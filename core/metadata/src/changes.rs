@@ -6,6 +6,7 @@ use trialog_base::collect::set_of;
 use trialog_base::config::{effective, flush};
 use trialog_base::event::{BrokerState, ClusterEvent, DeletionEvent, Event, Level};
 use trialog_base::io::Cx;
+use trialog_extension::ClusterEntry;
 use trialog_wire::ids::{NodeId, PartitionIndex};
 use trialog_wire::{MetadataRecord, RegisterBrokerRecord, Str};
 
@@ -109,8 +110,10 @@ fn report_properties<'a>(
             let level = Level::Warn;
             cx.out.event(Event::Note { level, message });
         } else if !effective::is_effective_dynamically(name)
-            && crate::import::topic_of(name).is_none()
-            && !trialog_base::config::replication::is_state(name)
+            && !matches!(
+                ClusterEntry::parse(name),
+                Some(ClusterEntry::Import(_) | ClusterEntry::Hidden(_))
+            )
             && is_new(name)
         {
             let (resource, property) = (resource.name.clone(), Str::from(name.to_string()));

@@ -3,20 +3,18 @@
 //! An operator chooses the cluster id, and may format a lost cluster with it again. The founding id
 //! then changes, whereas `trialog recover` keeps it with the rest of the metadata.
 
+use trialog_extension::entry::StateKey;
 use trialog_wire::ids::Uuid;
 use trialog_wire::{ConfigRecord, MetadataRecord};
 
 use crate::{Image, Resource};
-
-/// With this prefix it is a part of the controller's state, which no client sees or changes.
-pub const PROPERTY: &str = "trialog.replication.state.founding.id";
 
 /// The record that stores `id`.
 #[must_use]
 pub fn record(id: Uuid) -> MetadataRecord {
     MetadataRecord::from(ConfigRecord {
         resource_type: Resource::BROKER,
-        name: PROPERTY.into(),
+        name: StateKey::FoundingId.to_string().into(),
         value: Some(id.to_string().into()),
         ..Default::default()
     })
@@ -26,5 +24,7 @@ pub fn record(id: Uuid) -> MetadataRecord {
 #[must_use]
 pub fn id(image: &Image) -> Option<&str> {
     let properties = image.config(&Resource::all_brokers());
-    properties.get(PROPERTY).map(String::as_str)
+    properties
+        .get(&StateKey::FoundingId.to_string())
+        .map(String::as_str)
 }

@@ -7,12 +7,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use trialog_base::acl::Acls;
-use trialog_base::balance;
 use trialog_base::config::Dynamic;
-use trialog_base::config::broker_key::TRIALOG_BALANCE_STATE;
-use trialog_base::config::replication;
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
+use trialog_extension::{ClusterEntry, balance, entry};
 use trialog_wire::ids::Uuid;
 use trialog_wire::ids::{LeaderEpoch, NodeId, Offset};
 use trialog_wire::{
@@ -24,7 +22,7 @@ use trialog_wire::{
 use super::features;
 use super::quotas::{self, QuotaEntity};
 use super::transaction::Transaction;
-use super::{Delta, Partition, Topic, Topics, import};
+use super::{Delta, Partition, Topic, Topics};
 use crate::instrumentation::Mutant;
 
 /// A resource that has properties: Kafka's resource type and a name.
@@ -181,10 +179,16 @@ impl Image {
         self.configs.get(resource).unwrap_or(&NONE)
     }
 
+    /// Whether `topic` accepts imports instead of ordinary writes.
+    #[must_use]
+    pub fn is_importing(&self, topic: &str) -> bool {
+        entry::is_importing(self.config(&Resource::all_brokers()), topic)
+    }
+
     /// The state of self-healing.
     #[must_use]
     pub fn balance_state(&self) -> balance::State {
-        let name = TRIALOG_BALANCE_STATE.name;
+        let name = balance::State::PROPERTY;
         let text = self.config(&Resource::all_brokers()).get(name);
         balance::State::parse(text.map_or("", String::as_str))
     }
@@ -474,12 +478,13 @@ impl Image {
         if properties.is_empty() {
             self.configs.remove(&resource);
         }
-        if resource == Resource::all_brokers() && record.name == TRIALOG_BALANCE_STATE.name {
-            delta.balance_state = true;
-        } else if resource == Resource::all_brokers() && import::topic_of(&record.name).is_some() {
-            delta.imports = true;
-        } else if resource != Resource::all_brokers() || !replication::is_state(&record.name) {
-            delta.configs.insert(resource);
+        match ClusterEntry::parse(&record.name).filter(|_| resource == Resource::all_brokers()) {
+            Some(ClusterEntry::Balance) => delta.balance_state = true,
+            Some(ClusterEntry::Import(_)) => delta.imports = true,
+            Some(ClusterEntry::Hidden(_)) => {}
+            Some(ClusterEntry::MirrorBlocked(_) | ClusterEntry::Suspended(_)) | None => {
+                delta.configs.insert(resource);
+            }
         }
     }
 

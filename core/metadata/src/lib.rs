@@ -8,7 +8,6 @@ pub mod delta;
 pub mod features;
 pub mod founding;
 pub mod image;
-pub mod import;
 mod instrumentation;
 pub mod listing;
 pub mod quotas;

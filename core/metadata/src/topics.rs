@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 
-use trialog_base::balance::Move;
+use trialog_extension::balance::Move;
 use trialog_wire::ids::{LeaderEpoch, NodeId, Uuid};
 use trialog_wire::{PartitionChangeRecord, PartitionRecord, Str, TopicRecord};
 

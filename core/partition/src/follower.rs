@@ -32,6 +32,7 @@ use trialog_base::mutate;
 use trialog_base::peer::{Peers, SetupTimeout};
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
+use trialog_extension::client_id;
 use trialog_log::{LogStore, LogView, RestorePoint};
 use trialog_metadata::Image;
 use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset, PartitionIndex, Uuid};
@@ -160,7 +161,7 @@ impl Followers {
             backoff: ms(config.replica_fetch_backoff_ms()),
             peers: Peers::new(
                 Component::Follow,
-                format!("broker-{node}-fetcher"),
+                client_id::fetcher(node),
                 SetupTimeout::of(config),
             )
             .with_login(config.channel_mechanism(Component::Follow.channel())),

@@ -13,6 +13,7 @@ use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_base::time::Instant;
+use trialog_extension::message::new_epoch_request;
 use trialog_wire::alter_partition_request::{BrokerState, PartitionData, TopicData};
 use trialog_wire::ids::{LogId, NodeId, Offset, PartitionIndex, Uuid};
 use trialog_wire::{AlterPartitionRequest, AlterPartitionResponse, ErrorCode};
@@ -24,8 +25,6 @@ use crate::instrumentation::{Mark, Mutant};
 
 /// The most partitions that are checked or proposed at a time.
 const CHUNK: usize = 1_000;
-/// With an empty ISR, this `leader_recovery_state` requests a new leader epoch.
-const RECOVERING: i8 = 1;
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 /// How often the under-replicated partitions are checked.
 const EXPAND_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -199,10 +198,7 @@ fn propose(cx: &mut Cx, logs: &mut LocalLogs) -> Option<AlterPartitionRequest> {
             continue;
         };
         if partition.take_epoch_request() {
-            let data = PartitionData {
-                leader_recovery_state: RECOVERING,
-                ..proposal(partition, &[])
-            };
+            let data = new_epoch_request(proposal(partition, &[]));
             topics.entry(partition.topic_id).or_default().push(data);
             continue;
         }

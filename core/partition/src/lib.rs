@@ -5,7 +5,6 @@
 
 pub mod append;
 mod append_time;
-mod counters;
 pub mod eligibility;
 pub mod fetch;
 pub mod follower;
@@ -37,13 +36,11 @@ use trialog_wire::ids::{LogId, PartitionIndex, Uuid};
 use repair::Repairs;
 use verification::Examinations;
 
-pub use counters::PartitionCounters;
 pub use instrumentation::{Mark, Mutant};
 pub use isr_changes::IsrChanges;
 pub use local_logs::LocalLogs;
 pub use partition::{Acks, Assignment, Partition};
 pub use replicas::Replicas;
-pub use verification::UNKNOWN_EPOCH_END;
 pub use watchers::{Waiter, Wakeups, Watch, Watchers};
 
 /// A forgotten log only changes one retriable error into another.

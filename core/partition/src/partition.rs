@@ -9,10 +9,10 @@ mod offsets;
 mod role;
 
 use trialog_base::time::Instant;
+use trialog_extension::report::activity::PartitionCounters;
 use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset, PartitionIndex, Uuid};
 use trialog_wire::{ErrorCode, Str};
 
-use crate::counters::PartitionCounters;
 use crate::verification::{Comparison, Standing};
 use crate::watchers::Watchers;
 use leader::Leadership;

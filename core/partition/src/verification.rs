@@ -57,7 +57,6 @@ use crate::partition::Assignment;
 pub(super) use comparison::Comparison;
 pub(super) use examinations::Examinations;
 pub(super) use handover::Handover;
-pub use read_only::UNKNOWN_EPOCH_END;
 
 /// The end of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

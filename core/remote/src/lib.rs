@@ -54,14 +54,9 @@ mod uploads;
 mod verification;
 mod writer;
 
-pub use binding::{
-    BindingReport, CheckReport, MissingSegment, ObservedClaim, Obstacle, RebindMode, RebindRequest,
-    Sample,
-};
 pub use health::StoreGauges;
 pub use instrumentation::{Mark, Mutant};
 pub use offline::{RemoteHistory, RemoteListing};
-pub use report::{StoreProblem, StoreReport};
 pub use storage::{Actions, RemoteStorage};
 
 #[cfg(test)]

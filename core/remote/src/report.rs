@@ -2,152 +2,87 @@
 
 use std::ops::Range;
 
-use serde_json::{Value, json};
 use trialog_base::config::Config;
 use trialog_base::event::{Event, Level};
-use trialog_wire::ids::{LogId, Uuid};
+use trialog_extension::report::store::{BindingReport, StoreProblem, StoreReport};
+use trialog_wire::ids::LogId;
 
 use crate::audits::{Audits, Finding};
-use crate::binding::BindingReport;
 use crate::context::Context;
 
 /// The encoded report must fit in a string of the protocol.
 const PARTITIONS_MAX: usize = 20;
 
-/// One problem of a broker.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StoreProblem {
-    /// What is wrong.
-    pub what: String,
-    /// The remedy.
-    pub to_do: String,
-}
-
-impl StoreProblem {
-    /// The requests of `node` fail. A user without DescribeConfigs does not get the `url`.
-    #[must_use]
-    pub fn failing(node: i32, url: Option<&str>) -> StoreProblem {
-        let url = url.map(|url| format!(" {url}")).unwrap_or_default();
-        StoreProblem {
-            what: format!("Node {node} cannot use the object store{url}, or the store is slow."),
-            to_do: "The node's log has the cause: the store, the credentials, a damaged segment or __remote_log_metadata. Meanwhile tiered topics grow on the local disks, and reads of their remote records may fail.".to_owned(),
-        }
-    }
-
-    pub(crate) fn held_deletions(config: &Config) -> StoreProblem {
-        let (node, url) = (
-            config.node_id(),
-            config.trialog_remote_url().unwrap_or_default(),
-        );
-        StoreProblem {
-            what: format!(
-                "Node {node} holds all deletions in the object store {url}: the cluster seems to run on copied log directories, and its original may need the objects."
-            ),
-            to_do: format!(
-                "If brokers with their original directories are down, start one. In a rehearsal, change nothing. If no other cluster needs this store, run `trialog cluster rebind-store --broker {node}`. Meanwhile expired objects stay in the store."
-            ),
-        }
-    }
-
-    fn of_missing(ctx: &Context, log: LogId, finding: Finding) -> Option<StoreProblem> {
-        let view = ctx.view(log)?;
-        let (topic, index, Range { start, end }) = (view.topic, view.partition, finding.offsets);
-        let last = end.0 - 1;
-        if finding.has_inaccessible {
-            return Some(StoreProblem {
-                what: format!(
-                    "The offsets {start} to {last} of {topic}-{index} cannot be read: their objects are denied, compressed or encrypted."
-                ),
-                to_do: "The records may be intact. Check the permissions, storage class and encryption key of the objects; the node's log has the store's error. S3 also denies a missing object without s3:ListBucket.".to_owned(),
-            });
-        }
-        let what = format!(
-            "The offsets {start} to {last} of {topic}-{index} cannot be read: their objects are missing or truncated."
-        );
-        let mut to_do = format!(
-            "Remove any lifecycle rule that expires objects, and restore them if you can. A replica that still has the records uploads them before it deletes them. To skip them, run `trialog topic delete-records {topic} --partition {index} --before {end}`."
-        );
-        if view.log_start < start {
-            to_do += &format!(" That also deletes the offsets from {} on.", view.log_start);
-        }
-        Some(StoreProblem { what, to_do })
-    }
-}
-
-/// The state of tiered storage on one broker.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct StoreReport {
-    /// The id of the cluster's store, if this broker may write to it.
-    pub store: Option<Uuid>,
-    /// The details of the binding.
-    pub binding: BindingReport,
-    /// Empty if the broker is healthy.
-    pub problems: Vec<StoreProblem>,
-}
-
-impl StoreReport {
-    /// Collects the problems, and logs those that are new and have no warning of their own.
-    pub(crate) fn update(
-        &mut self,
-        ctx: &mut Context,
-        binding: BindingReport,
-        of_binding: Vec<StoreProblem>,
-        audits: &Audits,
-    ) {
-        let obstacle = binding.problem(ctx.logs.config.node_id(), "See `trialog status`.");
-        let missing = audits.missing(ctx).take(PARTITIONS_MAX);
-        let missing = missing.filter_map(|(log, found)| StoreProblem::of_missing(ctx, log, found));
-        let mut problems = Vec::from_iter(obstacle.into_iter().chain(of_binding).chain(missing));
-        for problem in problems.iter().filter(|new| !self.problems.contains(new)) {
-            ctx.cx.out.event(Event::Note {
-                level: Level::Warn,
-                message: format!("Tiered storage: {} {}", problem.what, problem.to_do),
-            });
-        }
-        let node = ctx.logs.config.node_id();
-        let more = audits.missing(ctx).skip(PARTITIONS_MAX).count();
-        problems.extend((more > 0).then(|| StoreProblem {
-            what: format!(
-                "Node {node} leads {more} more partitions with unreadable remote offsets."
-            ),
-            to_do: "They are listed as the others are resolved.".to_owned(),
-        }));
-        problems.extend(ctx.io.health.damage().map(|damage| StoreProblem {
-            what: format!("Node {node} has found damage in tiered storage: {damage}."),
-            to_do: "The node's log has any further cases. Readers stop at damaged remote records, and a damaged local segment is not uploaded.".to_owned(),
-        }));
-        if ctx.io.health.has_failures() {
-            problems.push(StoreProblem::failing(node, Some(&binding.url)));
-        }
-        self.problems = problems;
-        self.binding = binding;
-    }
-
-    /// The report as JSON.
-    #[must_use]
-    pub fn encode(&self) -> String {
-        let problems = self.problems.iter();
-        let problems = problems.map(|problem| json!([problem.what, problem.to_do]));
-        let store = self.store.map(|store| store.to_string());
-        let binding = self.binding.encode();
-        json!({ "store": store, "binding": binding, "problems": Vec::from_iter(problems) })
-            .to_string()
-    }
-
-    /// `None` unless [`StoreReport::encode`] has written `text`.
-    #[must_use]
-    pub fn decode(text: &str) -> Option<StoreReport> {
-        let report: Value = serde_json::from_str(text).ok()?;
-        let problems = report["problems"].as_array()?.iter().map(|problem| {
-            Some(StoreProblem {
-                what: problem[0].as_str()?.to_owned(),
-                to_do: problem[1].as_str()?.to_owned(),
-            })
+/// Collects the problems, and logs those that are new and have no warning of their own.
+pub fn update(
+    report: &mut StoreReport,
+    ctx: &mut Context,
+    binding: BindingReport,
+    of_binding: Vec<StoreProblem>,
+    audits: &Audits,
+) {
+    let obstacle = binding.problem(ctx.logs.config.node_id(), "See `trialog status`.");
+    let missing = audits.missing(ctx).take(PARTITIONS_MAX);
+    let missing = missing.filter_map(|(log, found)| of_missing(ctx, log, found));
+    let mut problems = Vec::from_iter(obstacle.into_iter().chain(of_binding).chain(missing));
+    for problem in problems.iter().filter(|new| !report.problems.contains(new)) {
+        ctx.cx.out.event(Event::Note {
+            level: Level::Warn,
+            message: format!("Tiered storage: {} {}", problem.what, problem.to_do),
         });
-        Some(StoreReport {
-            store: report["store"].as_str().and_then(|id| id.parse().ok()),
-            binding: BindingReport::decode(&report["binding"]),
-            problems: problems.collect::<Option<_>>()?,
-        })
     }
+    let node = ctx.logs.config.node_id();
+    let more = audits.missing(ctx).skip(PARTITIONS_MAX).count();
+    problems.extend((more > 0).then(|| StoreProblem {
+        what: format!("Node {node} leads {more} more partitions with unreadable remote offsets."),
+        to_do: "They are listed as the others are resolved.".to_owned(),
+    }));
+    problems.extend(ctx.io.health.damage().map(|damage| StoreProblem {
+        what: format!("Node {node} has found damage in tiered storage: {damage}."),
+        to_do: "The node's log has any further cases. Readers stop at damaged remote records, and a damaged local segment is not uploaded.".to_owned(),
+    }));
+    if ctx.io.health.has_failures() {
+        problems.push(StoreProblem::failing(node, Some(&binding.url)));
+    }
+    report.problems = problems;
+    report.binding = binding;
+}
+
+pub fn held_deletions(config: &Config) -> StoreProblem {
+    let (node, url) = (
+        config.node_id(),
+        config.trialog_remote_url().unwrap_or_default(),
+    );
+    StoreProblem {
+        what: format!(
+            "Node {node} holds all deletions in the object store {url}: the cluster seems to run on copied log directories, and its original may need the objects."
+        ),
+        to_do: format!(
+            "If brokers with their original directories are down, start one. In a rehearsal, change nothing. If no other cluster needs this store, run `trialog cluster rebind-store --broker {node}`. Meanwhile expired objects stay in the store."
+        ),
+    }
+}
+
+fn of_missing(ctx: &Context, log: LogId, finding: Finding) -> Option<StoreProblem> {
+    let view = ctx.view(log)?;
+    let (topic, index, Range { start, end }) = (view.topic, view.partition, finding.offsets);
+    let last = end.0 - 1;
+    if finding.has_inaccessible {
+        return Some(StoreProblem {
+            what: format!(
+                "The offsets {start} to {last} of {topic}-{index} cannot be read: their objects are denied, compressed or encrypted."
+            ),
+            to_do: "The records may be intact. Check the permissions, storage class and encryption key of the objects; the node's log has the store's error. S3 also denies a missing object without s3:ListBucket.".to_owned(),
+        });
+    }
+    let what = format!(
+        "The offsets {start} to {last} of {topic}-{index} cannot be read: their objects are missing or truncated."
+    );
+    let mut to_do = format!(
+        "Remove any lifecycle rule that expires objects, and restore them if you can. A replica that still has the records uploads them before it deletes them. To skip them, run `trialog topic delete-records {topic} --partition {index} --before {end}`."
+    );
+    if view.log_start < start {
+        to_do += &format!(" That also deletes the offsets from {} on.", view.log_start);
+    }
+    Some(StoreProblem { what, to_do })
 }

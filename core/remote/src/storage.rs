@@ -10,6 +10,7 @@ use trialog_base::peer::Peers;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_base::work::JobResult;
+use trialog_extension::report::store::StoreReport;
 use trialog_log::{LogEvent, ReadError, RemoteRequest, RestorePoint};
 use trialog_metadata::Delta;
 use trialog_partition::LocalLogs;
@@ -28,7 +29,7 @@ use crate::indexes::IndexCache;
 use crate::lookup::TimeLookup;
 use crate::probes::{self, Probes};
 use crate::reads::Reads;
-use crate::report::StoreReport;
+use crate::report;
 use crate::restores::Restores;
 use crate::uploads::Uploads;
 
@@ -310,8 +311,7 @@ impl RemoteStorage {
         let stamps = &self.work.consumer.catalog.stamps;
         let binding = self.work.binding.report(ctx, stamps);
         let problems = self.work.binding.problems(ctx);
-        self.report
-            .update(ctx, binding, problems, &self.work.audits);
+        report::update(&mut self.report, ctx, binding, problems, &self.work.audits);
         let store = self.work.consumer.catalog.stamps.store();
         self.report.store = store.filter(|_| ctx.may_write());
         ctx.io.health.gauges.is_failing = !self.report.problems.is_empty();

@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use trialog_base::config::replication;
 use trialog_base::event::{AdminChange, Requester};
 use trialog_base::io::Cx;
+use trialog_extension::ClusterEntry;
 use trialog_metadata::{Delta, Image, Resource, Topic, quotas};
 use trialog_quorum::{AppendedChange, Quorum};
 use trialog_sasl::Mechanism;
@@ -205,7 +205,11 @@ fn describe_config(image: &Image, record: &ConfigRecord) -> Option<AdminChange> 
     };
     let previous = image.config(&resource).get(record.name.as_str());
     let previous = previous.cloned().map(Str::from);
-    let is_changed = previous != record.value && !replication::is_state(&record.name);
+    let is_hidden = matches!(
+        ClusterEntry::parse(&record.name),
+        Some(ClusterEntry::Hidden(_))
+    );
+    let is_changed = previous != record.value && !is_hidden;
     is_changed.then(|| AdminChange::Config {
         kind: resource.kind_name(),
         resource: resource.name,

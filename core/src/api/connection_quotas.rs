@@ -15,6 +15,7 @@ use trialog_base::config::connections::address;
 use trialog_base::config::quotas::QuotaKind;
 use trialog_base::io::CloseWhy;
 use trialog_base::time::Instant;
+use trialog_extension::client_id::is_any_fetcher;
 use trialog_quota::{Bucket, Limit, Rate};
 use trialog_wire::ids::ListenerId;
 use trialog_wire::{Reader, RequestHeader};
@@ -62,7 +63,7 @@ impl ListenerRole {
 pub fn is_from_replica_fetcher(frame: &Bytes) -> bool {
     let header = RequestHeader::decode(&mut Reader::new(frame.clone()));
     let client_id = header.ok().and_then(|header| header.client_id);
-    client_id.is_some_and(|id| id.starts_with("broker-") && id.contains("-fetcher"))
+    client_id.is_some_and(|id| is_any_fetcher(&id))
 }
 
 /// The decision on a new connection.

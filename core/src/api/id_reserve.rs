@@ -17,9 +17,8 @@ use trialog_base::event::Requester;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_base::time::Instant;
-use trialog_coordinator::{
-    Applicant, Blame, LimitDecision, LimitReport, Owner, Rejections, ReserveAccess,
-};
+use trialog_coordinator::{Applicant, Blame, LimitDecision, Owner, Rejections, ReserveAccess};
+use trialog_extension::report::memory::LimitReport;
 
 use crate::instrumentation::Mutant;
 

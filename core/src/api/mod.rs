@@ -29,12 +29,6 @@ pub(crate) mod transactions;
 
 use trialog_base::config::Config;
 
-pub use configs::unstarted_report;
-pub use configs::{
-    activity_report, clock_report, disk_report, founding_report, hidden_report, import_support,
-    memory_report, omission_report, progress_report, replica_report, software_report, stray_report,
-};
-
 /// The state that handlers keep between requests. None of them knows another.
 #[derive(Clone, Debug)]
 pub(crate) struct Handlers {

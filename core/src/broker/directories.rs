@@ -12,6 +12,7 @@ use trialog_base::io::Cx;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_base::{decision, mutate};
+use trialog_extension::message::free_space_report;
 use trialog_metadata::{Image, Partition};
 use trialog_partition::LocalLogs;
 use trialog_partition::repair::Repair;
@@ -134,10 +135,7 @@ impl DirectoryReports {
 
     /// A directory without replicas means that self-healing may use this broker again.
     fn report_space(&mut self, image: &Image, node: NodeId) -> Option<AssignReplicasToDirsRequest> {
-        let directory = DirectoryData {
-            id: self.healing_targets.with_space()?,
-            ..Default::default()
-        };
+        let directory = free_space_report(self.healing_targets.with_space()?);
         self.is_reporting_space = true;
         Some(AssignReplicasToDirsRequest {
             broker_id: node.0,

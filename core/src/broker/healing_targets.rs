@@ -10,11 +10,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_base::balance::Move;
 use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_base::trigger::Trigger;
+use trialog_extension::balance::Move;
 use trialog_log::DiskUsage;
 use trialog_metadata::Image;
 use trialog_partition::{LocalLogs, Partition};

@@ -9,9 +9,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use trialog_base::config::Config;
 use trialog_base::config::omissions::{Files, Omission, Remedy};
-use trialog_base::config::{Config, file_features};
 use trialog_base::time::Instant;
+use trialog_extension::feature;
 use trialog_metadata::Image;
 use trialog_wire::{RegisterBrokerRecord, Str};
 
@@ -53,7 +54,7 @@ pub(super) fn reported_settings(file: &Config) -> Vec<(Str, i16, i16)> {
     let settings = file.protective_settings(&[Remedy::Adopt, Remedy::Exit]);
     let features = settings
         .iter()
-        .map(|(name, value)| file_features::encode(name, value));
+        .map(|(name, value)| feature::of_setting(name, value));
     features.collect()
 }
 
@@ -142,7 +143,7 @@ fn is_laxer_than_controllers(file: &Config, image: &Image) -> bool {
     let files = others.map(|(id, controller)| {
         let features = controller.features.iter();
         let features = features.map(|it| (it.name.as_str(), it.max_supported_version));
-        (*id, file_features::decode(features))
+        (*id, feature::settings(features))
     });
     let omissions = file.omissions(&files.collect());
     omissions
@@ -152,7 +153,7 @@ fn is_laxer_than_controllers(file: &Config, image: &Image) -> bool {
 
 fn settings_of(broker: &RegisterBrokerRecord) -> BTreeMap<String, String> {
     let features = broker.features.iter();
-    file_features::decode(features.map(|it| (it.name.as_str(), it.max_supported_version)))
+    feature::settings(features.map(|it| (it.name.as_str(), it.max_supported_version)))
 }
 
 #[cfg(test)]

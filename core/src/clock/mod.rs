@@ -29,10 +29,10 @@ use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_base::time::{ExpiryTime, Instant, Now, WallMs};
+use trialog_extension::report::clock::{ClockReport, TIME_MS_MAX};
 use trialog_metadata::Image;
 use trialog_wire::ids::NodeId;
 
-use crate::api::clock_report::{ClockReport, TIME_MS_MAX};
 use crate::instrumentation::Mutant;
 use peers::PeerClocks;
 use steady::SteadyClock;
@@ -173,8 +173,8 @@ impl Clock {
     pub fn report(&self, now: Instant) -> ClockReport {
         let uptime = self.machine.uptime.at(now);
         ClockReport {
-            wall: self.machine.wall.at(uptime),
-            steady: self.machine.steady.offset().at(uptime),
+            wall_ms: self.machine.wall.at(uptime).0,
+            steady_ms: self.machine.steady.offset().at(uptime).0,
             warning: self.verdict.warning(self.node),
         }
     }

@@ -13,15 +13,16 @@ use std::time::Duration;
 use trialog_base::config::Config;
 use trialog_base::io::{Component, Cx, Wake};
 use trialog_base::peer::{Peers, Reply, SetupTimeout};
-use trialog_base::time::Instant;
+use trialog_base::time::{Instant, WallMs};
 use trialog_base::trigger::Trigger;
+use trialog_extension::Report;
+use trialog_extension::report::clock::ClockReport;
 use trialog_metadata::Image;
 use trialog_wire::ids::NodeId;
 use trialog_wire::{DescribeConfigsRequest, ErrorCode};
 
 use super::Offset;
 use super::votes::Votes;
-use crate::api::clock_report;
 
 const INTERVAL: Duration = Duration::from_secs(30);
 /// A reading lags by the delay of its response, so this must be well within the tolerance.
@@ -120,7 +121,7 @@ impl PeerClocks {
                 broker.requested_epoch = epoch;
                 broker.is_pending = true;
                 self.client.set_address(cx, id, host, port);
-                let request = clock_report::request(id.0);
+                let request = ClockReport::request(id.0);
                 self.client.send(cx, id, request, TIMEOUT, cx.now.mono);
             }
         }
@@ -298,7 +299,7 @@ impl Reading {
     fn of(reply: &Reply<Instant>, now: Instant, uptime: Instant) -> Option<Reading> {
         let response = reply.outcome.as_ref().ok()?;
         let response = response.read::<DescribeConfigsRequest>()?;
-        let Some(report) = clock_report::read(&response) else {
+        let Some(report) = ClockReport::read(&response) else {
             // Only a broker without the report requires a permission for it.
             let codes = [ErrorCode::NONE, ErrorCode::CLUSTER_AUTHORIZATION_FAILED];
             let code = response.results.first()?.error_code;
@@ -307,8 +308,8 @@ impl Reading {
         // After a pause of this process, a response arrives before its timeout fires.
         (now.since(reply.waiter) <= TIMEOUT).then(|| Reading::Taken {
             requested_at: reply.waiter,
-            wall: Offset::of(report.wall, uptime),
-            steady: Offset::of(report.steady, uptime),
+            wall: Offset::of(WallMs(report.wall_ms), uptime),
+            steady: Offset::of(WallMs(report.steady_ms), uptime),
         })
     }
 

@@ -8,18 +8,14 @@ use trialog_controller::{describe_scram_credentials, list_partition_reassignment
 use trialog_group::share::Request as ShareRequest;
 use trialog_wire::{ApiKey, ErrorCode};
 
-use super::Node;
+use super::{Node, reports};
 use crate::api::authorization::{
     Cluster, InHandler, Open, admin, groups, records, share, streams, transactions,
 };
 use crate::api::cluster::{
     api_versions, describe_acls, describe_cluster, describe_topic_partitions,
 };
-use crate::api::configs::{
-    activity_report, alter, clock_report, describe_quotas, disk_report, founding_report,
-    hidden_report, import_support, list_resources, memory_report, omission_report, progress_report,
-    replica_report, software_report, store_report, stray_report,
-};
+use crate::api::configs::{alter, describe_quotas, list_resources};
 use crate::api::context::Incoming;
 use crate::api::controller::commits::Decision;
 use crate::api::controller::{heartbeat, read_only_election};
@@ -200,27 +196,7 @@ api_table! {
         } => respond;
 
         // Configuration
-        DescribeConfigs(Both, Local, admin::DESCRIBE_CONFIGS):
-            if let Some(report) = clock_report::handle(&request, node.config.node_id(), || node.clock.report(cx.now.mono)) {
-                node.conns.respond_at_once(cx, &ctx, &report);
-            } else if let Some(report) = store_report::handle(&request, node.config.node_id(), node.remote.as_deref())
-                .or_else(|| memory_report::handle(&request, node.config.node_id(), || (node.budget_reports(), node.limit_reports(cx.now.mono), node.replica_usage())))
-                .or_else(|| disk_report::handle(&request, node.config.node_id(), &node.store, cx.now.mono))
-                .or_else(|| replica_report::handle(&request, node.config.node_id(), &node.store, &node.partitions))
-                .or_else(|| stray_report::handle(&request, (&node.config, node.image.broker_epoch(node.id)), &node.store, &node.followers, &node.partitions.repairs))
-                .or_else(|| activity_report::handle(&request, node.config.node_id(), cx.now.mono, access!(node, ctx), &node.conns.activity, &node.partitions))
-                .or_else(|| hidden_report::handle(&request, &node.config, access!(node, ctx), &node.image, &node.store, &node.partitions))
-                .or_else(|| progress_report::handle(&request, cx.now.wall, access!(node, ctx), node.groups().machines().map(|(.., groups)| groups)))
-                .or_else(|| crate::api::unstarted_report::handle(&request, &node.image))
-                .or_else(|| founding_report::handle(&request, node.config.node_id(), &node.image))
-                .or_else(|| omission_report::handle(&request, node.config.node_id(), || node.broker.peer_files.warnings(&node.config)))
-                .or_else(|| import_support::handle(&request, node.config.node_id()))
-                .or_else(|| software_report::handle(&request, node.config.node_id()))
-            {
-                node.conns.respond(cx, &ctx, &report);
-            } else {
-                node.api.listings.describe_configs(cx, &mut node.conns, ctx, request);
-            };
+        DescribeConfigs(Both, Local, admin::ConfigsOrReport(reports::right)): node.describe_configs(cx, ctx, request);
         ListConfigResources(Broker, Local, Cluster(DescribeConfigs)): list_resources::handle(&request, ctx.version, &node.image) => respond;
         AlterConfigs(Both, ForwardWrite, admin::ALTER_CONFIGS, alter::check(cx, ctx, &request, receiver!(node, ctx))):
             Decision::admin(alter::handle(&request, receiver!(node, ctx), &mut node.controller, cx.mutants)) => commit;

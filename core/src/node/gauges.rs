@@ -9,9 +9,10 @@ mod stuck;
 
 use std::collections::BTreeSet;
 
-use trialog_base::balance;
 use trialog_base::config::limits::Limit;
 use trialog_coordinator::Usage;
+use trialog_extension::balance;
+use trialog_extension::report::memory::BudgetReport;
 use trialog_group::Groups;
 use trialog_group::offsets::OffsetKey;
 use trialog_metadata::{Partition, Topic};
@@ -21,7 +22,6 @@ use trialog_wire::Str;
 use trialog_wire::ids::{NodeId, Offset, PartitionIndex};
 
 use super::Node;
-use crate::api::memory_report::BudgetReport;
 pub use lag::OffsetGauges;
 pub use share::ShareGauges;
 pub use stuck::StuckGroups;

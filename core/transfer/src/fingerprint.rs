@@ -1,7 +1,7 @@
 //! Recognizes a batch after an import, and after compaction on either side.
 
 use serde::{Deserialize, Serialize};
-use trialog_metadata::import::PRODUCER_ID_MIN;
+use trialog_extension::import::PRODUCER_ID_MIN;
 use trialog_wire::batch::{BatchHeader, BatchView, header_and_body};
 
 use crate::run::{imported_id, is_filler, trim};

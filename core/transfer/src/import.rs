@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use trialog_metadata::import::source_of;
+use trialog_extension::import::source_of;
 
 use crate::Stop;
 use crate::topic::Properties;

@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use trialog_base::work::{EndMarker, ValidBatch, decoded};
-use trialog_metadata::import::{BATCHES_MAX, OFFSETS_MAX, PRODUCER_ID_MIN};
+use trialog_extension::import::{BATCHES_MAX, OFFSETS_MAX, PRODUCER_ID_MIN};
 use trialog_wire::batch::{
     self, BatchHeader, BatchOptions, BatchView, CRC_COVERS_FROM, HEADER_LEN, LOG_OVERHEAD,
     NO_SEQUENCE, NO_TIMESTAMP, RecordToWrite,

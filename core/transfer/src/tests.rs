@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use trialog_base::rng::{keyed, scale};
-use trialog_metadata::import::{BATCHES_MAX, OFFSETS_MAX, PRODUCER_ID_MIN};
+use trialog_extension::import::{BATCHES_MAX, OFFSETS_MAX, PRODUCER_ID_MIN};
 use trialog_wire::batch::{
     self, ATTRIBUTE_CONTROL, ATTRIBUTE_TRANSACTIONAL, BatchHeader, BatchOptions, HEADER_LEN,
     RecordToWrite, encode_batch, header_and_body,

@@ -10,6 +10,7 @@ use trialog_base::config::Config;
 use trialog_base::io::{Component, Cx};
 use trialog_base::peer::{PeerRequest, PeerResponse, Peers, SetupTimeout};
 use trialog_coordinator::Waiter;
+use trialog_extension::client_id;
 use trialog_metadata::Image;
 use trialog_wire::ids::NodeId;
 
@@ -65,7 +66,7 @@ pub struct Channels {
 impl Channels {
     /// Starts without connections.
     pub fn new(config: &Config) -> Channels {
-        let client_id = format!("broker-{}-txn", config.node_id());
+        let client_id = client_id::transaction_coordinator(config.node_id());
         Channels {
             peers: Peers::new(Component::Transaction, client_id, SetupTimeout::of(config))
                 .with_login(config.channel_mechanism(Component::Transaction.channel())),

@@ -7,9 +7,9 @@ use std::fmt::Display;
 
 use tokio::time::Instant;
 use trialog_base::acl::{self, Acl, Operation, ResourceType};
-use trialog_base::config::replication::LOWERED_MIN_ISR;
 use trialog_base::config::topic_key::MIN_INSYNC_REPLICAS;
 use trialog_base::event::{AdminChange, AuditEvent, Level, OffsetReset, Requester};
+use trialog_extension::Owner;
 use trialog_sasl::url::HIDDEN;
 use trialog_wire::wire::{F64Bits, Str};
 
@@ -104,7 +104,7 @@ fn log_change(limiter: &mut Limiter, by: &Requester, change: &AdminChange) {
             configs,
         } => {
             // The controller has added this one.
-            let lowered = (MIN_INSYNC_REPLICAS.name, LOWERED_MIN_ISR);
+            let lowered = (MIN_INSYNC_REPLICAS.name, Owner::LOWERED_MIN_ISR);
             let configs = configs
                 .iter()
                 .map(|(name, value)| (name.as_str(), value.as_str()));

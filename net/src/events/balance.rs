@@ -1,8 +1,8 @@
 //! Log lines about the moves of self-healing.
 
 use tokio::time::Instant;
-use trialog_base::balance::Obstacle;
 use trialog_base::event::{BalanceEvent, Level, MoveStage};
+use trialog_extension::balance::Obstacle;
 
 use super::CHANGES;
 use super::cluster::list;

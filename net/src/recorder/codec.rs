@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_base::balance::{Move, Obstacle, Reason, Waiting};
 use trialog_base::config::memory::{Budget, BudgetUsage};
 use trialog_base::io::{
     Boot, CloseReason, Component, ConnectError, DiskDone, DiskError, Entry, Input, JournalDirBoot,
@@ -20,6 +19,7 @@ use trialog_base::work::{
     BatchSpan, EndMarker, JobResult, PreparedProduce, RecordsFault, RecordsFaultKind,
     RecordsSummary, ScanRest, Scanned, ScannedBatch, UnpackedBatch, UnpackedRecord, ValidBatch,
 };
+use trialog_extension::balance::{Move, Obstacle, Reason, Waiting};
 use trialog_sasl::{Outcome, Secret};
 use trialog_wire::ids::{ConnId, DirId, LeaderEpoch, ListenerId, Offset, ProducerId, Uuid};
 use trialog_wire::wire::batch::BatchHeader;

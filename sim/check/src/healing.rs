@@ -2,7 +2,8 @@
 
 use std::borrow::Cow;
 
-use trialog_base::balance::{Reason, Running, THROTTLE_MARK};
+use trialog_extension::Owner;
+use trialog_extension::balance::{Reason, Running};
 use trialog_metadata::{Image, Resource};
 use trialog_sim_machine::Machine;
 
@@ -34,7 +35,7 @@ pub(crate) fn without_throttles(image: &Image) -> Cow<'_, Image> {
         let name = "follower.replication.throttled.replicas";
         let of_move = step
             .added()
-            .map(|broker| format!("{THROTTLE_MARK}{}:{broker}", step.index));
+            .map(|broker| Owner::Controller.entry(step.index, broker));
         if let Some(list) = properties.remove(name) {
             let entries = Vec::from_iter(
                 list.split(',')

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use trialog_partition::UNKNOWN_EPOCH_END;
+use trialog_extension::message::UNKNOWN_EPOCH_END;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::ids::{Bounds, TopicPartition};
 use trialog_sim_base::records::{Polled, RecordId};

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use trialog_metadata::import;
+use trialog_extension::import;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::message;

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use trialog_metadata::import;
+use trialog_extension::import;
 use trialog_sim_base::clock::{EPOCH_MS, MILLISECOND, SECOND};
 use trialog_sim_base::net::{ClientId, ToClient};
 use trialog_sim_base::records::{self, Outgoing, ProducerSequence, RecordId};

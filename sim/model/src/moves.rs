@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_base::balance::is_controller_throttle;
+use trialog_extension::Owner;
 use trialog_metadata::{Image, Resource};
 use trialog_wire::ids::Uuid;
 use trialog_wire::wire::RegisterBrokerRecord;
@@ -65,7 +65,7 @@ pub fn is_throttle(name: &str) -> bool {
 pub fn operator_entries(value: Option<&str>) -> Vec<&str> {
     let entries = value.unwrap_or_default().split(',');
     entries
-        .filter(|entry| !entry.trim().is_empty() && !is_controller_throttle(entry))
+        .filter(|entry| !entry.trim().is_empty() && Owner::of_throttle(entry) != Owner::Controller)
         .collect()
 }
 
@@ -75,7 +75,10 @@ pub fn controller_throttle(
 ) -> Option<String> {
     configs.iter().find_map(|(resource, properties)| {
         let (name, value) = properties.iter().find(|(name, value)| {
-            is_throttle(name) && value.split(',').any(is_controller_throttle)
+            is_throttle(name)
+                && value
+                    .split(',')
+                    .any(|entry| Owner::of_throttle(entry) == Owner::Controller)
         })?;
         Some(format!("{name}={value} on {}", resource.name))
     })

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use trialog_base::balance::State;
 use trialog_base::io::{Effect, Input, Parts};
 use trialog_coordinator::TraceEvent;
+use trialog_extension::balance::State;
 use trialog_group::Groups;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::SECOND;

@@ -8,7 +8,8 @@
 
 use std::fmt;
 
-use trialog_metadata::{Resource, import};
+use trialog_extension::import;
+use trialog_metadata::Resource;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::old_offsets::{draw_first_offset, empty_batches};

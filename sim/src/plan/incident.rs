@@ -5,9 +5,9 @@
 //! Each partition's leader also coordinates a consumer group, a transactional producer and a share group.
 
 use serde_json::{Value, json};
-use trialog_base::balance::Reason;
 use trialog_base::config::replication;
 use trialog_base::config::{BrokerKey, broker_key, table};
+use trialog_extension::balance::Reason;
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::text::lookup;
 use trialog_sim_client::committer::Kind;

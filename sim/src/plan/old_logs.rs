@@ -1,7 +1,7 @@
 //! The logs of a plan that do not begin at offset 0.
 
 use serde::{Deserialize, Serialize};
-use trialog_metadata::import::OFFSETS_MAX;
+use trialog_extension::import::OFFSETS_MAX;
 use trialog_sim_base::names::topic_name;
 use trialog_sim_base::net::ClientId;
 use trialog_sim_check::Stream;

@@ -8,9 +8,9 @@ use std::net::TcpListener;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use trialog_base::balance::{Reason, State};
 use trialog_base::config::{Listener, SecurityProtocol};
 use trialog_controller::{Operation, Registration};
+use trialog_extension::balance::{Reason, State};
 use trialog_metadata::Resource;
 use trialog_tests::broker::{Broker, CLUSTER_ID, Kind, Setup};
 use trialog_tests::client::Client;

@@ -7,7 +7,7 @@ use trialog_base::config::Config;
 use trialog_base::io::Input;
 use trialog_core::node::api_table;
 use trialog_core::node::gauges::Scan;
-use trialog_metadata::import;
+use trialog_extension::import;
 use trialog_wire::ids::{ListenerId, Uuid};
 use trialog_wire::wire::ApiKey;
 

@@ -48,7 +48,6 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
                 "escape",
                 "metadata_log",
             ],
-            &["balance"],
             &["time"],
             &["collect"],
         ],

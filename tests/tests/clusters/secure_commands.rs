@@ -3,7 +3,9 @@
 use std::process::Command;
 
 use serde_json::{Value, json};
-use trialog_core::api::{activity_report, progress_report};
+use trialog_extension::Report;
+use trialog_extension::report::activity::ActivityReport;
+use trialog_extension::report::progress::ProgressReport;
 use trialog_tests::broker::{self, Broker, Kind, Setup, binary, free_address};
 use trialog_tests::cli::{Cli, Process};
 use trialog_tests::client::Client;
@@ -131,11 +133,11 @@ fn top_names_users_and_shows_only_what_the_acls_allow() {
     admin.text("acl add --principal alice --operation describe-configs --cluster --group billing");
     let mut client = Client::connect_tls(&node.ssl, &tls::context(Some("alice"))).unwrap();
     let reports = [
-        activity_report::request(1),
-        progress_report::request(&"billing".into()),
+        ActivityReport::request(1),
+        ProgressReport::request("billing"),
     ];
     for mut request in reports.clone() {
-        let denied = progress_report::request(&"other".into());
+        let denied = ProgressReport::request("other");
         request.resources.extend(denied.resources);
         let results = call(&mut client, 4, &request).results;
         assert_eq!(results[0].error_code, ErrorCode::NONE);
@@ -177,7 +179,7 @@ fn top_names_users_and_shows_only_what_the_acls_allow() {
         let result = &call(&mut client, 4, &properties).results[0];
         assert!(result.error_code != ErrorCode::NONE && result.configs.is_empty());
     }
-    let response = call(&mut client, 4, &progress_report::request(&"other".into()));
+    let response = call(&mut client, 4, &ProgressReport::request("other"));
     assert_eq!(
         response.results[0].error_code,
         ErrorCode::GROUP_AUTHORIZATION_FAILED

@@ -8,6 +8,8 @@ use kafka_protocol::messages::ApiVersionsRequest;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 use serde_json::{Value, json};
+use trialog_extension::Report;
+use trialog_extension::report::activity::ActivityReport;
 use trialog_tests::broker::{Broker, Kind, Setup, binary};
 use trialog_tests::cli::{Cli, Process};
 use trialog_tests::client::{Client, PLAIN, batch_at, now_ms};
@@ -261,9 +263,9 @@ fn partitions_show_their_traffic_and_a_crowd_of_clients_stays_bounded() {
         client = client.with_id(format!("producer-{number}").leak());
         client.call(0, &ApiVersionsRequest::default()).unwrap();
     }
-    let request = trialog_core::api::activity_report::request(1);
+    let request = ActivityReport::request(1);
     let response = trialog_tests::transactional::call(&mut client, 4, &request);
-    let report = trialog_core::api::activity_report::read(&response).unwrap();
+    let report = ActivityReport::read(&response).unwrap();
     assert_eq!(report.partitions.len(), 200);
     assert!(report.clients.len() < 100, "{}", report.clients.len());
 

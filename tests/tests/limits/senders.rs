@@ -5,7 +5,8 @@ use std::thread;
 
 use kafka_protocol::records::Compression;
 use rustix::process::Signal;
-use trialog_core::api::memory_report::{self, BudgetReport};
+use trialog_extension::Report;
+use trialog_extension::report::memory::{BudgetReport, MemoryReport};
 use trialog_tests::broker::{Broker, Kind, Setup};
 use trialog_tests::cli::{Cli, Outcome};
 use trialog_tests::client::{Client, PLAIN, PRODUCE, batch};
@@ -192,7 +193,7 @@ fn finish(client: &mut Client, bytes: &[u8]) {
 }
 
 fn budget(broker: &Broker, id: i32, name: &str) -> BudgetReport {
-    let response = call(&mut broker.client(), 4, &memory_report::request(id));
-    let mut budgets = memory_report::read(&response).into_iter();
+    let response = call(&mut broker.client(), 4, &MemoryReport::request(id));
+    let mut budgets = MemoryReport::read(&response).unwrap().budgets.into_iter();
     budgets.find(|budget| budget.name == name).unwrap()
 }

@@ -3,7 +3,8 @@
 use std::process::Command;
 
 use trialog_base::config::memory::Budget;
-use trialog_core::api::memory_report;
+use trialog_extension::Report;
+use trialog_extension::report::memory::MemoryReport;
 use trialog_net::machine;
 use trialog_tests::broker::{Kind, Setup, binary};
 use trialog_tests::cli::start_dev;
@@ -13,7 +14,7 @@ use trialog_tests::transactional::call;
 #[test]
 fn the_detected_memory_sizes_every_budget_and_is_not_listed() {
     let node = start_monitored_node();
-    let mut request = memory_report::request(1);
+    let mut request = MemoryReport::request(1);
     request.resources[0].configuration_keys = None;
     let response = call(&mut node.client(), 4, &request);
     let configs = &response.results[0].configs;

@@ -63,6 +63,7 @@ fn literals<'a>(source: &'a str, prefix: &str, separator: char) -> BTreeSet<&'a 
 fn generated_pages_are_current() {
     for (path, generated) in [
         ("docs/apis.md", reference::apis()),
+        ("docs/extensions.md", reference::extensions()),
         ("docs/metrics.md", trialog_tests::metrics::reference()),
         ("docs/properties.md", reference::properties()),
     ] {

@@ -105,6 +105,11 @@ fn mutants_stand_apart_from_the_real_rules() {
 }
 
 #[test]
+fn private_encodings_have_one_home() {
+    each_source("extensions", tidy::extensions_in_one_package);
+}
+
+#[test]
 fn matches_over_the_boundary_are_closed() {
     each_source("closed enums", tidy::closed_enums);
 }

@@ -15,7 +15,8 @@ mod names;
 
 use std::collections::BTreeSet;
 
-use trialog_core::api::hidden_report::{self, HiddenReport};
+use trialog_extension::Report;
+use trialog_extension::report::hidden::HiddenReport;
 use trialog_transfer_core::Selection;
 use trialog_wire::wire::{ApiKey, ErrorCode, Str};
 
@@ -113,8 +114,8 @@ pub fn totals(
     if broker.software(id)? != Software::Trialog {
         return Ok(None);
     }
-    let response = broker.call(&hidden_report::request(id))?;
-    Ok(hidden_report::read(&response))
+    let response = broker.call(&HiddenReport::request(id))?;
+    Ok(HiddenReport::read(&response))
 }
 
 /// Fails if one of `brokers` has a log of a hidden topic. Returns those that have listed all their

@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use trialog_base::balance::{Obstacle, Reason};
 use trialog_base::work::placement::healing::{
     self, Broker, Cluster, Conditions, Health, Partition,
 };
 use trialog_client::TopicPartition;
 use trialog_client::balance::Settings;
+use trialog_extension::balance::{Obstacle, Reason};
 use trialog_wire::ids::Uuid;
 use trialog_wire::wire::ErrorCode;
 

@@ -1,6 +1,6 @@
 //! Tests of the report, on four brokers and one topic. Only broker 4 reports its settings.
 
-use trialog_base::balance::{Reason, State};
+use trialog_extension::balance::{Reason, State};
 use trialog_wire::wire::metadata_response::MetadataResponsePartition;
 
 use super::*;

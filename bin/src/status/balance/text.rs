@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trialog_base::balance::Obstacle;
+use trialog_extension::balance::Obstacle;
 
 use super::rates::per_second;
 use super::{Balance, RunningMove, WaitingMoves, name_brokers};

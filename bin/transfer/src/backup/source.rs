@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_client::offsets::{self, EARLIEST, LATEST};
 use trialog_client::{Client, TopicPartition, view};
-use trialog_core::api::founding_report;
+use trialog_extension::Report;
+use trialog_extension::report::founding::FoundingReport;
 use trialog_transfer_core::backup::{self, Access, Bound, Repairer};
 use trialog_transfer_core::groups::Groups;
 use trialog_transfer_core::import::RESTORE_PREFIX;
@@ -142,8 +143,9 @@ impl backup::Source for Source {
         // All brokers have the same metadata, so the first response decides.
         let mut result = Ok(None);
         for (id, address) in brokers {
-            let response = self.client.call(&address, &founding_report::request(id));
-            result = response.map(|response| founding_report::parse(&response));
+            let response = self.client.call(&address, &FoundingReport::request(id));
+            result = response
+                .map(|response| Some(FoundingReport::read(&response)?.0.unwrap_or_default()));
             if result.is_ok() {
                 break;
             }

@@ -11,6 +11,7 @@ mod status;
 mod verify;
 
 use trialog_client::Error;
+use trialog_extension::ClusterEntry;
 use trialog_transfer_core::Stop;
 use trialog_transfer_core::import::Import;
 use trialog_transfer_core::topic::{Listing, Topic};
@@ -21,8 +22,6 @@ pub use status::{PartitionStatus, Status, TopicStatus, status};
 pub use verify::{PartitionVerdict, verify};
 
 const SOURCE_PREFIX: &str = "mirror:";
-/// Begins the note that a mirror cannot copy a topic, because the target has an ordinary one.
-const BLOCKED_PREFIX: &str = "trialog.mirror.blocked.";
 const BLOCKED: &str = "it is not mirrored, because an ordinary topic of that name existed here. Delete that topic, and the mirror copies it";
 
 /// The beginning of the source name of each topic of this cluster.
@@ -95,7 +94,10 @@ fn blocked(target: &mut trialog_client::Client) -> Result<Vec<String>, Error> {
     let notes = crate::target::notes::read(target)?;
     Ok(notes
         .iter()
-        .filter_map(|name| Some(name.strip_prefix(BLOCKED_PREFIX)?.to_owned()))
+        .filter_map(|name| match ClusterEntry::parse(name)? {
+            ClusterEntry::MirrorBlocked(topic) => Some(topic.to_owned()),
+            _ => None,
+        })
         .collect())
 }
 

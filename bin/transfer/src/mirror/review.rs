@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_client::offsets::{EARLIEST, LATEST};
 use trialog_client::{Client, Offsets, Result, deletion, view};
+use trialog_extension::ClusterEntry;
 use trialog_transfer_core::import::{Import, Imports};
 use trialog_transfer_core::mirror::{Coverage, Followed};
 use trialog_transfer_core::topic::{Listing, Topic, is_purged_by_streams};
@@ -12,8 +13,8 @@ use trialog_transfer_core::{Blueprint, Purpose, Stop};
 use super::copier::Topics;
 use super::group_follower::{SharedCoverage, SharedStarts};
 use super::{
-    BLOCKED, BLOCKED_PREFIX, RunOptions, at_source, cluster_prefix, doubt, epochs, explain_stop,
-    require_distinct, source_name, source_topic,
+    BLOCKED, RunOptions, at_source, cluster_prefix, doubt, epochs, explain_stop, require_distinct,
+    source_name, source_topic,
 };
 use crate::report::{Reporter, total_lag, uptime_ms};
 use crate::target::topics::{apply, await_listing, create};
@@ -322,16 +323,16 @@ impl Reviewer {
                 .filter(|(name, ends)| *ends > 0 && here.get(name) == Some(&0))
                 .map(|(name, _)| name),
         );
-        let is_replaced = |note: &str| {
-            note.strip_prefix(BLOCKED_PREFIX)
-                .is_some_and(|name| self.options.topics.has(name))
+        let is_replaced = |note: ClusterEntry| match note {
+            ClusterEntry::MirrorBlocked(name) => self.options.topics.has(name),
+            _ => false,
         };
         notes::replace(
             &mut self.target,
             &is_replaced,
             blocked
                 .iter()
-                .map(|name| format!("{BLOCKED_PREFIX}{name}"))
+                .map(|name| ClusterEntry::MirrorBlocked(name).to_string())
                 .collect(),
         )?;
         self.findings.problems.extend(

@@ -4,6 +4,5 @@ mod records;
 mod retention;
 mod run;
 
-pub use retention::Suspension;
 pub use run::{Outcome, plan, run};
 pub use trialog_transfer_core::restore::{GroupOffsets, Options, Plan, Scope};

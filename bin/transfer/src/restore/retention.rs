@@ -3,54 +3,16 @@
 use std::collections::BTreeMap;
 
 use trialog_client::{Client, Result, TopicPartition};
+use trialog_extension::entry::{ClusterEntry, Suspension};
 use trialog_transfer_core::import::Imports;
 use trialog_transfer_core::restore::Plan;
 
 use crate::target::notes;
 use crate::{arrival, fetch, now_ms};
 
-const PREFIX: &str = "trialog.suspended.";
 /// Applications need time to return after a restore. A retention that counts from the arrival stays
 /// in force only if it leaves them this much.
 const TIME_LEFT_MIN_MS: i64 = 24 * 3_600_000;
-
-/// A limit that a restore has lifted.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Suspension {
-    /// The topic's name.
-    pub topic: String,
-    /// `retention.ms` or `retention.bytes`.
-    pub property: &'static str,
-    /// The original value.
-    pub value: i64,
-}
-
-impl Suspension {
-    /// Parses the name of a cluster property.
-    #[must_use]
-    pub fn parse(name: &str) -> Option<Suspension> {
-        let name = name.strip_prefix(PREFIX)?;
-        ["retention.ms", "retention.bytes"]
-            .into_iter()
-            .find_map(|property| {
-                let (value, topic) = name
-                    .strip_prefix(property)?
-                    .strip_prefix('.')?
-                    .split_once('.')?;
-                Some(Suspension {
-                    topic: topic.to_owned(),
-                    property,
-                    value: value.parse().ok()?,
-                })
-            })
-    }
-
-    /// The name of the cluster property that notes it.
-    #[must_use]
-    pub fn name(&self) -> String {
-        format!("{PREFIX}{}.{}.{}", self.property, self.value, self.topic)
-    }
-}
 
 /// Takes those limits from the imports. `sizes` has the size of each restored partition.
 pub fn suspend(
@@ -101,12 +63,15 @@ pub fn suspend(
             }
         }
     }
-    let is_replaced =
-        |name: &str| Suspension::parse(name).is_some_and(|old| imports.contains_key(&old.topic));
+    let is_replaced = |note: ClusterEntry| match note {
+        ClusterEntry::Suspended(old) => imports.contains_key(&old.topic),
+        _ => false,
+    };
+    let entries = suspensions.iter().cloned().map(ClusterEntry::Suspended);
     notes::replace(
         target,
         &is_replaced,
-        suspensions.iter().map(Suspension::name).collect(),
+        entries.map(|entry| entry.to_string()).collect(),
     )?;
     Ok(suspensions)
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use trialog_client::configs::{self, Operation};
 use trialog_client::transactions;
 use trialog_client::{Client, Result, TopicPartition};
-use trialog_metadata::import::PRODUCER_ID_MIN;
+use trialog_extension::import::PRODUCER_ID_MIN;
 use trialog_transfer_core::Run;
 use trialog_transfer_core::import::Imports;
 

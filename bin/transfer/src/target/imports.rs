@@ -2,7 +2,8 @@
 
 use trialog_client::configs::{self, Changes, Operation};
 use trialog_client::{Client, Error, Result};
-use trialog_metadata::import;
+use trialog_extension::report::import_support::ImportSupport;
+use trialog_extension::{ClusterEntry, Report, import};
 use trialog_transfer_core::import::{Import, Imports};
 
 /// The controller rejects a request whose records exceed one batch.
@@ -11,7 +12,7 @@ pub(super) const PROPERTIES_PER_REQUEST: usize = 1000;
 pub fn read(client: &mut Client) -> Result<Imports> {
     let mut imports = Imports::new();
     for (name, value) in configs::of_broker(client, None)?.unwrap_or_default() {
-        let Some(topic) = import::topic_of(&name) else {
+        let Some(ClusterEntry::Import(topic)) = ClusterEntry::parse(&name) else {
             continue;
         };
         imports.insert(
@@ -52,7 +53,7 @@ pub fn remove(client: &mut Client, imports: &Imports) -> Result<()> {
 pub fn require_support(client: &mut Client) -> Result<()> {
     client.retry(|client| {
         for (id, broker) in client.brokers()? {
-            let response = client.call(&broker, &trialog_core::api::import_support::request(id))?;
+            let response = client.call(&broker, &ImportSupport::request(id))?;
             for result in &response.results {
                 Error::check(
                     result.error_code,
@@ -60,11 +61,7 @@ pub fn require_support(client: &mut Client) -> Result<()> {
                     format_args!("describe broker {id}"),
                 )?;
             }
-            if response
-                .results
-                .iter()
-                .all(|result| result.configs.is_empty())
-            {
+            if ImportSupport::read(&response).is_none() {
                 return Err(unsupported().of(format_args!("{broker} cannot import:")));
             }
         }

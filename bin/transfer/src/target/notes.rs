@@ -1,10 +1,10 @@
-//! Notes in the cluster's properties, for `status` commands. A broker hides the value of a property
-//! that it does not know, so each name says everything.
+//! Notes in the cluster's properties, for `status` commands. Each is a [`ClusterEntry`].
 
 use std::collections::BTreeSet;
 
 use trialog_client::configs::{self, Operation};
 use trialog_client::{Client, Result};
+use trialog_extension::ClusterEntry;
 
 use super::imports::PROPERTIES_PER_REQUEST;
 
@@ -19,17 +19,16 @@ pub fn read(client: &mut Client) -> Result<BTreeSet<String>> {
 /// Sets the notes `names`, and removes the others that are replaced.
 pub fn replace(
     client: &mut Client,
-    is_replaced: &dyn Fn(&str) -> bool,
+    is_replaced: &dyn Fn(ClusterEntry) -> bool,
     names: BTreeSet<String>,
 ) -> Result<()> {
     let present = read(client)?;
-    let removed = present.difference(&names).filter(|name| is_replaced(name));
+    let removed = present
+        .difference(&names)
+        .filter(|name| ClusterEntry::parse(name).is_some_and(is_replaced));
     let mut changes = Vec::from_iter(removed.map(|name| (name.clone(), Operation::Delete)));
-    changes.extend(
-        names
-            .difference(&present)
-            .map(|name| (name.clone(), Operation::Set("true".to_owned()))),
-    );
+    let set = || Operation::Set(ClusterEntry::NOTE_VALUE.to_owned());
+    changes.extend(names.difference(&present).map(|name| (name.clone(), set())));
     for chunk in changes.chunks(PROPERTIES_PER_REQUEST) {
         configs::alter_broker(client, None, &chunk.iter().cloned().collect())?;
     }

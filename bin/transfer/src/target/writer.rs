@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use trialog_client::{Client, Connection, Error, Result, TopicPartition, by_topic, transactions};
-use trialog_metadata::import;
+use trialog_extension::import;
 use trialog_transfer_core::{Abort, Run};
 use trialog_wire::wire::produce_request::{PartitionProduceData, TopicProduceData};
 use trialog_wire::wire::produce_response::PartitionProduceResponse;

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use trialog_extension::balance::Reason;
+
 use super::{Config, ConfigError, Require, broker_key};
-use crate::balance::Reason;
 use crate::collect::set_of;
 
 /// Only the active controller reads these, so a value for one broker would be ignored.

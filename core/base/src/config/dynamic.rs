@@ -194,7 +194,7 @@ fn check_each(level: Level, properties: &Properties) -> Result<(), String> {
 /// The subset of `properties` that is valid at `level`, without the controller's hidden state.
 #[must_use]
 pub fn fit(level: Level, properties: &Properties) -> Properties {
-    let fit = super::replication::without_state(properties);
+    let fit = trialog_extension::entry::without_hidden(properties);
     let fit = fit.filter(|(name, text)| check(level, name, text).is_ok());
     fit.map(|(name, text)| (name.clone(), text.clone()))
         .collect()

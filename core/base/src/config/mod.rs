@@ -11,7 +11,6 @@ mod directories;
 mod double;
 pub mod dynamic;
 pub mod effective;
-pub mod file_features;
 pub mod flush;
 mod keys;
 pub mod limits;
@@ -666,7 +665,7 @@ impl Config {
         }
         require(
             self.trialog_remote_rebind().is_none() || tiering::requested_rebind(self).is_some(),
-            tiering::REBIND,
+            trialog_extension::command::REBIND,
             &|| "trialog.remote.rebind must be NODE:ID; use `trialog cluster rebind-store`".into(),
         );
         let problem = tiering::url_problem(self);

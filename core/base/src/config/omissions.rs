@@ -1,8 +1,8 @@
 //! The properties whose absence from one node's file would delete data or grant access that the
 //! files of the other nodes protect.
 //!
-//! Each node [reports](super::file_features) the values of its own file that protect more than the
-//! default. A node whose file omits such a property applies the [`Remedy`] of its row to the
+//! Each node [reports](trialog_extension::feature) the values of its own file that protect more
+//! than the default. A node whose file omits such a property applies the [`Remedy`] of its row to the
 //! strongest value among the others. For example:
 //!
 //! 1. The files of brokers 1 and 2 have `log.retention.hours=-1`, and that of broker 3 has no

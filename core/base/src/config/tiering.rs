@@ -2,18 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use trialog_wire::ids::Uuid;
+use trialog_extension::command::RebindRequest;
 
 use super::{Config, ConfigError, topic_key};
 
 /// The topic that lists the remote segments.
 pub const METADATA_TOPIC: &str = "__remote_log_metadata";
-
-/// The property through which the operator binds the cluster to a broker's object store.
-pub const REBIND: &str = "trialog.remote.rebind";
-
-/// A DescribeConfigs that names this key gets the state of a broker's tiered storage, as JSON.
-pub const REPORT: &str = "trialog.remote.report";
 
 /// The value of `local.retention.*` that stands for that of `retention.*`.
 const SAME_AS_TOTAL: i64 = -2;
@@ -156,11 +150,10 @@ pub(super) fn check_topic(
     Ok(())
 }
 
-/// The broker and the new store id in [`REBIND`]; `None` if it is unset or malformed.
+/// The request in `trialog.remote.rebind`; `None` if it is unset or malformed.
 #[must_use]
-pub fn requested_rebind(config: &Config) -> Option<(i32, Uuid)> {
-    let (broker, store) = config.trialog_remote_rebind()?.split_once(':')?;
-    broker.parse().ok().zip(store.parse().ok())
+pub fn requested_rebind(config: &Config) -> Option<RebindRequest> {
+    RebindRequest::decode(config.trialog_remote_rebind()?)
 }
 
 /// What is wrong with `trialog.remote.url`. The message never quotes the value, which may hold a password.

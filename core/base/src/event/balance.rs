@@ -1,8 +1,7 @@
 //! The decisions of self-healing, on the active controller.
 
+use trialog_extension::balance::{Move, Waiting};
 use trialog_wire::Str;
-
-use crate::balance::{Move, Waiting};
 
 /// A decision of self-healing.
 #[derive(Clone, Debug, PartialEq, Eq)]

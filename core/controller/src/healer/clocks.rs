@@ -4,12 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_base::balance::{Obstacle, State};
 use trialog_base::collect::{map_of, set_of};
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::work::placement::healing::{Broker, Conditions, Health};
+use trialog_extension::balance::{Obstacle, State};
 use trialog_metadata::Image;
 use trialog_wire::ids::Uuid;
 

@@ -12,12 +12,12 @@ mod throttles;
 
 use std::time::Duration;
 
-use trialog_base::balance::State;
 use trialog_base::io::{Component, Cx, Effect, Token, Wake};
 use trialog_base::pending::Pending;
 use trialog_base::time::Instant;
 use trialog_base::work::placement::healing::Mover;
 use trialog_base::work::{Job, JobResult};
+use trialog_extension::balance::State;
 use trialog_metadata::{Delta, Image};
 
 use crate::{Controller, VersionedRecord};

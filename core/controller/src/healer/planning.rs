@@ -4,11 +4,11 @@
 
 use std::time::Duration;
 
-use trialog_base::balance::{Move, Obstacle, Reason, State, Waiting};
 use trialog_base::io::{Cx, Token};
 use trialog_base::time::Instant;
 use trialog_base::work::placement::TopicPartition;
 use trialog_base::work::placement::healing::{self, Cluster, Conditions, Mover, Plan};
+use trialog_extension::balance::{Move, Obstacle, Reason, State, Waiting};
 use trialog_metadata::Partition;
 use trialog_wire::ids::Uuid;
 

@@ -4,12 +4,12 @@
 
 use std::collections::BTreeMap;
 
-use trialog_base::balance::{Move, Reason, Running, State};
 use trialog_base::config::broker_key;
 use trialog_base::event::{BalanceEvent, Event, MoveStage};
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_base::work::placement::healing::{Conditions, Health};
+use trialog_extension::balance::{Move, Reason, Running, State};
 use trialog_metadata::{Partition, Resource};
 use trialog_wire::PartitionChangeRecord;
 use trialog_wire::ids::{NodeId, Uuid};
@@ -191,7 +191,7 @@ impl<'a> Review<'a> {
         self.report(cx, step, MoveStage::Started);
         self.running.push(Running {
             step: step.clone(),
-            since: cx.now.wall,
+            since_ms: cx.now.wall.0,
         });
     }
 

@@ -1,16 +1,17 @@
 //! Makes the controller's replication throttles (KIP-73) match its running moves.
 //!
-//! Its own values have the [`THROTTLE_MARK`], and it changes no others. An operator's rate applies
+//! It changes only the values of which it is the [`Owner`]. An operator's rate applies
 //! instead of `trialog.balance.rate`.
 //!
 //! Only the targets are throttled. A leader's throttle would also count the traffic of its in-sync
 //! followers, so a busy partition would never finish. It would also hold an original replica that
 //! restarts, and with it every write that needs that replica.
 
-use trialog_base::balance::{State, THROTTLE_MARK, is_controller_throttle};
 use trialog_base::collect::set_of;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
+use trialog_extension::Owner;
+use trialog_extension::balance::State;
 use trialog_metadata::{Image, Resource, Topic};
 use trialog_wire::{ConfigRecord, MetadataRecord, Str};
 
@@ -64,11 +65,12 @@ fn list_change(image: &Image, topic: &Topic, state: &State) -> Option<MetadataRe
     if list.trim() == "*" {
         return None;
     }
-    let is_foreign = |entry: &&str| !entry.trim().is_empty() && !is_controller_throttle(entry);
+    let is_foreign =
+        |entry: &&str| !entry.trim().is_empty() && Owner::of_throttle(entry) != Owner::Controller;
     let mut entries = Vec::from_iter(list.split(',').filter(is_foreign).map(str::to_owned));
     let steps = state.running.iter().map(|running| &running.step);
     for step in steps.filter(|step| step.topic_id == topic.id) {
-        let entry = |broker| format!("{THROTTLE_MARK}{}:{broker}", step.index);
+        let entry = |broker| Owner::Controller.entry(step.index, broker);
         entries.extend(step.added().map(entry));
     }
     config_change(image, resource, LIST, entries.join(","))
@@ -83,7 +85,7 @@ fn rate_change(
 ) -> Option<MetadataRecord> {
     let (image, resource) = (&controller.image, Resource::broker(broker));
     let present = image.config(&resource).get(RATE);
-    let is_foreign = present.is_some_and(|rate| !is_controller_throttle(rate));
+    let is_foreign = present.is_some_and(|rate| Owner::of_throttle(rate) != Owner::Controller);
     mutate!(cx.mutants, Mutant::ReplaceOperatorRate => let is_foreign = false);
     if is_foreign {
         return None;
@@ -94,12 +96,7 @@ fn rate_change(
         .iter()
         .any(|each| each.step.added() == Some(broker));
     let is_needed = !has_default && (is_target || (present.is_some() && !state.running.is_empty()));
-    let rate = is_needed.then(|| {
-        format!(
-            "{THROTTLE_MARK}{}",
-            controller.config.trialog_balance_rate()
-        )
-    });
+    let rate = is_needed.then(|| Owner::Controller.rate(controller.config.trialog_balance_rate()));
     config_change(image, resource, RATE, rate.unwrap_or_default())
 }
 

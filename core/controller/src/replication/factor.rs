@@ -5,9 +5,9 @@
 
 use trialog_base::config::broker_key;
 use trialog_base::config::replication::{FACTOR, derived_factor};
+use trialog_extension::replication::Growth;
 use trialog_wire::create_topics_request::CreatableTopic;
 
-use super::growth::Growth;
 use crate::Controller;
 use crate::placement::{Factor, has_open_directory};
 

@@ -1,7 +1,8 @@
-//! The settings in the files of all voters, which each [reports](file_features) in its registration.
+//! The settings in the files of all voters, which each [reports](feature) in its registration.
 
 use trialog_base::config::omissions::{Files, Remedy};
-use trialog_base::config::{BrokerKey, Config, broker_key, file_features};
+use trialog_base::config::{BrokerKey, Config, broker_key};
+use trialog_extension::feature;
 use trialog_wire::Str;
 
 use super::growth::INTERNAL_TOPICS;
@@ -15,7 +16,7 @@ pub(crate) fn reported_settings(file: &Config) -> impl Iterator<Item = (Str, i16
         .filter_map(|key| Some((key.name.to_owned(), file.explicit(key)?.to_string())));
     replication
         .chain(file.protective_settings(&[Remedy::KeepTopics, Remedy::Exit]))
-        .map(|(name, value)| file_features::encode(&name, &value))
+        .map(|(name, value)| feature::of_setting(&name, &value))
 }
 
 impl Controller {
@@ -43,7 +44,7 @@ impl Controller {
             let registration = self.image.controllers.get(&id);
             let features = registration.into_iter().flat_map(|it| &it.features);
             let features = features.map(|it| (it.name.as_str(), it.max_supported_version));
-            (id, file_features::decode(features))
+            (id, feature::settings(features))
         });
         files.collect()
     }

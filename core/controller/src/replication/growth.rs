@@ -6,16 +6,16 @@
 
 use std::collections::BTreeMap;
 
-use trialog_base::config::replication::{FACTOR, growth_property};
+use trialog_base::config::replication::FACTOR;
 use trialog_base::config::{BrokerKey, broker_key, tiering};
 use trialog_base::time::Instant;
-use trialog_metadata::{
-    OFFSETS_TOPIC, Partition, Resource, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, Topic,
-};
+use trialog_extension::entry::StateKey;
+use trialog_extension::replication::Growth;
+use trialog_metadata::{OFFSETS_TOPIC, Partition, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, Topic};
 use trialog_wire::ids::{NodeId, Uuid};
 use trialog_wire::{MetadataRecord, PartitionChangeRecord};
 
-use super::property;
+use super::{state, state_record};
 use crate::Controller;
 use crate::reassignments::is_reassigned;
 
@@ -39,35 +39,8 @@ pub(super) const INTERNAL_TOPICS: [(&str, BrokerKey<i64>); 4] = [
 /// No further partition of a topic starts to grow while this many are being reassigned.
 const MOVES_PER_TOPIC: usize = 10;
 
-/// A stored exception to the rule that only internal topics grow.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Growth {
-    /// The topic gets up to so many replicas from the brokers that register during its wait
-    /// (`waits`). Its factor was derived from too few brokers, or it has lost unstarted replicas.
-    Pending(usize),
-    /// An operator has chosen the topic's factor.
-    Forbidden,
-}
-
-impl Growth {
-    pub(crate) fn record(self, topic: Uuid) -> MetadataRecord {
-        let text = match self {
-            Growth::Pending(FACTOR) => "pending".to_owned(),
-            Growth::Pending(factor) => format!("pending:{factor}"),
-            Growth::Forbidden => "forbidden".to_owned(),
-        };
-        property(Resource::all_brokers(), growth_property(topic), Some(text))
-    }
-
-    fn parse(text: &str) -> Option<Growth> {
-        match text {
-            "pending" => Some(Growth::Pending(FACTOR)),
-            "forbidden" => Some(Growth::Forbidden),
-            _ => Some(Growth::Pending(
-                text.strip_prefix("pending:")?.parse().ok()?,
-            )),
-        }
-    }
+pub(crate) fn growth_record(topic: Uuid, growth: Growth) -> MetadataRecord {
+    state_record(StateKey::Growth(topic), Some(growth.encode()))
 }
 
 impl Controller {
@@ -77,7 +50,7 @@ impl Controller {
         let is_needed = self
             .final_factor(topic)
             .is_some_and(|factor| replicas < factor);
-        is_needed.then(|| Growth::Forbidden.record(topic.id))
+        is_needed.then(|| growth_record(topic.id, Growth::Forbidden))
     }
 
     /// The record that lets a topic replace the replicas that it is about to lose, if it needs one.
@@ -89,13 +62,13 @@ impl Controller {
         };
         let factor = topic.partitions.values().map(target).min()?;
         let is_needed = self.growth(id).is_none() && !self.grows_by_default(&topic.name);
-        is_needed.then(|| Growth::Pending(factor).record(id))
+        is_needed.then(|| growth_record(id, Growth::Pending(factor)))
     }
 
     /// The record that deletes a topic's exception, if it has one.
     pub(super) fn forget_growth(&self, topic: Uuid) -> Option<MetadataRecord> {
         self.growth(topic)
-            .map(|_| property(Resource::all_brokers(), growth_property(topic), None))
+            .map(|_| state_record(StateKey::Growth(topic), None))
     }
 
     /// The records that start the next reassignments of a topic, or that end its growth.
@@ -165,7 +138,7 @@ impl Controller {
     }
 
     fn growth(&self, topic: Uuid) -> Option<Growth> {
-        Growth::parse(self.cluster_property(&growth_property(topic))?)
+        Growth::decode(state(&self.image, StateKey::Growth(topic))?)
     }
 
     /// The partition's replicas and enough others, in new racks and on the brokers with the fewest.

@@ -8,44 +8,20 @@
 //! for the minimum at once, so its writes would stop until one of them has caught up.
 
 use trialog_base::config::broker_key;
-use trialog_base::config::replication::{
-    FACTOR, LOWERED_MIN_ISR, MIN_ISR, MIN_ISR_ORIGIN, has_lowered_min_isr, saved_min_isr_property,
-};
+use trialog_base::config::replication::{FACTOR, MIN_ISR, has_lowered_min_isr};
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
+use trialog_extension::Owner;
+use trialog_extension::entry::StateKey;
+use trialog_extension::replication::Origin;
 use trialog_metadata::{Partition, Resource};
 use trialog_wire::MetadataRecord;
 use trialog_wire::ids::Uuid;
 
-use super::property;
+use super::{property, state, state_record};
 use crate::changes::MIN_INSYNC_REPLICAS;
 use crate::instrumentation::Mutant;
 use crate::{Controller, VersionedRecord};
-
-/// Who has chosen the cluster's minimum.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Origin {
-    Default,
-    File,
-    Operator,
-}
-
-impl Origin {
-    /// The value of [`MIN_ISR_ORIGIN`]. It names the minimum, because a controller of Kafka would
-    /// change that alone.
-    fn text(self, minimum: i64) -> String {
-        match self {
-            Origin::Default => format!("default:{minimum}"),
-            Origin::File => format!("file:{minimum}"),
-            Origin::Operator => "operator".to_owned(),
-        }
-    }
-
-    fn record(self, minimum: i64) -> MetadataRecord {
-        let text = self.text(minimum);
-        property(Resource::all_brokers(), MIN_ISR_ORIGIN, Some(text))
-    }
-}
 
 impl Controller {
     /// The records with the minimum of a new cluster.
@@ -61,8 +37,8 @@ impl Controller {
 
     /// The record that accompanies an operator's change of the cluster's minimum.
     pub(crate) fn operator_min_isr(is_set: bool) -> MetadataRecord {
-        let text = is_set.then(|| Origin::Operator.text(0));
-        property(Resource::all_brokers(), MIN_ISR_ORIGIN, text)
+        let text = is_set.then(|| Origin::Operator.encode(0));
+        state_record(StateKey::MinIsrOrigin, text)
     }
 
     /// Whether a topic without a minimum of its own needs a lower one, if its smallest partition
@@ -79,7 +55,7 @@ impl Controller {
         let settings = self.settings_of_voters(broker_key::MIN_INSYNC_REPLICAS);
         match (origin, settings.min().flatten()) {
             (Some(Origin::Default), Some(lowest)) if lowest == stored => {
-                vec![Origin::File.record(stored)]
+                vec![origin_record(Origin::File, stored)]
             }
             (Some(Origin::Default | Origin::File), Some(lowest)) if lowest > stored => {
                 cluster_records(Origin::File, lowest).into()
@@ -87,7 +63,7 @@ impl Controller {
             // Kafka stores the value of the first controller's file, and no origin. Any other
             // value may be an operator's.
             (None, _) if self.keeps_elr() && stored == self.file.min_insync_replicas() => {
-                vec![Origin::File.record(stored)]
+                vec![origin_record(Origin::File, stored)]
             }
             _ => Vec::new(),
         }
@@ -108,10 +84,10 @@ impl Controller {
         let overrides = self.image.config(&resource);
         let current = overrides.get(MIN_INSYNC_REPLICAS).cloned();
         let is_lowered = has_lowered_min_isr(overrides);
-        let saved = self.cluster_property(&saved_min_isr_property(id));
+        let saved = state(&self.image, StateKey::SavedMinIsr(id));
         let set = |value| property(resource.clone(), MIN_INSYNC_REPLICAS, value);
-        let lower = || set(Some(LOWERED_MIN_ISR.to_owned()));
-        let save = |value| property(Resource::all_brokers(), saved_min_isr_property(id), value);
+        let lower = || set(Some(Owner::LOWERED_MIN_ISR.to_owned()));
+        let save = |value| state_record(StateKey::SavedMinIsr(id), value);
 
         if replicas == 1 && self.is_growing_internal(topic) {
             // A value beside a saved one is an operator's, who has set it meanwhile.
@@ -130,13 +106,6 @@ impl Controller {
         }
     }
 
-    /// The record that deletes the saved minimum of a topic, if it has one.
-    pub(super) fn forget_saved_min_isr(&self, topic: Uuid) -> Option<MetadataRecord> {
-        let name = saved_min_isr_property(topic);
-        let is_saved = self.cluster_property(&name).is_some();
-        is_saved.then(|| property(Resource::all_brokers(), name, None))
-    }
-
     pub(super) fn write_min_isr(
         &mut self,
         mut records: Vec<MetadataRecord>,
@@ -147,13 +116,10 @@ impl Controller {
 
     /// The stored minimum, and its origin if that is known.
     fn cluster_min_isr(&self) -> Option<(i64, Option<Origin>)> {
-        let stored = self.cluster_property(MIN_INSYNC_REPLICAS)?;
-        let stored = stored.trim().parse().ok()?;
-        let origin = self.cluster_property(MIN_ISR_ORIGIN).map(|text| {
-            let mut origins = [Origin::Default, Origin::File].into_iter();
-            let origin = origins.find(|origin| origin.text(stored) == text);
-            origin.unwrap_or(Origin::Operator)
-        });
+        let properties = self.image.config(&Resource::all_brokers());
+        let stored = properties.get(MIN_INSYNC_REPLICAS)?.trim().parse().ok()?;
+        let origin =
+            state(&self.image, StateKey::MinIsrOrigin).map(|text| Origin::decode(text, stored));
         Some((stored, origin))
     }
 }
@@ -162,6 +128,10 @@ fn cluster_records(origin: Origin, minimum: i64) -> [MetadataRecord; 2] {
     let value = Some(minimum.to_string());
     [
         property(Resource::all_brokers(), MIN_INSYNC_REPLICAS, value),
-        origin.record(minimum),
+        origin_record(origin, minimum),
     ]
+}
+
+fn origin_record(origin: Origin, minimum: i64) -> MetadataRecord {
+    state_record(StateKey::MinIsrOrigin, Some(origin.encode(minimum)))
 }

@@ -16,9 +16,9 @@ mod waits;
 use std::collections::BTreeSet;
 
 use trialog_base::config::broker_key;
-use trialog_base::config::replication;
 use trialog_base::io::Wake;
 use trialog_base::time::Instant;
+use trialog_extension::entry::{ClusterEntry, StateKey};
 use trialog_metadata::{Image, Resource};
 use trialog_wire::ids::{NodeId, Uuid};
 use trialog_wire::{ConfigRecord, MetadataRecord, Str};
@@ -26,7 +26,8 @@ use trialog_wire::{ConfigRecord, MetadataRecord, Str};
 use crate::changes::MIN_INSYNC_REPLICAS;
 use crate::{Controller, VersionedRecord};
 pub(crate) use files::reported_settings;
-pub use unstarted::{ReplicaCounts, replicas_of_inactive_brokers};
+pub(crate) use growth::growth_record;
+pub use unstarted::replicas_of_inactive_brokers;
 use waits::Waits;
 
 /// One step reviews topics until they have this many partitions, or need this many records.
@@ -64,7 +65,8 @@ impl Reviews {
                 self.topics.insert(new.topic_id);
             }
             MetadataRecord::Config(config)
-                if let Some(topic) = replication::topic_of_growth_property(&config.name) =>
+                if let Some(ClusterEntry::Hidden(StateKey::Growth(topic))) =
+                    ClusterEntry::parse(&config.name) =>
             {
                 self.waits.remove(topic);
                 self.topics.extend(config.value.is_some().then_some(topic));
@@ -84,7 +86,8 @@ impl Reviews {
             }
             MetadataRecord::Config(config)
                 if config.name == MIN_INSYNC_REPLICAS
-                    || config.name == replication::MIN_ISR_ORIGIN
+                    || ClusterEntry::parse(&config.name)
+                        == Some(ClusterEntry::Hidden(StateKey::MinIsrOrigin))
                     || config.name == broker_key::TRIALOG_BALANCE_EXCLUDE.name =>
             {
                 self.sweep = Sweep::Due;
@@ -155,8 +158,8 @@ impl Controller {
     pub(crate) fn forget_replication(&self, topic: Uuid) -> impl Iterator<Item = MetadataRecord> {
         let records = [
             self.forget_growth(topic),
-            self.forget_saved_min_isr(topic),
-            self.forget_unstarted(topic),
+            self.forget(StateKey::SavedMinIsr(topic)),
+            self.forget(StateKey::Unstarted(topic)),
         ];
         records.into_iter().flatten()
     }
@@ -194,10 +197,20 @@ impl Controller {
         queued.or_else(|| self.reviews.waits.take_ended(now))
     }
 
-    fn cluster_property(&self, name: &str) -> Option<&str> {
-        let properties = self.image.config(&Resource::all_brokers());
-        properties.get(name).map(String::as_str)
+    /// The record that deletes a hidden property, if that is set.
+    fn forget(&self, key: StateKey) -> Option<MetadataRecord> {
+        state(&self.image, key).map(|_| state_record(key, None))
     }
+}
+
+fn state<'a>(image: &'a Image, key: StateKey) -> Option<&'a str> {
+    let properties = image.config(&Resource::all_brokers());
+    properties.get(&key.to_string()).map(String::as_str)
+}
+
+/// The record that sets a hidden property, or deletes it.
+fn state_record(key: StateKey, value: Option<String>) -> MetadataRecord {
+    property(Resource::all_brokers(), key.to_string(), value)
 }
 
 /// The record that sets a property, or deletes it.

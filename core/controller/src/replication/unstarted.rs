@@ -11,23 +11,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_base::collect::set_of;
-use trialog_base::config::replication::unstarted_property;
-use trialog_metadata::{Image, Partition, Resource};
+use trialog_extension::entry::StateKey;
+use trialog_extension::replication::{decode_unstarted, encode_unstarted};
+use trialog_extension::report::unstarted::ReplicaCounts;
+use trialog_metadata::{Image, Partition};
 use trialog_wire::ids::Uuid;
 use trialog_wire::{MetadataRecord, PartitionChangeRecord};
 
-use super::property;
+use super::{state, state_record};
 use crate::Controller;
 use crate::reassignments::is_reassigned;
-
-/// The replicas of one broker.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ReplicaCounts {
-    /// All that the metadata assigns to it.
-    pub assigned: usize,
-    /// Those that UnregisterBroker would drop.
-    pub unstarted: usize,
-}
 
 /// The replicas of each registered broker that is not active.
 #[must_use]
@@ -88,13 +81,8 @@ impl Controller {
                         && !is_complete(partition, *broker)
                 })
         }));
-        (brokers != listed).then(|| record(id, &brokers))
-    }
-
-    /// The record that deletes the list of a topic, if it has one.
-    pub(super) fn forget_unstarted(&self, topic: Uuid) -> Option<MetadataRecord> {
-        self.cluster_property(&unstarted_property(topic))
-            .map(|_| record(topic, &BTreeSet::new()))
+        (brokers != listed)
+            .then(|| state_record(StateKey::Unstarted(id), encode_unstarted(&brokers)))
     }
 }
 
@@ -104,16 +92,7 @@ fn inactive_brokers(image: &Image) -> impl Iterator<Item = i32> {
 }
 
 fn listed_brokers(image: &Image, topic: Uuid) -> BTreeSet<i32> {
-    let properties = image.config(&Resource::all_brokers());
-    let text = properties.get(&unstarted_property(topic));
-    let ids = text.into_iter().flat_map(|text| text.split(','));
-    set_of(ids.filter_map(|id| id.parse().ok()))
-}
-
-fn record(topic: Uuid, brokers: &BTreeSet<i32>) -> MetadataRecord {
-    let ids = Vec::from_iter(brokers.iter().map(i32::to_string));
-    let text = (!ids.is_empty()).then(|| ids.join(","));
-    property(Resource::all_brokers(), unstarted_property(topic), text)
+    decode_unstarted(state(image, StateKey::Unstarted(topic)))
 }
 
 /// Whether the metadata counts on the replica of `broker` for committed records.

@@ -1,8 +1,7 @@
 //! The defaults of replication: the derived factor, the stored minimums, and growth.
 
-use trialog_base::config::replication::{MIN_ISR_ORIGIN, is_state};
+use trialog_extension::entry::{ClusterEntry, StateKey};
 use trialog_metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
-use trialog_metadata::founding;
 use trialog_metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use trialog_wire::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
@@ -167,8 +166,8 @@ impl Cluster {
     /// Whether the controller stores nothing about any topic.
     fn has_no_state(&self) -> bool {
         let state = self.world.committed.config(&Resource::all_brokers());
-        let state = state.keys().filter(|name| is_state(name));
-        state.eq([founding::PROPERTY, MIN_ISR_ORIGIN])
+        let state = state.keys().filter_map(|name| ClusterEntry::parse(name));
+        state.eq([StateKey::FoundingId, StateKey::MinIsrOrigin].map(ClusterEntry::Hidden))
     }
 
     /// How many replicas a broker has, and how many of them are unstarted.

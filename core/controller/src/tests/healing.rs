@@ -2,9 +2,9 @@
 
 mod fixture;
 
-use trialog_base::balance::{Obstacle, State};
 use trialog_base::event::MoveStage::{Completed, SourceReturned, Started, Superseded, TargetDead};
 use trialog_base::rng::{keyed, scale};
+use trialog_extension::balance::{Obstacle, State};
 use trialog_wire::UnregisterBrokerRequest;
 
 use self::fixture::{DELAY, Fixture};

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use trialog_base::time::Instant;
+use trialog_extension::report::disk::LONG_WAIT;
 
 const PERIOD: Duration = Duration::from_secs(5);
 
@@ -14,7 +15,7 @@ pub struct DiskWaits {
     pub commits: u64,
     /// The sum of the longest wait for each.
     pub commit_time: Duration,
-    /// The time in which at least one wait of [`DiskWaits::LONG`] or more was under way.
+    /// The time in which at least one wait of [`LONG_WAIT`] or more was under way.
     pub saturated_time: Duration,
     /// The end of the last long wait.
     counted_until: Instant,
@@ -23,9 +24,6 @@ pub struct DiskWaits {
 }
 
 impl DiskWaits {
-    /// A disk with capacity to spare, even a rotating one, completes a commit sooner.
-    pub const LONG: Duration = Duration::from_millis(25);
-
     /// The percentage of `saturated_time` in the last 5 to 10 s.
     #[must_use]
     pub fn saturated_percent(mut self, now: Instant) -> u64 {
@@ -42,7 +40,7 @@ impl DiskWaits {
     }
 
     pub(crate) fn on_wait(&mut self, since: Instant, now: Instant) {
-        if now.since(since) >= DiskWaits::LONG {
+        if now.since(since) >= LONG_WAIT {
             let start = since.max(self.counted_until);
             self.rotate(start);
             self.saturated_time += now.since(start);

@@ -13,11 +13,10 @@
 
 use std::ops::Range;
 
-use bytes::{Buf, BufMut, Bytes};
 use trialog_base::io::{Cx, DiskOp};
 use trialog_base::mutate;
 use trialog_base::time::{ExpiryTime, WallMs};
-use trialog_wire::TaggedFields;
+use trialog_extension::message::Ages;
 use trialog_wire::ids::Offset;
 
 use super::contents::Contents;
@@ -30,62 +29,20 @@ use crate::instrumentation::Mutant;
 const PRECISION_MS: i64 = 1000;
 /// A recovery leaves a file its time if that is too early by no more than this.
 const OUTDATED_MS: i64 = 60_000;
-/// The tag of [`Ages`] in a partition of a Fetch response. Kafka counts its tags from 0, and
-/// only Trialog's followers get this one.
-const TAG: u32 = 0x7472;
-/// The most segments in one report, and the size of each entry.
-const SEGMENTS_MAX: usize = 64;
-const ENTRY_BYTES: usize = 16;
 
-/// How long ago the fetched batches arrived at least: the end offset of each of their segments,
-/// with its age in milliseconds. An age stays right if the follower's clock differs.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ages(Vec<(Offset, i64)>);
-
-impl Ages {
-    /// The ages of the segments that hold `offsets`, as far as they are not fresh.
-    pub(crate) fn of(data: &Contents, offsets: Range<Offset>, time: ExpiryTime) -> Ages {
-        let first = data.segment_at(offsets.start);
-        let Some(first) = first.filter(|_| data.config.retention_from_arrival) else {
-            return Ages::default();
-        };
-        let segments = &data.segments[first..];
-        let ends = segments[1..].iter().map(|next| next.base);
-        let ages = (segments.iter().zip(ends.chain([data.offsets.end])))
-            .take_while(|(segment, _)| segment.base < offsets.end)
-            .map(|(segment, end)| (end, time.written_age_ms(segment.modified.0)))
-            .take_while(|(_, age_ms)| *age_ms >= PRECISION_MS);
-        Ages(ages.take(SEGMENTS_MAX).collect())
-    }
-
-    /// The tagged fields of the partition in a response to a follower.
-    #[must_use]
-    pub fn to_tagged_fields(&self) -> TaggedFields {
-        let mut value = Vec::with_capacity(self.0.len() * ENTRY_BYTES);
-        for (end, age_ms) in &self.0 {
-            value.put_i64(end.0);
-            value.put_i64(*age_ms);
-        }
-        TaggedFields::from_iter((!value.is_empty()).then(|| (TAG, Bytes::from(value))))
-    }
-
-    /// Empty if the leader has reported none.
-    #[must_use]
-    pub fn from_tagged_fields(fields: &TaggedFields) -> Ages {
-        let values = fields.as_slice().iter().filter(|(tag, _)| *tag == TAG);
-        let entries = values.flat_map(|(_, value)| value.as_chunks::<ENTRY_BYTES>().0);
-        let ages = entries
-            .map(|entry| entry.as_slice())
-            .map(|mut entry| (Offset(entry.get_i64()), entry.get_i64()));
-        Ages(ages.take(SEGMENTS_MAX).collect())
-    }
-
-    /// When the batch that ends with the offset `last` has arrived, if that is reported.
-    #[must_use]
-    pub fn arrival(&self, last: Offset, now: WallMs) -> Option<WallMs> {
-        let (_, age_ms) = self.0.iter().find(|(end, _)| last < *end)?;
-        (0..=now.0).contains(age_ms).then(|| WallMs(now.0 - age_ms))
-    }
+/// The ages of the segments that hold `offsets`, as far as they are not fresh.
+pub fn ages(data: &Contents, offsets: Range<Offset>, time: ExpiryTime) -> Ages {
+    let first = data.segment_at(offsets.start);
+    let Some(first) = first.filter(|_| data.config.retention_from_arrival) else {
+        return Ages::default();
+    };
+    let segments = &data.segments[first..];
+    let ends = segments[1..].iter().map(|next| next.base);
+    let ages = (segments.iter().zip(ends.chain([data.offsets.end])))
+        .take_while(|(segment, _)| segment.base < offsets.end)
+        .map(|(segment, end)| (end, time.written_age_ms(segment.modified.0)))
+        .take_while(|(_, age_ms)| *age_ms >= PRECISION_MS);
+    Ages::new(ages)
 }
 
 /// Dates the active segment by the `arrival` of the batch that was just appended.
@@ -207,16 +164,5 @@ mod tests {
         assert_eq!(first_age_ms(&segments, at(1000)), 100);
         assert_eq!(first_age_ms(&segments, at(50)), 20);
         assert_eq!(first_age_ms(&segments[..2], at(50)), 0);
-    }
-
-    #[test]
-    fn a_report_dates_only_the_batches_with_a_plausible_age() {
-        let ages = [(10, 7000), (20, -1), (30, i64::MAX), (40, 2000)];
-        let ages = Ages(ages.map(|(end, age_ms)| (Offset(end), age_ms)).into());
-        let ages = Ages::from_tagged_fields(&ages.to_tagged_fields());
-        let arrivals = [9, 10, 20, 39, 40].map(|last| ages.arrival(Offset(last), WallMs(9000)));
-        let expected = [Some(2000), None, None, Some(7000), None];
-        assert_eq!(arrivals, expected.map(|ms| ms.map(WallMs)));
-        assert!(Ages::default().to_tagged_fields().is_empty());
     }
 }

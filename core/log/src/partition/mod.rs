@@ -36,7 +36,6 @@ mod tier;
 mod view;
 mod writer;
 
-pub use arrival::Ages;
 pub use checkpointed::Checkpointed;
 pub use cleaning::CleaningInput;
 pub use contents::Identity;

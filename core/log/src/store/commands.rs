@@ -382,7 +382,7 @@ impl LogStore {
         cx: &Cx<'_>,
         id: LogId,
         offsets: std::ops::Range<Offset>,
-    ) -> crate::partition::Ages {
+    ) -> trialog_extension::message::Ages {
         let ages = self.logs.get(id).map(|log| log.ages(offsets, cx.expiry));
         ages.unwrap_or_default()
     }

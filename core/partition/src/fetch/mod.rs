@@ -7,6 +7,7 @@ pub mod session;
 use std::collections::BTreeMap;
 
 use trialog_base::indexed_map::Bucket;
+use trialog_extension::message::Ages;
 use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerId, Uuid};
 use trialog_wire::{ErrorCode, Parts, Str};
 
@@ -102,7 +103,7 @@ pub struct FetchResult {
     /// Complete record batches.
     pub records: Parts,
     /// For a follower: how long ago `records` arrived.
-    pub ages: trialog_log::Ages,
+    pub ages: Ages,
     /// For `read_committed`: the aborted transactions in `records`, each with its producer and first offset.
     pub aborted: Vec<(ProducerId, Offset)>,
     /// There is, or may be, more to read than `records`.
@@ -124,7 +125,7 @@ impl FetchResult {
             log_start: Offset(-1),
             diverging: None,
             records: Parts::new(),
-            ages: trialog_log::Ages::default(),
+            ages: Ages::default(),
             aborted: Vec::new(),
             more: false,
             preferred_replica: None,

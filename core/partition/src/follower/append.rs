@@ -11,7 +11,8 @@ use trialog_base::pending::Pending;
 use trialog_base::time::WallMs;
 use trialog_base::trigger::Trigger;
 use trialog_base::work::{Job, JobResult, ScanRest, Scanned, ScannedBatch, ValidBatch};
-use trialog_log::{Ages, Append, LogStore, Origin};
+use trialog_extension::message::Ages;
+use trialog_log::{Append, LogStore, Origin};
 use trialog_wire::batch::PREFIX_LEN;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset};
 
@@ -247,7 +248,8 @@ fn append(
         header.base_offset,
         appended.base
     );
-    let arrival = check.ages.arrival(header.last_offset(), cx.now.wall);
+    let arrival = check.ages.arrival_ms(header.last_offset(), cx.now.wall.0);
+    let arrival = arrival.map(WallMs);
     mutate!(cx.mutants, Mutant::RestartRetentionOfCopies => let arrival = None);
     mutate!(cx.mutants, Mutant::BackdateCopiedBackfill if header.max_timestamp >= 0
         => let arrival = arrival.map(|time| time.min(WallMs(header.max_timestamp))));

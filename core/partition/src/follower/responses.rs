@@ -5,6 +5,7 @@ use trialog_base::decision::Subject;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_base::peer::Reply;
+use trialog_extension::message::Ages;
 use trialog_log::LogStore;
 use trialog_wire::fetch_response::PartitionData;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex};
@@ -224,7 +225,7 @@ impl Followers {
             log,
             epoch: replica.epoch,
             block: block.to_bytes(),
-            ages: trialog_log::Ages::from_tagged_fields(&data.unknown_tagged),
+            ages: Ages::from_tagged_fields(&data.unknown_tagged),
             high_watermark: Offset(data.high_watermark),
         };
         self.checks.add(cx, check);

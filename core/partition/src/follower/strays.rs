@@ -28,6 +28,7 @@ use trialog_base::mutate;
 use trialog_base::peer::{PeerRequest, PeerResponse};
 use trialog_base::rng::keyed;
 use trialog_base::time::Instant;
+use trialog_extension::command::decode_stray_ids;
 use trialog_log::{LogStore, Stray, StrayId, StrayKind};
 use trialog_wire::ids::{NodeId, Offset};
 
@@ -467,10 +468,7 @@ impl Followers {
         let Some(ids) = logs.config.trialog_stray_delete() else {
             return;
         };
-        let (ids, epoch) = (
-            BTreeSet::from_iter(ids.split(',')),
-            logs.image.broker_epoch(self.node),
-        );
+        let (ids, epoch) = (decode_stray_ids(ids), logs.image.broker_epoch(self.node));
         let requested = logs.store.strays().filter(|stray| {
             let is_named = ids.contains(deletion_id(epoch, stray).as_str());
             mutate!(cx.mutants, Mutant::DeleteUnrequestedStray => let is_named = true);

@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_base::balance::Reason;
 use trialog_base::config::{Config, LogConfig};
+use trialog_extension::balance::Reason;
 use trialog_log::LogStore;
 use trialog_metadata::features::REPLICA_EPOCHS_FROM;
 use trialog_metadata::{Delta, Image, Partition, Resource, Topic};

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use trialog_base::balance::Reason;
 use trialog_base::config::topic_key;
 use trialog_base::decision;
 use trialog_base::decision::Subject;
@@ -12,6 +11,7 @@ use trialog_base::io::{Cx, Wake};
 use trialog_base::mutate;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
+use trialog_extension::balance::Reason;
 use trialog_metadata::{Image, Resource};
 use trialog_wire::ids::{LogId, NodeId, Offset, Uuid};
 

@@ -18,6 +18,7 @@ use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_base::trigger::Trigger;
+use trialog_extension::message::UNKNOWN_EPOCH_END;
 use trialog_log::LogStore;
 use trialog_wire::ErrorCode;
 use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset};
@@ -25,10 +26,6 @@ use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use super::Comparison;
 use crate::instrumentation::Mutant;
 use crate::{LocalLogs, Partition, Partitions};
-
-/// The end of an epoch that may continue on an absent replica. A consumer only checks that its
-/// position is not above the end (KIP-320), so it keeps that position, and fetches.
-pub const UNKNOWN_EPOCH_END: Offset = Offset(i64::MAX);
 
 /// The state of a read-only replica's request for a new leader epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

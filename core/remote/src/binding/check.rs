@@ -9,15 +9,15 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::ops::Range;
 
 use trialog_base::time::Instant;
+use trialog_extension::report::store::{CheckReport, MissingSegment, StoreProblem};
 use trialog_wire::ids::{Offset, Uuid};
 
-use super::{CheckReport, MissingSegment, check_interval};
+use super::check_interval;
 use crate::backoff::Backoff;
 use crate::catalog::{Catalog, PartitionKey, RemoteLog};
 use crate::checks::{Checks, is_conclusive};
 use crate::consumer::Consumer;
 use crate::context::Context;
-use crate::report::StoreProblem;
 use crate::search::{Candidate, is_inaccessible};
 use crate::segment::Segment;
 

@@ -11,12 +11,13 @@ use trialog_base::decision::Subject;
 use trialog_base::mutate;
 use trialog_base::rng::Purpose;
 use trialog_base::time::Instant;
+use trialog_extension::report::store::{Obstacle, Sample};
 use trialog_wire::ids::Uuid;
 
 use super::lineage::Standing;
 use super::objects::{Marker, Names, write_stamp};
-use super::survey::{Findings, Sample, Survey};
-use super::{Obstacle, Stamp, Stamps, check_interval};
+use super::survey::{Findings, Survey};
+use super::{Stamp, Stamps, check_interval};
 use crate::backoff::Backoff;
 use crate::checks::is_conclusive;
 use crate::consumer::Consumer;

@@ -10,13 +10,11 @@
 //! comparison of the brokers' [`report`]s reveals it, and only a [`check`] shows what it lacks.
 
 mod check;
-mod check_report;
 mod identity;
 mod lineage;
 mod objects;
 mod ownership;
 mod rebind;
-mod report;
 mod stamps;
 mod survey;
 
@@ -24,12 +22,13 @@ use std::time::Duration;
 
 use trialog_base::mutate;
 use trialog_base::time::Instant;
+use trialog_extension::report::store::{BindingReport, Obstacle, StoreProblem};
 use trialog_wire::ids::Uuid;
 
 use crate::consumer::Consumer;
 use crate::context::Context;
 use crate::instrumentation::Mutant;
-use crate::report::StoreProblem;
+use crate::report::held_deletions;
 use check::StoreCheck;
 use identity::Identity;
 use lineage::{Lineage, Standing};
@@ -37,12 +36,8 @@ use objects::Names;
 use ownership::Ownership;
 use rebind::Rebind;
 
-pub use check_report::{CheckReport, MissingSegment};
 pub use objects::Marker;
-pub use rebind::{RebindMode, RebindRequest};
-pub use report::{BindingReport, ObservedClaim};
 pub use stamps::{STAMP_SHARD, Stamp, Stamps};
-pub use survey::Sample;
 
 /// An obstacle is reported after this time at most. Short ones are normal while a store is bound.
 const REPORT_DELAY_MAX: Duration = Duration::from_secs(3);
@@ -53,19 +48,6 @@ pub struct Access {
     /// A mount can vanish at any time, so an operation reads this again before it counts.
     pub marker: Marker,
     pub may_delete: bool,
-}
-
-/// Why a broker does not change a store that it can reach.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Obstacle {
-    /// The store is not the cluster's, or has lost the marker and all sampled copies.
-    WrongStore,
-    /// The cluster has no store yet, and no other broker has seen this one.
-    Unconfirmed,
-    /// The store has objects of the cluster but no marker, and no other broker has seen it.
-    LostMarker,
-    /// Another cluster with the same id has used the store.
-    RestoredCopy,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -133,14 +115,14 @@ impl Binding {
     /// Held deletions, and the missing segments that a check has found.
     pub fn problems(&self, ctx: &Context) -> Vec<StoreProblem> {
         let hold = self.report_hold_at.filter(|at| *at <= ctx.now());
-        let hold = hold.map(|_| StoreProblem::held_deletions(ctx.logs.config));
+        let hold = hold.map(|_| held_deletions(ctx.logs.config));
         hold.into_iter().chain(self.check.problem()).collect()
     }
 
     pub fn report(&self, ctx: &Context, stamps: &Stamps) -> BindingReport {
         let url = ctx.logs.config.trialog_remote_url().unwrap_or_default();
         let obstacle = self.obstacle.filter(|(_, at)| *at <= ctx.now());
-        let rebind = RebindRequest::pending(ctx, stamps);
+        let rebind = rebind::pending(ctx, stamps);
         BindingReport {
             url: url.to_owned(),
             obstacle: obstacle.map(|(obstacle, _)| obstacle),

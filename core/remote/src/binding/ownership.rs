@@ -14,11 +14,12 @@
 
 use trialog_base::object::{ObjectError, ObjectResult};
 use trialog_base::time::Instant;
+use trialog_extension::report::store::{ObservedClaim, Obstacle};
 use trialog_wire::ids::Uuid;
 
 use super::lineage::Standing;
 use super::objects::{GET, Names, stamp_of, write_stamp};
-use super::{ObservedClaim, Obstacle, STAMP_SHARD, Stamp, Stamps};
+use super::{STAMP_SHARD, Stamp, Stamps};
 use crate::checks::{Checks, is_conclusive};
 use crate::consumer::Consumer;
 use crate::context::{Context, Ticket};

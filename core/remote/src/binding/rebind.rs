@@ -1,14 +1,15 @@
 //! Carries out `trialog.remote.rebind`: the operator's request to check or bind one broker's store.
 
-use trialog_base::config::tiering::{REBIND, requested_rebind};
+use trialog_base::config::tiering::requested_rebind;
 use trialog_base::event::{Event, Level};
 use trialog_base::time::Instant;
-use trialog_wire::ids::Uuid;
+use trialog_extension::command::{REBIND, RebindMode, RebindRequest};
+use trialog_extension::report::store::Sample;
 
 use super::check::StoreCheck;
 use super::lineage::Standing;
 use super::objects::Names;
-use super::survey::{Findings, Sample, Survey};
+use super::survey::{Findings, Survey};
 use super::{Stamp, Stamps, check_interval};
 use crate::backoff::Backoff;
 use crate::consumer::Consumer;
@@ -17,88 +18,17 @@ use crate::context::{Context, Ticket};
 /// A rebind skips so many sequences, because the previous owner may still be writing stamps.
 const REBIND_STEP: i32 = 1000;
 
-/// What the broker does after it has sampled the copies in its store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RebindMode {
-    /// Only reports the sample.
-    DryRun = 0,
-    /// Binds the store, unless it lacks all sampled copies.
-    RequireCopies = 1,
-    /// Binds the store whatever it holds.
-    AllowEmpty = 2,
-    /// Starts a check of every segment.
-    Check = 3,
+/// The request for any broker that is neither carried out nor expired.
+pub fn pending(ctx: &Context, stamps: &Stamps) -> Option<RebindRequest> {
+    unfulfilled(ctx, stamps).filter(|request| !is_expired(*request, ctx))
 }
 
-impl RebindMode {
-    /// Whether the request may change the cluster's store.
-    #[must_use]
-    pub fn binds(self) -> bool {
-        matches!(self, RebindMode::RequireCopies | RebindMode::AllowEmpty)
-    }
+fn unfulfilled(ctx: &Context, stamps: &Stamps) -> Option<RebindRequest> {
+    requested_rebind(ctx.logs.config).filter(|request| !stamps.has_ever_bound(request.id))
 }
 
-/// The value of `trialog.remote.rebind`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RebindRequest {
-    /// The broker that has the store.
-    pub broker: i32,
-    /// Becomes the id of the store. It has six bytes of the deadline, one of the mode, and nine
-    /// random ones.
-    pub id: Uuid,
-}
-
-impl RebindRequest {
-    /// The request expires when the broker's wall clock reaches `deadline_ms`.
-    #[must_use]
-    pub fn new(broker: i32, mode: RebindMode, deadline_ms: i64, random: u128) -> RebindRequest {
-        let mut id = random.to_be_bytes();
-        id[..6].copy_from_slice(&deadline_ms.clamp(0, (1 << 48) - 1).to_be_bytes()[2..]);
-        id[6] = mode as u8;
-        RebindRequest {
-            broker,
-            id: Uuid(id),
-        }
-    }
-
-    /// The text of the property.
-    #[must_use]
-    pub fn encode(self) -> String {
-        format!("{}:{}", self.broker, self.id)
-    }
-
-    /// In milliseconds since the Unix epoch.
-    #[must_use]
-    pub fn deadline_ms(self) -> i64 {
-        (u128::from_be_bytes(self.id.0) >> 80) as i64
-    }
-
-    /// An unknown mode changes nothing.
-    #[must_use]
-    pub fn mode(self) -> RebindMode {
-        [
-            RebindMode::RequireCopies,
-            RebindMode::AllowEmpty,
-            RebindMode::Check,
-        ]
-        .into_iter()
-        .find(|mode| *mode as u8 == self.id.0[6])
-        .unwrap_or(RebindMode::DryRun)
-    }
-
-    /// The request for any broker that is neither carried out nor expired.
-    pub(super) fn pending(ctx: &Context, stamps: &Stamps) -> Option<RebindRequest> {
-        RebindRequest::unfulfilled(ctx, stamps).filter(|request| !request.is_expired(ctx))
-    }
-
-    fn unfulfilled(ctx: &Context, stamps: &Stamps) -> Option<RebindRequest> {
-        let (broker, id) = requested_rebind(ctx.logs.config)?;
-        (!stamps.has_ever_bound(id)).then_some(RebindRequest { broker, id })
-    }
-
-    fn is_expired(self, ctx: &Context) -> bool {
-        self.deadline_ms() <= ctx.cx.now.wall.0
-    }
+fn is_expired(request: RebindRequest, ctx: &Context) -> bool {
+    request.deadline_ms() <= ctx.cx.now.wall.0
 }
 
 #[derive(Clone, Debug, Default)]
@@ -142,8 +72,8 @@ impl Rebind {
         check: &mut StoreCheck,
     ) -> Option<()> {
         let stamps = &consumer.catalog.stamps;
-        let request = RebindRequest::unfulfilled(ctx, stamps)
-            .filter(|request| request.broker == ctx.logs.config.node_id());
+        let request =
+            unfulfilled(ctx, stamps).filter(|request| request.broker == ctx.logs.config.node_id());
         if self.request != request {
             *self = Rebind {
                 request,
@@ -154,7 +84,7 @@ impl Rebind {
         let request = request?;
         let next = match &mut self.stage {
             Stage::Ended => return None,
-            _ if request.is_expired(ctx) => {
+            _ if is_expired(request, ctx) => {
                 ctx.cx.out.event(Event::Note {
                     level: Level::Warn,
                     message: format!("Tiered storage: the request in {REBIND} has expired, and has no effect. Remove it with `trialog cluster config --delete-config {REBIND}`"),

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 
 use bytes::{Buf, BufMut};
 use trialog_base::rng::Purpose;
+use trialog_extension::message::{stamp_nonce, stamp_topic};
 use trialog_wire::batch::crc32c;
 use trialog_wire::ids::{PartitionIndex, Uuid};
 use trialog_wire::remote_partition_delete_metadata_record::RemotePartitionDeleteMetadataRecord;
@@ -17,9 +18,6 @@ use crate::context::Context;
 
 /// The partition of the metadata topic that has the stamps.
 pub const STAMP_SHARD: usize = 0;
-
-/// The nonce follows it in a record. No topic has a colon in its name.
-const TOPIC_PREFIX: &str = "__trialog_store:";
 
 const VERSION: u8 = 1;
 const ENCODED_BYTES: usize = 37;
@@ -63,12 +61,11 @@ impl Stamp {
 
     pub fn of(record: &RemotePartitionDeleteMetadataRecord) -> Option<Stamp> {
         let partition = &record.topic_id_partition;
-        let nonce = partition.name.as_str().strip_prefix(TOPIC_PREFIX)?;
         Some(Stamp {
             store: partition.id,
             sequence: partition.partition,
             broker: record.broker_id,
-            nonce: nonce.parse().ok()?,
+            nonce: stamp_nonce(&partition.name)?,
         })
     }
 
@@ -79,7 +76,7 @@ impl Stamp {
 
     /// Writes the stamp to the metadata topic. It counts only when it is read back.
     pub(super) fn commit(self, ctx: &mut Context) {
-        let topic = format!("{TOPIC_PREFIX}{}", self.nonce).into();
+        let topic = stamp_topic(self.nonce);
         let author = ctx.author(&topic, (self.store, PartitionIndex(self.sequence)));
         ctx.write(STAMP_SHARD, &[author.partition_deleted()]);
     }

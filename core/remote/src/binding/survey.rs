@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use trialog_base::object::{ObjectDone, ObjectError, ObjectOp};
+use trialog_extension::report::store::Sample;
 
 use super::Stamp;
 use super::objects::{GET, Names, stamp_of};
@@ -13,23 +14,6 @@ use crate::context::Context;
 use crate::layout::ObjectNames;
 
 const SAMPLED_PARTITIONS: usize = 8;
-
-/// How many of the cluster's remote segments a store has.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sample {
-    /// The copies that were looked for. Zero if the cluster has none.
-    pub sampled: usize,
-    /// Those that were found with their recorded size.
-    pub found: usize,
-}
-
-impl Sample {
-    /// Whether the cluster has copies, and the store seems to have none of them.
-    #[must_use]
-    pub fn lacks_all(self) -> bool {
-        self.sampled > 0 && self.found == 0
-    }
-}
 
 pub struct Findings {
     /// No request has failed. Otherwise the other fields prove nothing.

@@ -1,6 +1,7 @@
 //! The permissions of the APIs that administer topics and properties.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 use trialog_base::acl::Operation::{
     self, Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe,
@@ -10,20 +11,21 @@ use trialog_base::acl::{Access, ResourceType};
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
 use trialog_controller::Outcome;
+use trialog_extension::report::Right;
 use trialog_metadata::Resource;
 use trialog_wire::create_partitions_response::CreatePartitionsTopicResult;
 use trialog_wire::create_topics_response::CreatableTopicResult;
 use trialog_wire::delete_topics_response::DeletableTopicResult;
 use trialog_wire::describe_configs_response::DescribeConfigsResult;
 use trialog_wire::ids::Uuid;
-use trialog_wire::{ErrorCode, Str, alter_configs_response, incremental_alter_configs_response};
+use trialog_wire::{
+    DescribeConfigsRequest, ErrorCode, Str, alter_configs_response,
+    incremental_alter_configs_response,
+};
 
 use super::denied::Order;
-use super::{Cluster, Gate, Permission, Rule};
-use crate::api::configs::{
-    activity_report, clock_report, describe, founding_report, hidden_report, progress_report,
-    software_report,
-};
+use super::{Checked, Cluster, Gate, Permission, Rule};
+use crate::api::configs::describe;
 use crate::api::delegation_tokens;
 use crate::instrumentation::Mutant;
 
@@ -50,21 +52,26 @@ pub const CREATE_DELEGATION_TOKEN: Rule<trialog_wire::CreateDelegationTokenReque
     },
 );
 
-pub const DESCRIBE_CONFIGS: Rule<trialog_wire::DescribeConfigsRequest> = Rule(
-    "DescribeConfigs on Topic, Group or Cluster",
-    |gate, request| {
-        let node_id = gate.config.node_id();
-        if software_report::handle(request, node_id).is_some()
-            || clock_report::is_requested(request, node_id)
-            || founding_report::is_requested(request, node_id)
-        {
-            return Ok(());
-        }
-        // These reports hold no property.
-        let is_report = activity_report::is_requested(request, node_id)
-            || hidden_report::is_requested(request, node_id)
-            || progress_report::requested(request).is_some();
-        let operation = if is_report { Describe } else { DescribeConfigs };
+/// The permission of DescribeConfigs. The function looks up a request in the node's table of reports.
+pub struct ConfigsOrReport(pub fn(&DescribeConfigsRequest, i32) -> Right);
+
+impl fmt::Display for ConfigsOrReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("DescribeConfigs on Topic, Group or Cluster")
+    }
+}
+
+impl Permission<DescribeConfigsRequest> for ConfigsOrReport {
+    fn check(
+        &self,
+        gate: &mut Gate,
+        request: &mut DescribeConfigsRequest,
+    ) -> Checked<DescribeConfigsRequest> {
+        let operation = match self.0(request, gate.config.node_id()) {
+            Right::None => return Ok(()),
+            Right::Describe => Describe,
+            Right::DescribeConfigs => DescribeConfigs,
+        };
         // With an unknown resource type, the handler fails every resource.
         if describe::request_error(request).is_none() {
             gate.remove(&mut request.resources, Order::Last, |gate, resource| {
@@ -85,8 +92,8 @@ pub const DESCRIBE_CONFIGS: Rule<trialog_wire::DescribeConfigsRequest> = Rule(
             });
         }
         Ok(())
-    },
-);
+    }
+}
 
 macro_rules! alter_configs {
     ($name:ident, $request:ident, $response:ident) => {

@@ -2,7 +2,7 @@
 
 use trialog_base::acl::Operation::{ClusterAction, Delete, Describe, Read, Write};
 use trialog_controller::check_topic_name;
-use trialog_metadata::import;
+use trialog_extension::import;
 use trialog_wire::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };

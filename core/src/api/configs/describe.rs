@@ -12,8 +12,9 @@ use trialog_base::config::replication::{derived_factor, has_lowered_min_isr};
 use trialog_base::config::table::{self, Kind, Property, Update};
 use trialog_base::config::{Config, Value, broker_key, group_key, topic_key};
 use trialog_controller::check_topic_name;
+use trialog_extension::ClusterEntry;
 use trialog_group::streams;
-use trialog_metadata::{Image, Resource, import};
+use trialog_metadata::{Image, Resource};
 use trialog_sasl::url;
 use trialog_wire::describe_configs_request::DescribeConfigsResource;
 use trialog_wire::describe_configs_response::{
@@ -295,7 +296,8 @@ impl<'a> Describe<'a> {
     ) -> DescribeConfigsResourceResult {
         let row = broker_row(name);
         let rate = dynamic::RATES.contains(&name).then_some(Kind::Long);
-        let unlisted = rate.or(import::topic_of(name).map(|_| Kind::String));
+        let is_import = matches!(ClusterEntry::parse(name), Some(ClusterEntry::Import(_)));
+        let unlisted = rate.or(is_import.then_some(Kind::String));
         let read_only = unlisted.is_none()
             && !row
                 .is_some_and(|row| matches!(row.update, Update::PerBroker | Update::ClusterWide));

@@ -19,9 +19,9 @@ use trialog_base::config::quotas::QuotaKind;
 use trialog_base::event::{ClientEvent, ClientLoad, Event};
 use trialog_base::io::Effects;
 use trialog_base::time::Instant;
+use trialog_extension::report::activity::{ClientCounters, ClientName, ClientRow};
 use trialog_wire::Str;
 
-use crate::api::activity_report::{ClientCounters, ClientName, ClientRow};
 use crate::api::context::Client;
 
 const ROWS_MAX: usize = 2048;

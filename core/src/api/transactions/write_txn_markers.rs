@@ -15,9 +15,10 @@ use trialog_base::mutate;
 use trialog_base::time::WallMs;
 use trialog_base::work::ValidBatch;
 use trialog_coordinator::Coordinator;
+use trialog_extension::client_id::is_transaction_coordinator;
+use trialog_extension::import;
 use trialog_group::Groups;
 use trialog_log::Origin;
-use trialog_metadata::import;
 use trialog_partition::append::{AppendRejection, append};
 use trialog_partition::{Acks, LocalLogs, Watch};
 use trialog_txn::TopicPartition;
@@ -54,7 +55,7 @@ pub fn handle(
     request: WriteTxnMarkersRequest,
 ) {
     let (logs, groups) = (&mut env.logs, &mut env.coordinators.groups);
-    let (id, is_from_admin) = (ctx.id, !is_coordinator(&ctx.client.id));
+    let (id, is_from_admin) = (ctx.id, !is_transaction_coordinator(&ctx.client.id));
     let mut wait = MarkersWait {
         ctx,
         response: WriteTxnMarkersResponse::default(),
@@ -223,12 +224,6 @@ fn result_during_import(
     }
     let partition = logs.partitions.of(log)?;
     partition.usable(None).is_ok().then_some(Ok(()))
-}
-
-/// Only the client id distinguishes a coordinator's request from an administrator's. Trialog's is
-/// `broker-1-txn`, and Kafka's `broker-1-txn-marker-sender`.
-fn is_coordinator(client_id: &str) -> bool {
-    client_id.starts_with("broker-") && client_id.contains("-txn")
 }
 
 /// The partitions that a marker goes to, each once.

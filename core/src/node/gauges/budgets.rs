@@ -1,15 +1,19 @@
 //! Combines the core's and the driver's parts of the memory budgets, and the reports of the limits.
 
 use trialog_base::time::Instant;
+use trialog_extension::report::memory::{BudgetReport, MemoryReport};
 
-use crate::api::memory_report::{BudgetReport, LimitReport};
 use crate::node::Node;
 
 impl Node {
-    /// The limits that have recently rejected a request.
-    pub(crate) fn limit_reports(&self, now: Instant) -> Vec<LimitReport> {
+    /// The budgets, and the limits that have recently rejected a request.
+    pub(crate) fn memory_report(&self, now: Instant) -> MemoryReport {
         let of_ids = self.conns.id_reserve.reports(now);
-        of_ids.chain(self.coordinators.limit_reports(now)).collect()
+        MemoryReport {
+            budgets: self.budget_reports(),
+            limits: of_ids.chain(self.coordinators.limit_reports(now)).collect(),
+            replicas: Some(self.replica_usage()),
+        }
     }
 
     /// One row for each budget, as of the last step.
@@ -30,8 +34,16 @@ impl Node {
                 .min();
         }
         rows.sort_by_key(|row| row.budget);
-        rows.into_iter()
-            .map(|row| BudgetReport::new(row, self.now))
-            .collect()
+        let reports = rows.into_iter().map(|usage| {
+            let wait = self.now.since(usage.waiting_since.unwrap_or(self.now));
+            BudgetReport {
+                name: usage.budget.name().to_owned(),
+                limit_bytes: usage.limit_bytes,
+                used_bytes: usage.used_bytes,
+                waiting: usage.waiting,
+                wait_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX),
+            }
+        });
+        reports.collect()
     }
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use trialog_base::work::{EndMarker, ValidBatch};
-use trialog_metadata::import::{BATCHES_MAX, OFFSETS_MAX, PRODUCER_ID_MIN};
+use trialog_extension::import::{BATCHES_MAX, OFFSETS_MAX, PRODUCER_ID_MIN};
 use trialog_wire::batch;
 
 use crate::tests::{Target, block, cleaned, header, idempotent, plain};

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use trialog_base::balance::{Obstacle, Reason, State};
+use trialog_extension::balance::{Obstacle, Reason, State};
 
 use super::{Encoder, Snapshot, Text};
 use crate::clock;
@@ -32,7 +32,7 @@ impl Snapshot {
             "Moves of self-healing. The state is running, or the obstacle for which they wait.",
             series,
         )?;
-        let oldest = running.iter().map(|each| each.since.0).min();
+        let oldest = running.iter().map(|each| each.since_ms).min();
         let age_ms = oldest.map_or(0, |since| clock::wall().0.saturating_sub(since).max(0));
         out.gauge(
             "trialog_balance_oldest_move_seconds",

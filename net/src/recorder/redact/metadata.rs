@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use trialog_base::config::table::{self, Kind};
 use trialog_base::config::{Config, authorizer, cache};
-use trialog_metadata::import;
+use trialog_extension::ClusterEntry;
 use trialog_sasl::url;
 use trialog_wire::wire::batch::{self, BatchView, Compression, LOG_OVERHEAD, PREFIX_LEN, varlong};
 use trialog_wire::wire::{MetadataRecord, Str};
@@ -34,8 +34,10 @@ pub fn is_secret(property: &str) -> bool {
     let Some(prefixed) = property.strip_prefix("listener.name.") else {
         return !is_public(property)
             && !RATES.contains(&property)
-            && import::topic_of(property).is_none()
-            && !trialog_base::config::replication::is_state(property)
+            && !matches!(
+                ClusterEntry::parse(property),
+                Some(ClusterEntry::Import(_) | ClusterEntry::Hidden(_))
+            )
             && !authorizer::is_property(property)
             && !Config::is_detected(property)
             && property != cache::NAME;

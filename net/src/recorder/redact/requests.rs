@@ -175,7 +175,7 @@ fn produce(body: &mut Body<'_, '_>) -> Result<(), DecodeError> {
             .iter()
             .flat_map(|topic| &topic.partition_data);
         for records in partitions.filter_map(|partition| partition.records.as_ref()) {
-            if request.acks == trialog_metadata::import::ACKS {
+            if request.acks == trialog_extension::import::ACKS {
                 body.mask.keep_intact_headers(records);
             } else {
                 body.mask.keep_first_header(records);

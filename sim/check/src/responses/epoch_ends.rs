@@ -1,7 +1,7 @@
 //! Checks that only a read-only replica reports the end of an epoch as unknown. The checker of
 //! reads accepts that result, because it cannot see the replica.
 
-use trialog_partition::UNKNOWN_EPOCH_END;
+use trialog_extension::message::UNKNOWN_EPOCH_END;
 use trialog_sim_base::Invariant;
 use trialog_sim_model::traffic::response_body;
 use trialog_sim_model::{Log, Model, NodeView};

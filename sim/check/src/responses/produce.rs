@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_metadata::{Image, import};
+use trialog_extension::import;
+use trialog_metadata::Image;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::{Invariant, records};
 use trialog_sim_machine::node_id;

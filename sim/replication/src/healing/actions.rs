@@ -1,7 +1,7 @@
 //! The actions that cause, forbid and disturb the controller's moves.
 
-use trialog_base::balance::Move;
 use trialog_base::config::broker_key;
+use trialog_extension::balance::Move;
 use trialog_metadata::Resource;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{EPOCH_MS, MILLISECOND, SECOND};

@@ -1,6 +1,6 @@
 //! What self-healing must have achieved after the faults.
 
-use trialog_base::balance::{Reason, State};
+use trialog_extension::balance::{Reason, State};
 use trialog_metadata::{Image, Partition};
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::net::MachineId;

@@ -5,9 +5,9 @@ mod goals;
 
 use std::collections::BTreeSet;
 
-use trialog_base::balance::Reason;
 use trialog_base::config::broker_key;
 use trialog_base::io::Input;
+use trialog_extension::balance::Reason;
 use trialog_metadata::{Image, Resource};
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::faults::Fault;

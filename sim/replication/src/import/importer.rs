@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use trialog_metadata::import::ACKS;
+use trialog_extension::import::ACKS;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::{Invariant, records};

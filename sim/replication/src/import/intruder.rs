@@ -1,7 +1,7 @@
 //! The requests that must not take an offset in an imported topic.
 
 use bytes::Bytes;
-use trialog_metadata::import::{ACKS, PRODUCER_ID_MIN};
+use trialog_extension::import::{ACKS, PRODUCER_ID_MIN};
 use trialog_sim_base::clock::EPOCH_MS;
 use trialog_sim_base::message;
 use trialog_sim_base::net::MachineId;

@@ -4,8 +4,8 @@
 //! been paused. None of them may change the topic that now belongs to its clients.
 
 use bytes::Bytes;
+use trialog_extension::import::{self, ACKS};
 use trialog_metadata::Resource;
-use trialog_metadata::import::{self, ACKS};
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::net::MachineId;
 

@@ -32,7 +32,8 @@ mod intruder;
 mod late;
 mod source;
 
-use trialog_metadata::{Resource, import};
+use trialog_extension::import;
+use trialog_metadata::Resource;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::newest;

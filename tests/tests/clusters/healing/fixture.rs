@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde_json::{Value, json};
-use trialog_base::balance::State;
+use trialog_extension::balance::State;
 use trialog_tests::broker::{Kind, Setup};
 use trialog_tests::cli::Cli;
 use trialog_tests::cluster::{Cluster, NODES};

@@ -1,7 +1,8 @@
 //! An expiry deletes the data that no remaining point needs, and nothing else.
 
 use serde_json::json;
-use trialog_core::api::founding_report;
+use trialog_extension::Report;
+use trialog_extension::report::founding::FoundingReport;
 use trialog_tests::broker::{Broker, full_or_smoke};
 use trialog_tests::transactional::call;
 use trialog_tests::wait::until;
@@ -195,5 +196,6 @@ fn a_clock_that_jumps_ahead_expires_no_point_and_does_not_stop_the_expiry() {
 fn founding_id(node: &Broker) -> Option<String> {
     let mut client = node.client();
     let id = client.metadata().expect("metadata").brokers[0].node_id.0;
-    founding_report::parse(&call(&mut client, 4, &founding_report::request(id)))
+    let response = call(&mut client, 4, &FoundingReport::request(id));
+    Some(FoundingReport::read(&response)?.0.unwrap_or_default())
 }

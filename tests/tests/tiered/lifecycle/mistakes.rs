@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use rustix::process::Signal;
-use trialog_remote::{RebindMode, RebindRequest};
+use trialog_extension::command::{RebindMode, RebindRequest};
 use trialog_tests::broker::{Kind, Setup, run};
 use trialog_tests::cli::{Cli, Outcome};
 use trialog_tests::cluster::{Cluster, NODES};

@@ -6,11 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_extension::balance::{Move, Obstacle, Reason, Waiting};
 use trialog_wire::ids::Uuid;
 
 use super::TopicPartition;
 use super::planner::{self, Goal};
-use crate::balance::{Move, Obstacle, Reason, Waiting};
 use crate::collect::{map_of, set_of};
 
 /// A plan lists at most this many moves, and counts the others as queued.
@@ -24,7 +24,7 @@ const TOLERANCE_PERCENT: usize = 10;
 pub struct Cluster {
     /// The brokers and settings.
     pub conditions: Conditions,
-    /// See [`State::is_rebalancing`](crate::balance::State::is_rebalancing).
+    /// See [`State::is_rebalancing`](trialog_extension::balance::State::is_rebalancing).
     pub is_rebalancing: bool,
     /// Those of one topic are adjacent.
     pub partitions: Vec<Partition>,

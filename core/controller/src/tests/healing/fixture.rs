@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use trialog_base::balance::{Move, Obstacle};
 use trialog_base::collect::set_of;
 use trialog_base::event::{BalanceEvent, Event, MoveStage};
 use trialog_base::io::{Cx, Effect, Effects};
 use trialog_base::time::Now;
 use trialog_base::work;
+use trialog_extension::balance::{Move, Obstacle};
 use trialog_wire::AlterPartitionRequest;
 use trialog_wire::alter_partition_request::{PartitionData, TopicData};
 

@@ -7,6 +7,7 @@ use trialog_base::invariant;
 use trialog_base::io::{Cx, DiskOp};
 use trialog_base::mutate;
 use trialog_base::time::{ExpiryTime, WallMs};
+use trialog_extension::message::Ages;
 use trialog_wire::ids::Offset;
 
 use super::state::{Change, Cleanup, Log, State};
@@ -15,7 +16,7 @@ use crate::disk::{Io, Signal, Timer};
 use crate::format::checkpoint::CheckpointKind;
 use crate::format::truncation::Target;
 use crate::instrumentation::Mutant;
-use crate::partition::arrival::{self, Ages};
+use crate::partition::arrival;
 use crate::partition::cleaning::CleaningInput;
 use crate::partition::durable::{DurableLog, Measurement};
 use crate::partition::offsets::{DurableStart, Offsets};
@@ -238,7 +239,7 @@ impl Log {
     }
 
     pub fn ages(&self, offsets: std::ops::Range<Offset>, time: ExpiryTime) -> Ages {
-        Ages::of(&self.data, offsets, time)
+        arrival::ages(&self.data, offsets, time)
     }
 
     pub fn backdate_last_batch(&mut self, cx: &Cx<'_>, time: WallMs) {

@@ -1,5 +1,6 @@
 //! The sender of a fetch: a consumer, or a follower, which also reads uncommitted records (KIP-903).
 
+use trialog_extension::client_id::{is_trialog_fetcher, is_trialog_follower};
 use trialog_partition::LocalLogs;
 use trialog_partition::fetch::FetchPosition;
 use trialog_partition::read::Isolation;
@@ -45,8 +46,7 @@ impl Reader {
     ) -> Reader {
         let state = &request.replica_state;
         let id = request.replica_id.max(state.replica_id);
-        // The client id of Kafka's fetcher ends with its number.
-        let software = if ctx.client.id.ends_with("-fetcher") {
+        let software = if is_trialog_follower(&ctx.client.id) {
             Software::Trialog
         } else {
             Software::Kafka
@@ -56,7 +56,7 @@ impl Reader {
             _ => Reader::Consumer {
                 committed_only: request.isolation_level == READ_COMMITTED,
                 anywhere: ctx.version >= ANY_REPLICA_SINCE,
-                checks_stray: is_fetcher(&ctx.client.id) && is_node(),
+                checks_stray: is_trialog_fetcher(&ctx.client.id) && is_node(),
                 may_be_kafka_go: ctx.version <= KAFKA_GO_VERSION_MAX
                     && request.session_epoch == -1
                     && matches!(&request.topics[..], [topic] if topic.partitions.len() == 1),
@@ -161,11 +161,4 @@ impl Reader {
             false => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
         }
     }
-}
-
-/// Whether `client_id` is that of Trialog's replica fetcher.
-fn is_fetcher(client_id: &str) -> bool {
-    let node = client_id.strip_prefix("broker-");
-    let node = node.and_then(|rest| rest.strip_suffix("-fetcher"));
-    node.is_some_and(|node| node.parse::<i32>().is_ok())
 }

@@ -9,7 +9,7 @@ use trialog_base::pending::Pending;
 use trialog_base::time::Instant;
 use trialog_base::work::{Job, needs_copy};
 use trialog_controller::is_internal_topic;
-use trialog_metadata::import;
+use trialog_extension::import;
 use trialog_partition::{Acks, LocalLogs, Waiter, Watch};
 use trialog_txn::verification::{Guard, Verification};
 use trialog_wire::batch::{BatchHeader, Compression};

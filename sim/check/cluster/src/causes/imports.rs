@@ -1,7 +1,7 @@
 //! The causes that follow from an import's batches, and from whether their topic is being imported.
 
 use bytes::Bytes;
-use trialog_metadata::import::{ACKS, PRODUCER_ID_MIN};
+use trialog_extension::import::{ACKS, PRODUCER_ID_MIN};
 use trialog_wire::wire::ProduceRequest;
 use trialog_wire::wire::batch::{self, BatchHeader};
 

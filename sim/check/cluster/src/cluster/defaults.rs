@@ -1,7 +1,8 @@
 //! The defaults of replication: what a controller may decide where no property does.
 
-use trialog_base::config::replication::{LOWERED_MIN_ISR, growth_property};
 use trialog_base::config::{BrokerKey, broker_key, tiering};
+use trialog_extension::Owner;
+use trialog_extension::entry::StateKey;
 use trialog_metadata::{OFFSETS_TOPIC, Partition, Resource, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use trialog_sim_base::text::plain;
 use trialog_sim_model::moves::is_fully_cordoned;
@@ -26,7 +27,7 @@ pub(super) fn check_config(cx: Context<'_>, metadata: &Metadata, record: &Config
             plain(&record.value)
         );
     }
-    if record.name == key.name && record.value.as_deref() == Some(LOWERED_MIN_ISR) {
+    if record.name == key.name && record.value.as_deref() == Some(Owner::LOWERED_MIN_ISR) {
         let name = &record.resource_name;
         let partitions = metadata.partitions.iter();
         let partitions = partitions.filter(|(id, _)| metadata.name(id.0) == *name);
@@ -76,7 +77,7 @@ pub(super) fn growth(
         return None;
     }
     let cluster = metadata.configs.get(&Resource::all_brokers());
-    let may_grow = match cluster.and_then(|all| all.get(&growth_property(topic))) {
+    let may_grow = match cluster.and_then(|all| all.get(&StateKey::Growth(topic).to_string())) {
         Some(state) => state == "pending",
         None => {
             internal_factor(&metadata.name(topic)).is_some_and(|key| cx.machine.property(key) >= 3)

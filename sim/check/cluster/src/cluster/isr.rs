@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_base::config::{BrokerKey, broker_key};
-use trialog_metadata::import;
+use trialog_extension::import;
 use trialog_partition::Partition;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_model::traffic::{Call, Reply};

@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_base::balance::Reason;
 use trialog_base::config::topic_key;
 use trialog_core::node::Node;
+use trialog_extension::balance::Reason;
 use trialog_metadata::{Image, Resource};
 use trialog_partition::Partition;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};

@@ -14,9 +14,8 @@
 
 use std::collections::BTreeSet;
 
-use trialog_base::config::tiering::REBIND;
+use trialog_extension::command::{REBIND, RebindMode, RebindRequest};
 use trialog_metadata::Resource;
-use trialog_remote::{RebindMode, RebindRequest};
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::message;

@@ -22,8 +22,8 @@ mod throttles;
 
 use std::collections::BTreeMap;
 
-use trialog_base::balance::{Move, Reason, State};
 use trialog_base::config::{Dynamic, broker_key};
+use trialog_extension::balance::{Move, Reason, State};
 use trialog_metadata::{Partition, Resource};
 use trialog_sim_base::text::plain;
 use trialog_sim_model::moves::is_throttle;

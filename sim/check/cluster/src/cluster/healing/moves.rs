@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use trialog_base::balance::{Move, Reason};
 use trialog_base::time::Instant;
+use trialog_extension::balance::{Move, Reason};
 use trialog_metadata::Partition;
 use trialog_sim_base::text::plain;
 use trialog_sim_model::moves::{count_racks, is_fully_cordoned, is_outage};

@@ -1,6 +1,6 @@
 //! The controller throttles its moves, removes those throttles, and changes no others.
 
-use trialog_base::balance::Move;
+use trialog_extension::balance::Move;
 use trialog_metadata::Resource;
 use trialog_sim_base::text::plain;
 use trialog_sim_model::moves::{

@@ -4,9 +4,7 @@
 //! It is no topic property, because release 0.5.0 rejects an unknown one, and Kafka drops it. The
 //! property is set before its topic is created, so no broker sees the topic without it.
 
-use std::ops::Bound::{Included, Unbounded};
-
-use super::{Image, Resource};
+use crate::ClusterEntry;
 
 /// The `acks` that make a Produce request an import. Kafka and release 0.5.0 reject this value.
 pub const ACKS: i16 = i16::from_be_bytes(*b"im");
@@ -17,42 +15,14 @@ pub const BATCHES_MAX: usize = 4096;
 /// The most offsets for one partition in a request. A log needs a segment for every 2^31.
 pub const OFFSETS_MAX: i64 = 1 << 35;
 
-const PROPERTY_PREFIX: &str = "trialog.import.";
-
 /// The name of the property that marks `topic`.
 #[must_use]
 pub fn property(topic: &str) -> String {
-    format!("{PROPERTY_PREFIX}{topic}")
-}
-
-/// The topic that `property` marks, if it marks one.
-#[must_use]
-pub fn topic_of(property: &str) -> Option<&str> {
-    property.strip_prefix(PROPERTY_PREFIX)
+    ClusterEntry::Import(topic).to_string()
 }
 
 /// The first word of the property's value, which names the source. The rest is the importer's.
 #[must_use]
 pub fn source_of(value: &str) -> &str {
     value.split_once(' ').map_or(value, |(source, _)| source)
-}
-
-impl Image {
-    /// Whether any topic is being imported. This allocates nothing.
-    fn has_imports(&self) -> bool {
-        let properties = self.config(&Resource::all_brokers());
-        let mut later = properties.range::<str, _>((Included(PROPERTY_PREFIX), Unbounded));
-        later
-            .next()
-            .is_some_and(|(name, _)| topic_of(name).is_some())
-    }
-
-    /// Whether `topic` accepts imports instead of ordinary writes.
-    #[must_use]
-    pub fn is_importing(&self, topic: &str) -> bool {
-        self.has_imports()
-            && self
-                .config(&Resource::all_brokers())
-                .contains_key(&property(topic))
-    }
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde_json::{Value, json};
 
-use crate::report::StoreProblem;
+use super::StoreProblem;
 
 /// The encoded report must fit in a string of the protocol.
 const EXAMPLES_MAX: usize = 10;
@@ -60,7 +60,8 @@ impl CheckReport {
         }
     }
 
-    pub(super) fn add_missing(&mut self, segment: MissingSegment) {
+    /// Counts `segment`, and keeps it if it is among the first.
+    pub fn add_missing(&mut self, segment: MissingSegment) {
         self.missing += 1;
         self.examples.push(segment);
         self.examples.sort();
@@ -68,7 +69,8 @@ impl CheckReport {
     }
 
     /// `None` unless a segment is missing.
-    pub(super) fn problem(&self, node: i32) -> Option<StoreProblem> {
+    #[must_use]
+    pub fn problem(&self, node: i32) -> Option<StoreProblem> {
         let first = self.examples.first()?;
         let count = if self.is_complete {
             format!("{} of {}", self.missing, self.checked)

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::{CheckReport, Obstacle, RebindRequest, Sample};
-use crate::report::StoreProblem;
+use super::{CheckReport, StoreProblem};
+use crate::command::RebindRequest;
 
 /// The wall clocks of two brokers may differ by so much.
 const CLOCK_SKEW_MS: i64 = 1000;
@@ -32,6 +32,36 @@ pub struct BindingReport {
     pub check: Option<CheckReport>,
 }
 
+/// Why a broker does not change a store that it can reach.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// The store is not the cluster's, or has lost the marker and all sampled copies.
+    WrongStore,
+    /// The cluster has no store yet, and no other broker has seen this one.
+    Unconfirmed,
+    /// The store has objects of the cluster but no marker, and no other broker has seen it.
+    LostMarker,
+    /// Another cluster with the same id has used the store.
+    RestoredCopy,
+}
+
+/// How many of the cluster's remote segments a store has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Sample {
+    /// The copies that were looked for. Zero if the cluster has none.
+    pub sampled: usize,
+    /// Those that were found with their recorded size.
+    pub found: usize,
+}
+
+impl Sample {
+    /// Whether the cluster has copies, and the store seems to have none of them.
+    #[must_use]
+    pub fn lacks_all(self) -> bool {
+        self.sampled > 0 && self.found == 0
+    }
+}
+
 /// A period of wall-clock time in which the claim object did not change.
 ///
 /// A copy of the store has the marker too. But a broker that starts with it writes a new claim only
@@ -39,11 +69,11 @@ pub struct BindingReport {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ObservedClaim {
     /// `None` if the object is missing or damaged.
-    pub(super) fingerprint: Option<u64>,
+    pub fingerprint: Option<u64>,
     /// The end of the first read with this result.
-    pub(super) from_ms: i64,
+    pub from_ms: i64,
     /// The start of the last one.
-    pub(super) until_ms: i64,
+    pub until_ms: i64,
 }
 
 impl ObservedClaim {
@@ -92,7 +122,7 @@ impl BindingReport {
         Some(StoreProblem { what, to_do })
     }
 
-    pub(crate) fn encode(&self) -> Value {
+    pub(super) fn encode(&self) -> Value {
         let obstacle = OBSTACLES
             .iter()
             .find(|(obstacle, _)| Some(*obstacle) == self.obstacle);
@@ -107,7 +137,7 @@ impl BindingReport {
     }
 
     /// Leaves out the parts that this release does not understand.
-    pub(crate) fn decode(report: &Value) -> BindingReport {
+    pub(super) fn decode(report: &Value) -> BindingReport {
         let obstacle = OBSTACLES
             .iter()
             .find(|(_, name)| report["obstacle"] == *name);

@@ -1,18 +1,21 @@
-//! The DescribeConfigs with which `trialog status` reads the memory budgets of a broker.
+//! The report with which `trialog status` reads the memory budgets of a broker.
 //!
 //! The value has one line for each budget: its name, and then the numbers of [`BudgetReport`],
 //! separated by spaces. A later release may add budgets and numbers. Each [`LimitReport`] adds a
 //! line that begins with `limit`. The line `replicas USED CAPACITY` is about `trialog.max.replicas`.
 
-use trialog_base::config::memory::BudgetUsage;
-use trialog_base::time::Instant;
-use trialog_wire::{DescribeConfigsRequest, DescribeConfigsResponse};
+use super::{Report, Right, Spec, Subject};
 
-use super::report;
-
-pub use trialog_coordinator::LimitReport;
-
-const KEY: &str = "trialog.memory.report";
+/// The memory and the limits of one broker.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MemoryReport {
+    /// Its budgets.
+    pub budgets: Vec<BudgetReport>,
+    /// The recent rejections.
+    pub limits: Vec<LimitReport>,
+    /// What counts towards `trialog.max.replicas`, and its value. `None` from releases up to 0.8.0.
+    pub replicas: Option<(usize, usize)>,
+}
 
 /// One budget of a broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,18 +32,52 @@ pub struct BudgetReport {
     pub wait_ms: u64,
 }
 
-impl BudgetReport {
-    pub(crate) fn new(usage: BudgetUsage, now: Instant) -> BudgetReport {
-        let wait = now.since(usage.waiting_since.unwrap_or(now));
-        BudgetReport {
-            name: usage.budget.name().to_owned(),
-            limit_bytes: usage.limit_bytes,
-            used_bytes: usage.used_bytes,
-            waiting: usage.waiting,
-            wait_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX),
-        }
+/// A limit that has recently rejected requests, and the client that has filled it. A text is empty
+/// if it is unknown.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LimitReport {
+    /// The property of the limit.
+    pub property: String,
+    /// The time since the rejection.
+    pub age_ms: u64,
+    /// The client's principal.
+    pub user: String,
+    /// The client's address.
+    pub address: String,
+    /// The client's id.
+    pub client_id: String,
+    /// The partition, the transactional id or the group id.
+    pub resource: String,
+}
+
+impl Report for MemoryReport {
+    const SPEC: Spec = Spec {
+        key: "trialog.memory.report",
+        subject: Subject::Broker,
+        right: Right::DescribeConfigs,
+        since: "0.6.0",
+        purpose: "Memory budgets, and the limits that have rejected requests, for `trialog status`",
+    };
+
+    fn encode(&self) -> String {
+        let budgets = self.budgets.iter().map(BudgetReport::encode);
+        let limits = self.limits.iter().map(encode_limit);
+        let replicas = self
+            .replicas
+            .map(|(used, capacity)| format!("replicas {used} {capacity}\n"));
+        budgets.chain(limits).chain(replicas).collect()
     }
 
+    fn decode(text: &str) -> Option<MemoryReport> {
+        Some(MemoryReport {
+            budgets: text.lines().filter_map(BudgetReport::decode).collect(),
+            limits: text.lines().filter_map(decode_limit).collect(),
+            replicas: text.lines().find_map(decode_replicas),
+        })
+    }
+}
+
+impl BudgetReport {
     fn encode(&self) -> String {
         let BudgetReport {
             name,
@@ -64,48 +101,9 @@ impl BudgetReport {
     }
 }
 
-/// The request to send to `broker` itself.
-#[must_use]
-pub fn request(broker: i32) -> DescribeConfigsRequest {
-    report::request(broker, KEY)
-}
-
-/// Empty from Apache Kafka, and without the right to describe the cluster's properties.
-#[must_use]
-pub fn read(response: &DescribeConfigsResponse) -> Vec<BudgetReport> {
-    report::lines(response)
-        .filter_map(BudgetReport::decode)
-        .collect()
-}
-
-/// The recent rejections in the same response.
-#[must_use]
-pub fn read_limits(response: &DescribeConfigsResponse) -> Vec<LimitReport> {
-    report::lines(response).filter_map(decode_limit).collect()
-}
-
-/// What counts towards `trialog.max.replicas`, and its value. `None` from releases up to 0.8.0.
-#[must_use]
-pub fn read_replicas(response: &DescribeConfigsResponse) -> Option<(usize, usize)> {
-    let line = report::lines(response).find_map(|line| line.strip_prefix("replicas "))?;
-    let mut numbers = line.split(' ').map(str::parse);
+fn decode_replicas(line: &str) -> Option<(usize, usize)> {
+    let mut numbers = line.strip_prefix("replicas ")?.split(' ').map(str::parse);
     Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
-}
-
-/// `None` for any other request.
-pub(crate) fn handle(
-    request: &DescribeConfigsRequest,
-    node_id: i32,
-    reports: impl FnOnce() -> (Vec<BudgetReport>, Vec<LimitReport>, (usize, usize)),
-) -> Option<DescribeConfigsResponse> {
-    report::handle(request, node_id, KEY, || {
-        let (budgets, limits, (used, capacity)) = reports();
-        let budgets = budgets.iter().map(BudgetReport::encode);
-        let lines = budgets.chain(limits.iter().map(encode_limit));
-        lines
-            .chain([format!("replicas {used} {capacity}\n")])
-            .collect()
-    })
 }
 
 /// The client's texts are in hexadecimal, because they may have any character.

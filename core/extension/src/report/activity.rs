@@ -12,23 +12,9 @@
 //!
 //! A client's name is `*` for many, and otherwise `=` and its text with some characters escaped.
 
-use std::cmp::Reverse;
+use trialog_wire::Str;
 
-use trialog_base::acl::{Access, CLUSTER_NAME, Operation, ResourceType};
-use trialog_base::time::Instant;
-use trialog_partition::Partitions;
-use trialog_wire::{DescribeConfigsRequest, DescribeConfigsResponse, Str};
-
-pub use trialog_partition::PartitionCounters;
-
-use super::report;
-use crate::api::connection::Activity;
-
-const KEY: &str = "trialog.activity.report";
-/// Beyond this number, the partitions with the fewest bytes are left out.
-const PARTITIONS_MAX: usize = 4000;
-/// The escapes of names, in the order in which they are applied.
-const ESCAPES: [(&str, &str); 4] = [("%", "%25"), ("\t", "%09"), ("\n", "%0A"), ("\r", "%0D")];
+use super::{Report, Right, Spec, Subject, escape, rows, unescape};
 
 /// The counters of one broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -78,8 +64,37 @@ pub struct ClientCounters {
     pub throttled_us: u64,
 }
 
+/// The traffic of a replica's clients since it was opened. The fetches of followers do not count.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PartitionCounters {
+    /// The requests that have appended or returned records.
+    pub requests: u64,
+    /// The size of the appended batches.
+    pub bytes_in: u64,
+    /// The size of the returned batches.
+    pub bytes_out: u64,
+}
+
+impl PartitionCounters {
+    /// Counts a request that has appended `bytes`.
+    #[inline]
+    pub fn count_produce(&mut self, bytes: u64) {
+        self.requests += 1;
+        self.bytes_in += bytes;
+    }
+
+    /// Counts a request that has returned `bytes`.
+    #[inline]
+    pub fn count_fetch(&mut self, bytes: u64) {
+        self.requests += 1;
+        self.bytes_out += bytes;
+    }
+}
+
 impl ClientName {
-    pub(crate) fn has_source_of(&self, other: &ClientName) -> bool {
+    /// Whether both have the same user and host.
+    #[must_use]
+    pub fn has_source_of(&self, other: &ClientName) -> bool {
         self.user == other.user && self.host == other.host
     }
 }
@@ -97,80 +112,48 @@ impl ClientCounters {
     }
 }
 
-/// The request for the report of `broker`.
-#[must_use]
-pub fn request(broker: i32) -> DescribeConfigsRequest {
-    report::request(broker, KEY)
-}
-
-/// `None` from Apache Kafka and releases before 0.8.0, and without the right to the report.
-#[must_use]
-pub fn read(response: &DescribeConfigsResponse) -> Option<ActivityReport> {
-    let mut lines = report::lines(response).map(|line| Vec::from_iter(line.split('\t')));
-    let ["time", time_ms, omitted, ..] = lines.next()?[..] else {
-        return None;
+impl Report for ActivityReport {
+    const SPEC: Spec = Spec {
+        key: "trialog.activity.report",
+        subject: Subject::Broker,
+        right: Right::Describe,
+        since: "0.8.0",
+        purpose: "The traffic of clients and partitions, for `trialog top`",
     };
-    let mut report = ActivityReport {
-        time_ms: time_ms.parse().ok()?,
-        omitted_partitions: omitted.parse().ok()?,
-        ..Default::default()
-    };
-    for fields in lines {
-        report.clients.extend(decode_client(&fields));
-        report.partitions.extend(decode_partition(&fields));
-    }
-    Some(report)
-}
 
-pub(crate) fn is_requested(request: &DescribeConfigsRequest, node_id: i32) -> bool {
-    report::handle(request, node_id, KEY, String::new).is_some()
-}
-
-/// `None` for any other request, and without Describe on the cluster. A request that has become one
-/// for the report by losing its denied resources was only checked for DescribeConfigs.
-pub(crate) fn handle(
-    request: &DescribeConfigsRequest,
-    node_id: i32,
-    now: Instant,
-    access: Access,
-    activity: &Activity,
-    partitions: &Partitions,
-) -> Option<DescribeConfigsResponse> {
-    if !access.allows(
-        Operation::Describe,
-        ResourceType::Cluster,
-        &CLUSTER_NAME.into(),
-    ) {
-        return None;
-    }
-    report::handle(request, node_id, KEY, || {
-        let served = partitions.iter().filter(|each| each.counters.requests > 0);
-        let mut served = Vec::from_iter(served);
-        let omitted = served.len().saturating_sub(PARTITIONS_MAX);
-        if omitted > 0 {
-            served.select_nth_unstable_by_key(PARTITIONS_MAX, |each| {
-                let bytes = each.counters.bytes_in + each.counters.bytes_out;
-                (Reverse(bytes), each.log)
-            });
-            served.truncate(PARTITIONS_MAX);
-        }
-        served.retain(|each| access.allows(Operation::Describe, ResourceType::Topic, &each.topic));
-        let mut text = format!("time\t{}\t{omitted}\n", now.0 / 1_000_000);
-        text.extend(activity.rows(now).map(encode_client));
-        text.extend(served.iter().map(|each| {
+    fn encode(&self) -> String {
+        let mut text = format!("time\t{}\t{}\n", self.time_ms, self.omitted_partitions);
+        text.extend(self.clients.iter().map(encode_client));
+        text.extend(self.partitions.iter().map(|(topic, index, counters)| {
             let PartitionCounters {
                 requests,
                 bytes_in,
                 bytes_out,
-            } = each.counters;
-            let (topic, index) = (&each.topic, each.index);
+            } = counters;
             format!("partition\t{topic}\t{index}\t{requests}\t{bytes_in}\t{bytes_out}\n")
         }));
         text
-    })
+    }
+
+    fn decode(text: &str) -> Option<ActivityReport> {
+        let mut lines = rows(text);
+        let ["time", time_ms, omitted, ..] = lines.next()?[..] else {
+            return None;
+        };
+        let mut report = ActivityReport {
+            time_ms: time_ms.parse().ok()?,
+            omitted_partitions: omitted.parse().ok()?,
+            ..Default::default()
+        };
+        for fields in lines {
+            report.clients.extend(decode_client(&fields));
+            report.partitions.extend(decode_partition(&fields));
+        }
+        Some(report)
+    }
 }
 
-fn encode_client(row: ClientRow) -> String {
+fn encode_client(row: &ClientRow) -> String {
     let ClientCounters {
         requests,
         bytes_in,
@@ -228,22 +211,9 @@ fn decode_partition(fields: &[&str]) -> Option<(Str, i32, PartitionCounters)> {
 }
 
 fn encode_name(name: Option<&str>) -> String {
-    let Some(name) = name else {
-        return "*".to_owned();
-    };
-    let mut field = format!("={name}");
-    for (plain, escaped) in ESCAPES {
-        if field.contains(plain) {
-            field = field.replace(plain, escaped);
-        }
-    }
-    field
+    name.map_or("*".to_owned(), |name| format!("={}", escape(name)))
 }
 
 fn decode_name(field: &str) -> Option<Str> {
-    let mut name = field.strip_prefix('=')?.to_owned();
-    for (plain, escaped) in ESCAPES.into_iter().rev() {
-        name = name.replace(escaped, plain);
-    }
-    Some(name.into())
+    Some(unescape(field.strip_prefix('=')?).into())
 }

@@ -14,19 +14,6 @@ use std::fmt;
 
 use trialog_wire::ids::Uuid;
 
-use crate::time::WallMs;
-
-/// Precedes each number in a throttle of the controller: `003:1` throttles partition 3 on broker 1.
-/// Brokers ignore leading zeros. The `cluster` commands mark their throttles with one.
-pub const THROTTLE_MARK: &str = "00";
-
-/// Whether a rate, or an entry in a list of throttled replicas, has the [`THROTTLE_MARK`].
-#[must_use]
-pub fn is_controller_throttle(text: &str) -> bool {
-    let number = text.trim().strip_prefix(THROTTLE_MARK);
-    number.is_some_and(|number| number.starts_with(|first: char| first.is_ascii_digit()))
-}
-
 /// Why a partition moves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
@@ -167,8 +154,8 @@ impl Move {
 pub struct Running {
     /// The move.
     pub step: Move,
-    /// When it started.
-    pub since: WallMs,
+    /// When it started, in milliseconds since 1970.
+    pub since_ms: i64,
 }
 
 /// All moves that have the same reason and obstacle.
@@ -215,6 +202,9 @@ pub struct State {
 }
 
 impl State {
+    /// The name of the property.
+    pub const PROPERTY: &str = "trialog.balance.state";
+
     /// Reads the value of the property.
     #[must_use]
     pub fn parse(text: &str) -> State {
@@ -241,8 +231,8 @@ impl State {
                     from: parse_ids(from)?,
                     to: parse_ids(to)?,
                 };
-                let since = WallMs(since.parse().ok()?);
-                self.running.push(Running { step, since });
+                let since_ms = since.parse().ok()?;
+                self.running.push(Running { step, since_ms });
             }
             ("wait", [reason, obstacle, partitions, topic_id, index, ..]) => {
                 self.waiting.push(Waiting {
@@ -274,11 +264,11 @@ impl fmt::Display for State {
         if self.is_rebalancing {
             words.push("rebalancing=true".to_owned());
         }
-        for Running { step, since } in &self.running {
+        for Running { step, since_ms } in &self.running {
             let (reason, from, to) = (step.reason.name(), joined(&step.from), joined(&step.to));
-            let (topic_id, index, since) = (step.topic_id, step.index, since.0);
+            let (topic_id, index) = (step.topic_id, step.index);
             words.push(format!(
-                "move={reason}:{topic_id}:{index}:{from}:{to}:{since}"
+                "move={reason}:{topic_id}:{index}:{from}:{to}:{since_ms}"
             ));
         }
         for group in &self.waiting {
@@ -320,19 +310,5 @@ mod tests {
     fn unknown_and_malformed_words_are_skipped() {
         let text = format!("later=1 move=dead-brokers:x {STORED} dead=a wait= =");
         assert_eq!(State::parse(&text), State::parse(STORED));
-    }
-
-    #[test]
-    fn only_two_leading_zeros_mark_a_throttle_of_the_controller() {
-        assert!(
-            ["000:1", " 003:1", "005000"]
-                .into_iter()
-                .all(is_controller_throttle)
-        );
-        assert!(
-            !["00:1", "03:1", "0:1", "05000", "0", "*"]
-                .into_iter()
-                .any(is_controller_throttle)
-        );
     }
 }
