@@ -9,8 +9,7 @@ use tracing_subscriber::reload::Handle;
 use trialog_base::escape;
 use trialog_net::background_writer::BackgroundWriter;
 use trialog_net::events;
-
-use crate::exit;
+use trialog_terminal::exit;
 
 /// Lines beyond this backlog are dropped.
 const QUEUED_BYTES_MAX: usize = 4 << 20;

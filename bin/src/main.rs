@@ -1,61 +1,34 @@
-//! `trialog`: the command tree.
+//! `trialog`: the command tree, and the commands that run a node, `start` and `dev`.
 //!
-//! Owns the terminal, files, threads and wall time of the commands; decides nothing about Kafka. Exit codes: 0 good, 1
-//! failed or violated, 2 inconclusive, 64 usage, 70 a broken invariant of ours, 78 configuration.
+//! The other commands are in the packages beside this one. Exit codes: 0 good, 1 failed or
+//! violated, 2 inconclusive, 64 usage, 70 a broken invariant of ours, 78 configuration.
 #![forbid(unsafe_code)]
 
-#[cfg(feature = "simulator")]
-mod chaos;
-mod cluster;
 mod dev;
-mod dump;
-mod endpoint;
-mod exit;
-mod format;
-mod health;
-mod imports;
-mod lag;
-mod layout;
 mod listeners;
 mod logging;
-mod output;
-mod perf;
 mod permissions;
-mod profile;
-mod properties;
-mod recover;
 mod runtime;
 mod security;
 mod serve;
-mod signals;
-#[cfg(feature = "simulator")]
-mod sim;
 mod start;
-mod state_topics;
-mod status;
-mod stopped_brokers;
-mod systemd;
-mod tools;
-mod top;
-mod transfer;
 mod usage;
 
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
-
-use exit::Failure;
-use trialog_net::allocator::{self, Allocator};
-use trialog_net::platform;
+use trialog_cluster::{cluster, health, perf, status, tools, top, transfer};
+use trialog_files::{dump, format, recover};
+use trialog_platform as platform;
+use trialog_platform::allocator::{self, Allocator};
+use trialog_terminal::exit::{self, Failure};
+use trialog_terminal::layout::HELP_COLUMNS;
 
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
 
 /// The exit codes that scripts may rely on.
 const EXIT_CODES: &str = "Exit codes: 0 success, 1 failure or violation, 2 inconclusive or no broker responds, 64 usage error, 70 internal error, 78 configuration error";
-
-/// The greatest width of a help page. Clap wraps earlier on a narrow terminal, or without one.
-const HELP_COLUMNS: usize = 120;
 
 /// A Kafka-compatible event log with a deterministic chaos simulator.
 #[derive(Parser)]
@@ -147,11 +120,11 @@ enum Command {
     ///
     /// The brokers run in the simulator, on real ports and in real time. Exit codes: 0 passed, 1 findings, 2 inconclusive.
     #[cfg(feature = "simulator")]
-    Chaos(Box<chaos::Args>),
+    Chaos(Box<trialog_chaos_command::Args>),
     /// Run and replay deterministic chaos simulations.
     #[cfg(feature = "simulator")]
     #[command(subcommand)]
-    Sim(sim::Command),
+    Sim(trialog_sim_commands::Command),
     /// Not in this build. `cargo install --locked --path bin` builds the simulator.
     #[cfg(not(feature = "simulator"))]
     #[command(visible_alias = "chaos")]
@@ -181,7 +154,7 @@ fn main() -> ExitCode {
 }
 
 fn prepare_process() -> Result<(), Failure> {
-    // The release script passes this flag only to the last crate, so `net` cannot check it.
+    // The release script passes this flag only to the last crate, so `trialog_platform` cannot check it.
     if cfg!(target_feature = "crt-static") {
         platform::resolver::disable_modules();
     }
@@ -229,11 +202,11 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Perf(args) => perf::run(&args),
         Command::Completions { shell } => print_completions(shell),
         #[cfg(feature = "simulator")]
-        Command::Chaos(args) => chaos::run(&args),
+        Command::Chaos(args) => trialog_chaos_command::run(&args),
         #[cfg(feature = "simulator")]
         Command::Sim(command) => {
-            profile::warn_at_terminal();
-            sim::run(command)
+            trialog_terminal::profile::warn_at_terminal();
+            trialog_sim_commands::run(command)
         }
         #[cfg(not(feature = "simulator"))]
         Command::Sim { .. } => Err(Failure::usage(

@@ -9,14 +9,13 @@ use trialog_base::config::Config;
 use trialog_net::disk::Backend;
 use trialog_net::driver::Threads;
 use trialog_net::machine;
-use trialog_net::objects::Objects;
 use trialog_net::sasl::SaslThreads;
 use trialog_net::spill::Spill;
 use trialog_net::tls::Tls;
 use trialog_net::tuning::Tuning;
 use trialog_net::work::Work;
-
-use crate::exit::Failure;
+use trialog_objects::Objects;
+use trialog_terminal::exit::Failure;
 
 /// The value of `--io`.
 #[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq)]

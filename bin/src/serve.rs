@@ -10,29 +10,32 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 use tokio::sync::{mpsc, oneshot};
-use trialog_base::config::Config;
+use trialog_base::config::{Config, binding};
 use trialog_base::io::{Boot, Halt, JournalDirBoot, ListenerBoot, LogDirBoot};
+use trialog_client::Endpoint;
 use trialog_core::api::connection_quotas::ListenerRole;
 use trialog_core::node::Node;
+use trialog_files::recover::{corrupt_metadata, lost_metadata};
+use trialog_files::{format, meta_properties};
 use trialog_net::admission::ConnectionLimits;
-use trialog_net::allocator::ThreadCache;
 use trialog_net::disk::files::FileDisk;
 use trialog_net::disk::fingerprint;
 use trialog_net::driver::{self, Ended, Hooks, Stop, Witness, World};
 use trialog_net::frame_memory::FrameLimits;
 use trialog_net::listen;
-use trialog_net::objects::Objects;
 use trialog_net::recorder::{LastPage, Origin, Recorder};
 use trialog_net::tls::Tls;
 use trialog_net::{machine, metrics};
+use trialog_objects::Objects;
+use trialog_platform::allocator::ThreadCache;
+use trialog_platform::systemd;
+use trialog_terminal::exit::{self, Failure};
+use trialog_terminal::signals;
 use trialog_wire::ids::DirId;
 
-use crate::endpoint::Endpoint;
-use crate::exit::{self, Failure};
 use crate::logging::LogFormat;
-use crate::recover::{corrupt_metadata, lost_metadata};
 use crate::runtime::{self, IoDriver};
-use crate::{format, listeners, permissions, security, signals, systemd};
+use crate::{listeners, permissions, security};
 
 /// The end of the recording, if there is one.
 static LAST_PAGE: OnceLock<LastPage> = OnceLock::new();
@@ -158,7 +161,7 @@ async fn node(serve: Serve) -> Result<(), Failure> {
     let mut roots = Vec::new();
     for (n, path) in (0..).zip(config.log_dirs()) {
         let root = PathBuf::from(path);
-        let why = match std::fs::metadata(root.join(format::META_PROPERTIES)) {
+        let why = match std::fs::metadata(root.join(meta_properties::META_PROPERTIES)) {
             Err(error) if error.kind() == ErrorKind::NotFound => match root.exists() {
                 true => "is not formatted",
                 false => "does not exist",
@@ -170,7 +173,9 @@ async fn node(serve: Serve) -> Result<(), Failure> {
             let message = format!("the log directory {path} {why}: {}.", serve.unformatted);
             // systemd would restart a new node forever. Any other node may wait for a late mount.
             let mut dirs = config.log_dirs().iter().map(Path::new);
-            if dirs.all(|dir| systemd::is_in_state_directory(dir) && !format::is_formatted(dir)) {
+            if dirs.all(|dir| {
+                systemd::is_in_state_directory(dir) && !meta_properties::is_formatted(dir)
+            }) {
                 return Err(Failure::config(message));
             }
             return Err(Failure::failed(message));
@@ -196,7 +201,7 @@ async fn node(serve: Serve) -> Result<(), Failure> {
     )
     .map_err(Failure::failed)?;
     let log_dirs = prepare_log_dirs(&config, &disk, &roots, journal_root.as_ref());
-    let listens = listeners::to_bind(&config, serve.bind_all);
+    let listens = binding::to_bind(&config, serve.bind_all);
     let (listeners, bound) = listen::bind(&listens).await.map_err(Failure::failed)?;
     listeners::warn_if_unreachable(&config, &bound);
     let published = listeners::published(&config, &bound);

@@ -3,13 +3,16 @@
 use std::io::{self, Write};
 use std::path::PathBuf;
 
+use trialog_base::config::binding;
 use trialog_client::properties::Override;
-use trialog_net::platform;
+use trialog_files::format;
+use trialog_files::properties::Properties;
+use trialog_platform as platform;
+use trialog_terminal::exit::Failure;
+use trialog_terminal::profile;
 
-use crate::exit::Failure;
-use crate::properties::Properties;
+use crate::logging;
 use crate::serve::{self, Serve};
-use crate::{format, listeners, logging, profile};
 
 /// The arguments of `trialog start`.
 #[derive(clap::Args)]
@@ -41,7 +44,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     let mut properties = Properties::gather(file, &args.overrides)?;
     let config = properties.check()?;
     properties.require_log_dir(&config)?;
-    if let Some(why) = listeners::open_controller(&config, args.bind_all) {
+    if let Some(why) = binding::open_controller(&config, args.bind_all) {
         return Err(Failure::config(format_args!("{why}.")));
     }
     format::on_first_start(&config, file.is_some())?;

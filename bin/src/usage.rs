@@ -1,6 +1,9 @@
 //! Parses the command line. It accepts common flags before the command, and adds the right command
 //! to the errors that clap has no advice for.
 
+#[cfg(test)]
+mod tests;
+
 use std::ffi::OsString;
 
 use clap::builder::StyledStr;

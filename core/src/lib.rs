@@ -13,7 +13,6 @@ mod catalog;
 mod clock;
 mod controller_client;
 mod coordinators;
-pub mod format;
 mod instrumentation;
 mod leader_offsets;
 pub mod node;

@@ -5,7 +5,6 @@
 //! contract that it keeps is [`trialog_base::io`].
 
 pub mod admission;
-pub mod allocator;
 pub mod background_writer;
 pub mod clock;
 pub mod conn;
@@ -16,17 +15,14 @@ pub mod disk_usage;
 pub mod driver;
 pub mod events;
 pub mod frame_memory;
-#[cfg(not(madsim))]
-pub mod http;
 mod id_map;
 pub mod listen;
 pub mod machine;
 #[cfg(not(madsim))]
 pub mod metrics;
-#[cfg_attr(madsim, path = "objects/absent.rs")]
-pub mod objects;
+#[cfg(madsim)]
+mod objects;
 mod peer_hosts;
-pub mod platform;
 mod pool;
 pub mod recorder;
 pub mod sasl;
@@ -36,3 +32,6 @@ pub mod spill;
 pub mod tls;
 pub mod tuning;
 pub mod work;
+
+#[cfg(not(madsim))]
+use trialog_objects as objects;

@@ -1,29 +1,13 @@
 //! Opens the listeners of a node.
 
-#[cfg(not(madsim))]
-mod wildcard;
-
 use std::fmt;
 use std::io;
 
 use tokio::net::TcpListener;
+use trialog_base::config::binding::Listen;
 use trialog_base::io::ListenerBoot;
-
 #[cfg(not(madsim))]
-pub use self::wildcard::{Families, bind_address};
-
-/// A listener as configured.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listen {
-    /// `PLAINTEXT`, `CONTROLLER`, …
-    pub name: String,
-    /// The name or address to bind. If it is empty, loopback is bound.
-    pub host: String,
-    /// Port; 0 takes a free one.
-    pub port: u16,
-    /// Clients need no credential, and no authorizer limits them.
-    pub is_unprotected: bool,
-}
+use trialog_platform::wildcard::{Families, bind_address};
 
 /// The address of a plaintext listener without a host.
 const LOOPBACK: &str = "127.0.0.1";

@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use trialog_platform as platform;
+
 use crate::admission::{ACCEPTED_MAX, RESERVES};
-use crate::platform;
 
 /// The cores that the process may use, given its affinity and its cgroup's CPU quota.
 #[must_use]
@@ -20,6 +21,17 @@ pub fn memory_bytes() -> Option<u64> {
         .into_iter()
         .chain(meminfo_kib("MemTotal").map(|kib| kib << 10))
         .min()
+}
+
+/// The peak resident memory of this process in MiB, if the system reports it.
+#[must_use]
+pub fn peak_memory() -> Option<u64> {
+    let status = platform::read_proc("self/status")?;
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmHWM:"))?;
+    let kib: u64 = line.split_whitespace().next()?.parse().ok()?;
+    Some(kib / 1024)
 }
 
 /// The lowest limit of the process's cgroup and its ancestors, in version 1 or 2.

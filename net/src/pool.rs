@@ -6,7 +6,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
-use crate::allocator::{TRIM_INTERVAL, trim_thread};
+use trialog_platform::allocator::{TRIM_INTERVAL, trim_thread};
 
 /// The state of one thread of a [`Pool`]. It is created on that thread.
 pub(crate) trait Worker<T> {

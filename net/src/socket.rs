@@ -34,7 +34,7 @@ impl SocketOptions {
             tracing::warn!("Cannot set the buffer sizes and backlog of a listener: {error}.");
         }
         let socket = std::os::fd::AsFd::as_fd(socket);
-        if let Err(error) = crate::platform::current().limit_unsent_bytes(socket, UNSENT_BYTES_MAX)
+        if let Err(error) = trialog_platform::current().limit_unsent_bytes(socket, UNSENT_BYTES_MAX)
         {
             tracing::warn!(
                 "Cannot set TCP_NOTSENT_LOWAT, so slow consumers take more kernel memory: {error}."

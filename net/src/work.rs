@@ -16,9 +16,9 @@ use std::task::{Context, Poll};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use trialog_base::io::Token;
 use trialog_base::work::{self, Job, JobResult};
+use trialog_platform::Priority;
 use trialog_wire::wire::batch::{BatchHeader, Compression};
 
-use crate::platform::Priority;
 use crate::pool::{Pool, Queue, Worker};
 
 /// The [`cost`] that is worth a hand-off.

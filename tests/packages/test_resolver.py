@@ -31,7 +31,7 @@ def status(engine, tmp_path):
 
 
 def test_a_static_program_needs_the_call(status, tmp_path):
-    source = (REPOSITORY / "net/src/platform/resolver.rs").read_text() + PROGRAM
+    source = (REPOSITORY / "net/platform/src/resolver.rs").read_text() + PROGRAM
     rustc = ["rustc", "--edition=2024", "-Ctarget-feature=+crt-static", "-o", "program", "-"]
     subprocess.run(rustc, input=source, text=True, cwd=tmp_path, check=True)
     assert status("./program") == CRASHED

@@ -21,7 +21,7 @@ pub use finished::{finished, used};
 pub use imports::import_direction;
 pub use log_layers::log_layers;
 pub use mutants::mutants_apart;
-pub use packages::{TOP_LEVEL, layout, package_direction};
+pub use packages::{TOP_LEVEL, layout, node_independence, package_direction};
 pub use portable::portable;
 pub use restrictions::{deterministic_crate, restricted_words};
 pub use violations::violations_in_words;
@@ -57,11 +57,8 @@ fn is_deterministic(path: &str) -> bool {
 }
 
 fn is_product_source(path: &str) -> bool {
-    is_deterministic(path)
-        || path.starts_with("net/src/")
-        || path.starts_with("bin/src/")
-        || path.starts_with("bin/client/src/")
-        || (path.starts_with("bin/transfer/") && path.contains("/src/"))
+    let is_driver_or_command = path.starts_with("net/") || path.starts_with("bin/");
+    is_deterministic(path) || (is_driver_or_command && path.contains("/src/"))
 }
 
 #[cfg(test)]

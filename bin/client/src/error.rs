@@ -3,6 +3,8 @@
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
+use trialog_terminal::exit::Failure;
+use trialog_terminal::output::plain;
 use trialog_wire::wire::{ApiKey, ErrorCode, Str};
 
 use super::denial;
@@ -164,5 +166,11 @@ impl Backoff {
         std::thread::sleep(self.delay);
         self.delay = BACKOFF_MAX.min(self.delay * 2);
         Ok(())
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Failure {
+        Failure::failed(format_args!("{}.", plain(&error.message)))
     }
 }

@@ -17,6 +17,10 @@ use super::cluster::Client;
 use super::connection::address;
 use super::error::{Error, Result};
 
+/// A node that has not fetched metadata for this long is lagging; a controller-only node counts as down. Nodes fetch
+/// twice a second.
+pub const SILENT_MS: i64 = 3_000;
+
 const ENDPOINT_TYPE_CONTROLLER: i8 = 2;
 
 /// The metadata quorum, according to its leader.

@@ -8,14 +8,14 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::{io, thread};
 
 use rustix::process::Signal;
+use trialog_cluster::dev_control::{self, Order, Outcome, Responder};
+use trialog_terminal::exit::{self, Failure};
+use trialog_terminal::output::quoted;
+use trialog_terminal::signals;
 
 use super::Args;
-use super::control::{self, Order, Outcome, Responder};
 use super::node::Node;
 use super::plan::{NODES_MAX, Plan};
-use crate::exit::{self, Failure};
-use crate::output::quoted;
-use crate::signals;
 
 enum Event {
     /// A process has exited.
@@ -51,7 +51,7 @@ struct Cluster<'a> {
 pub fn run(args: &Args, count: u16) -> Result<(), Failure> {
     let (events, inbox) = mpsc::channel();
     let request_sender = events.clone();
-    control::listen(move |order, responder| {
+    dev_control::listen(move |order, responder| {
         drop(request_sender.send(Event::Request(order, responder)))
     })?;
     let stops = events.clone();

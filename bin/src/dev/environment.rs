@@ -3,8 +3,9 @@
 //! For example, `--port` says where clients connect. If `advertised.listeners` from a container's environment still applied, clients would be
 //! sent elsewhere.
 
+use trialog_files::properties;
+
 use super::Args;
-use crate::properties;
 
 /// Names for the listeners, which `--host`, `--port` and `-n` choose by themselves.
 const OF_LISTENERS: &[&str] = &[

@@ -1,7 +1,6 @@
 //! `trialog dev`: a node to develop against, or a cluster of them, without a configuration.
 
 mod cluster;
-mod control;
 mod environment;
 mod node;
 mod plan;
@@ -12,14 +11,14 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use control::Order;
-
 use trialog_client::properties::Override;
+use trialog_cluster::dev_control::{self, Order};
+use trialog_files::format;
+use trialog_files::properties::{self, Properties};
+use trialog_terminal::exit::{self, Failure};
 
-use crate::exit::{self, Failure};
-use crate::properties::{self, Properties};
+use crate::logging;
 use crate::serve::{self, Serve};
-use crate::{format, logging};
 
 /// The default address for clients.
 const HOST: &str = "127.0.0.1";
@@ -78,14 +77,8 @@ pub fn run(args: Args) -> Result<(), Failure> {
     }
 }
 
-/// Where clients reach the cluster that `trialog dev` runs in this directory, if it does.
-pub fn addresses() -> Option<Vec<String>> {
-    let list = control::order(Order::Addresses)?.ok()?.ok()?;
-    Some(list.split(',').map(str::to_owned).collect())
-}
-
 fn send_order(order: Order) -> Result<(), Failure> {
-    match control::order(order) {
+    match dev_control::order(order) {
         Some(Ok(Ok(done))) => exit::print(done),
         Some(Ok(Err(why))) => Err(Failure::failed(why)),
         Some(Err(_)) => Err(Failure::failed("the cluster was stopped meanwhile.")),

@@ -11,11 +11,12 @@ use std::{io, thread};
 
 use rustix::process::{Pid, Signal, kill_process};
 use trialog_base::config::{Config, SecurityProtocol};
+use trialog_cluster::dev_control::Responder;
+use trialog_files::format;
+use trialog_terminal::exit::Failure;
 
-use super::control::Responder;
 use super::readiness::Probe;
-use crate::exit::Failure;
-use crate::{format, logging};
+use crate::logging;
 
 /// A node, whether it runs or not.
 pub struct Node {

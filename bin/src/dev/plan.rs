@@ -6,13 +6,13 @@ use std::net::{TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
+use trialog_client::Endpoint;
+use trialog_files::properties::{self, Properties};
+use trialog_files::{format, meta_properties};
+use trialog_terminal::exit::Failure;
 
 use super::node::Node;
 use super::{Args, HOST, PORT};
-use crate::endpoint::Endpoint;
-use crate::exit::Failure;
-use crate::format;
-use crate::properties::{self, Properties};
 
 /// Properties that `-n` does not accept from the command line: it sets them for each node, so that the nodes find each other.
 const PER_NODE: &[&str] = &[
@@ -225,7 +225,7 @@ pub fn nodes_in(base: &Path) -> Option<u16> {
 /// The id of the cluster whose data is there, or a new one.
 fn cluster_id(base: &Path, count: u16) -> Result<String, Failure> {
     let held = match nodes_in(base) {
-        _ if format::is_formatted(base) => Some("one node: leave out -n".to_owned()),
+        _ if meta_properties::is_formatted(base) => Some("one node: leave out -n".to_owned()),
         Some(held) if held != count => Some(format!("{held} nodes: start it with -n {held}")),
         _ => None,
     };
@@ -237,7 +237,7 @@ fn cluster_id(base: &Path, count: u16) -> Result<String, Failure> {
     }
     let mut dirs = (1..=count).map(|id| base.join(format!("node{id}")));
     Ok(dirs
-        .find_map(|dir| format::cluster_of(&dir))
+        .find_map(|dir| meta_properties::cluster_of(&dir))
         .unwrap_or_else(format::random_id))
 }
 

@@ -3,15 +3,14 @@
 use std::sync::mpsc::Sender;
 
 use rustix::process::{Signal, getpid, kill_process};
-use trialog_net::platform;
-
-use super::control::{self, Order, Peer, Responder};
-use crate::exit::{self, Failure};
-use crate::output::joined;
+use trialog_cluster::dev_control::{self, Order, Peer, Responder};
+use trialog_platform as platform;
+use trialog_terminal::exit::{self, Failure};
+use trialog_terminal::output::joined;
 
 /// Stops the node or cluster of this directory. If there are several, `all` must be set.
 pub fn run(all: bool) -> Result<(), Failure> {
-    let peers = control::connect_all();
+    let peers = dev_control::connect_all();
     if peers.is_empty() {
         return Err(Failure::failed(format_args!(
             "no `trialog dev` is running in {}. Change to the directory where yours was started.",
@@ -48,7 +47,7 @@ pub fn run(all: bool) -> Result<(), Failure> {
 /// Lets `trialog dev stop` stop this process, which runs a single node. The requests go to `requests`, for [`respond`].
 pub fn listen(requests: Sender<Responder>) {
     let signal = std::sync::Once::new();
-    let listening = control::listen_as_single_node(move |order, responder| {
+    let listening = dev_control::listen_as_single_node(move |order, responder| {
         if matches!(order, Order::Stop { node: None, .. }) && requests.send(responder).is_ok() {
             // A second signal would interrupt the shutdown. A process may always signal itself.
             signal.call_once(|| {
@@ -77,7 +76,7 @@ pub fn respond(
         .for_each(|responder| responder.respond(&outcome));
 }
 
-fn stop(mut peer: Peer) -> control::Outcome {
+fn stop(mut peer: Peer) -> dev_control::Outcome {
     let wait_for_exit = platform::current().watch_exit(peer.pid);
     let outcome = peer.request(Order::Stop { node: None, all: false }).map_err(|_| {
         format!(

@@ -4,7 +4,8 @@ use std::num::NonZeroU64;
 
 use trialog_base::config::Config;
 use trialog_base::config::memory::Budget;
-use trialog_net::{allocator, machine};
+use trialog_net::machine;
+use trialog_platform::allocator;
 
 /// Gives the node an equal share of the memory among `nodes`, unless `trialog.memory.bytes` is set.
 pub fn plan(mut config: Config, nodes: NonZeroU64) -> Config {

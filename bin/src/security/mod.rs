@@ -14,11 +14,11 @@ use trialog_client::security::{Tokens, jaas_file, now_ms};
 use trialog_net::sasl::SaslThreads;
 use trialog_sasl::jwt::KeySet;
 use trialog_sasl::{Mechanism, Step, TokenSource};
+use trialog_terminal::exit::Failure;
 use trialog_wire::ids::ListenerId;
 
 use self::oauth::Keys;
 use self::password_file::PasswordFiles;
-use crate::exit::Failure;
 
 /// Reads the node's SASL settings, loads the keys of token issuers, and starts the threads if a listener or a channel has SASL.
 pub fn start(config: &Config) -> Result<SaslThreads, Failure> {

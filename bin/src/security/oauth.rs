@@ -9,9 +9,9 @@ use trialog_client::security::lock;
 use trialog_sasl::KeySource;
 use trialog_sasl::jwt::KeySet;
 use trialog_sasl::url::shown;
+use trialog_terminal::exit::Failure;
 
 use super::invalid;
-use crate::exit::Failure;
 
 /// How long a starting node tries to fetch a key set.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);

@@ -27,10 +27,9 @@ mod wide_produce;
 mod world;
 
 use trialog_base::config::Config;
+use trialog_format::Format;
 use trialog_test_disk::Disk;
 use trialog_wire::ids::Uuid;
-
-use crate::format::Format;
 
 /// Formats the log directory as `trialog format` does.
 fn format(disk: &mut Disk, config: &Config) {

@@ -20,9 +20,10 @@ use std::time::Duration;
 
 use rustix::net::sockopt::{set_socket_recv_buffer_size, socket_recv_buffer_size};
 use tokio::time::Instant;
+use trialog_platform as platform;
+use trialog_platform::BufferTuning;
 
 use crate::frame_memory::{FREE, FrameMemory};
-use crate::platform::{self, BufferTuning};
 use crate::pool::lock;
 
 /// Kafka's default of 100 KiB, which Linux doubles.

@@ -13,13 +13,13 @@ use std::task::{Context, Poll};
 
 use rustix::io::Errno;
 use trialog_base::io::DiskDone;
+use trialog_platform::write_ring::{AlignedBuffer, RingWrite, WRITES_MAX, WriteRing};
 
 use super::Completion;
 use super::file_system::FileSystem;
 use super::outcome::Outcome;
 use super::synced_writes::{SyncedTask, SyncedWrite, is_aligned, record_direct_write};
 use crate::id_map::IdMap;
-use crate::platform::write_ring::{AlignedBuffer, RingWrite, WRITES_MAX, WriteRing};
 
 /// The copy of a larger write costs the stepping thread more than a hand-off.
 const WRITE_BYTES_MAX: usize = 128 << 10;

@@ -20,9 +20,9 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock, Weak};
 use rustix::fs::{AtFlags, Dev, Mode, OFlags};
 use rustix::io::{Errno, retry_on_intr};
 use trialog_base::io::Name;
+use trialog_platform as platform;
 
 use crate::id_map::IdMap;
-use crate::platform;
 use crate::pool::lock;
 
 pub(super) const FILE_MODE: Mode = Mode::from_raw_mode(0o644);

@@ -4,10 +4,10 @@ use std::io;
 
 use rustix::buffer::spare_capacity;
 use rustix::io::{Errno, retry_on_intr};
+use trialog_platform as platform;
+use trialog_platform::ring::{self, Operation, Ring};
 
 use super::file_system::FileSystem;
-use crate::platform;
-use crate::platform::ring::{self, Operation, Ring};
 
 /// The kernel interface for file I/O.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

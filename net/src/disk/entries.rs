@@ -9,6 +9,7 @@ use rustix::fs::{AtFlags, Mode, Timespec, Timestamps};
 use rustix::io::{Errno, retry_on_intr};
 use trialog_base::io::{DiskDone, Entry, Name, Token};
 use trialog_base::time::WallMs;
+use trialog_platform as platform;
 use trialog_wire::ids::{DirId, FileId};
 
 use super::descriptors::{DIRECTORY, FILE, Handle, NEW};
@@ -17,7 +18,6 @@ use super::file_system::FileSystem;
 use super::outcome::{Opened, Outcome, Outcomes};
 use super::syncs::SyncTask;
 use super::{reclaim, symlinks};
-use crate::platform;
 use crate::pool::{Queue, Worker};
 
 const DIR_MODE: Mode = Mode::from_raw_mode(0o755);

@@ -11,10 +11,11 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::{Dev, FlockOperation, flock};
 use rustix::io::{Errno, retry_on_intr};
+use trialog_platform as platform;
+use trialog_platform::FileSystemKind;
+use trialog_platform::write_ring::WriteRing;
 
 use super::descriptors::Handle;
-use crate::platform::write_ring::WriteRing;
-use crate::platform::{self, FileSystemKind};
 use crate::pool::lock;
 
 const KERNEL_MIN: (u32, u32) = (5, 17);

@@ -12,6 +12,7 @@ use std::task::{Context, Poll};
 use rustix::fs::Dev;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use trialog_base::io::{DiskDone, DiskError, DiskOp};
+use trialog_platform::earlier_writes::Stalled;
 use trialog_wire::ids::{DirId, FileId};
 
 use super::descriptors::Handle;
@@ -37,7 +38,7 @@ pub enum OpenError {
     /// Another process uses it.
     Locked(PathBuf),
     /// A write of the previous process is still in flight.
-    Stalled(PathBuf),
+    Stalled(Stalled),
     /// The threads did not start.
     Threads(io::Error),
 }
@@ -55,11 +56,7 @@ impl fmt::Display for OpenError {
                 "the log directory {} is in use by another broker (it holds the lock on {0}/.lock). Stop that broker, or change `log.dirs` or `trialog.journal.dir`",
                 path.display()
             ),
-            OpenError::Stalled(path) => write!(
-                f,
-                "the disk of {} has not completed a write of the previous process for a minute, or another program has a `flock` on {0}/.lock. Check the kernel log for disk errors, and `lslocks`",
-                path.display()
-            ),
+            OpenError::Stalled(stalled) => stalled.fmt(f),
             OpenError::Threads(cause) => write!(
                 f,
                 "cannot start the disk I/O threads: {cause}. Raise the thread limit (`ulimit -u`)"

@@ -13,10 +13,10 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use trialog_base::io::DiskPriority;
+use trialog_platform as platform;
 
 use super::dirty_pages::Extent;
 use super::scheduler::{Direction, OPERATION_BYTES, Scheduler};
-use crate::platform;
 use crate::pool::{Pool, Queue, Worker, count_within, lock};
 
 /// Each has a part of the window in flight, so the device has work while one of them submits.

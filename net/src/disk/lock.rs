@@ -7,20 +7,15 @@
 
 use std::os::fd::OwnedFd;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use rustix::fs::{Dev, FlockOperation, Mode, OFlags, fcntl_lock, flock};
+use rustix::fs::{Dev, FlockOperation, Mode, OFlags, fcntl_lock};
 use rustix::io::Errno;
+use trialog_platform::earlier_writes::await_earlier_writes;
 
 use super::descriptors::{DIRECTORY, FILE_MODE};
 use super::file_system::FileSystem;
 use super::files::OpenError;
-use crate::platform;
-
-/// The kernel needs some milliseconds to free the ring of a killed process. A longer wait is logged.
-const QUIET_WAIT: Duration = Duration::from_secs(1);
-const TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Opens and locks a log directory, as a part of a start at `since`. Also returns its device number.
 pub(super) fn open_and_lock(
@@ -33,44 +28,10 @@ pub(super) fn open_and_lock(
     let flags = OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC;
     let file = rustix::fs::openat(&dir, ".lock", flags, FILE_MODE).map_err(failed)?;
     match fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => await_earlier_writes(path, &file, since, |line| tracing::warn!("{line}"))?,
+        Ok(()) => await_earlier_writes(path, &file, since, |line| tracing::warn!("{line}"))
+            .map_err(OpenError::Stalled)?,
         Err(Errno::AGAIN | Errno::ACCESS) => return Err(OpenError::Locked(path.into())),
         Err(errno) => return Err(failed(errno)),
     }
     Ok((dir, device, FileSystem::new(file).map_err(failed)?))
-}
-
-/// Waits until no write of a killed process can land in `dir` any more. The caller holds the POSIX
-/// lock on `lock_file`, and gets a line to `report` if that takes long.
-///
-/// # Errors
-/// If the disk does not complete that write within a minute after `since`.
-pub fn await_earlier_writes(
-    dir: &Path,
-    lock_file: &OwnedFd,
-    since: Instant,
-    report: impl FnOnce(String),
-) -> Result<(), OpenError> {
-    // Other file systems have no ring, and NFS would turn a `flock` into a POSIX lock.
-    if platform::current().file_system_kind(lock_file).is_none() {
-        return Ok(());
-    }
-    let is_free_by = |deadline| loop {
-        if flock(lock_file, FlockOperation::NonBlockingLockExclusive) != Err(Errno::AGAIN) {
-            let _ = flock(lock_file, FlockOperation::Unlock);
-            break true;
-        }
-        if Instant::now() > deadline {
-            break false;
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    };
-    if is_free_by(Instant::now() + QUIET_WAIT) {
-        return Ok(());
-    }
-    report(format!(
-        "Waiting for the disk of {} to complete a write of the previous process.",
-        dir.display()
-    ));
-    (is_free_by(since + TIMEOUT).then_some(())).ok_or_else(|| OpenError::Stalled(dir.into()))
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::Context;
 
 use trialog_base::io::DiskPriority::{self, Background, Bulk, Bypass, Commit, Metadata, Writeback};
+use trialog_platform::Priority;
 
 use super::Completion;
 use super::commit_ring::CommitRing;
@@ -23,7 +24,6 @@ use super::scheduler::Scheduler;
 use super::synced_writes::{SyncedTask, SyncedWrite, SyncedWriter};
 use super::syncs::{SyncTask, Syncer};
 use super::writes::{Write, Writer};
-use crate::platform::Priority;
 use crate::pool::{Pool, Queue, Worker};
 
 /// A thread with a ring runs many operations at once. The further ones only let a new batch overtake a slow one.

@@ -8,7 +8,6 @@ use std::task::{Context, Poll};
 use trialog_base::io::{DiskDone, DiskError, DiskOp, DiskPriority, Token};
 
 pub use engine::Backend;
-pub use lock::await_earlier_writes;
 pub use log_dir::DiskOptions;
 
 mod commit_ring;

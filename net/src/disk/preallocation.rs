@@ -6,7 +6,7 @@
 use std::ops::Range;
 use std::os::fd::OwnedFd;
 
-use crate::platform;
+use trialog_platform as platform;
 
 /// The allocation extends at most 1/`PARTS` of the file's size beyond its end.
 const PARTS: u64 = 32;

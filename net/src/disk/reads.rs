@@ -7,13 +7,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rustix::io::Errno;
 use trialog_base::io::{DiskDone, DiskPriority, Token};
+use trialog_platform::ring::Operation;
 
 use super::descriptors::Handle;
 use super::direct_reads::read_direct;
 use super::engine::{Engine, system_call};
 use super::outcome::{Outcome, Outcomes};
 use super::scheduler::{Direction, Scheduler};
-use crate::platform::ring::Operation;
 use crate::pool::{Queue, Worker, count_within};
 
 /// Reads that complete together: each waits for the slowest.

@@ -11,10 +11,10 @@ use rustix::fs::{AtFlags, FileType};
 use rustix::io::{Errno, retry_on_intr};
 use trialog_base::io::{DiskPriority, Name};
 use trialog_log::format::names::RESERVE;
+use trialog_platform as platform;
 
 use super::descriptors::{FILE, Handle};
 use super::scheduler::{Direction, Scheduler};
-use crate::platform;
 use crate::pool::{Queue, Worker};
 
 const STEP_BYTES: u64 = 1 << 20;

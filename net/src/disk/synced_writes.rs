@@ -8,14 +8,14 @@ use std::sync::Arc;
 
 use rustix::io::{Errno, retry_on_intr};
 use trialog_base::io::{DIRECT_ALIGNMENT, DiskDone};
+use trialog_platform as platform;
+use trialog_platform::write_ring::AlignedBuffer;
 
 use super::descriptors::Handle;
 use super::file_system::FileSystem;
 use super::outcome::{Outcome, Outcomes};
 use super::scheduler::{Scheduler, UrgentSync};
 use super::writes::Write;
-use crate::platform;
-use crate::platform::write_ring::AlignedBuffer;
 use crate::pool::{Queue, Worker};
 
 /// A larger buffer is freed after its write.

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use rustix::io::Errno;
 use trialog_base::io::{DiskDone, DiskPriority, Token};
+use trialog_platform::ring::Operation;
 
 use super::descriptors::Handle;
 use super::dirty_pages::DirtyPages;
@@ -16,7 +17,6 @@ use super::file_system::FileSystem;
 use super::flusher::write_out;
 use super::outcome::{Outcome, Outcomes};
 use super::scheduler::{Direction, OPERATION_BYTES, Scheduler, UrgentSync};
-use crate::platform::ring::Operation;
 use crate::pool::{Queue, Worker};
 
 /// From this many files on, syncing the entire file system is cheaper.

@@ -475,7 +475,7 @@ async fn a_direct_read_fails_if_another_process_has_removed_the_file(backend: Ba
     assert_eq!(bench.one(direct()).await, bytes(b"bc"));
     std::fs::remove_file(home.path().join("segment")).unwrap();
     assert_eq!(bench.one(read(file, 1, 2)).await, bytes(b"bc"));
-    if crate::platform::current().direct_flag().is_some() {
+    if trialog_platform::current().direct_flag().is_some() {
         assert_eq!(bench.one(direct()).await, Err(DiskError::Failed));
     }
 }

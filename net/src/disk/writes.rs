@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use rustix::io::Errno;
 use trialog_base::io::{DiskDone, Parts, Token};
+use trialog_platform::ring::Operation;
 
 use super::descriptors::Handle;
 use super::dirty_pages::DirtyPages;
@@ -15,7 +16,6 @@ use super::engine::{Engine, system_call};
 use super::flusher::Flusher;
 use super::outcome::{Outcome, Outcomes};
 use super::preallocation::allocate_ahead;
-use crate::platform::ring::Operation;
 use crate::pool::{Queue, Worker, count_within};
 
 /// `IOV_MAX`.

@@ -13,13 +13,13 @@ use trialog_base::config::Config;
 use trialog_base::io::{Input, OffsetQuery};
 use trialog_core::node::Node;
 use trialog_core::node::gauges::{Gauges, Scan, StuckGroups};
+use trialog_platform as platform;
 use trialog_wire::wire::Str;
 
 use super::catalog::Snapshot;
 use super::counters::SharedCounters;
 use super::system::{self, LoadMeter};
 use crate::driver::Inspection;
-use crate::platform;
 
 /// An event loop that runs no inspection for this long counts as hung.
 const INSPECTION_TIMEOUT: Duration = Duration::from_secs(10);

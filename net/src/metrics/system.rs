@@ -4,8 +4,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use rustix::process::Pid;
-
-use crate::platform;
+use trialog_platform as platform;
 
 /// `USER_HZ`, the unit of CPU times in `/proc`.
 const TICKS_PER_SECOND: f64 = 100.0;

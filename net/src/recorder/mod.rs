@@ -32,7 +32,6 @@ use fragments::Fragments;
 use outline::Outline;
 use redact::Redactor;
 pub(crate) use redact::has_secret;
-pub use redact::is_secret;
 use steps::Moment;
 
 /// The first bytes of a recording, with the version of its format.

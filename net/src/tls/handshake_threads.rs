@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
+use trialog_platform::Priority;
 use trialog_tls::Failure;
 
 use super::stream::Established;
-use crate::platform::Priority;
 use crate::pool::{Pool, Queue, Worker, lock};
 
 /// A message waits this long for the idle threads.

@@ -18,9 +18,9 @@ use trialog_base::io::{Boot, DiskError, Effect, Effects, Input, ListenerBoot, Lo
 use trialog_base::keyring::Keyring;
 use trialog_base::time::{ExpiryTime, Instant, Now};
 use trialog_coordinator::Trace;
-use trialog_core::format::{Format, InitialController, InitialVoters};
 use trialog_core::mutant::{Mutant, Mutants};
 use trialog_core::node::Node;
+use trialog_format::{Format, InitialController, InitialVoters};
 use trialog_group::Groups;
 use trialog_log::Sizes;
 use trialog_wire::ids::{NodeId, Uuid};

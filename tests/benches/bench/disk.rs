@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use trialog_base::config::Config;
 use trialog_base::io::{Boot, DiskDone, DiskError, DiskOp, ListenerBoot, LogDirBoot};
-use trialog_core::format::Format;
+use trialog_format::Format;
 use trialog_wire::ids::{DirId, FileId, Uuid};
 
 /// The log directories: how the node knows them, what it calls them, where they are here.

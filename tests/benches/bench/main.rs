@@ -27,7 +27,7 @@ mod transactions;
 mod transfer;
 mod wire;
 
-use trialog_net::allocator::{self, Allocator};
+use trialog_platform::allocator::{self, Allocator};
 
 /// The allocator of the binary, whose steps are measured here.
 #[global_allocator]

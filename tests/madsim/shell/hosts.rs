@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use madsim::runtime::{NodeHandle, Runtime};
 use tokio::sync::mpsc;
+use trialog_base::config::binding::Listen;
 use trialog_base::io::Halt;
 use trialog_net::admission::ConnectionLimits;
 use trialog_net::driver::{self, Ended, Stop, World};
 use trialog_net::frame_memory;
-use trialog_net::listen::{self, Listen};
+use trialog_net::listen;
 use trialog_tests::memory_disk::{MemoryDisk, Volume};
 
 use crate::ledger::{Shared, lock};

@@ -10,8 +10,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
+use trialog_base::config::binding::Listen;
 use trialog_base::config::Config;
-use trialog_core::format::Format;
+use trialog_format::Format;
 use trialog_wire::ids::{DirId, Uuid};
 use trialog_base::io::{Boot, LogDirBoot};
 use trialog_core::node::Node;
@@ -26,7 +27,7 @@ use trialog_wire::wire::{
 use trialog_net::admission::ConnectionLimits;
 use trialog_net::driver::{self, World};
 use trialog_net::frame_memory::FrameLimits;
-use trialog_net::listen::{self, Listen};
+use trialog_net::listen;
 use trialog_tests::memory_disk::{MemoryDisk, Volume};
 
 const SERVER: &str = "10.0.0.1";

@@ -12,8 +12,8 @@ use trialog_base::io::{
 use trialog_base::object::{ObjectDone, ObjectError, ObjectOp, ObjectResult};
 use trialog_base::time::{Instant, Now, WallMs};
 use trialog_base::work::{self, Received};
-use trialog_core::format::Format;
 use trialog_core::node::Node;
+use trialog_format::Format;
 use trialog_log::Sizes;
 use trialog_test_disk::Disk;
 use trialog_wire::ids::{ConnId, DirId, ListenerId, Uuid};

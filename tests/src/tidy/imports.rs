@@ -18,7 +18,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
                 "coordinators",
                 "leader_offsets",
             ],
-            &["format", "instrumentation"],
+            &["instrumentation"],
         ],
     ),
     (
@@ -87,6 +87,32 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     (
         "sim/src/world/",
         &[&["tests"], &["scenario"], &["actors"], &["host"]],
+    ),
+    (
+        "bin/cluster/src/",
+        &[
+            &["cluster", "health", "perf", "top"],
+            &["status", "tools"],
+            &["transfer"],
+            &[
+                "acl_table",
+                "imports",
+                "lag",
+                "state_topics",
+                "stopped_brokers",
+            ],
+            &["options"],
+            &["dev_control"],
+        ],
+    ),
+    (
+        "bin/files/src/",
+        &[
+            &["recover"],
+            &["dump", "format"],
+            &["metadata_log", "properties"],
+            &["meta_properties"],
+        ],
     ),
     (
         "bin/transfer/src/",
@@ -206,9 +232,12 @@ mod tests {
     fn imports_go_down() {
         let count = |path: &str, source: &str| import_direction(path, source).len();
         let path = "core/src/broker/stall.rs";
-        assert_eq!(count(path, "use crate::{broker::x, format::{a, b}};"), 0);
+        assert_eq!(
+            count(path, "use crate::{broker::x, instrumentation::{a, b}};"),
+            0
+        );
         assert_eq!(count(path, "use super::x;\nuse trialog_log::node;"), 0);
-        assert_eq!(count(path, "use crate::{format, api::{a, b}};"), 1);
+        assert_eq!(count(path, "use crate::{instrumentation, api::{a, b}};"), 1);
         assert_eq!(count(path, "use super::super::node::x;"), 1);
         assert_eq!(
             count(path, "#[cfg(test)]\nmod tests { use crate::node::x; }"),

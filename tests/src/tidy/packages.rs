@@ -1,6 +1,6 @@
 //! The dependencies between packages, and the entries of the repository's root.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::restrictions::BANS;
 use super::{Complaint, complaint};
@@ -27,36 +27,48 @@ const HOSTING: &[&str] = &[
     "trialog-sim-hosted",
 ];
 
+/// The packages that do I/O. No package of `core` or `sim` uses them, except the testkit.
+const DO_IO: &[&str] = &[
+    "trialog-client",
+    "trialog-cluster",
+    "trialog-files",
+    "trialog-http",
+    "trialog-net",
+    "trialog-objects",
+    "trialog-platform",
+    "trialog-runs",
+    "trialog-seeds",
+    "trialog-terminal",
+    "trialog-tests",
+    "trialog-transfer",
+    "tokio",
+    "madsim",
+    "rustix",
+    "libc",
+    "tempfile",
+];
+
+/// The folders of `bin` that use the simulator.
+const SIMULATING: &[&str] = &["bin", "bin/chaos", "bin/runs", "bin/seeds", "bin/sim"];
+
+/// The packages that an edit of the node does not rebuild.
+const WITHOUT_NODE: &[&str] = &[
+    "trialog-client",
+    "trialog-cluster",
+    "trialog-files",
+    "trialog-seeds",
+    "trialog-transfer",
+];
+
 /// A package has only the dependencies that its layer allows, and its manifest does not disable the clippy bans.
 pub fn package_direction(path: &str, manifest: &str) -> Vec<Complaint> {
-    let forbidden: &[&str] = match path {
-        _ if path.starts_with("core/") => &[
-            "trialog-client",
-            "trialog-transfer",
-            "trialog-sim",
-            "trialog-net",
-            "trialog-tests",
-            "tokio",
-            "madsim",
-            "rustix",
-            "libc",
-            "rand",
-            "tempfile",
-        ],
-        _ if path.starts_with("sim/") && !path.starts_with("sim/testkit/") => &[
-            "trialog-client",
-            "trialog-transfer",
-            "trialog-net",
-            "trialog-tests",
-            "tokio",
-            "madsim",
-            "rustix",
-            "libc",
-            "tempfile",
-        ],
-        "net/Cargo.toml" | "bin/transfer/Cargo.toml" => &["trialog-sim", "trialog-tests"],
-        "bin/Cargo.toml" | "bin/client/Cargo.toml" => &["trialog-tests"],
-        _ => &[],
+    let folder = path.trim_end_matches("/Cargo.toml");
+    let forbidden = match folder.split('/').next() {
+        Some("core") => [DO_IO, &["trialog-sim", "rand"]].concat(),
+        Some("sim") if !folder.starts_with("sim/testkit") => DO_IO.to_vec(),
+        Some("bin") if SIMULATING.contains(&folder) => vec!["trialog-tests"],
+        Some("bin" | "net") => vec!["trialog-sim", "trialog-tests"],
+        _ => Vec::new(),
     };
     // These compile in parallel with the log.
     let is_beside_log = ["group", "controller", "machine", "metadata", "quota"]
@@ -98,6 +110,41 @@ pub fn package_direction(path: &str, manifest: &str) -> Vec<Complaint> {
         }
     }
     complaints
+}
+
+/// No package of [`WITHOUT_NODE`] depends on the node, directly or through other packages.
+pub fn node_independence(manifests: &[String]) -> Vec<Complaint> {
+    let packages = BTreeMap::from_iter(manifests.iter().filter_map(|manifest| {
+        let (_, after) = manifest.split_once("\nname = \"")?;
+        Some((after.split('"').next()?, manifest.as_str()))
+    }));
+    let complaints = WITHOUT_NODE.iter().filter_map(|package| {
+        let chain = chain_to_node(&packages, package, true)?;
+        Some(complaint(
+            *package,
+            format!("must not depend on the node: {chain}"),
+        ))
+    });
+    complaints.collect()
+}
+
+/// The packages through which `package` depends on the node, if it does.
+fn chain_to_node(
+    packages: &BTreeMap<&str, &str>,
+    package: &str,
+    with_tests: bool,
+) -> Option<String> {
+    if package == "trialog-core" {
+        return Some(package.to_owned());
+    }
+    let sections = packages.get(package)?.split("\n[");
+    let sections =
+        sections.filter(|section| with_tests || !section.starts_with("dev-dependencies"));
+    let mut names = sections
+        .flat_map(str::lines)
+        .filter_map(|line| line.split(['.', ' ']).next());
+    let chain = names.find_map(|name| chain_to_node(packages, name, false))?;
+    Some(format!("{package} -> {chain}"))
 }
 
 /// The entries of the repository's root, except the hidden ones.
@@ -178,6 +225,25 @@ mod tests {
         let log = "trialog-log.workspace = true";
         assert_eq!(package_direction("core/group/Cargo.toml", log).len(), 1);
         assert_eq!(package_direction("core/quorum/Cargo.toml", log), vec![]);
+    }
+
+    #[test]
+    fn an_indirect_dependency_on_the_node_is_found() {
+        let complaints = |section: &str| {
+            node_independence(&[
+                "[package]\nname = \"trialog-files\"\n[dependencies]\ntrialog-a.workspace = true"
+                    .to_owned(),
+                format!(
+                    "[package]\nname = \"trialog-a\"\n[{section}]\ntrialog-core.workspace = true"
+                ),
+            ])
+        };
+        let message = "must not depend on the node: trialog-files -> trialog-a -> trialog-core";
+        assert_eq!(
+            complaints("dependencies"),
+            [complaint("trialog-files", message)]
+        );
+        assert_eq!(complaints("dev-dependencies"), []);
     }
 
     #[test]

@@ -89,10 +89,7 @@ fn every_broker_property_is_documented() {
 
 #[test]
 fn the_documented_log_events_are_those_of_the_code() {
-    let (events, all) = (
-        source("net/src/events"),
-        source("net/src") + &source("bin/src") + &source("bin/client/src"),
-    );
+    let (events, all) = (source("net/src/events"), source("net") + &source("bin"));
     // In that module, every literal of this form names an event or a log target.
     let mut logged = &literals(&events, "", '_') - &literals(&events, "target: ", '_');
     logged.extend(literals(&all, "event = ", '_'));

@@ -64,6 +64,8 @@ fn packages_depend_downwards_only() {
             .flat_map(|path| tidy::package_direction(path, &read(path)))
             .collect(),
     );
+    let manifests = Vec::from_iter(manifests.iter().map(|path| read(path)));
+    check("packages", tidy::node_independence(&manifests));
 }
 
 #[test]

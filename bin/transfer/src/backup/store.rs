@@ -8,7 +8,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use trialog_net::objects::bucket::{Access, Bucket, BucketError, ErrorKind};
+use trialog_objects::bucket::{Access, Bucket, BucketError, ErrorKind};
 use trialog_transfer_core::io::{self, Error, Found, Result, Unusable};
 use trialog_wire::wire::Parts;
 

@@ -4,6 +4,7 @@
 
 pub mod authorizer;
 mod balance;
+pub mod binding;
 pub mod cache;
 pub mod connections;
 mod detected_memory;
@@ -26,6 +27,7 @@ pub mod quotas;
 pub mod replica_limit;
 pub mod replication;
 mod roles;
+pub mod secrets;
 mod security;
 pub mod table;
 pub mod tiering;

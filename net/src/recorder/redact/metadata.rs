@@ -1,51 +1,12 @@
 //! Redacts the metadata log and its snapshots. The core decodes these itself, so everything but the secrets stays, with new checksums.
 
 use bytes::Bytes;
-use trialog_base::config::table::{self, Kind};
-use trialog_base::config::{Config, authorizer, cache};
-use trialog_extension::ClusterEntry;
+use trialog_base::config::secrets::is_secret;
 use trialog_sasl::url;
 use trialog_wire::wire::batch::{self, BatchView, Compression, LOG_OVERHEAD, PREFIX_LEN, varlong};
 use trialog_wire::wire::{MetadataRecord, Str};
 
 use super::mask::{CRC, Mask};
-
-/// Dynamic broker properties that are in no table, and whose values the node validates.
-const RATES: [&str; 3] = [
-    "follower.replication.throttled.rate",
-    "leader.replication.throttled.rate",
-    "replica.alter.log.dirs.io.max.bytes.per.second",
-];
-
-/// True for passwords and, as in DescribeConfigs, for unknown properties.
-#[must_use]
-pub fn is_secret(property: &str) -> bool {
-    let is_public = |name: &str| {
-        let tables = [
-            &table::BROKER,
-            &table::TOPIC,
-            &table::GROUP,
-            &table::CLIENT_METRICS,
-        ];
-        tables.iter().any(|rows| {
-            table::position(rows, name).is_some_and(|index| rows[index].kind != Kind::Password)
-        })
-    };
-    let Some(prefixed) = property.strip_prefix("listener.name.") else {
-        return !is_public(property)
-            && !RATES.contains(&property)
-            && !matches!(
-                ClusterEntry::parse(property),
-                Some(ClusterEntry::Import(_) | ClusterEntry::Hidden(_))
-            )
-            && !authorizer::is_property(property)
-            && !Config::is_detected(property)
-            && property != cache::NAME;
-    };
-    // The listener's name comes first, and a SASL mechanism may follow it.
-    let mut dots = prefixed.match_indices('.').take(2);
-    !dots.any(|(dot, _)| is_public(&prefixed[dot + 1..]))
-}
 
 /// As [`is_secret`], and true for a URL that may hold a password.
 pub(crate) fn has_secret(property: &str, value: &str) -> bool {

@@ -31,7 +31,6 @@ use files::Files;
 use frames::Connections;
 use mask::zeros;
 pub(crate) use metadata::has_secret;
-pub use metadata::is_secret;
 
 /// Tracks what each file and connection carries.
 #[derive(Default)]

@@ -1,6 +1,7 @@
 //! Secrets on unusual paths: malformed requests, corrupt batches, and snapshots that arrive in fragments.
 
 use bytes::Bytes;
+use trialog_base::config::secrets::is_secret;
 use trialog_base::io::{Component, Input, Token};
 use trialog_core::node::api_table;
 use trialog_quorum::checkpoint::Checkpoint;
@@ -8,7 +9,7 @@ use trialog_wire::ids::{ConnId, LeaderEpoch};
 use trialog_wire::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
 use trialog_wire::wire::{self, ApiKey, MetadataRecord, Reader, Request, RequestHeader};
 
-use super::{Redactor, is_secret, metadata, requests};
+use super::{Redactor, metadata, requests};
 use crate::recorder::codec::{self, Item, Writer};
 use crate::recorder::fragments::Fragments;
 

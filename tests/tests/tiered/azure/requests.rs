@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_net::objects::bucket::{Access, Bucket, BucketError, ErrorKind};
+use trialog_objects::bucket::{Access, Bucket, BucketError, ErrorKind};
 use trialog_tests::broker::free_address;
 use trialog_wire::wire::Parts;
 

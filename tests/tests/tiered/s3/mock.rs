@@ -13,7 +13,7 @@ use std::time::Instant;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
-use trialog_net::objects::bucket::{Bucket, BucketError};
+use trialog_objects::bucket::{Bucket, BucketError};
 use trialog_tests::tls::fixture;
 
 /// S3 may end a page early. With so few entries, most listings have several pages.

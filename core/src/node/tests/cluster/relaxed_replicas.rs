@@ -1,12 +1,12 @@
 //! All brokers of a partition with relaxed flushing lose power, so only its last leader can lead.
 
 use trialog_base::event::StorageEvent;
+use trialog_format::Format;
 use trialog_metadata::Partition;
 use trialog_wire::create_topics_request::CreatableTopicConfig;
 use trialog_wire::ids::{NodeId, Offset, PartitionIndex};
 
 use super::*;
-use crate::format::Format;
 use crate::instrumentation::Mark;
 use crate::node::tests::clients::{bytes, produce, topic_request};
 

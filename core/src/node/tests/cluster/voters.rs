@@ -1,6 +1,7 @@
 //! Changes of the voter set (KIP-853).
 
 use trialog_base::event::AdminChange;
+use trialog_format::{Format, InitialVoters};
 use trialog_quorum::Quorum;
 use trialog_wire::ids::NodeId;
 use trialog_wire::update_features_request::FeatureUpdateKey;
@@ -10,7 +11,6 @@ use trialog_wire::{
 };
 
 use super::*;
-use crate::format::{Format, InitialVoters};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_net::objects::bucket::{Access, Bucket, ErrorKind};
+use trialog_objects::bucket::{Access, Bucket, ErrorKind};
 use trialog_wire::wire::Parts;
 
 use super::{Mock, Operation, Response, list};

@@ -1,0 +1,292 @@
+//! `trialog chaos`: runs the user's application against a simulated cluster with faults.
+//!
+//! Owns the sockets, processes, files and wall time of a run. The faults and the verdict come from `trialog_chaos`.
+#![forbid(unsafe_code)]
+
+mod args;
+mod capture;
+mod check;
+mod control;
+mod driver;
+mod feed;
+mod feed_line;
+mod instances;
+mod junit;
+mod link;
+mod load;
+mod outcome;
+mod process_tree;
+mod processed;
+mod procfs;
+mod query;
+mod reaper;
+mod relay;
+mod replay;
+mod results;
+mod security;
+mod seeds;
+mod settings;
+mod shell;
+mod shrink;
+mod sockets;
+mod test_api;
+mod worker;
+mod working_folder;
+
+use std::collections::BTreeSet;
+use std::path::{self, Path};
+use std::sync::mpsc;
+use std::time::{Duration, Instant, SystemTime};
+
+use trialog_chaos::plan::Plan;
+use trialog_chaos::{Run, Settings};
+use trialog_platform as platform;
+use trialog_runs::saved_run::RunRecorder;
+use trialog_runs::source::unwritable;
+use trialog_terminal::exit::{self, Failure};
+use trialog_terminal::signals;
+
+pub use args::Args;
+use check::Check;
+use driver::{Driver, Event};
+use instances::{Access, Instances};
+use load::Load;
+use processed::ProcessedFile;
+use query::Query;
+use relay::Relay;
+use security::Security;
+use sockets::Listeners;
+use worker::Workers;
+
+/// Runs the command. The exit code is 1 for a finding, else 2 if the run was inconclusive.
+pub fn run(args: &Args) -> Result<(), Failure> {
+    if let Some(reach) = args.reaper {
+        return reaper::run(reach, &args.command).map_err(Failure::failed);
+    }
+    let mut args = args.clone();
+    if let Some(start) = &args.commands.start_command {
+        args.command = ["sh", "-c", start].map(str::to_owned).into();
+    } else if args.instances > 1 && platform::current().procfs().is_none() {
+        return Err(Failure::usage(
+            "--instances needs Linux's /proc to find the instance of each connection. Run one instance.",
+        ));
+    }
+    // This finds a wrong path early, and leaves no earlier result behind.
+    if let Some(path) = args.junit.as_ref().filter(|_| args.worker.is_none()) {
+        junit::write_unfinished(path)?;
+    }
+    if args.test_api {
+        // A test gets no random faults, and the same details of its own faults each time.
+        args.seed.get_or_insert(1);
+        let plan = Plan {
+            kinds: Some(BTreeSet::new()),
+            ..Plan::default()
+        };
+        return test_api::run(&args, &plan, settings::of(&args, &plan)?);
+    }
+    match args.worker {
+        Some(seed) => run_worker(args, seed),
+        None if args.seeds.is_some() || args.shrink => run_workers(&args),
+        None => run_alone(args),
+    }
+}
+
+fn run_alone(mut args: Args) -> Result<(), Failure> {
+    let plan = settings::plan(&args)?;
+    let settings = settings::of(&args, &plan)?;
+    // An application that the user starts keeps its own folder.
+    let _folder = if plan.is_isolated && !args.command.is_empty() {
+        working_folder::validate(&args)?;
+        exit::say("the plan is `isolated`, so the run has a temporary working folder");
+        Some(working_folder::enter(&mut args)?)
+    } else {
+        None
+    };
+    run_seed(&args, &plan, settings)
+}
+
+/// The first run of `--shrink` is a worker too, so that it leaves no state for the later ones.
+fn run_workers(args: &Args) -> Result<(), Failure> {
+    working_folder::validate(args)?;
+    if args.shrink {
+        shrink::validate(args)?;
+    }
+    let range = match args.seeds {
+        Some(seeds) => seeds.range(),
+        None => {
+            let seed = settings::seed(args, &settings::plan(args)?);
+            seed..=seed
+        }
+    };
+    let workers = Workers::new()?;
+    let results = seeds::run(args, &workers, range)?;
+    let verdict = seeds::summarize(&results.outcomes, args);
+    let mut outcomes = results.outcomes.iter();
+    if let Some(outcome) = outcomes.find(|outcome| outcome.violation.is_some())
+        && args.shrink
+        && !results.is_interrupted
+    {
+        shrink::run(args, &workers, outcome)?;
+    }
+    verdict
+}
+
+fn run_worker(mut args: Args, seed: u64) -> Result<(), Failure> {
+    worker::exit_with_parent();
+    let jobs = match (&args.trial, args.seeds) {
+        (Some(_), _) => seeds::jobs(&args),
+        (None, Some(seeds)) => seeds.range().take(seeds::jobs(&args)).count(),
+        (None, None) => 1,
+    };
+    if let Some(folder) = args.trial.clone() {
+        args.plan = Some(folder.join(replay::PLAN));
+        args.out = folder;
+    }
+    args.seed = Some(seed);
+    args.json = true;
+    args.junit = None;
+    args.memory = Some(load::memory(&args) / jobs as u64);
+    let plan = settings::plan(&args)?;
+    let settings = settings::of(&args, &plan)?;
+    let _folder = working_folder::enter(&mut args)?;
+    run_seed(&args, &plan, settings)
+}
+
+fn run_seed(args: &Args, plan: &Plan, settings: Settings) -> Result<(), Failure> {
+    let started = Instant::now();
+    // The bound makes the application wait if the cluster falls behind.
+    let (sender, events) = mpsc::sync_channel(64);
+    let interrupts = sender.clone();
+    signals::on_stop(move || drop(interrupts.send(Event::Interrupt)))?;
+    let security = Security::new(args)?;
+    // Only its ports identify an instance that is no child process.
+    let sets = if args.commands.start_command.is_some() {
+        args.instances.into()
+    } else {
+        1
+    };
+    let seed = settings.seed;
+    let (mut run, listeners, mut servers) = start_cluster(args, settings, sets)?;
+    let check_servers = servers.split_off(sets);
+    let environment = vec![("TRIALOG_SEED", seed.to_string())];
+    reset(args, &environment)?;
+    let processed = args
+        .processed
+        .as_deref()
+        .map(ProcessedFile::open)
+        .transpose()?;
+    let queries = Query::all(args, &environment)?;
+    let mut recorder = RunRecorder::create(&args.out, seed, args.record_payloads)?;
+    let access = Access {
+        seed,
+        servers,
+        ca_file: security
+            .authority()
+            .map(|pem| save_authority(recorder.directory(), pem))
+            .transpose()?,
+    };
+    let check = args.check_command.as_deref().map(|text| {
+        let access = Access {
+            seed,
+            servers: check_servers,
+            ca_file: access.ca_file.clone(),
+        };
+        Check::new(text, access.environment(1), args.record_payloads)
+    });
+    let load = Load::new(args);
+    let mut instances = Instances::new(args, &access);
+    let capture = instances.capture.clone();
+    listeners.serve(&sender, &instances.owners(), load.link());
+    // A command that cannot start leaves no empty run behind.
+    instances
+        .start_due()
+        .inspect_err(|_| _ = std::fs::remove_dir_all(recorder.directory()))?;
+    exit::say(format_args!(
+        "seed {seed}, KAFKA_BOOTSTRAP_SERVERS={}",
+        access.servers[0]
+    ));
+    if let Some(path) = &access.ca_file {
+        exit::say(format_args!("TRIALOG_CA_FILE={path}"));
+    }
+    if args.command.is_empty() {
+        exit::say("the faults begin with the first write or fetch; press Ctrl-C for the verdict");
+    }
+
+    let observed = Driver::new(
+        args,
+        &mut run,
+        &mut recorder,
+        instances,
+        processed,
+        queries,
+        Relay::new(&security, load),
+    )
+    .drive(&events, check)?;
+    let mut report = run.finish(observed.failure);
+    report.command = capture::command_name(&args.command);
+    report.transcript = args.record_payloads.then(|| capture.finish());
+    // A rejection matters only as the reason for a run that has tested too little.
+    if !report.lacking.is_empty() {
+        report.lacking.splice(..0, observed.rejections);
+    }
+    report.lacking.splice(..0, observed.lacking);
+    run.take_steps(|incarnation| recorder.record(incarnation));
+    results::publish(&report, plan, recorder, started.elapsed(), args)
+}
+
+/// Binds so many sets of ports for the application, and one more for a check or a test. Also
+/// returns the bootstrap servers of each set.
+fn start_cluster(
+    args: &Args,
+    settings: Settings,
+    sets: usize,
+) -> Result<(Run, Listeners, Vec<String>), Failure> {
+    let brokers = settings.layout.brokers();
+    let has_check = settings.check.is_some() || args.test_api;
+    let listeners = Listeners::bind(args.bind, args.port, brokers, sets, has_check)?;
+    let host = args.advertised_host();
+    let addresses = Vec::from_iter(
+        listeners.ports()[0]
+            .iter()
+            .map(|port| (host.clone(), *port)),
+    );
+    let wall_ms = SystemTime::UNIX_EPOCH
+        .elapsed()
+        .map_or(0, |elapsed| elapsed.as_millis() as i64);
+    let run = Run::start(settings, &addresses, wall_ms).map_err(Failure::config)?;
+
+    let host = if host.contains(':') {
+        format!("[{host}]")
+    } else {
+        host
+    };
+    let servers = listeners
+        .ports()
+        .iter()
+        .map(|ports| Vec::from_iter(ports.iter().map(|port| format!("{host}:{port}"))).join(","));
+    let servers = Vec::from_iter(servers);
+    Ok((run, listeners, servers))
+}
+
+/// Runs `--reset-command` to its end.
+fn reset(args: &Args, environment: &shell::Environment) -> Result<(), Failure> {
+    let Some(text) = &args.reset_command else {
+        return Ok(());
+    };
+    let mut command = shell::command(text, environment);
+    let timeout = Duration::from_nanos(args.startup.nanos());
+    let job = shell::Job::start("--reset-command", &mut command, usize::MAX, timeout);
+    job.and_then(shell::Job::wait)
+        .map(drop)
+        .map_err(Failure::config)
+}
+
+/// Returns the absolute path, which a container can mount.
+fn save_authority(directory: &Path, pem: &str) -> Result<String, Failure> {
+    let file = directory.join("ca.pem");
+    let saved = std::fs::write(&file, pem).and_then(|()| path::absolute(&file));
+    Ok(saved
+        .map_err(|error| unwritable(&file, &error))?
+        .display()
+        .to_string())
+}
