@@ -5,9 +5,11 @@
 //! partition that can do without it.
 
 mod inputs;
+mod stay;
 
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
+use trialog_base::time::Instant;
 use trialog_log::{Integrity, LogHealth};
 use trialog_metadata::{Image, Partition};
 use trialog_partition::repair::Repair;
@@ -17,10 +19,13 @@ use trialog_wire::ids::{NodeId, Uuid};
 use super::repair::{can_be_spared, is_counted_on};
 use crate::instrumentation::Mutant;
 
+pub(super) use stay::Stay;
+
 /// What the broker knows about one of its replicas.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Replica<'a> {
     pub node: NodeId,
+    pub now: Instant,
     pub health: LogHealth<'a>,
     /// The replica to which this leader hands over.
     pub successor: Option<NodeId>,
@@ -61,6 +66,8 @@ pub(super) enum Availability {
     /// It serves, and can switch to its copy in the log directory with this index.
     Moving(usize),
     Unavailable(Reason),
+    /// It has a fault, but no other broker has a replica that could lead. Nothing is reported.
+    Irreplaceable,
     /// The heartbeat reports a failed directory, for all of its replicas.
     DirectoryFailed,
     /// Its log is opening or closed, or the broker has registered no log directories.
@@ -106,9 +113,11 @@ impl Reason {
     }
 }
 
-/// The availability of `replica`, whose partition has the metadata `state`.
+/// The availability of `replica`, whose partition has the metadata `state`. The caller keeps the
+/// replica's `stay` for the next call.
 pub(super) fn availability(
     replica: &Replica,
+    stay: &mut Option<Stay>,
     state: &Partition,
     image: &Image,
     mutants: &mut Mutants,
@@ -118,10 +127,10 @@ pub(super) fn availability(
         return Availability::DirectoryFailed;
     }
     if health.is_offline() {
-        return Availability::Unavailable(Reason::LogOffline);
+        return leave(Reason::LogOffline, state);
     }
     if health.has_hole() {
-        return Availability::Unavailable(Reason::Hole);
+        return leave(Reason::Hole, state);
     }
     // Under an old metadata.version a broker registers no directories, and the controller would
     // take any for lost.
@@ -130,7 +139,10 @@ pub(super) fn availability(
         return Availability::Undecided;
     }
     if let Some(reason) = reason_in_log(replica, state, image, mutants) {
-        return Availability::Unavailable(reason);
+        if must_stay(reason, replica, stay, state, image, mutants) {
+            return Availability::Available;
+        }
+        return leave(reason, state);
     }
     let reason = reason_on_disk(replica, state, image, mutants);
     if let Some(dir) = replica.destination {
@@ -144,9 +156,57 @@ pub(super) fn availability(
         }
     }
     match reason {
-        Some(reason) => Availability::Unavailable(reason),
-        None if health.is_online() => Availability::Available,
+        Some(reason) => leave(reason, state),
+        None if health.is_online() => {
+            if replica.lacks_repair_space && (stay.is_some() || is_lost(state, node)) {
+                stay.get_or_insert_default().renew();
+            }
+            Availability::Available
+        }
         None => Availability::Undecided,
+    }
+}
+
+/// The only replica of a partition leaves only if it is incomplete or declined.
+fn leave(reason: Reason, state: &Partition) -> Availability {
+    if state.replicas.len() > 1 || matches!(reason, Reason::Incomplete | Reason::Declined) {
+        Availability::Unavailable(reason)
+    } else {
+        Availability::Irreplaceable
+    }
+}
+
+/// Whether a replica that has returned must stay for now, although it has a `reason` to leave.
+fn must_stay(
+    reason: Reason,
+    replica: &Replica,
+    stay: &mut Option<Stay>,
+    state: &Partition,
+    image: &Image,
+    mutants: &mut Mutants,
+) -> bool {
+    let Replica { node, now, .. } = *replica;
+    match reason {
+        Reason::Corrupt if state.isr.contains(&node.0) => {
+            let position = state
+                .replicas
+                .iter()
+                .take_while(|id| **id != node.0)
+                .count();
+            let must_wait = stay
+                .as_mut()
+                .is_some_and(|stay| stay.awaits_turn(now, position));
+            mutate!(mutants, Mutant::LeaveForRepairTogether => let must_wait = false);
+            must_wait
+        }
+        // After a handover, this leader would only return again.
+        Reason::Unreadable if state.leader == node => {
+            let must_lead = must_keep_log(replica, state, image, mutants)
+                && stay.as_mut().is_some_and(|stay| stay.is_in_term(now));
+            mutate!(mutants, Mutant::HandOverKeptLogAtOnce => let must_lead = false);
+            must_lead
+        }
+        _ => false,
     }
 }
 
@@ -185,7 +245,7 @@ fn reason_in_log(
 /// 2. The leader B fails to read one of its own batches, and hands over to C.
 /// 3. If B gave up its log too, both repairs would wait for ever. So it follows with that log.
 /// 4. B and C confirm the other segments. A catches up, and then B is repaired.
-pub(super) fn must_keep_log(
+fn must_keep_log(
     replica: &Replica,
     state: &Partition,
     image: &Image,

@@ -1,6 +1,6 @@
 //! Reports the log directory of each replica where the metadata differs, above all that a replica is lost (KIP-858).
 //!
-//! `availability` decides that. The only replica of a partition is never reported as lost, because no other broker could lead.
+//! Only `availability` decides that.
 //!
 //! A repair or a move takes its irreversible step only when the metadata shows what the broker has reported last.
 
@@ -20,7 +20,7 @@ use trialog_wire::assign_replicas_to_dirs_request::{DirectoryData, PartitionData
 use trialog_wire::ids::{LogId, NodeId, Uuid};
 use trialog_wire::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, ErrorCode};
 
-use super::availability::{Availability, Reason, Replica, availability, must_keep_log};
+use super::availability::{Availability, Reason, Replica, Stay, availability};
 use super::disk_space::DiskSpace;
 use super::healing_targets::HealingTargets;
 use super::repair;
@@ -45,7 +45,7 @@ pub struct DirectoryReports {
     unconfirmed: BTreeMap<LogId, Uuid>,
     /// Why each lost replica is lost, as of its last review.
     reasons: BTreeMap<LogId, Reason>,
-    returned: repair::Returned,
+    stays: BTreeMap<LogId, Stay>,
     /// The request in flight reports free space.
     is_reporting_space: bool,
     next_at: Instant,
@@ -61,7 +61,7 @@ impl DirectoryReports {
             in_flight: BTreeSet::new(),
             unconfirmed: BTreeMap::new(),
             reasons: BTreeMap::new(),
-            returned: repair::Returned::default(),
+            stays: BTreeMap::new(),
             is_reporting_space: false,
             next_at: Instant(0),
             disk_space: DiskSpace::new(log_dirs),
@@ -99,7 +99,8 @@ impl DirectoryReports {
                 let repeats =
                     !self.to_repeat.is_empty() || self.healing_targets.with_space().is_some();
                 let repeat = repeats.then(|| self.next_at + REPEAT_INTERVAL);
-                let review = self.returned.next_review().map(|at| at.max(self.next_at));
+                let review = self.stays.values().filter_map(Stay::end).min();
+                let review = review.map(|at| at.max(self.next_at));
                 repeat.into_iter().chain(review).min().filter(|_| can_send)
             }
         }
@@ -118,13 +119,17 @@ impl DirectoryReports {
         if self.due.is_empty() {
             self.due.append(&mut self.to_repeat);
         }
-        self.due.extend(self.returned.take_due(cx.now.mono));
+        for (log, stay) in &mut self.stays {
+            if stay.expire(cx.now.mono) {
+                self.due.insert(*log);
+            }
+        }
         let mut assignments = Vec::new();
         for _ in 0..CHUNK {
             let Some(log) = self.due.pop_first() else {
                 break;
             };
-            let Some(assignment) = self.correction(cx, logs, node, log) else {
+            let Some(assignment) = self.reconcile(cx, logs, node, log) else {
                 continue;
             };
             self.in_flight.insert(log);
@@ -145,8 +150,9 @@ impl DirectoryReports {
         })
     }
 
-    /// The directory to report for a log, with its topic and partition; `None` if the metadata is right.
-    fn correction(
+    /// Returns the directory to report for a log, with its topic and partition. If the metadata is
+    /// right, it takes the steps of a repair or a move that have waited for that.
+    fn reconcile(
         &mut self,
         cx: &mut Cx,
         logs: &mut LocalLogs,
@@ -156,7 +162,7 @@ impl DirectoryReports {
         let Some(partition) = logs.partitions.of(log) else {
             self.unconfirmed.remove(&log);
             self.reasons.remove(&log);
-            self.returned.forget(log);
+            self.stays.remove(&log);
             return None;
         };
         let (topic, index) = (partition.topic_id, partition.index.0);
@@ -164,8 +170,7 @@ impl DirectoryReports {
         let assigned = known.directory(node)?;
         let unconfirmed = self.unconfirmed.get(&log).copied();
         let is_newly_confirmed = unconfirmed == Some(assigned);
-        let unconfirmed = unconfirmed.filter(|id| *id != assigned && is_online(logs, *id));
-        if unconfirmed.is_none() {
+        if unconfirmed.is_some_and(|id| id == assigned || !is_online(logs, id)) {
             self.unconfirmed.remove(&log);
         }
         repair::accept_needed_holes(cx, logs, log, known);
@@ -177,15 +182,30 @@ impl DirectoryReports {
             logs.store.start_repair(cx, log, known.leader);
             return None;
         });
-        // An outdated report is repeated until the metadata shows it. Otherwise it could take effect after the irreversible step.
-        let Some(reported) = (actual != assigned).then_some(actual).or(unconfirmed) else {
-            on_confirmed(cx, logs, log, known, assigned);
-            // A Kafka controller elects by the directory that the replica had before the report, so it needs a second one.
-            let awaits_election = is_newly_confirmed
-                && known.leader == NodeId::NONE
-                && repair::is_counted_on(known, node);
-            return awaits_election.then_some((assigned, topic, index));
-        };
+        if let Some(reported) = self.correction(log, known, assigned, actual) {
+            return Some((reported, topic, index));
+        }
+        on_confirmed(cx, logs, log, known, assigned);
+        // A Kafka controller elects by the directory that the replica had before the report, so it
+        // needs a second one.
+        let awaits_election = is_newly_confirmed
+            && known.leader == NodeId::NONE
+            && repair::is_counted_on(known, node);
+        awaits_election.then_some((assigned, topic, index))
+    }
+
+    /// Records and returns the next report for a log; `None` if the metadata is right.
+    fn correction(
+        &mut self,
+        log: LogId,
+        known: &Partition,
+        assigned: Uuid,
+        actual: Uuid,
+    ) -> Option<Uuid> {
+        // An outdated report is repeated until the metadata shows it. Otherwise it could take
+        // effect after the irreversible step.
+        let unconfirmed = self.unconfirmed.get(&log).copied();
+        let reported = (actual != assigned).then_some(actual).or(unconfirmed)?;
         if reported == Uuid::LOST && !known.elr.is_empty() {
             self.to_repeat.insert(log);
         }
@@ -196,7 +216,7 @@ impl DirectoryReports {
         if assigned == Uuid::LOST {
             self.disk_space.on_reported_online(log);
         }
-        Some((reported, topic, index))
+        Some(reported)
     }
 
     /// The directory that the metadata should have for a log; `None` if there is nothing to report.
@@ -218,36 +238,20 @@ impl DirectoryReports {
         )?;
         let view = logs.store.view(log)?;
         let current = logs.store.directory_id(view.dir);
-        let availability = availability(&replica, known, logs.image, cx.mutants);
+        let mut stay = self.stays.get(&log).copied();
+        let availability = availability(&replica, &mut stay, known, logs.image, cx.mutants);
+        self.stays.extend(stay.map(|stay| (log, stay)));
         let location = match availability {
-            Availability::Available => {
-                if replica.lacks_repair_space {
-                    self.returned.on_kept(log, known, replica.node);
-                }
-                current
-            }
-            Availability::Unavailable(Reason::Corrupt)
-                if self.returned.must_wait(cx, log, known, replica.node) =>
-            {
-                current
-            }
-            Availability::Unavailable(Reason::Unreadable)
-                if known.leader == replica.node
-                    && must_keep_log(&replica, known, logs.image, cx.mutants)
-                    && self.returned.must_lead(cx, log) =>
-            {
-                current
-            }
+            Availability::Available => current,
             Availability::Moving(dir) => logs.store.directory_id(dir),
-            Availability::Unavailable(Reason::Incomplete | Reason::Declined) => Some(Uuid::LOST),
-            Availability::Unavailable(_) => (known.replicas.len() > 1).then_some(Uuid::LOST),
+            Availability::Unavailable(_) => Some(Uuid::LOST),
             // The heartbeat misses a replica that was already assigned to its destination.
             Availability::DirectoryFailed => current.filter(|_| is_online(logs, assigned)),
-            Availability::Undecided => None,
+            Availability::Irreplaceable | Availability::Undecided => None,
         }?;
         let subject = || Subject::partition(view.topic, view.partition);
         match availability {
-            Availability::Unavailable(reason) if location == Uuid::LOST => {
+            Availability::Unavailable(reason) => {
                 if self.reasons.insert(log, reason) != Some(reason) {
                     decision!(
                         cx.out,
@@ -260,8 +264,10 @@ impl DirectoryReports {
                     );
                 }
             }
-            Availability::DirectoryFailed | Availability::Undecided => {}
-            Availability::Available | Availability::Moving(_) | Availability::Unavailable(_) => {
+            Availability::DirectoryFailed
+            | Availability::Irreplaceable
+            | Availability::Undecided => {}
+            Availability::Available | Availability::Moving(_) => {
                 if let Some(reason) = self.reasons.remove(&log) {
                     decision!(
                         cx.out,

@@ -37,6 +37,7 @@ impl<'a> Replica<'a> {
         let copy = store.move_of(log).filter(|copy| copy.is_caught_up);
         Some(Replica {
             node: NodeId(logs.config.node_id()),
+            now: cx.now.mono,
             health: view.health,
             successor: partition.successor(),
             repair: logs.repair_of(log, state),

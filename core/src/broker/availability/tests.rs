@@ -1,10 +1,14 @@
 //! The availability of a replica, as a table.
 
+use std::time::Duration;
+
 use trialog_log::{HoleCause, LogStatus, StrayId};
 use trialog_wire::RegisterBrokerRecord;
 use trialog_wire::ids::LeaderEpoch;
 
-use super::Availability::{Available, DirectoryFailed, Moving, Unavailable, Undecided};
+use super::Availability::{
+    Available, DirectoryFailed, Irreplaceable, Moving, Unavailable, Undecided,
+};
 use super::*;
 
 const DIRECTORY: Uuid = Uuid([7; 16]);
@@ -29,12 +33,15 @@ enum Given {
     Lost,
     Fenced(i32),
     NoDirectories,
+    Replicas(&'static [i32]),
+    Second(u64),
 }
 
-fn availability_with(differences: &[Given]) -> Availability {
+fn availability_with(differences: &[Given], stay: &mut Option<Stay>) -> Availability {
     let topic = Str::from("t");
     let mut replica = Replica {
         node: NodeId(1),
+        now: Instant(0),
         health: LogHealth {
             status: LogStatus::Online,
             integrity: Integrity::Intact,
@@ -89,13 +96,15 @@ fn availability_with(differences: &[Given]) -> Availability {
             Given::Lost => state.directories[0] = Uuid::LOST,
             Given::Fenced(id) => brokers[id as usize - 1].fenced = true,
             Given::NoDirectories => brokers[0].log_dirs.clear(),
+            Given::Replicas(ids) => state.replicas = ids.to_vec(),
+            Given::Second(second) => replica.now = Instant(0) + Duration::from_secs(second),
         }
     }
     let mut image = Image::default();
     for (id, broker) in (1..).zip(brokers) {
         image.brokers.insert(id, broker);
     }
-    availability(&replica, &state, &image, &mut Mutants::default())
+    availability(&replica, stay, &state, &image, &mut Mutants::default())
 }
 
 #[test]
@@ -136,6 +145,9 @@ fn a_replica_is_unavailable_for_the_first_reason_that_applies() {
         (&[offline, Hole, NoDirectories], Unavailable(Reason::LogOffline)),
         (&[Hole, alone], Unavailable(Reason::Hole)),
         (&[Declined], Unavailable(Reason::Declined)),
+        // The only replica.
+        (&[Replicas(&[1]), alone, offline], Irreplaceable),
+        (&[Replicas(&[1]), alone, Lost, copying], Unavailable(Reason::Incomplete)),
         // A repair.
         (&[Leader(2), others, Lost, waiting], Unavailable(Reason::Incomplete)),
         (&[Leader(2), others, copying], Unavailable(Reason::Incomplete)),
@@ -184,6 +196,32 @@ fn a_replica_is_unavailable_for_the_first_reason_that_applies() {
         (&[CopyIn(1), corrupt], Unavailable(Reason::Corrupt)),
     ];
     for (differences, expected) in table {
-        assert_eq!(availability_with(differences), *expected, "{differences:?}");
+        let actual = availability_with(differences, &mut None);
+        assert_eq!(actual, *expected, "{differences:?}");
+    }
+}
+
+#[test]
+fn a_replica_that_has_returned_stays_for_a_while() {
+    use Given::*;
+    let mut stay = None;
+    let mut review = |second, integrity, differences: &[Given]| {
+        let common = [Second(second), Batches(integrity), NoRepairSpace];
+        availability_with(&[&common, differences].concat(), &mut stay)
+    };
+    let (corrupt, needed) = (Integrity::Corrupt, [Leader(2), Isr(&[2]), Lost]);
+    let spare = [Leader(2), Replicas(&[2, 1, 3])];
+    assert_eq!(review(0, corrupt, &needed), Available);
+    assert_eq!(review(10, corrupt, &spare), Available);
+    assert_eq!(review(12, corrupt, &spare), Unavailable(Reason::Corrupt));
+
+    let unreadable = Integrity::Unreadable {
+        blocks_followers: false,
+    };
+    for (start, term) in [(20, 5), (30, 10)] {
+        assert_eq!(review(start, unreadable, &needed), Available);
+        let mut lead = |second| review(start + second, unreadable, &[Isr(&[1, 2])]);
+        let expected = [Available, Available, Unavailable(Reason::Unreadable)];
+        assert_eq!([0, term - 1, term].map(&mut lead), expected);
     }
 }
