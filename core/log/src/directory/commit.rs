@@ -30,7 +30,7 @@ impl Directory {
         mutate!(cx.mutants, Mutant::JournalWithoutLock if !io.volumes[dir].journal_queue.is_empty()
             => let is_locked = true);
         loop {
-            if self.startup.is_none() && !io.stopping {
+            if self.startup.is_none() && io.is_running(dir) {
                 self.advance_writeback(cx, io, logs);
             }
             for lane in Lane::ALL {
@@ -48,7 +48,7 @@ impl Directory {
             }
         }
         self.manifest.advance(cx, io, &mut self.journal.files);
-        if io.stopping {
+        if !io.is_running(dir) {
             return;
         }
         let may_mark = self.format_lock.is_held();
@@ -64,11 +64,12 @@ impl Directory {
 
     /// Writes the batches that have gathered for their segments, or sets a timer until they are due.
     fn write_gathered(&self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
+        let may_wait = io.is_running(self.root.dir);
         let gathering = &mut io.volumes[self.root.dir].commit_path.gathering;
         let Some(deadline) = gathering.deadline() else {
             return;
         };
-        if cx.now.mono < deadline && !io.stopping {
+        if cx.now.mono < deadline && may_wait {
             io.schedule.timers.insert((deadline, Timer::Commit));
             return;
         }

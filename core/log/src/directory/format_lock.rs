@@ -46,7 +46,7 @@ impl FormatLock {
     }
 
     pub(super) fn acquire(&mut self, cx: &mut Cx<'_>, io: &mut Io, root: Folder) {
-        if self.state == State::NotTaken && !io.stopping {
+        if self.state == State::NotTaken && !io.is_stopping() {
             (self.state, self.digit.has_journal) = (State::Writing, true);
             let stages = self.write(io, root, JOURNAL_VERSION);
             io.run_for_directory(cx, root.dir, stages, DirectoryPlan::FormatLocked);

@@ -181,11 +181,7 @@ impl Incarnations {
 
     pub(super) fn write(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         // A clean shutdown syncs everything and writes its own marker.
-        if self.is_busy()
-            || self.requested == self.durable
-            || io.has_failed(self.root.dir)
-            || io.stopping
-        {
+        if self.is_busy() || self.requested == self.durable || !io.is_running(self.root.dir) {
             return;
         }
         self.writing = Some(self.requested.clone());

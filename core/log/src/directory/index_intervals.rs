@@ -57,7 +57,7 @@ impl IndexIntervals {
     }
 
     pub fn write(&mut self, cx: &mut Cx<'_>, io: &mut Io, dir: usize) {
-        if self.is_dirty && !self.is_writing && !io.has_failed(dir) && !io.stopping {
+        if self.is_dirty && !self.is_writing && io.is_running(dir) {
             (self.is_dirty, self.is_writing) = (false, true);
             let stages = files::replace(cx, io, io.volumes[dir].root, FILE, encode(&self.current));
             io.run_for_directory(cx, dir, stages, DirectoryPlan::IndexIntervalsWritten);

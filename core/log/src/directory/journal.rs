@@ -139,7 +139,7 @@ impl Journal {
             self.files.advance(cx, io, has_disk_space);
         }
         let has_backlog = io.tails.bytes > BACKLOG_FACTOR * io.config.hot_bytes;
-        let may_mark = has_disk_space && !io.stopping;
+        let may_mark = has_disk_space && io.is_running(self.dir);
         let first_waiting = io.volumes[self.dir].journal_queue.front().copied();
         let (entries, batches) = if is_overloaded {
             (Vec::new(), Parts::new())

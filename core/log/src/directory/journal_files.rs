@@ -292,7 +292,11 @@ impl JournalFiles {
         // Even a full disk gets a second file. With only one, the marks would use up the reserve.
         let bytes = self.full_bytes + (1 + ahead as u64) * file_bytes;
         let may_grow = self.full.is_empty() || (has_disk_space && bytes < space.journal_bytes);
-        if is_used && ahead < files_ahead(self.full.len()) && may_grow && !io.stopping {
+        if is_used
+            && ahead < files_ahead(self.full.len())
+            && may_grow
+            && io.is_running(self.root.dir)
+        {
             let has_small_rounds = current.position < current.records * LARGE_ROUND_BYTES;
             let fill = if has_disk_space && has_small_rounds && current.outcome == Outcome::Reuse {
                 Fill::Zeros

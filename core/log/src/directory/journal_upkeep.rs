@@ -34,7 +34,7 @@ impl Directory {
         id: PlanId,
         step: usize,
     ) -> bool {
-        let defers = !io.stopping && !self.has_failed(io);
+        let defers = io.is_running(self.root.dir);
         if defers {
             if self.is_ready() {
                 self.journal_shortage.on_full(cx, io, self.root.dir);
@@ -94,7 +94,7 @@ impl Directory {
             self.retire_inherited(cx.mutants, io);
         }
         self.journal.files.on_listed(cx, io, &listed);
-        if !io.stopping {
+        if io.is_running(self.root.dir) {
             self.journal.request_switch();
         }
         if had_damage && !self.journal.files.has_damage() {

@@ -103,7 +103,7 @@ impl JournalWatch {
     }
 
     fn open_next(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
-        if io.stopping {
+        if io.is_stopping() {
             self.remaining.clear();
         }
         if let Some(next) = self.remaining.front() {

@@ -139,7 +139,7 @@ impl Directory {
         progress.may_discard(mutants, what)
     }
 
-    /// Takes the directory out of service. It is never written again, because a failed sync may have dropped data.
+    /// Takes the directory out of service.
     pub fn fail(
         &mut self,
         cx: &mut Cx<'_>,
@@ -163,7 +163,7 @@ impl Directory {
     /// Takes a chunk of a failed directory's logs offline. The others already reject requests and ignore completions.
     pub fn take_logs_offline(&self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs, from: LogId) {
         let dir = self.root.dir;
-        let Some(message) = io.volumes[dir].failure.clone() else {
+        let Some(message) = io.failure(dir).map(str::to_owned) else {
             return;
         };
         let mut remaining = logs.in_directory(dir).range(from..).copied();

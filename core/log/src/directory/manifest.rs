@@ -174,7 +174,7 @@ impl ManifestWriter {
     /// Starts a write if something has changed. A clean shutdown writes its own manifest, but only
     /// after it has removed the journal, so it needs this write for new logs.
     pub(super) fn advance(&mut self, cx: &mut Cx<'_>, io: &mut Io, journal: &mut JournalFiles) {
-        let is_due = if io.stopping {
+        let is_due = if io.is_stopping() {
             self.owes_additions()
         } else {
             self.is_outdated || journal.has_changed()

@@ -137,7 +137,7 @@ impl Markers {
         let is_drained = log.offsets().is_drained();
         mutate!(cx.mutants, Mutant::UnmarkJournaledLog => let is_drained = true);
         if is_drained {
-            mutate!(cx.mutants, Mutant::KeepMarkerAtStop if io.stopping => return);
+            mutate!(cx.mutants, Mutant::KeepMarkerAtStop if io.is_stopping() => return);
             self.unlink(cx, io, log);
         }
     }
@@ -241,7 +241,7 @@ impl Markers {
         let folder = log.identity().folder;
         let unlink = vec![folder.unlink(marker_name(self.journal))];
         // Closing the log syncs its directory.
-        let sync = (!io.stopping || log.is_deleted()).then(|| folder.sync(cx.mutants));
+        let sync = (!io.is_stopping() || log.is_deleted()).then(|| folder.sync(cx.mutants));
         let stages = [unlink, sync.unwrap_or_default()];
         self.run(cx, io, log, stages, LogPlan::MarkerRemoved);
     }

@@ -25,7 +25,7 @@ impl Directory {
         let invalid = Name::new(&log_name)
             .is_none()
             .then(|| format!("'{log_name}' is not a valid directory name"));
-        let obstacle = io.volumes[self.root.dir].failure.clone().or(invalid);
+        let obstacle = io.failure(self.root.dir).map(str::to_owned).or(invalid);
         let truncations = if obstacle.is_none() {
             logs.take_initial_truncations((topic_id, new.partition))
         } else {

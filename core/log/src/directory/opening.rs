@@ -149,7 +149,7 @@ impl Directory {
         };
         self.checkpoints
             .retire(self.inherited.others.drain(..), permit);
-        if !io.stopping {
+        if !io.is_stopping() {
             self.checkpoints
                 .request(CheckpointKind::RecoveryPoints, None);
             io.schedule.resume(Task::BuildCheckpoints(self.root.dir));

@@ -60,7 +60,7 @@ impl Removals {
 
     /// Removes a directory with a tagged name. It is renamed to `-delete` first, so that a crash leaves no part of it under its old name.
     pub fn discard(&mut self, cx: &mut Cx<'_>, io: &mut Io, dir: usize, name: Name) {
-        if io.has_failed(dir) || io.stopping {
+        if !io.is_running(dir) {
             return;
         }
         let (log_name, _) = name.as_str().rsplit_once('.').unwrap_or_default();
@@ -77,7 +77,7 @@ impl Removals {
         if let Some(removal) = self
             .0
             .get(&id)
-            .filter(|removal| !io.has_failed(removal.folder.dir) && !io.stopping)
+            .filter(|removal| io.is_running(removal.folder.dir))
         {
             io.ops.issue(
                 cx,

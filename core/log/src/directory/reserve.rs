@@ -161,11 +161,7 @@ impl Reserve {
     /// Creates the reserve, unless it exists.
     pub fn acquire(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         let (dir, file) = (self.root.dir, io.ops.new_file().in_background());
-        if io.config.reserve_bytes > 0
-            && self.state == State::Absent
-            && !io.has_failed(dir)
-            && !io.stopping
-        {
+        if io.config.reserve_bytes > 0 && self.state == State::Absent && io.is_running(dir) {
             self.state = State::Allocating(file);
             let create = vec![self.unlink(), self.root.create(name(RESERVE), file)];
             io.run_for_directory(cx, dir, [create], DirectoryPlan::ReserveCreated);
@@ -216,7 +212,7 @@ impl Reserve {
         let State::Writing(file, written) = self.state else {
             return;
         };
-        if io.stopping {
+        if io.is_stopping() {
             return self.abandon_writing(cx, io);
         }
         let missing = self.required_bytes(io).saturating_sub(written);
@@ -333,7 +329,7 @@ impl Reserve {
         cx.wake(Trigger::Storage);
         self.shortage = shortage;
         let (dir, cause) = (self.root.dir, self.describe_shortage(io));
-        if !io.has_failed(dir) && !io.stopping {
+        if io.is_running(dir) {
             if self.rejection.is_none() {
                 let message = match shortage {
                     DiskError::Full if io.config.default_config.may_be_tiered => format!(
@@ -405,7 +401,8 @@ impl Reserve {
 
     /// During shutdown, operations only wait for the release of the reserve.
     fn may_defer(&self, io: &Io) -> bool {
-        !io.has_failed(self.root.dir) && (!io.stopping || self.state == State::Releasing)
+        let dir = self.root.dir;
+        io.is_running(dir) || (self.state == State::Releasing && !io.has_failed(dir))
     }
 
     /// The write of a batch found the disk full. Returns true if it will be retried, as journaled batches and those of the metadata log are.

@@ -42,13 +42,13 @@ impl Rounds {
         lane: Lane,
         journal: &mut Journal,
     ) {
-        let volume = &mut io.volumes[dir];
         invariant!(
             cx.mutants,
-            volume.failure.is_none(),
+            !io.has_failed(dir),
             "{}: starting a sync round in a failed directory",
-            volume.path
+            io.path(dir)
         );
+        let volume = &mut io.volumes[dir];
         invariant!(
             cx.mutants,
             self.logs.is_empty(),

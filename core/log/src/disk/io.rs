@@ -14,6 +14,7 @@ use super::operations::Operations;
 use super::plan::Plan;
 use super::schedule::Schedule;
 use super::space::{Placement, Space};
+use super::state::DirectoryState;
 use super::step::{Folder, Stage};
 use super::throttle::Throttle;
 use super::volume::Volume;
@@ -40,8 +41,6 @@ pub struct Io {
     pub throttle: Throttle,
     /// The logs whose disk operations wait for the end of a move.
     pub held: BTreeMap<LogId, Held>,
-    /// Shutdown has begun.
-    pub stopping: bool,
     /// The bytes that the scrubber has verified.
     pub scrubbed_bytes: u64,
     /// The producers of all logs at the start of the last check, and those recovered since.
@@ -70,7 +69,6 @@ impl Io {
             cache_share: Share::ALL,
             throttle: Throttle::default(),
             held: BTreeMap::new(),
-            stopping: false,
             scrubbed_bytes: 0,
             producer_usage: ProducerUsage::default(),
             plans: BTreeMap::new(),
@@ -120,8 +118,29 @@ impl Io {
         &self.volumes[dir].path
     }
 
+    /// Whether new work may begin in a log directory: it is neither stopping nor has it failed.
+    pub fn is_running(&self, dir: usize) -> bool {
+        self.volumes[dir].state == DirectoryState::Running
+    }
+
+    /// Whether the shutdown has begun. All log directories agree on that, even failed ones.
+    pub fn is_stopping(&self) -> bool {
+        self.volumes[0].state.is_stopping()
+    }
+
     pub fn has_failed(&self, dir: usize) -> bool {
-        self.volumes[dir].failure.is_some()
+        self.failure(dir).is_some()
+    }
+
+    /// Why a log directory is out of service.
+    pub fn failure(&self, dir: usize) -> Option<&str> {
+        self.volumes[dir].state.failure()
+    }
+
+    pub fn stop_directories(&mut self) {
+        for volume in &mut self.volumes {
+            volume.state.stop();
+        }
     }
 
     /// Has the store take a log directory out of service.
@@ -301,7 +320,7 @@ impl Io {
         let Some(plan) = self.plans.get_mut(&id) else {
             return;
         };
-        if self.volumes[plan.dir].failure.is_some() {
+        if self.volumes[plan.dir].state.failure().is_some() {
             plan.skip_remaining_stages();
         }
         if let Some(result) = plan.advance(cx, &mut self.ops) {

@@ -11,6 +11,7 @@ mod plan;
 mod round_spacing;
 mod schedule;
 mod space;
+mod state;
 mod step;
 mod throttle;
 mod unchanged;

@@ -9,6 +9,7 @@ use trialog_wire::ids::{FileId, LogId};
 use super::commit_path::CommitPath;
 use super::operations::SegmentWrite;
 use super::round_spacing::RoundSpacing;
+use super::state::DirectoryState;
 use super::step::{Folder, Step};
 use super::waiter::Lane;
 use super::waits::DiskWaits;
@@ -21,8 +22,7 @@ pub struct Volume {
     pub root: Folder,
     /// For messages only.
     pub path: String,
-    /// Why the directory is out of service. A failed directory is never written again.
-    pub failure: Option<String>,
+    pub(super) state: DirectoryState,
     /// As the driver last reported it.
     pub usage: Option<DiskUsage>,
     /// The journal's folder and its path, once startup has placed it in `trialog.journal.dir`.
@@ -56,7 +56,7 @@ impl Volume {
         Volume {
             root,
             path,
-            failure: None,
+            state: DirectoryState::Running,
             usage: None,
             separate_journal: None,
             commit_path: CommitPath::default(),
@@ -139,7 +139,7 @@ impl Volume {
     }
 
     pub fn fail(&mut self, message: String) {
-        self.failure = Some(message);
+        self.state.fail(message);
         self.lanes = Default::default();
     }
 }

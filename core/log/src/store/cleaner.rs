@@ -60,7 +60,8 @@ impl Cleaner {
         }
         self.running
             .retain(|id| logs.get(*id).is_some_and(Log::is_cleaning));
-        if self.running.len() >= io.config.cleaner.threads || self.awaits_caller || io.stopping {
+        if self.running.len() >= io.config.cleaner.threads || self.awaits_caller || io.is_stopping()
+        {
             return;
         }
         if self.queue.is_empty() && self.cursor.is_none() && std::mem::take(&mut self.should_search)

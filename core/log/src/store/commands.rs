@@ -42,7 +42,7 @@ impl LogStore {
     /// Starts a clean shutdown, which ends with [`LogEvent::Stopped`]. From now on appends and reads from disk fail, and requests for small
     /// files are ignored. `broker_epoch` goes into the marker (KIP-966); it is -1 if the node never registered.
     pub fn shutdown(&mut self, cx: &mut Cx<'_>, broker_epoch: i64) {
-        if !self.io.stopping {
+        if !self.shutdown.has_begun() {
             self.stop_moves(cx);
             self.cancel_examination(cx);
             self.shutdown.start(
@@ -517,7 +517,7 @@ impl LogStore {
     ) -> ReadId {
         let request = self.new_file_request(log);
         match folder {
-            _ if self.io.stopping => {}
+            _ if self.io.is_stopping() => {}
             Ok(folder) => self
                 .io
                 .read_file(cx, folder, name, FileUse::External(request)),
@@ -538,7 +538,7 @@ impl LogStore {
     ) -> ReadId {
         let request = self.new_file_request(Some(id));
         match self.folder_of(id) {
-            _ if self.io.stopping => {}
+            _ if self.io.is_stopping() => {}
             _ if content.len() as u64 > self.io.config.file_max => {
                 let message = format!("cannot read {} bytes of {name}: too large", content.len());
                 self.io
@@ -575,8 +575,8 @@ impl LogStore {
     /// Removes a small file in a log's directory. If that fails, the next startup finds the file again.
     pub fn remove_file(&mut self, cx: &mut Cx<'_>, id: LogId, name: Name) {
         let request = self.new_file_request(Some(id));
-        if let (Ok(folder), Some(log), false) =
-            (self.folder_of(id), self.logs.get_mut(id), self.io.stopping)
+        if let (Ok(folder), Some(log)) = (self.folder_of(id), self.logs.get_mut(id))
+            && self.io.is_running(folder.dir)
         {
             log.forget_metadata_snapshot(&name);
             self.io.run(

@@ -128,7 +128,7 @@ impl Opener {
         logs: &mut Logs,
         dirs: &mut [Directory],
     ) {
-        let (Opener::Opening { count, scanning }, false) = (&mut *self, io.stopping) else {
+        let (Opener::Opening { count, scanning }, false) = (&mut *self, io.is_stopping()) else {
             return;
         };
         let scans_max = io.config.concurrency.max(1);

@@ -377,7 +377,7 @@ impl LogStore {
             }
             DirectoryPlan::ReserveTrimmed => {}
             // A shutdown has ended the start's wait for space. The next start repeats the plan.
-            DirectoryPlan::DirectoryReady if io.stopping => {}
+            DirectoryPlan::DirectoryReady if io.is_stopping() => {}
             DirectoryPlan::DirectoryReady => {
                 self.fail_with_plan(cx, dir, Purpose::Directory(plan), DiskError::Full)
             }

@@ -28,7 +28,7 @@ pub fn count(io: &mut Io, logs: &Logs) {
 
 /// Checks the chunk of logs that begins at `from`.
 pub fn resume(cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs, from: LogId) {
-    if io.stopping {
+    if io.is_stopping() {
         return;
     }
     let (ids, next) = logs.chunk_from(cx, from);

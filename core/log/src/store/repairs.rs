@@ -18,7 +18,7 @@ impl LogStore {
     /// Removes a corrupt log from service, to be replicated again from `leader`. An offline log is set aside, and
     /// [`Deleted`](crate::LogEvent::Deleted) follows. An online log only goes offline, and needs another call.
     pub fn start_repair(&mut self, cx: &mut Cx<'_>, id: LogId, leader: NodeId) {
-        let Some(view) = self.view(id).filter(|_| !self.io.stopping) else {
+        let Some(view) = self.view(id).filter(|_| !self.io.is_stopping()) else {
             return;
         };
         let (dir, key) = (view.dir, (view.topic_id, view.partition));
@@ -109,7 +109,7 @@ impl LogStore {
         // An incomplete log that cannot be deleted now still needs its marker at the next startup.
         let Some(view) = self
             .view(id)
-            .filter(|view| !self.io.stopping && self.directory_online(view.dir))
+            .filter(|view| self.io.is_running(view.dir))
             .filter(|_| self.is_repairing(id))
         else {
             return;
@@ -135,7 +135,7 @@ impl LogStore {
             let (io, to) = (&mut self.io, repaired_name(from.as_str()));
             paths.push(format!("{}/{to}", io.path(dir)));
             // If the rename is lost, the partition's log counts as incomplete after the next startup, until it has caught up.
-            if !io.has_failed(dir) && !io.stopping {
+            if io.is_running(dir) {
                 let rename = io.volumes[dir].root.rename(from.clone(), to.clone());
                 io.ops.detach(cx, rename.op);
                 self.on_repair_renamed(cx, key, &from, &to);

@@ -43,7 +43,7 @@ impl RetentionCheck {
     }
 
     pub fn resume(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
-        let Some(from) = self.cursor.take().filter(|_| !io.stopping) else {
+        let Some(from) = self.cursor.take().filter(|_| !io.is_stopping()) else {
             return;
         };
         self.slow_reads.retain(|_, read| logs.has_read(*read));

@@ -460,7 +460,7 @@ impl LogStore {
     }
 
     pub(super) fn advance_shutdown(&mut self, cx: &mut Cx<'_>) {
-        if self.io.stopping && !self.moves.is_swapping() {
+        if self.shutdown.has_begun() && !self.moves.is_swapping() {
             self.shutdown
                 .advance(cx, &mut self.io, &mut self.logs, &mut self.dirs);
             self.dispatch_signals(cx);

@@ -43,7 +43,7 @@ impl Scrubber {
     }
 
     pub fn on_timer(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
-        if io.stopping {
+        if io.is_stopping() {
             return;
         }
         mutate!(cx.mutants, Mutant::NeverScrub => return);

@@ -54,7 +54,9 @@ impl Shutdown {
         dirs: &mut [Directory],
         broker_epoch: i64,
     ) {
-        (self.phase, self.broker_epoch, io.stopping) = (Phase::ClosingLogs, broker_epoch, true);
+        self.phase = Phase::ClosingLogs;
+        self.broker_epoch = broker_epoch;
+        io.stop_directories();
         io.schedule.timers.clear();
         let reads: BTreeSet<ReadId> = set_of(logs.iter().flat_map(|log| log.reads().ids()));
         for read in reads {
@@ -71,15 +73,19 @@ impl Shutdown {
         }
     }
 
+    pub fn has_begun(&self) -> bool {
+        self.phase != Phase::NotStarted
+    }
+
     /// A log of this directory was created or went offline. During shutdown, that rules out the marker.
     pub fn note_unclosable_log(&mut self, dir: usize) {
-        if self.phase != Phase::NotStarted {
+        if self.has_begun() {
             self.unclean.insert(dir);
         }
     }
 
     pub fn note_shortage(&mut self) {
-        self.has_shortage |= self.phase != Phase::NotStarted;
+        self.has_shortage |= self.has_begun();
     }
 
     pub fn on_log_closed(&mut self) {

@@ -57,7 +57,7 @@ impl LogStore {
 
     /// Deletes a stray with all its records. That of an unfinished repair stays.
     pub fn delete_stray(&mut self, cx: &mut Cx<'_>, id: StrayId, reason: &'static str) {
-        let stray = self.stray(id).filter(|_| !self.io.stopping);
+        let stray = self.stray(id).filter(|stray| self.io.is_running(stray.dir));
         let Some(stray) = stray.filter(|stray| stray.kind != StrayKind::Repairing) else {
             return;
         };
@@ -105,7 +105,7 @@ impl LogStore {
     pub fn examine_stray(&mut self, cx: &mut Cx<'_>, id: StrayId, kept: usize) {
         assert!(!self.is_examining_stray(), "one examination runs at a time");
         let stray = self.strays.all.get(&id);
-        if let Some(stray) = stray.filter(|stray| self.can_use(stray.dir)) {
+        if let Some(stray) = stray.filter(|stray| self.io.is_running(stray.dir)) {
             self.strays.examination = Some(Examination::start(cx, &mut self.io, stray, kept));
         }
     }
@@ -263,16 +263,12 @@ impl LogStore {
         cx.wake(Trigger::Follow);
     }
 
-    fn can_use(&self, dir: usize) -> bool {
-        !self.io.has_failed(dir) && !self.io.stopping
-    }
-
     fn measure_next_stray(&mut self, cx: &mut Cx<'_>) {
         while self.strays.measuring.is_none()
             && let Some(id) = self.strays.unmeasured.pop_first()
         {
             let stray = self.strays.all.get(&id);
-            if let Some(stray) = stray.filter(|stray| self.can_use(stray.dir)) {
+            if let Some(stray) = stray.filter(|stray| self.io.is_running(stray.dir)) {
                 let listing = Listing::start(cx, &mut self.io, stray, StrayOp::Measure);
                 self.strays.measuring = Some((id, listing));
             }

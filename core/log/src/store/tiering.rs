@@ -108,7 +108,7 @@ impl LogStore {
         log: LogId,
         query: TimestampQuery,
     ) -> Result<LookupOutcome, ReadError> {
-        if self.io.stopping
+        if self.io.is_stopping()
             || self
                 .logs
                 .get(log)

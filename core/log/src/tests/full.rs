@@ -617,7 +617,7 @@ fn no_clean_marker_without_space_for_the_indexes_of_a_truncation() {
             assert!(world.step(), "the truncation rebuilds no index");
         }
         // The shutdown reaches the log only after its truncation has ended.
-        world.store.io.stopping = true;
+        world.store.io.stop_directories();
         while seals(&world) {
             world.disk.free_bytes = Some(0);
             assert!(world.step(), "the seal does not fail");
@@ -625,7 +625,6 @@ fn no_clean_marker_without_space_for_the_indexes_of_a_truncation() {
         world.disk.free_bytes = None;
         world.settle();
         assert!(world.reported.contains(&LogEvent::Truncated(id, Offset(1))));
-        world.store.io.stopping = false;
         world.stop();
         assert!(!world.disk.tree().contains_key(".kafka_cleanshutdown"));
     }

@@ -179,8 +179,7 @@ impl Pass {
     ) -> Option<Outcome> {
         self.is_disk_full |= matches!(input, CleaningInput::DiskFull);
         self.is_cancelled |= matches!(input, CleaningInput::Cancel | CleaningInput::DiskFull)
-            || io.stopping
-            || io.has_failed(data.folder().dir);
+            || !io.is_running(data.folder().dir);
         if self.is_cancelled && !matches!(self.waiting, Waiting::Swap | Waiting::Record) {
             self.outcome.get_or_insert(Outcome::Skipped);
         }

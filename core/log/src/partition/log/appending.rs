@@ -30,7 +30,7 @@ impl Log {
         io: &mut Io,
         append: Append,
     ) -> Result<Appended, AppendError> {
-        let failure = io.volumes[self.dir()].failure.as_deref();
+        let failure = io.failure(self.dir());
         mutate!(cx.mutants, Mutant::AppendToFailedDirectory => let failure = None);
         if let Some(message) = failure.or(self.unavailable()) {
             return Err(AppendError::Offline(message.to_owned()));
@@ -38,7 +38,7 @@ impl Log {
         if !self.truncations.is_empty() && self.state == State::Online {
             return Err(AppendError::Truncating);
         }
-        if io.stopping || self.state == State::Closed {
+        if io.is_stopping() || self.state == State::Closed {
             return Err(AppendError::Stopping);
         }
         if let Some(message) = self.writer.disk_full() {
@@ -158,7 +158,7 @@ impl Log {
 
     pub fn schedule_sync(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         let urgent = !self.is_serving()
-            || io.stopping
+            || io.is_stopping()
             || !(self.truncations.is_empty() || self.data.offsets.is_drained());
         self.sync.schedule(cx, io, &self.data, urgent);
     }

@@ -52,7 +52,7 @@ impl Log {
 
     /// Starts a rollback, a roll or a swap, if one is ready and no other change is in progress.
     pub fn start_due_change(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
-        if self.change.is_some() || !self.is_serving() || io.has_failed(self.dir()) {
+        if self.change.is_some() || !self.is_writable(io) {
             return;
         }
         if self.writer.can_roll_back(&self.data) {

@@ -32,8 +32,7 @@ impl Log {
             && !self.data.has_hole()
             && !self.is_recording_corruption(io)
             && self.cleaning_retry.is_none_or(|at| at <= cx.now.mono)
-            && !io.has_failed(self.dir())
-            && !io.stopping;
+            && io.is_running(self.dir());
         mutate!(cx.mutants, Mutant::CleanDuringMove if is_ready && self.is_moving => return true);
         is_ready && !self.is_moving
     }
@@ -168,7 +167,7 @@ impl Log {
         limit: Offset,
     ) -> bool {
         let is_permitted = base <= self.data.gaps.limit;
-        if !is_permitted && self.is_serving() && !io.has_failed(self.dir()) && !io.stopping {
+        if !is_permitted && self.is_workable(io) {
             self.data.permit_gaps(cx, io, limit.max(base));
         }
         is_permitted

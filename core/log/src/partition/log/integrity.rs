@@ -29,11 +29,6 @@ pub enum Scrubbing {
 }
 
 impl Log {
-    /// Whether work on the log's files may begin.
-    fn is_workable(&self, io: &Io) -> bool {
-        self.is_serving() && !io.has_failed(self.dir()) && !io.stopping
-    }
-
     /// No replica has the records of the holes that end at or below `end`, so readers skip them.
     pub fn accept_holes(&mut self, cx: &mut Cx<'_>, io: &mut Io, end: Offset) {
         if !self.is_workable(io) {

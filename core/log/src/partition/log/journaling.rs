@@ -240,7 +240,7 @@ impl Log {
     /// Call before the log goes out of service but keeps its files: they must get the batches that only the journal has.
     pub(super) fn save_journaled(&self, cx: &mut Cx<'_>, io: &mut Io) {
         let data = &self.data;
-        if self.is_serving() && !data.offsets.is_drained() && !io.has_failed(self.dir()) {
+        if self.is_writable(io) && !data.offsets.is_drained() {
             let sync = data
                 .folder()
                 .sync_files(data.unsynced_files(data.offsets.journaled));

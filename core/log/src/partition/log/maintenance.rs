@@ -146,7 +146,7 @@ impl Log {
             && self.reads.are_all_parked();
         let is_drained = self.data.offsets.is_drained();
         mutate!(cx.mutants, Mutant::TruncateBeforeDrain if is_idle => let is_drained = true);
-        (self.is_serving() && is_idle && is_drained && !io.stopping).then_some(target)
+        (self.is_serving() && is_idle && is_drained && !io.is_stopping()).then_some(target)
     }
 
     pub fn is_changed_by(&self, target: Target) -> bool {
@@ -257,10 +257,7 @@ impl Log {
         if self.data.identity.is_metadata() {
             return;
         }
-        let is_idle = self.is_serving()
-            && self.change.is_none()
-            && !io.stopping
-            && !io.has_failed(self.dir());
+        let is_idle = self.is_workable(io) && self.change.is_none();
         arrival::date_again(cx, io, &mut self.data, is_idle);
     }
 
@@ -295,9 +292,9 @@ impl Log {
     pub fn apply_retention(&mut self, cx: &mut Cx<'_>, io: &mut Io) -> bool {
         let is_free = self.change.is_none() && !self.is_cleaning() && self.truncations.is_empty();
         let check = match self.cleanup {
-            _ if !is_free || self.state != State::Online || io.stopping => return true,
+            _ if !is_free || self.state != State::Online => return true,
             // The logs of a failed directory go offline in chunks.
-            _ if io.has_failed(self.dir()) => return true,
+            _ if !io.is_running(self.dir()) => return true,
             // The segment before a hole would take the missing offsets with it.
             _ if self.data.has_hole() => return true,
             Cleanup::Unconfigured => return true,
@@ -439,8 +436,9 @@ impl Log {
         io: &mut Io,
         to: Offset,
     ) -> Result<(), ReadError> {
-        let obstacle = match (&io.volumes[self.dir()].failure, &self.state) {
-            (Some(message), _) | (_, State::Offline { message, .. }) => Some(message.as_str()),
+        let obstacle = match (io.failure(self.dir()), &self.state) {
+            (Some(message), _) => Some(message),
+            (_, State::Offline { message, .. }) => Some(message.as_str()),
             // A write to closed files would look like a failure of the directory.
             (_, State::Closed) => Some("the log is closed: the broker is shutting down"),
             _ => self

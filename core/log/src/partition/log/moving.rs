@@ -163,7 +163,7 @@ impl Log {
             return;
         };
         self.abandon_change();
-        if self.is_serving() && !io.has_failed(self.dir()) {
+        if self.is_writable(io) {
             io.issue_held(cx, held, self.data.id(), self.dir());
             self.write_through(cx, io);
             self.start_due_change(cx, io);

@@ -20,10 +20,7 @@ const SUMMED_SEGMENTS_MAX: usize = 32;
 
 impl Log {
     fn check_readable(&self, io: &Io) -> Result<(), ReadError> {
-        let reason = io.volumes[self.dir()]
-            .failure
-            .as_deref()
-            .or(self.unavailable());
+        let reason = io.failure(self.dir()).or(self.unavailable());
         reason.map_or(Ok(()), |message| {
             Err(ReadError::Offline(message.to_owned()))
         })
@@ -82,7 +79,7 @@ impl Log {
         if (read.max_bytes == 0 && !read.at_least_one) || read.block_bytes_max == 0 {
             return nothing();
         }
-        if io.stopping && !self.is_recovering() {
+        if io.is_stopping() && !self.is_recovering() {
             return Err(ReadError::Stopping);
         }
         if read.component == Component::Api
@@ -151,7 +148,7 @@ impl Log {
         if self.check_readable(io).is_ok()
             && !self.has_blocked_reads(io)
             && !next.is_direct
-            && !io.stopping
+            && io.is_running(self.dir())
             && !self.parks_reads()
             && (data.offsets.start..data.offsets.end).contains(&next.from)
             && !self.is_in_memory(io, next.from)
@@ -182,7 +179,7 @@ impl Log {
             && let segment = self.data.segments[index].base
             && self.data.corruption.is_found_in(segment..from)
             && from < end
-            && !io.stopping
+            && !io.is_stopping()
             && !self.parks_reads()
         {
             let read = Read {
@@ -212,7 +209,7 @@ impl Log {
         {
             return Ok(LookupOutcome::Ready(None));
         }
-        if io.stopping {
+        if io.is_stopping() {
             return Err(ReadError::Stopping);
         }
         self.check_no_hole(cx, io, self.data.offsets.start)?;

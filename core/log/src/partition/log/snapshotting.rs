@@ -61,6 +61,6 @@ impl Log {
             && self.truncations.is_empty()
             && self.writer.disk_full().is_none()
             && !self.is_held()
-            && !io.stopping
+            && !io.is_stopping()
     }
 }

@@ -8,6 +8,7 @@ use trialog_base::time::Instant;
 use trialog_wire::ids::{LeaderEpoch, Offset, ProducerId};
 
 use crate::config::LogConfig;
+use crate::disk::Io;
 use crate::format::epochs::Epochs;
 use crate::format::journal::LogEnd;
 use crate::format::truncation::Target;
@@ -243,6 +244,16 @@ impl Log {
     /// Whether the log is online and its contents are loaded.
     pub fn is_serving(&self) -> bool {
         self.state == State::Online && !self.is_recovering()
+    }
+
+    /// Whether work on the log's files may begin.
+    pub(super) fn is_workable(&self, io: &Io) -> bool {
+        self.is_serving() && io.is_running(self.dir())
+    }
+
+    /// Whether the log's files may be written. A shutdown needs that too.
+    pub(super) fn is_writable(&self, io: &Io) -> bool {
+        self.is_serving() && !io.has_failed(self.dir())
     }
 
     pub fn is_deleted(&self) -> bool {

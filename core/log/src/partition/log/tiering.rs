@@ -99,8 +99,7 @@ impl Log {
             && self.truncations.is_empty()
             && self.writer.disk_full().is_none();
         if is_idle
-            && !io.stopping
-            && !io.has_failed(self.dir())
+            && io.is_running(self.dir())
             && (self.data.active().base..self.data.offsets.end).contains(&offset)
         {
             rolling::roll_in_memory(cx, io, &mut self.data);
@@ -116,7 +115,7 @@ impl Log {
     }
 
     pub fn checkpoint_start(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
-        if !self.needs_start_checkpoint() || io.stopping {
+        if !self.needs_start_checkpoint() || io.is_stopping() {
             return;
         }
         let kind = CheckpointKind::StartOffsets;

@@ -53,7 +53,7 @@ impl LogStore {
         topic: &str,
         partition: PartitionIndex,
     ) {
-        if self.moves.idle.is_empty() || self.io.stopping {
+        if self.moves.idle.is_empty() || self.io.is_stopping() {
             return;
         }
         let futures = self.moves.idle.remove(&(topic.to_owned(), partition));

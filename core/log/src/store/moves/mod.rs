@@ -48,8 +48,8 @@ impl LogStore {
             self.abandon_move(cx, number, None);
         }
         // During a repair the metadata has the replica as lost, so it cannot name the destination. A repair may never finish.
-        let is_possible = self.directory_online(dir)
-            && !self.io.stopping
+        let is_possible = dir < self.dirs.len()
+            && self.io.is_running(dir)
             && !self.is_repairing(id)
             && (self.view(id)).is_some_and(|view| view.dir != dir && !view.health.is_offline());
         if is_possible {
@@ -322,7 +322,7 @@ impl LogStore {
     /// Sets the move's timer, unless it fires earlier anyway.
     fn wake_move(&mut self, cx: &Cx<'_>, number: u64, at: Instant) {
         let wakes_at = &mut self.moves.get(number).wakes_at;
-        if (*wakes_at <= cx.now.mono || at < *wakes_at) && !self.io.stopping {
+        if (*wakes_at <= cx.now.mono || at < *wakes_at) && !self.io.is_stopping() {
             *wakes_at = at;
             self.io.schedule.timers.insert((at, Timer::Move(number)));
         }

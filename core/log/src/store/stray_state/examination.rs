@@ -391,7 +391,7 @@ impl Examination {
 
     /// Fails the examination if not.
     fn may_continue(&mut self, io: &Io) -> bool {
-        let is_over = self.is_cancelled || io.stopping || io.has_failed(self.listing.folder.dir);
+        let is_over = self.is_cancelled || !io.is_running(self.listing.folder.dir);
         if is_over {
             self.fail(DiskError::Failed);
         }

@@ -89,7 +89,7 @@ impl Listing {
                 None
             }
         };
-        if io.stopping || io.has_failed(self.folder.dir) {
+        if !io.is_running(self.folder.dir) {
             return Some(Err(DiskError::Failed));
         }
         self.issue(cx, io, self.folder.list(after));
