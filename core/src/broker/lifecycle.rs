@@ -86,7 +86,7 @@ impl Lifecycle {
             registration: None,
             is_suspended: false,
             node: NodeId(config.node_id()),
-            state: BrokerState::Fenced,
+            state: BrokerState::Starting,
             controller: None,
             in_flight: false,
             next_at: Instant(0),
@@ -200,7 +200,7 @@ impl Lifecycle {
                 self.interval
             };
         BrokerHeartbeatRequest {
-            want_fence: self.wants_fence || self.state == BrokerState::Fenced,
+            want_fence: self.wants_fence || self.state == BrokerState::Starting,
             want_shut_down: self.state.wants_shutdown(),
             offline_log_dirs: status.offline.to_vec(),
             cordoned_log_dirs: status.cordoned.clone(),

@@ -1,7 +1,7 @@
 //! The states of a broker's incarnation, which decide what its heartbeats request (KIP-631).
 //!
 //! ```text
-//! Fenced -> Unfencing <-> Running -> ShuttingDown -> MayStop
+//! Starting -> Unfencing <-> Running -> ShuttingDown -> MayStop
 //! ```
 //!
 //! The state advances with each heartbeat, so it may skip a step or lag behind the metadata. Only
@@ -12,7 +12,7 @@ pub(super) enum BrokerState {
     /// It is registering or opening its logs, and requests to stay fenced. It never returns here,
     /// even if it must register again, because the controller would take that request for a restart
     /// (Kafka's `readyToUnfence`).
-    Fenced,
+    Starting,
     /// It requests to be unfenced, and the metadata does not show that yet.
     Unfencing,
     /// It is unfenced. It keeps serving while it opens the logs of new partitions.
@@ -30,8 +30,8 @@ impl BrokerState {
         *self = match *self {
             BrokerState::ShuttingDown | BrokerState::MayStop => return,
             _ if !is_fenced => BrokerState::Running,
-            BrokerState::Fenced if !is_settled => BrokerState::Fenced,
-            BrokerState::Fenced | BrokerState::Unfencing | BrokerState::Running => {
+            BrokerState::Starting if !is_settled => BrokerState::Starting,
+            BrokerState::Starting | BrokerState::Unfencing | BrokerState::Running => {
                 BrokerState::Unfencing
             }
         };

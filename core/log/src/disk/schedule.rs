@@ -51,7 +51,7 @@ pub enum Task {
     /// Takes the logs of a failed directory offline, starting with this one.
     Fence(usize, LogId),
     DecodeCheckpoints(usize),
-    ConvertFrontier(usize),
+    CheckEvidence(usize),
     BuildCheckpoints(usize),
     CheckpointStart(LogId),
     WriteIndexIntervals(usize),

@@ -210,7 +210,7 @@ impl LogStore {
         match task {
             Task::Fence(dir, from) => dirs[dir].take_logs_offline(cx, io, logs, from),
             Task::DecodeCheckpoints(dir) => dirs[dir].decode_checkpoints(cx, io),
-            Task::ConvertFrontier(dir) => dirs[dir].check_evidence(cx, io),
+            Task::CheckEvidence(dir) => dirs[dir].check_evidence(cx, io),
             Task::BuildCheckpoints(dir) => dirs[dir].build_checkpoints(cx, io, logs),
             Task::CheckpointStart(id) => _ = self.with_log(cx, id, Log::checkpoint_start),
             Task::WriteIndexIntervals(dir) => dirs[dir].index_intervals.write(cx, io, dir),

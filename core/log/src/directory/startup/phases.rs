@@ -63,9 +63,9 @@ enum Phase {
     FindingJournal(Loaded, JournalSearch),
     /// Reads the journal files in that folder.
     ReadingJournal(Loaded, JournalSearch),
-    /// Adds the frontier files of a release up to 0.3.0 to the summary of the journal. Most
-    /// directories have none, and pass this phase at once.
-    ConvertingFrontier(Loaded, Option<JournalSearch>, Prover),
+    /// Compares the journal and the checkpoints with the manifest. It first adds any frontier files
+    /// of a release up to 0.3.0 to the summary of the journal; only those take more than one step.
+    CheckingEvidence(Loaded, Option<JournalSearch>, Prover),
     /// Creates the first file of a new journal, and removes the clean shutdown marker.
     CreatingJournal(Opening),
     OpeningLogs(Opening),
@@ -193,7 +193,7 @@ impl Startup {
                     Phase::Rejected
                 })
             }
-            Phase::ReadingJournal(loaded, search) => self.start_conversion(loaded, Some(search)),
+            Phase::ReadingJournal(loaded, search) => self.start_check(loaded, Some(search)),
             phase => phase.reject("a loaded file"),
         };
     }
@@ -218,7 +218,7 @@ impl Startup {
         Ok(
             match JournalSearch::start(cx, io, self.root.dir, id, previous)? {
                 Some(search) => Phase::FindingJournal(loading.loaded, search),
-                None => self.start_conversion(loading.loaded, None),
+                None => self.start_check(loading.loaded, None),
             },
         )
     }
@@ -243,23 +243,23 @@ impl Startup {
             self.listing.journal_numbers = numbers;
             Phase::ReadingJournal(loaded, search)
         } else {
-            self.start_conversion(loaded, Some(search))
+            self.start_check(loaded, Some(search))
         };
         Some(io.volumes[self.root.dir].journal_folder())
     }
 
-    fn start_conversion(&self, mut loaded: Loaded, search: Option<JournalSearch>) -> Phase {
+    fn start_check(&self, mut loaded: Loaded, search: Option<JournalSearch>) -> Phase {
         let mut files = take(&mut loaded.frontier_files);
         // A clean shutdown makes them obsolete.
         if self.listing.was_clean() {
             files.clear();
         }
-        Phase::ConvertingFrontier(loaded, search, Prover::new(files))
+        Phase::CheckingEvidence(loaded, search, Prover::new(files))
     }
 
     /// Whether all files are in memory, so that [`Startup::check_evidence`] is next.
     pub fn has_read_evidence(&self) -> bool {
-        matches!(self.phase, Phase::ConvertingFrontier(..))
+        matches!(self.phase, Phase::CheckingEvidence(..))
     }
 
     /// Converts a chunk of the frontier files. After the last one, compares the checkpoints and the
@@ -272,12 +272,12 @@ impl Startup {
         is_locked: bool,
     ) -> Option<Checked> {
         let (loaded, search, mut prover) = match replace(&mut self.phase, Phase::Rejected) {
-            Phase::ConvertingFrontier(loaded, search, prover) => (loaded, search, prover),
-            phase => phase.reject("a chunk of the frontier files"),
+            Phase::CheckingEvidence(loaded, search, prover) => (loaded, search, prover),
+            phase => phase.reject("a check of the evidence"),
         };
         let Some(marks) = prover.next_chunk(Logs::CHUNK) else {
-            self.phase = Phase::ConvertingFrontier(loaded, search, prover);
-            io.schedule.resume(Task::ConvertFrontier(self.root.dir));
+            self.phase = Phase::CheckingEvidence(loaded, search, prover);
+            io.schedule.resume(Task::CheckEvidence(self.root.dir));
             return None;
         };
         self.journal.add_frontier(marks);
@@ -433,7 +433,7 @@ impl Phase {
             Phase::Loading(_) => "loading its files",
             Phase::FindingJournal(..) => "finding its journal",
             Phase::ReadingJournal(..) => "reading its journal",
-            Phase::ConvertingFrontier(..) => "converting its frontier files",
+            Phase::CheckingEvidence(..) => "comparing its journal with its manifest",
             Phase::CreatingJournal(_) => "creating its journal",
             Phase::OpeningLogs(_) => "opening its logs",
             Phase::Rejected => "rejected",
